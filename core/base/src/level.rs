@@ -82,6 +82,10 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "BucketRow", name: "h" }, Level(3)),
     (Item::Field { of: "EncryptionOptions", name: "c" }, Level(3)),
     (Item::Field { of: "EncryptionOptions", name: "k" }, Level(3)),
+    // Digests in place of a second answer.
+    (Item::Field { of: "Read", name: "ObjectDigest" }, Level(3)),
+    (Item::Field { of: "Read", name: "ListDigest" }, Level(3)),
+    (Item::Field { of: "Answer", name: "Digest" }, Level(3)),
     // Local rows of format 3.
     (Item::Field { of: "ClockRow", name: "b" }, Level(3)),
     (Item::Field { of: "ClockRow", name: "d" }, Level(3)),

@@ -145,11 +145,10 @@ pub fn forge_peer_reply(
         (PlantedFault::NoHandOver, Read::Compare(CompareQuery::Same { rows, .. })) if offloads => {
             Ok(Answer::Compared(CompareResult::Flags(vec![true; rows.len()])))
         }
-        (PlantedFault::LocalProofsOnly, Read::Get(_) | Read::Scan { .. } | Read::Object { .. })
-            if deletes =>
-        {
-            read_locally(read)
-        }
+        (
+            PlantedFault::LocalProofsOnly,
+            Read::Get(_) | Read::Scan { .. } | Read::Object { .. } | Read::ObjectDigest(_),
+        ) if deletes => read_locally(read),
         (PlantedFault::NoAntiEntropy, Read::Compare(CompareQuery::Positions(_))) => {
             read_locally(read)
         }
@@ -315,12 +314,18 @@ pub fn hash_effect(effect: &Effect) -> u64 {
     match effect {
         Effect::At(_, PeerEffect::Read(read)) => match read {
             Read::Get(keys) => hash_rows(keys.iter().map(|(_, key)| (&key[..], &[][..]))),
-            Read::Object { key, .. } => hash_rows([(&key[..], &[][..])].into_iter()),
+            Read::Object { key, .. } | Read::ObjectDigest(key) => {
+                hash_rows([(&key[..], &[][..])].into_iter())
+            }
             Read::Scan { from, limit, .. } => {
                 hash_rows([(&from[..], &limit.to_le_bytes()[..])].into_iter())
             }
             // The hash of the completion already distinguishes these reads.
-            Read::Count(_) | Read::List(_) | Read::Compare(_) | Read::Recount(_) => 1,
+            Read::Count(_)
+            | Read::List(_)
+            | Read::ListDigest(_)
+            | Read::Compare(_)
+            | Read::Recount(_) => 1,
         },
         Effect::At(_, PeerEffect::Commit(batch)) => hash_batch(batch),
         Effect::At(_, PeerEffect::StoreBlock { block, then }) => {

@@ -42,9 +42,11 @@ fn describe_read(read: &Read) -> String {
         }
         Read::Object { payload: true, .. } => "object and payload".to_owned(),
         Read::Object { payload: false, .. } => "object".to_owned(),
+        Read::ObjectDigest(_) => "object digest".to_owned(),
         Read::Scan { table, .. } => format!("scan {}", table.name()),
         Read::Count(tables) => format!("count {} tables", tables.len()),
         Read::List(list) => format!("list {}", list.table.name()),
+        Read::ListDigest(list) => format!("list {} digest", list.table.name()),
         Read::Recount(_) => "recount".to_owned(),
         Read::Compare(_) => "compare".to_owned(),
     }

@@ -7,6 +7,7 @@ mod conditional;
 mod copies;
 mod deletion;
 mod deletion_race;
+mod digests;
 mod events;
 mod layouts;
 mod lifecycle;

@@ -1,7 +1,7 @@
 //! Reads of one node's database, and their answers.
 
 use bytes::Bytes;
-use mews_base::id::{BucketId, Position, VersionId};
+use mews_base::id::{BucketId, Hash, Position, VersionId};
 use serde::{Deserialize, Serialize};
 
 use super::{Table, digest, recount, serial};
@@ -19,6 +19,8 @@ pub enum Read {
         /// Whether to include payload or block list (GET) or not (HEAD).
         payload: bool,
     },
+    /// The [digest](Answer::digest) of the object row at this key → [`Answer::Digest`].
+    ObjectDigest(#[serde(with = "serde_bytes")] Vec<u8>),
     /// Rows in key order → [`Answer::Rows`].
     Scan {
         table: Table,
@@ -33,6 +35,8 @@ pub enum Read {
     Count(Vec<Table>),
     /// One page of a bucket's listing, merged over index shards → [`Answer::Listing`].
     List(ListQuery),
+    /// The [digest](Answer::digest) of such a page → [`Answer::Digest`].
+    ListDigest(ListQuery),
     /// An anti-entropy query → [`Answer::Compared`].
     Compare(digest::CompareQuery),
     /// Finds wrong counts → [`Answer::Recounted`]. Local only, because it may read all counted rows.
@@ -43,8 +47,12 @@ impl Read {
     /// Whether it takes microseconds. Others may occupy a thread for long enough to delay requests.
     pub fn is_point_read(&self) -> bool {
         match self {
-            Self::Get(_) | Self::Object { .. } | Self::Count(_) => true,
-            Self::Scan { .. } | Self::List(_) | Self::Compare(_) | Self::Recount(_) => false,
+            Self::Get(_) | Self::Object { .. } | Self::ObjectDigest(_) | Self::Count(_) => true,
+            Self::Scan { .. }
+            | Self::List(_)
+            | Self::ListDigest(_)
+            | Self::Compare(_)
+            | Self::Recount(_) => false,
         }
     }
 
@@ -57,9 +65,9 @@ impl Read {
         match self {
             Self::Get(keys) => keys.len() <= Self::ROWS_MAX,
             Self::Scan { limit, .. } => *limit <= Self::ROWS_MAX,
-            Self::List(list) => list.limit <= Self::ROWS_MAX,
+            Self::List(list) | Self::ListDigest(list) => list.limit <= Self::ROWS_MAX,
             Self::Compare(question) => question.is_bounded(Self::ROWS_MAX),
-            Self::Object { .. } | Self::Count(_) => true,
+            Self::Object { .. } | Self::ObjectDigest(_) | Self::Count(_) => true,
             Self::Recount(_) => false,
         }
     }
@@ -119,6 +127,35 @@ pub struct Listing {
     pub entries: Vec<ListEntry>,
     /// Whether more entries follow.
     pub truncated: bool,
+}
+
+impl Listing {
+    pub(super) fn digest(&self) -> Hash {
+        // One large input is hashed several times as fast as many short ones.
+        let mut bytes = vec![u8::from(self.truncated)];
+        let mut append = |kind: u8, field: &[u8]| {
+            bytes.push(kind);
+            bytes.extend_from_slice(&(field.len() as u64).to_be_bytes());
+            bytes.extend_from_slice(field);
+        };
+        for entry in &self.entries {
+            match entry {
+                ListEntry::Row { key, upload, value } => {
+                    append(b'k', key);
+                    upload.iter().for_each(|upload| append(b'u', &upload.0));
+                    append(b'v', value);
+                }
+                ListEntry::CommonPrefix { prefix, witnesses } => {
+                    append(b'p', prefix);
+                    for Witness { shard, mark } in witnesses {
+                        append(b's', &shard.to_be_bytes());
+                        append(b'm', &mark.to_be_bytes());
+                    }
+                }
+            }
+        }
+        Hash::of(&bytes)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,6 +224,11 @@ impl ObjectReply {
     pub const BLOCK_ROWS_MAX: usize = 64;
 }
 
+/// No encoded row is empty.
+pub(super) fn digest_object(found: Option<&ObjectReply>) -> Hash {
+    Hash::of(found.map_or(&[], |found| &found.row))
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
     Values(#[serde(with = "serial::values")] Vec<Option<Vec<u8>>>),
@@ -198,9 +240,25 @@ pub enum Answer {
     Listing(Listing),
     Compared(digest::CompareResult),
     Recounted(recount::RecountResult),
+    Digest(Hash),
 }
 
 impl Answer {
+    /// What replicas compare in place of an object or a page; `None` for other answers. For an object, it covers only the
+    /// row, which decides on the payload. Nodes of all releases from level 3 on must compute the same digest.
+    pub fn digest(&self) -> Option<Hash> {
+        match self {
+            Self::Object(found) => Some(digest_object(found.as_ref())),
+            Self::Listing(listing) => Some(listing.digest()),
+            Self::Values(_)
+            | Self::Rows(_)
+            | Self::Counts(_)
+            | Self::Compared(_)
+            | Self::Recounted(_)
+            | Self::Digest(_) => None,
+        }
+    }
+
     /// The answer to a [`Read::Get`]. Panics on any other, as do the methods below: it would be a bug.
     pub fn into_values(self) -> Vec<Option<Vec<u8>>> {
         let Self::Values(values) = self else { self.panic_wrong_answer("a Get") };

@@ -12,9 +12,11 @@ pub fn count_read(metrics: &Metrics, read: &Read) {
         Read::Get(keys) => {
             keys.iter().for_each(|(table, _)| metrics.table(*table).gets.increment())
         }
-        Read::Object { .. } => metrics.table(Table::Object).gets.increment(),
+        Read::Object { .. } | Read::ObjectDigest(_) => {
+            metrics.table(Table::Object).gets.increment()
+        }
         Read::Scan { table, .. } => metrics.table(*table).gets.increment(),
-        Read::List(list) => metrics.table(list.table).gets.increment(),
+        Read::List(list) | Read::ListDigest(list) => metrics.table(list.table).gets.increment(),
         // Reads of whole tables, by background jobs and not by requests.
         Read::Count(_) | Read::Compare(_) | Read::Recount(_) => {}
     }

@@ -5,6 +5,7 @@ use serde::de::DeserializeOwned;
 
 use super::{
     Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Table,
+    answer::digest_object,
     digest::{self, FULL_COPY_TABLES, SHARDED_TABLES},
     is_damaged, list, recount,
 };
@@ -33,6 +34,9 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
             values.collect::<Result<_, _>>().map(Answer::Values)
         }
         Read::Object { key, payload } => read_object(key, *payload, snapshot).map(Answer::Object),
+        Read::ObjectDigest(key) => {
+            Ok(Answer::Digest(digest_object(read_object(key, false, snapshot)?.as_ref())))
+        }
         Read::Scan { table, from, until, limit } => {
             let mut rows = Vec::new();
             let mut cursor = snapshot.cursor(*table, from, until.as_deref())?;
@@ -46,6 +50,7 @@ pub fn answer_read(plan: &Read, snapshot: &dyn Snapshot) -> Result<Answer, Store
             counts.collect::<Result<_, _>>().map(Answer::Counts)
         }
         Read::List(plan) => list::list_page(plan, snapshot).map(Answer::Listing),
+        Read::ListDigest(plan) => Ok(Answer::Digest(list::list_page(plan, snapshot)?.digest())),
         Read::Recount(question) => recount::run_recount(question, snapshot).map(Answer::Recounted),
         Read::Compare(question) => {
             digest::answer_comparison(question, snapshot).map(Answer::Compared)

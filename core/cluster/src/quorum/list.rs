@@ -6,7 +6,8 @@ use mews_base::id::{BucketId, NodeId, Position};
 use mews_store::{Answer, ListEntry, ListQuery, Listing, Read};
 
 use super::{
-    hedged::{PendingCalls, hedge_delay, order_for_read},
+    digests::{DigestPlan, find_agreed},
+    hedged::{PendingCalls, hedge_delay, hedged_read_of_sets, order_for_read},
     pages, prefer_temporary,
     read::check_answer,
 };
@@ -32,18 +33,45 @@ const PAGE_MAX: usize = 1001;
 /// # Errors
 /// [`PeerError`] if too few replicas of a shard answer.
 pub async fn list_bucket(cx: Cx, view: &View, list: ListQuery) -> Result<Listing, PeerError> {
-    let mut shards = list.shards.iter().map(|shard| Position::of_shard(list.bucket, *shard));
-    let first = shards.next().map(|position| view.ring.replicas(position).nodes);
-    if let Some([node]) = first
-        && shards.all(|position| view.ring.replicas(position).nodes == [*node])
-    {
+    if let Some([node]) = find_common_replicas(view, &list).map(|replicas| replicas.nodes) {
         let read = Read::List(ListQuery { merged: false, ..list });
         return Ok(check_answer(&read, cx.read(*node, read.clone()).await?)?.into_listing());
     }
     Box::pin(list_replicated(cx, view, list, None)).await
 }
 
-/// The same, as seen by `nodes`. It asks enough of them that every write to a shard needs one, in each layout in force.
+/// The replicas of the listing's shards, if all have the same.
+fn find_common_replicas<'a>(view: &'a View, list: &ListQuery) -> Option<Replicas<'a>> {
+    let positions = list.shards.iter().map(|shard| Position::of_shard(list.bucket, *shard));
+    let mut sets = positions.map(|position| view.ring.replicas(position));
+    sets.next().filter(|first| sets.all(|set| set.nodes == first.nodes))
+}
+
+/// The page on which a read quorum agrees, for which all replicas but one send only a digest. `None` if they differ, or
+/// if the shards have different replicas.
+async fn read_agreed_page(
+    cx: Cx,
+    view: &View,
+    list: &ListQuery,
+) -> Result<Option<Listing>, PeerError> {
+    let Some(replicas) = find_common_replicas(view, list) else { return Ok(None) };
+    let (read, need) = (Read::List(list.clone()), replicas.read_quorum());
+    let plan = DigestPlan::new(view, &read, replicas, need);
+    if !plan.has_digests() {
+        return Ok(None);
+    }
+    let ask = |node| plan.ask(cx, node);
+    let answers = hedged_read_of_sets(cx, view, (replicas, need), &[], ask, |_, _| ()).await?;
+    let mut answers: Vec<Answer> = answers.into_iter().map(|(_, answer)| answer).collect();
+    let Some(agreed) = find_agreed(&answers) else { return Ok(None) };
+    let page = check_answer(&read, answers.swap_remove(agreed))?.into_listing();
+    if page.truncated && page.entries.is_empty() {
+        return Err(PeerError::Malformed);
+    }
+    Ok(Some(page))
+}
+
+/// Like [`list_bucket`], as seen by `nodes`. It asks enough of them that every write to a shard needs one, in each layout in force.
 ///
 /// # Errors
 /// [`PeerError`] if these are too few, or too few of them answer.
@@ -69,13 +97,20 @@ async fn list_replicated(
     // One more entry than requested shows whether there are more.
     let page = limit.saturating_add(1).max(PAGE_MIN);
     let mut query = ListQuery { merged: true, limit: page, ..list };
-    let mut is_first = true;
+    let (mut is_first, mut tries_digests) = (true, among.is_none());
     loop {
-        let mut reader = ShardReader::new(cx, view, &query, among, is_first)?;
-        let answered = reader.read_pages().await?;
+        let agreed = if tries_digests { read_agreed_page(cx, view, &query).await? } else { None };
+        tries_digests = agreed.is_some();
+        let merged = match agreed {
+            Some(page) => pages::merge_pages(&query, vec![page], |_| 1),
+            None => {
+                let mut reader = ShardReader::new(cx, view, &query, among, is_first)?;
+                let answered = reader.read_pages().await?;
+                pages::merge_pages(&query, answered, |shard| reader.quorum_of(shard))
+            }
+        };
+        let merged = merged.map_err(PeerError::Store)?;
         is_first = false;
-        let need = |shard: u16| reader.quorum_of(shard);
-        let merged = pages::merge_pages(&query, answered, need).map_err(PeerError::Store)?;
         let wanted = limit + 1 - entries.len();
         // Check further entries only if some of these turn out not to exist.
         let mut lines = merged.entries.into_iter();
@@ -108,6 +143,9 @@ async fn verify_prefixes(
     among: Option<&[NodeId]>,
     lines: Vec<pages::MergedEntry>,
 ) -> Result<Vec<ListEntry>, PeerError> {
+    if lines.iter().all(|line| line.certain) {
+        return Ok(lines.into_iter().map(|line| line.entry).collect());
+    }
     let mut entries = Vec::with_capacity(lines.len());
     let mut window = Window::new(PREFIX_CHECKS_MAX);
     for line in lines {

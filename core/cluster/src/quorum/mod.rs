@@ -7,6 +7,7 @@
 mod ballot;
 mod blocks;
 mod claim;
+mod digests;
 mod edit;
 mod full_copy;
 mod hedged;

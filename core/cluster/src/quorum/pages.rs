@@ -5,8 +5,6 @@
 //! certain if a read quorum names the same live row under it. Otherwise, it may come from a replica that has missed a
 //! deletion.
 
-use std::collections::BTreeMap;
-
 use mews_base::id::VersionId;
 use mews_store::{
     ListEntry, ListQuery, ListStart, Listing, StoreError, Table, Witness,
@@ -14,7 +12,7 @@ use mews_store::{
 };
 
 /// The sort key of an entry: key or prefix, and in listings of uploads also the upload.
-type SortKey = (Vec<u8>, Option<VersionId>);
+type SortKey<'a> = (&'a [u8], Option<VersionId>);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MergedPage {
@@ -31,16 +29,10 @@ pub(super) struct MergedEntry {
     pub certain: bool,
 }
 
-/// The merged knowledge of one place.
-enum EntryState {
-    Row(Vec<u8>),
-    Prefix(BTreeMap<(u16, u64), usize>),
-}
-
-fn sort_key(entry: &ListEntry) -> SortKey {
+fn sort_key(entry: &ListEntry) -> SortKey<'_> {
     match entry {
-        ListEntry::Row { key, upload, .. } => (key.clone(), *upload),
-        ListEntry::CommonPrefix { prefix, .. } => (prefix.clone(), None),
+        ListEntry::Row { key, upload, .. } => (key, *upload),
+        ListEntry::CommonPrefix { prefix, .. } => (prefix, None),
     }
 }
 
@@ -52,54 +44,52 @@ pub(super) fn merge_pages(
 ) -> Result<MergedPage, StoreError> {
     let truncated_pages = pages.iter().filter(|page| page.truncated);
     let bound = truncated_pages.filter_map(|page| page.entries.last().map(sort_key)).min();
-    let mut slots: BTreeMap<SortKey, EntryState> = BTreeMap::new();
-    for entry in pages.into_iter().flat_map(|page| page.entries) {
-        let at = sort_key(&entry);
-        if bound.as_ref().is_some_and(|bound| at > *bound) {
-            continue;
+    let bound = bound.map(|(key, upload)| (key.to_vec(), upload));
+    let mut all: Vec<ListEntry> = pages.into_iter().flat_map(|page| page.entries).collect();
+    // This sort finds the pages as sorted runs, and only merges them.
+    all.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+    if let Some((key, upload)) = &bound {
+        all.truncate(all.partition_point(|entry| sort_key(entry) <= (&key[..], *upload)));
+    }
+    let mut entries = Vec::with_capacity(all.len());
+    let mut all = all.into_iter().peekable();
+    while let Some(mut entry) = all.next() {
+        while let Some(other) = all.next_if(|other| sort_key(other) == sort_key(&entry)) {
+            entry = merge_entries(list.table, entry, other)?;
         }
-        let slot = match (entry, slots.remove(&at)) {
-            (ListEntry::Row { value, .. }, Some(EntryState::Row(other))) => {
-                EntryState::Row(merge::merge_encoded(list.table, other, value)?)
-            }
-            (ListEntry::Row { value, .. }, Some(EntryState::Prefix(_)) | None) => {
-                EntryState::Row(value)
-            }
-            (ListEntry::CommonPrefix { witnesses, .. }, other) => {
-                let mut seen = match other {
-                    Some(EntryState::Prefix(seen)) => seen,
-                    Some(EntryState::Row(_)) | None => BTreeMap::new(),
-                };
-                for Witness { shard, mark } in witnesses {
-                    *seen.entry((shard, mark)).or_insert(0) += 1;
-                }
-                EntryState::Prefix(seen)
+        let certain = match &mut entry {
+            ListEntry::Row { value, .. } if is_listable(list.table, value)? => true,
+            ListEntry::Row { .. } => continue,
+            ListEntry::CommonPrefix { witnesses, .. } => {
+                let mut seen = std::mem::take(witnesses);
+                seen.sort_unstable_by_key(|Witness { shard, mark }| (*shard, *mark));
+                seen.chunk_by(Witness::eq).any(|same| same.len() >= need(same[0].shard))
             }
         };
-        slots.insert(at, slot);
-    }
-    let mut entries = Vec::with_capacity(slots.len());
-    for ((key, upload), slot) in slots {
-        match slot {
-            EntryState::Row(value) if is_listable(list.table, &value)? => {
-                entries.push(MergedEntry {
-                    entry: ListEntry::Row { key, upload, value },
-                    certain: true,
-                });
-            }
-            EntryState::Row(_) => {}
-            EntryState::Prefix(seen) => {
-                let certain = seen.into_iter().any(|((shard, _), times)| times >= need(shard));
-                let entry = ListEntry::CommonPrefix { prefix: key, witnesses: Vec::new() };
-                entries.push(MergedEntry { entry, certain });
-            }
-        }
+        entries.push(MergedEntry { entry, certain });
     }
     let next = bound.map(|(key, upload)| match upload {
         Some(upload) => ListStart::AfterUpload(key, upload),
         None => ListStart::After(key),
     });
     Ok(MergedPage { entries, next })
+}
+
+/// Merges two entries with the same sort key. A prefix keeps the witnesses of both.
+fn merge_entries(table: Table, a: ListEntry, b: ListEntry) -> Result<ListEntry, StoreError> {
+    Ok(match (a, b) {
+        (ListEntry::Row { key, upload, value }, ListEntry::Row { value: other, .. }) => {
+            ListEntry::Row { key, upload, value: merge::merge_encoded(table, value, other)? }
+        }
+        (
+            ListEntry::CommonPrefix { prefix, mut witnesses },
+            ListEntry::CommonPrefix { witnesses: others, .. },
+        ) => {
+            witnesses.extend(others);
+            ListEntry::CommonPrefix { prefix, witnesses }
+        }
+        (_, later) => later,
+    })
 }
 
 fn is_listable(table: Table, value: &[u8]) -> Result<bool, StoreError> {

@@ -4,6 +4,7 @@ use mews_base::id::Position;
 use mews_store::{Answer, Guard, Read, table::merge};
 
 use super::{
+    digests::{DigestPlan, expand_digests, find_agreed},
     hedged::hedged_read_of_sets,
     repair::{self, RepairConditions, RepairOutcome},
     restore::{check_intact, is_damaged_row_error, record_damage, restore_rows},
@@ -17,6 +18,9 @@ const ATTEMPTS_MAX: usize = 8;
 /// Asks a read quorum of `position` and merges the answers row by row. If replicas differ, the merged rows are first
 /// written back to a write quorum, so that no later read returns older data. An object row must stand then. If a later
 /// one has replaced it, the read starts again.
+///
+/// For an object, only one replica of the quorum sends its row at first, and the others a digest. If these differ, all
+/// are asked again.
 ///
 /// This requires that a write quorum has everything on which the answers agree, in every layout in force. So for rows
 /// that are written back, enough replicas are asked at once to prove that. Slow replicas are not waited for. This has
@@ -93,7 +97,9 @@ async fn read_and_repair(
         return check_answer(&read, answer?).map(Some);
     }
     let mut old = false;
-    for _ in 0..ATTEMPTS_MAX {
+    let mut plan = DigestPlan::new(view, &read, replicas, need);
+    // The attempt with digests does not count: it fails whenever the replicas differ.
+    for _ in 0..ATTEMPTS_MAX + usize::from(plan.has_digests()) {
         let collected = if old {
             Some(Box::pin(repair::read_collected_counts(cx, view, position)).await)
         } else {
@@ -110,10 +116,17 @@ async fn read_and_repair(
             };
             Box::pin(hedged_read_of_sets(cx, view, asked, &sets, call, failed)).await?
         } else {
-            hedged_read_of_sets(cx, view, asked, &sets, |node| cx.read(node, read.clone()), failed)
-                .await?
+            hedged_read_of_sets(cx, view, asked, &sets, |node| plan.ask(cx, node), failed).await?
         };
-        let (nodes, answers): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+        plan = DigestPlan::without_digests(&read);
+        let (nodes, mut answers): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+        if let Some(agreed) = find_agreed(&answers)
+            && damaged.is_empty()
+            && repair::has_read_quorums(view, position, &nodes)
+        {
+            return check_answer(&read, answers.swap_remove(agreed)).map(Some);
+        }
+        let Some(answers) = expand_digests(answers) else { continue };
         let answers: Vec<Answer> = answers
             .into_iter()
             .map(|answer| check_answer(&read, answer))

@@ -211,7 +211,7 @@ async fn plan_upload_repair(
 }
 
 /// Whether a read quorum of each set in force has answered.
-fn has_read_quorums(view: &View, position: Position, nodes: &[NodeId]) -> bool {
+pub(super) fn has_read_quorums(view: &View, position: Position, nodes: &[NodeId]) -> bool {
     view.ring.write_sets(position).iter().all(|set| set.count_among(nodes) >= set.read_quorum())
 }
 

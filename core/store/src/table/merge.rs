@@ -16,7 +16,7 @@ use super::{
     token::{AdminTokenRow, Scope},
     upload::{IntentRow, ManifestRow, PartRow, UploadRow},
 };
-use crate::{Answer, ObjectReply, Read, Rows, StoreError, Table};
+use crate::{Answer, ObjectReply, Read, Rows, StoreError, Table, is_damaged};
 
 /// A row with a schema and a merge.
 pub trait Row: Serialize + DeserializeOwned + Clone + PartialEq {
@@ -308,6 +308,9 @@ pub fn merge_encoded(table: Table, a: Vec<u8>, b: Vec<u8>) -> Result<Vec<u8>, St
     fn merge_as<R: Row>(a: Vec<u8>, b: &[u8]) -> Result<Vec<u8>, StoreError> {
         let merged: Merged<R> = merge_with_stored(Some(&a), b)?;
         Ok(merged.bytes_to_write.unwrap_or(a))
+    }
+    if a == b && !is_damaged(table, &a) {
+        return Ok(a);
     }
     match table {
         Table::Alias => merge_as::<AliasRow>(a, &b),
