@@ -189,6 +189,8 @@ impl Stress {
             // for the next hourly one, and for the next daily one.
             self.run_until(self.cluster.world.now.after(SYNC_TIME))?;
             self.cluster.skip_time(woke.after(DAY - SYNC_TIME).since(self.cluster.world.now));
+            // The connections have timed out.
+            self.run_until(self.cluster.world.now.after(MINUTE))?;
             self.converge()?;
         }
         self.read_listed_versions()?;
