@@ -391,7 +391,11 @@ fn a_damaged_block_is_counted(binary: &Path) {
     conn.send(format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", daemon.s3()).as_bytes());
     let response = conn.response(false, timeout).expect("an answer begins");
     assert!(response.status == 500 || !response.complete, "{}", response.status);
-    assert_eq!(metric_value(&wait_for_metrics(daemon), "block_corruption_counter"), 1.0);
+    let began = Instant::now();
+    while metric_value(&wait_for_metrics(daemon), "block_corruption_counter") != 1.0 {
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the damaged block is not counted once");
+        std::thread::sleep(Duration::from_millis(100));
+    }
 }
 
 fn a_configured_metrics_token_is_required(binary: &Path) {

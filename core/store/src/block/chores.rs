@@ -11,7 +11,7 @@ use super::{
     dirs::{leaf_number, parse_file_name, parse_folder_name},
     disk::DiskError,
     encoding::{self, BLOCK_MAX},
-    files::{BlockStore, DataFsync, ReferenceCheck, to_peer_error},
+    files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
 };
 
 impl BlockStore {
@@ -101,7 +101,7 @@ impl BlockStore {
     }
 
     fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
-        match self.load(hash) {
+        match self.load_with(hash, OnDamage::Quarantine) {
             Ok(_) => {
                 // The earlier files are obsolete. If one cannot be unlinked now, the next scrub finds it.
                 if let Err(error) = self.unlink_quarantined(hash) {

@@ -99,6 +99,14 @@ pub(super) enum FileState {
     Intact(Payload),
 }
 
+/// What a read does with a damaged file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnDamage {
+    Keep,
+    /// Renames it, with the suffix `.corrupted`.
+    Quarantine,
+}
+
 impl BlockStore {
     /// Opens the data directories: checks their markers, writes them on the first start, and wipes temporary files. The
     /// time does not depend on the number of blocks.
@@ -143,25 +151,34 @@ impl BlockStore {
 
     /// Reads a block and verifies it. The result is in [`BlockEncoding::Plain`].
     ///
-    /// Errors: [`PeerError::Missing`]; [`PeerError::Corrupt`] if every file of it was damaged (they are set aside, with
-    /// the suffix `.corrupted`); [`PeerError::Disk`].
+    /// Errors: [`PeerError::Missing`]; [`PeerError::Corrupt`] if every file of it is damaged; [`PeerError::Disk`].
+    ///
+    /// Damaged files stay. A reader may be cancelled before it queues the repair, and nobody would know of the gap.
     pub fn load(&self, hash: Hash) -> Result<Payload, PeerError> {
-        match self.try_load(hash) {
+        self.load_with(hash, OnDamage::Keep)
+    }
+
+    pub(super) fn load_with(&self, hash: Hash, on_damage: OnDamage) -> Result<Payload, PeerError> {
+        match self.try_load(hash, on_damage) {
             Err(PeerError::Missing | PeerError::Corrupt) if self.restore_orphan(hash)? => {
-                self.try_load(hash)
+                self.try_load(hash, on_damage)
             }
             // A pass may miss a block that is being moved: not yet in the first directory, no longer in the second.
-            Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => self.try_load(hash),
+            Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => self.try_load(hash, on_damage),
             done => done,
         }
     }
 
-    fn try_load(&self, hash: Hash) -> Result<Payload, PeerError> {
+    fn try_load(&self, hash: Hash, on_damage: OnDamage) -> Result<Payload, PeerError> {
         let mut error = PeerError::Missing;
         for (_, form, file) in self.dirs.candidate_paths(hash) {
             match self.read_and_verify(hash, form, &file) {
                 Ok(FileState::Intact(payload)) => return Ok(payload),
                 Ok(FileState::Missing) => {}
+                Ok(FileState::Damaged(reason)) if on_damage == OnDamage::Keep => {
+                    log::error!("{file}: {reason}");
+                    error = PeerError::Corrupt;
+                }
                 Ok(FileState::Damaged(reason)) => {
                     match self.quarantine_damaged(hash, form, &file, &reason) {
                         Some(payload) => return Ok(payload),

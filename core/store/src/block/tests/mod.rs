@@ -119,6 +119,11 @@ fn block_path(disk: &MemDisk, hash: Hash) -> String {
     disk.list_files().into_iter().find(|file| file.contains(&name)).unwrap()
 }
 
+fn assert_is_damaged(files: &BlockStore, hash: Hash) {
+    let report = files.run_chore(&BlockChore::Verify(hash), &no_refs);
+    assert_eq!(report, Ok(ChoreReport::Checked(BlockHealth::Damaged)));
+}
+
 #[test]
 fn damaged_block_file_is_quarantined_and_repaired_by_an_upload() {
     let disk = Arc::new(MemDisk::new());
@@ -129,6 +134,8 @@ fn damaged_block_file_is_quarantined_and_repaired_by_an_upload() {
         let file = block_path(&disk, block.hash());
         disk.damage_file(&file, |bytes| *bytes.last_mut().unwrap() ^= 1);
         assert_eq!(files.load(block.hash()), Err(PeerError::Corrupt));
+        assert_eq!(block_path(&disk, block.hash()), file, "the reader may never queue its repair");
+        assert_is_damaged(&files, block.hash());
         assert_eq!(block_path(&disk, block.hash()), format!("{file}.corrupted"));
         assert_eq!(files.load(block.hash()), Err(PeerError::Missing));
         store_all(&files, std::slice::from_ref(&block));
@@ -156,7 +163,7 @@ fn damaged_file_of_a_pinned_block_is_not_quarantined() {
     let file = block_path(&disk, test_block(0).hash());
     disk.damage_file(&file, |bytes| bytes.clear());
     let pin = files.pin(test_block(0).hash());
-    assert_eq!(files.load(test_block(0).hash()), Err(PeerError::Corrupt));
+    assert_is_damaged(&files, test_block(0).hash());
     assert_eq!(block_path(&disk, test_block(0).hash()), file);
     drop(pin);
 }
@@ -167,7 +174,7 @@ fn reaped_blocks_are_unlinked_unless_pinned_or_referenced() {
     let files = open_one_dir(&disk);
     store_all(&files, &test_blocks(0..4));
     disk.damage_file(&block_path(&disk, test_block(3).hash()), |bytes| bytes.clear());
-    assert_eq!(files.load(test_block(3).hash()), Err(PeerError::Corrupt));
+    assert_is_damaged(&files, test_block(3).hash());
     let pins = [files.pin(test_block(0).hash()), files.pin(test_block(0).hash())];
     let hashes: Vec<Hash> = test_blocks(0..5).iter().map(Payload::hash).collect();
     let counted = |hash: Hash| Ok(hash == test_block(1).hash());
@@ -185,7 +192,7 @@ fn reaped_blocks_are_unlinked_unless_pinned_or_referenced() {
 }
 
 #[test]
-fn load_finds_an_intact_copy_even_if_quarantine_fails() {
+fn check_finds_an_intact_copy_even_if_quarantine_fails() {
     let disk = Arc::new(MemDisk::new());
     store_all(&open_store(&disk, vec![data_dir("a", 1)]), &test_blocks(0..1));
     store_all(&open_store(&disk, vec![data_dir("b", 1)]), &test_blocks(0..1));
@@ -195,10 +202,12 @@ fn load_finds_an_intact_copy_even_if_quarantine_fails() {
     disk.damage_file(&victim("a/blocks/"), |bytes| bytes.clear());
     disk.fail_at_step(disk.steps(), true);
     assert_loads(&files, &test_block(0));
+    let report = files.run_chore(&BlockChore::Verify(test_block(0).hash()), &no_refs);
+    assert_eq!(report, Ok(ChoreReport::Checked(BlockHealth::Sound)));
     disk.kill();
     disk.damage_file(&victim("b/blocks/"), |bytes| bytes.clear());
     disk.fail_at_step(disk.steps(), true);
-    assert_eq!(files.load(test_block(0).hash()), Err(PeerError::Corrupt));
+    assert_is_damaged(&files, test_block(0).hash());
 }
 
 #[test]
