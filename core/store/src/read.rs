@@ -10,7 +10,9 @@ use super::{
     is_damaged, list, recount,
 };
 use crate::table::{
-    self, key,
+    self,
+    block::BlockCountRow,
+    key,
     object::{Content, ObjectRow},
     summary::ObjectSummary,
 };
@@ -64,11 +66,15 @@ pub fn has_block_counts(snapshot: &dyn Snapshot) -> Result<bool, StoreError> {
     snapshot.cursor(Table::BlockCount, &[], None)?.advance()
 }
 
-/// Whether a file of this block came from an acknowledged write, or has been verified: the block is counted, and not
-/// queued to be fetched.
+/// Whether a file of this block came from an acknowledged write, or has been verified: the block has references, and no
+/// fetch of it is queued or has failed.
 pub fn has_accepted_block(snapshot: &dyn Snapshot, block: Hash) -> Result<bool, StoreError> {
-    let has_row = |table| snapshot.get(table, &key::block_count(block)).map(|row| row.is_some());
-    Ok(has_row(Table::BlockCount)? && !has_row(Table::Fetch)?)
+    let row_key = key::block_count(block);
+    let count = read_sound::<BlockCountRow>(snapshot, Table::BlockCount, &row_key)?;
+    let has_row = |table| snapshot.get(table, &row_key).map(|row| row.is_some());
+    Ok(count.is_some_and(|count| count.refs > 0)
+        && !has_row(Table::Fetch)?
+        && !has_row(Table::BlockError)?)
 }
 
 pub(super) fn read_object(
@@ -182,5 +188,28 @@ pub(super) fn read_count<R: DeserializeOwned + Default>(
         Some(value) if is_damaged(table, &value) => Ok(None),
         Some(value) => table::decode(table, &value).map(Some),
         None => Ok(Some(R::default())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Writer, map::MapStore};
+
+    #[test]
+    fn block_is_accepted_only_with_references_and_without_a_pending_fetch() {
+        let (block, row_key) = (Hash([1; 32]), key::block_count(Hash([1; 32])));
+        for (refs, pending, is_accepted) in [
+            (1, None, true),
+            (0, None, false),
+            (1, Some(Table::Fetch), false),
+            (1, Some(Table::BlockError), false),
+        ] {
+            let mut store = MapStore::default();
+            let count = table::encode(&BlockCountRow { refs, ..BlockCountRow::default() });
+            store.put(Table::BlockCount, &row_key, &count).unwrap();
+            pending.into_iter().for_each(|table| store.put(table, &row_key, b"row").unwrap());
+            assert_eq!(has_accepted_block(&store, block), Ok(is_accepted), "{refs}, {pending:?}");
+        }
     }
 }

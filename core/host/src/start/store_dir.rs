@@ -362,9 +362,13 @@ impl StoreDir {
             if !setup.adopt_data {
                 owners.check(db.get_or_init_id(DatabaseId(random_bytes()?)).map_err(failed)?)?;
             }
-            open_files(setup, true)?.rewrite_blocks(&blocks).map_err(|error| {
+            let files = open_files(setup, true)?;
+            files.rewrite_blocks(&blocks).map_err(|error| {
                 StartupError::explained(messages::unwritable_journaled_blocks(&error.to_string()))
             })?;
+            // After a refusal, the operator may bring back the old directory, which needs these blocks, too.
+            let has_single_copy = layouts::has_one_copy(state.load()?.layout.as_deref());
+            check_data_dirs(db, &files, setup, has_single_copy)?;
             log::info!("recovered {} blocks from the journal", blocks.len());
         }
         journal::finish_replay(db, &self.meta, outcome)

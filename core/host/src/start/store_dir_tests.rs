@@ -12,7 +12,7 @@ use mews_core::{
         setup::Setup,
     },
     effect::SnapshotCommand,
-    id::{ClusterId, NodeId},
+    id::{ClusterId, Hash, NodeId},
     node::{Api, StateFile, layouts},
     placement::{history::History, layout::Parameters, trackers::Step},
     store::{Batch, Op, SYNCED_LAYOUT_KEY, Table, key_use},
@@ -409,21 +409,39 @@ fn two_daemons_cannot_share_a_data_directory() {
     assert!(open_node(&setup).is_err());
 }
 
+/// Stores one block durably and defers another, whose hash it returns. `None` if the file system defers no blocks.
+fn leave_block_in_journal(home: &TestHome) -> Option<Hash> {
+    let node = home.open_ok();
+    let blocks = ["durable", "deferred"].map(|text| encode_block(text.into(), None));
+    node.files.store(&blocks[..1]).remove(0).expect("stored");
+    let deferred = node.files.store_or_defer(&blocks[1..], u32::MAX).remove(0).expect("stored")?;
+    let reference = table::block::BlockRefRow::Live { owner: None };
+    let keys = blocks.iter().map(|block| table::key::block_ref(block.hash(), Default::default()));
+    let batch = Batch::new(Timestamp(0), keys.map(|key| Op::merge(key, &reference)).collect());
+    node.db.commit_with_blocks(&[batch], &[deferred]).expect("committed");
+    Some(blocks[1].hash())
+}
+
+#[test]
+fn journal_stays_if_the_start_is_refused_for_a_replaced_disk() {
+    let home = TestHome::new("journaled-replaced");
+    let Some(hash) = leave_block_in_journal(&home) else { return };
+    let (data, new) = (home.0.join(plan::DATA_DIR), home.0.join("new"));
+    fs::remove_dir_all(data.join("blocks")).expect("removed");
+    fs::rename(&data, &new).expect("moved");
+    let mut setup = home.setup();
+    setup.data_dirs[0].path = new.display().to_string();
+    let error = open_node(&setup).err().expect("a block is missing");
+    assert!(error.contains(&data.display().to_string()), "{error}");
+    fs::remove_dir_all(new.join("blocks")).and_then(|()| fs::rename(&new, &data)).expect("moved");
+    assert!(home.open_ok().files.load(hash).is_ok());
+}
+
 #[test]
 fn blocks_in_the_journal_are_written_only_to_the_own_mounted_disk() {
     let (home, other) = (TestHome::new("journaled-block"), TestHome::new("journaled-elsewhere"));
     other.open_ok();
-    let (first, block) = (home.open_ok(), encode_block(b"a block".as_slice().into(), None));
-    let (hash, stored) = (block.hash(), first.files.store_or_defer(&[block], u32::MAX).remove(0));
-    // Not on all file systems.
-    let Some(deferred) = stored.expect("stored") else { return };
-    let reference = table::block::BlockRefRow::Live { owner: None };
-    let op = Op::merge(table::key::block_ref(hash, Default::default()), &reference);
-    first
-        .db
-        .commit_with_blocks(&[Batch::new(Timestamp(0), vec![op])], &[deferred])
-        .expect("committed");
-    drop(first);
+    let Some(hash) = leave_block_in_journal(&home) else { return };
     let (data, unmounted) = (home.0.join(plan::DATA_DIR), other.meta("unmounted"));
     fs::remove_dir_all(data.join("blocks")).expect("removed");
     let error = home.open_with_data_of(&other, false).err().expect("that is another node's");

@@ -66,7 +66,11 @@ impl BlockDir {
             path: dir.path.clone(),
             capacity: dir.capacity.max(1),
             read_only: dir.read_only,
-            has_leaves: has_leaf_folders(disk, &dir.path)?,
+            // The readable part of a failing disk must stay available, and lookups try both kinds of folders.
+            has_leaves: has_leaf_folders(disk, &dir.path).unwrap_or_else(|error| {
+                log::error!("cannot list the folders of data directory {}: {error}", dir.path);
+                true
+            }),
             is_watched: !dir.read_only && disk.watch_file_system(&dir.path)?,
             durable_folders: (0..folders / 64).map(|_| AtomicU64::new(0)).collect(),
             is_failing: AtomicBool::new(false),
