@@ -91,6 +91,11 @@ impl View {
         Err(LevelTooLow { needed: item.level(), obstacle: obstacle.to_owned() })
     }
 
+    /// Whether this node has a role in a layout in force. Only then is it told at once of a deleted key or token.
+    pub fn has_role(&self) -> bool {
+        self.ring.members().contains(&self.node)
+    }
+
     /// Whether a process has surely ended, because its node has started another one.
     pub fn has_ended(&self, process: ProcessId) -> bool {
         let peer = self.peers.get(&process.node).map_or(0, |peer| peer.boot);

@@ -100,14 +100,14 @@ pub(super) async fn verify_token(
     let now = cx.now().wall;
     let keys = vec![(Table::AdminToken, id.as_bytes().to_vec())];
     let own = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
-    match check_token_row(own.as_deref(), &is_proven, name, now) {
-        // This node's copy may be outdated. Ask the others before refusing the request.
-        Err(_) if !quorum::has_single_full_copy(view) && view.ring.version() > 0 => {
-            let others = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
-            check_token_row(others.as_deref(), &is_proven, name, now)
-        }
-        checked => checked,
+    let checked = check_token_row(own.as_deref(), &is_proven, name, now);
+    // This node's copy may be outdated: it may lack a new token, or, without a role, a deletion.
+    let is_trusted = checked.is_ok() && view.has_role();
+    if is_trusted || quorum::has_single_full_copy(view) || view.ring.version() == 0 {
+        return checked;
     }
+    let others = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
+    check_token_row(others.as_deref(), &is_proven, name, now)
 }
 
 /// The id of a token: the text before the dot.

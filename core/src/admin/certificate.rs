@@ -22,7 +22,7 @@ async fn read_inventory(cx: Cx, view: &View) -> Result<Inventory<'_>, AdminError
             "this node gets no certificates by ACME; add [tls.acme] to its configuration file",
         ));
     };
-    if !view.ring.members().contains(&view.node) {
+    if !view.has_role() {
         return Err(AdminError::invalid(
             "a node without a role has no certificates; assign one with `mews layout assign`",
         ));

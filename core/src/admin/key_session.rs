@@ -44,6 +44,11 @@ pub(super) async fn handle_request(
     mut head: RequestHead,
     authorization: Option<Vec<u8>>,
 ) -> Result<Response, S3Error> {
+    if !view.has_role() {
+        let message =
+            "This node has no role in the cluster layout. Use the console of another node.";
+        return Err(S3Error::new(Code::ServiceUnavailable, message));
+    }
     head.headers.push(("host".to_owned(), Bytes::from_static(SIGNED_HOST.as_bytes())));
     head.headers.extend(authorization.map(|value| ("authorization".to_owned(), value.into())));
     let is_about_key = head.method == "GET" && head.target == b"/";

@@ -92,7 +92,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         other => panic!("asked for names, the node answered {other:?}"),
     };
     // A node without a role has no copy of the rows.
-    let has_role = view.ring.members().contains(&view.node);
+    let has_role = view.has_role();
     let result =
         if has_role { Box::pin(order_due(cx, view, authority, &wanted)).await } else { Ok(()) };
     for name in wanted {

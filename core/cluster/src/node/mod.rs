@@ -412,7 +412,7 @@ impl Node {
             Some(RefusalReason::Busy)
         } else if self.view.ring.version() == 0 {
             Some(RefusalReason::NoCluster)
-        } else if !self.view.ring.members().contains(&self.view.node) {
+        } else if !self.view.has_role() {
             Some(RefusalReason::NoRole)
         } else {
             None

@@ -6,7 +6,10 @@ use serde_json::{Value, json};
 
 use crate::{
     s3::{date, sign::RequestSigner},
-    testing::{Reply, Req, cluster::Cluster},
+    testing::{
+        Reply, Req,
+        cluster::{Cluster, build_layout},
+    },
 };
 
 const KEY_ID: &str = "GK0123456789abcdef01234567";
@@ -47,12 +50,16 @@ fn to_console_target(target: &str) -> String {
 }
 
 fn send_to_console(cluster: &mut Cluster, req: Req) -> Reply {
+    send_to_console_of(cluster, 1, req)
+}
+
+fn send_to_console_of(cluster: &mut Cluster, at: usize, req: Req) -> Reply {
     let (head, body, _) = req.host("console").into_head(cluster.now.wall);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let headers: Vec<_> =
         head.headers.iter().map(|(name, value)| (name.as_str(), text(value))).collect();
     let line = format!("{} {}", head.method, to_console_target(&text(&head.target)));
-    cluster.object_request_with(1, &line, "", &body, &headers)
+    cluster.object_request_with(at, &line, "", &body, &headers)
 }
 
 fn sign_request(method: &str, target: &str) -> Req {
@@ -166,4 +173,20 @@ fn session_and_links_end_when_the_key_expires_or_is_deleted() {
     check(&mut cluster, "200");
     cluster.admin(1, &format!("DeleteKey?id={KEY_ID}"), &Value::Null).ok();
     check(&mut cluster, "403 InvalidAccessKeyId");
+}
+
+#[test]
+fn node_without_a_role_accepts_no_deleted_key_or_token() {
+    let (mut cluster, photos) = cluster_with_key();
+    let token = cluster.admin(0, "CreateAdminToken", &json!({ "scope": ["*"] })).ok();
+    let [id, secret] = ["id", "secretToken"].map(|name| token[name].as_str().expect("a text"));
+    cluster.set_layouts(&[&build_layout(2, 2, |_| vec![0, 1])], 2);
+    let read_by_token = |cluster: &mut Cluster| {
+        cluster.object_request(2, &format!("GET {photos}?key=a"), secret, b"").status
+    };
+    assert_eq!(read_by_token(&mut cluster), 200);
+    cluster.admin(0, &format!("DeleteAdminToken?id={id}"), &json!({})).ok();
+    assert_eq!(read_by_token(&mut cluster), 403);
+    let by_key = send_to_console_of(&mut cluster, 2, sign_request("GET", "/photos/a"));
+    assert_eq!(by_key.outcome(), "503 ServiceUnavailable");
 }

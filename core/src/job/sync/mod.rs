@@ -83,7 +83,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if view.recovering && !run.remove_deleted(view.ring.partitions()).await? {
         return Ok(JobOutcome::Failed);
     }
-    if view.ring.members().contains(&view.node) || view.recovering {
+    if view.has_role() || view.recovering {
         run.record_synced(coverage).await?;
     }
     let version = view.ring.version();
