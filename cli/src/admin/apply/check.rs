@@ -119,7 +119,7 @@ impl<'a> ChangeChecker<'a> {
             }
             ApplyChange::Role { id, .. } => {
                 self.named_ids.insert(id);
-                Ok(())
+                self.current.refused_nodes.get(id).cloned().map_or(Ok(()), Err)
             }
             ApplyChange::ImportKey { id, secret_file, .. } => {
                 self.named_ids.insert(id);
@@ -302,6 +302,9 @@ mod tests {
         assert_eq!(find_mistakes(&valid, |_| ()), "");
         let found = find_mistakes(&valid, |state| state.refuses_public_access = true);
         assert!(found.ends_with("allow_public_access = false"), "{found}");
+        let refused = BTreeMap::from([("1f".repeat(32), "it runs 0.1.0".to_owned())]);
+        let found = find_mistakes(&valid, |state| state.refused_nodes = refused.clone());
+        assert!(found.ends_with(": it runs 0.1.0"), "{found}");
         let found = find_mistakes(&valid, |state| state.active_layouts = ACTIVE_MAX);
         assert!(found.starts_with("[layout] 5 layout versions are already active"), "{found}");
     }

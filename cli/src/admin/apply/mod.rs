@@ -58,7 +58,11 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     let prefixes = wanted.buckets.values().filter_map(|bucket| bucket.public.as_ref()?.as_ref());
     bucket::warn_of_odd_prefixes(prefixes.flatten());
     let current = fetch_current_state(client, &wanted)?;
-    let changes = plan::plan_changes(&wanted, &current)?;
+    let changes = plan::plan_changes(&wanted, &current).map_err(|failure| {
+        let (Failure::Usage(reason) | Failure::Unconfirmed(reason) | Failure::Failed(reason)) =
+            failure;
+        refuse_file(vec![reason])
+    })?;
     check::check_changes(&changes, &current, path).map_err(refuse_file)?;
     if !args.diff {
         ChangeApplier::new(&client.with_minimal_responses(), path, &current).apply_all(&changes)?;
@@ -99,6 +103,10 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
     if has_layout {
         let status = find::fetch_status(client)?;
         current.primary_zone_obstacle = check::find_primary_zone_obstacle(&status);
+        let without_role = status.nodes.iter().filter(|node| node.role.is_none());
+        let refused =
+            without_role.filter_map(|node| Some((node.id.clone(), node.refusal.clone()?)));
+        current.refused_nodes = refused.collect();
         current.nodes = find::list_nodes(status);
         let layout = current.layout.insert(client.fetch(Call::GetClusterLayout, &[])?);
         if layout.version == 0 {

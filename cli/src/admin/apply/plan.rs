@@ -37,6 +37,8 @@ pub struct CurrentState {
     pub deleted_key_ids: BTreeSet<String>,
     /// The number of layouts in force. Only known if the file has a layout.
     pub active_layouts: usize,
+    /// Why nodes cannot get their first role, by their IDs.
+    pub refused_nodes: BTreeMap<String, String>,
     /// Empty if the file has no layout.
     pub nodes: Vec<find::NamedItem>,
     /// `None` if the file has no layout.

@@ -111,6 +111,8 @@ fn apply_makes_only_the_missing_changes(binary: &Path) {
     cli.run_ok(&["key", "delete", "MOVEDKEY", "--yes"]);
     cli.expect_err(&diff, 2, "imported as MOVEDKEY: the access key `MOVEDKEY` was deleted");
 
+    fs::write(&path, "[buckets.videos]\nallow.nobody = ['read']\n").expect("written");
+    cli.expect_err(&diff, 2, "refers to the unknown key nobody");
     fs::write(&path, "[buckets.b]\nmax_sise = 1\n").expect("written");
     cli.expect_err(&apply, 2, "cluster.toml: line 2: unknown key max_sise");
 }
