@@ -203,6 +203,11 @@ addEventListener("hashchange", () => {
   else begin();
 });
 addEventListener("signedout", ({ detail }) => isSignedIn() && showLogin(detail));
+// An idle tab sends no request, which would notice the end.
+setInterval(() => {
+  const session = keySession.get();
+  if (session && Date.now() + session.offset >= session.ends) showLogin("The session has ended. Sign in again.");
+}, 60000);
 addEventListener("unhandledrejection", (event) => {
   event.preventDefault();
   failed(event.reason);
