@@ -95,6 +95,23 @@ def follow_single_node_pages(folder, programs):
             follow(home)
 
 
+def follow_operations(folder, programs):
+    page = Page("operations.md")
+    with Network(folder, programs, ["home", "office"]) as (home, _office):
+        home.run("mkdir -p /etc/mews /var/lib/mews; openssl rand -hex 32 > /etc/mews/rpc_secret; chmod 600 /etc/mews/rpc_secret")
+        home.configure(page.take("metadata_dir", "toml"))
+        home.run("mewsd check --config /etc/mews/mews.toml")
+        home.start("mewsd serve --config /etc/mews/mews.toml")
+        home.run("mews --config /etc/mews/mews.toml node id", expect=home.node_id)
+        home.run(page.take("metrics alerts"))
+        snapshot, restore = page.take("meta snapshot").splitlines()
+        home.run(snapshot)
+        home.stop()
+        (name,) = (home.folder / "mews-data/meta/snapshots").iterdir()
+        home.run(restore.replace("SNAPSHOT", name.name))
+    page.assert_all_taken()
+
+
 def configure_node(machine, config):
     """Writes the tutorial's file with this machine's own address."""
     machine.configure(config.replace('rpc_public_addr = "home.', f'rpc_public_addr = "{machine.name}.'))
@@ -189,7 +206,7 @@ def main():
     programs.mkdir()
     (programs / "mewsd").symlink_to(mewsd)
     (programs / "mews").symlink_to(mews)
-    parts = (follow_single_node_pages, follow_tutorial, follow_cluster)
+    parts = (follow_single_node_pages, follow_operations, follow_tutorial, follow_cluster)
     with ThreadPoolExecutor() as pool:
         runs = [pool.submit(follow, work / follow.__name__, programs) for follow in parts]
     if failures := [run.exception() for run in runs if run.exception()]:
