@@ -258,7 +258,7 @@ mod tests {
             ),
             (
                 advise_on("aabb", None, |_| ()),
-                vec!["of 256 partitions work, so listings and large objects fail"],
+                vec!["% of the data is readable, so listings and large objects fail"],
             ),
             (
                 advise_on("aabb", Some("a"), lose_one),

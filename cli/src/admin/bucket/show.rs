@@ -9,7 +9,9 @@ use mews_core::{
 
 use super::{public, site};
 use crate::{
-    admin::value::{format_count, format_time, join_or_dash, labelled_row, or_dash, shorten_id},
+    admin::value::{
+        format_count, format_duration, format_time, join_or_dash, labelled_row, or_dash, shorten_id,
+    },
     page::{Page, to_row},
 };
 
@@ -162,7 +164,9 @@ fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
     };
     let sent = some(&rule.allowed_header, "request headers");
     let read = some(&rule.expose_header, "exposed headers");
-    let max_age = rule.max_age_seconds.map(|seconds| format!("; max age {seconds} s"));
+    let max_age = rule
+        .max_age_seconds
+        .map(|seconds| format!("; max age {}", format_duration(seconds.try_into().unwrap_or(0))));
     format!("{methods} from {origins}{sent}{read}{}", max_age.unwrap_or_default())
 }
 
@@ -313,7 +317,7 @@ tmp (key GK1f)  1234              -        -        2026-11-30T01:02:03Z  -     
             .collect::<Vec<_>>()
             .join(" ");
         for line in [
-            "cors GET, PUT from https://a.example, https://b.example; request headers content-type; exposed headers ETag; max age 600 s",
+            "cors GET, PUT from https://a.example, https://b.example; request headers content-type; exposed headers ETag; max age 10 min",
             "cors GET from any origin",
         ] {
             assert!(text.contains(line), "{text}");

@@ -50,7 +50,8 @@ fn describe_loss(zone: &ZoneResp) -> String {
     } else if readable == 0 {
         "nothing can be read or written".to_owned()
     } else {
-        format!("only {readable} of {all} partitions work, so listings and large objects fail")
+        let percent = (100 * readable / all).max(1);
+        format!("only {percent} % of the data is readable, so listings and large objects fail")
     };
     if zone.has_only_copies { format!("{works}; some data has no copy elsewhere") } else { works }
 }
