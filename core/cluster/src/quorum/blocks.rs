@@ -115,7 +115,11 @@ pub async fn write_references(
 pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Payload, PeerError> {
     let mut sources = view.ring.sources(Position::of_block(hash));
     if let [node] = sources[..] {
-        return cx.load_block(node, hash).await;
+        let loaded = cx.load_block(node, hash).await;
+        if node == view.node && loaded.as_ref().is_err_and(is_block_lost) {
+            queue_block_repair(cx, view, hash).await;
+        }
+        return loaded;
     }
     // A node that is recovering its metadata may well have the file.
     let fetching = sources.contains(&view.node) && view.recovering;

@@ -221,6 +221,21 @@ fn unreferenced_block_is_not_queued_for_repair() {
 }
 
 #[test]
+fn read_of_the_only_copy_records_its_loss() {
+    let mut host = bare_host(6);
+    let block = test_block(1);
+    host.put_data(POSITION, test_id(1), std::slice::from_ref(&block));
+    assert_eq!(host.run(Job::Fetch), JobOutcome::Done);
+    host.damage_block(block.hash());
+    let loaded = host.run_flow(move |cx, view| async move {
+        crate::quorum::load_block(cx, &view, block.hash(), block.len()).await
+    });
+    assert_eq!(loaded, Err(crate::effect::PeerError::Corrupt));
+    assert_eq!(host.run(Job::Fetch), JobOutcome::Done);
+    assert_eq!(host.count(Table::BlockError), 1);
+}
+
+#[test]
 fn single_node_records_lost_blocks_until_they_are_stored_again() {
     let mut host = bare_host(6);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
