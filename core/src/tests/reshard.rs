@@ -359,32 +359,45 @@ fn the_new_shards_are_in_different_partitions() {
     assert_eq!(positions.collect::<std::collections::BTreeSet<_>>().len(), 256);
 }
 
+/// A bucket with a version of "a", and a newer one that has reached only this replica. Returns the replica's node.
+fn cluster_with_failed_write(replica: usize) -> (Cluster, usize) {
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    let mut cluster = outgrown_cluster();
+    expect_success(&mut cluster, Req::put("/bucket?versioning", versioning));
+    put_object(&mut cluster, 0, "a", "old");
+    let mut holders = (0..GATEWAY).filter(|at| cluster.hosts[*at].count(Table::Object) > 0);
+    let holder = holders.nth(replica).expect("three copies");
+    cluster.set_network(|call| {
+        if call.effect.starts_with("Commit") { Delivery::Unreachable } else { Delivery::Answered }
+    });
+    assert_eq!(cluster.send(holder, Req::put("/bucket/a", "newer")).status, 503);
+    cluster.set_network(|_| Delivery::Answered);
+    (cluster, holder)
+}
+
+fn run_until_a_row_is_copied(cluster: &mut Cluster, job: &mut Session) {
+    let count_keys = |cluster: &Cluster| {
+        let rows = cluster.hosts.iter().flat_map(|host| host.store.rows(Table::Object));
+        rows.map(|(key, _)| key).collect::<std::collections::BTreeSet<_>>().len()
+    };
+    let before = count_keys(cluster);
+    while count_keys(cluster) == before && job.step(cluster) {}
+}
+
+#[track_caller]
+fn assert_newest_version_is_current(cluster: &mut Cluster) {
+    let latest =
+        cluster.send(GATEWAY, Req::get("/bucket?versions")).element("Size").map(str::to_owned);
+    let current = get_object(cluster, GATEWAY, "a").map(|body| body.len().to_string());
+    assert_eq!(current.ok(), latest);
+}
+
 #[test]
 fn reshard_keeps_current_version_consistent_after_failed_run() {
-    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    for holder in 0..3 {
-        let mut cluster = outgrown_cluster();
-        expect_success(&mut cluster, Req::put("/bucket?versioning", versioning));
-        put_object(&mut cluster, 0, "a", "old");
-        let mut holders = (0..GATEWAY).filter(|at| cluster.hosts[*at].count(Table::Object) > 0);
-        let holder = holders.nth(holder).expect("three copies");
-        cluster.set_network(|call| {
-            if call.effect.starts_with("Commit") {
-                Delivery::Unreachable
-            } else {
-                Delivery::Answered
-            }
-        });
-        assert_eq!(cluster.send(holder, Req::put("/bucket/a", "newer")).status, 503);
-        cluster.set_network(|_| Delivery::Answered);
-
-        let (mut job, mover) = run_move_until(&mut cluster, in_transit("a"));
-        let count_keys = |cluster: &Cluster| {
-            let rows = cluster.hosts.iter().flat_map(|host| host.store.rows(Table::Object));
-            rows.map(|(key, _)| key).collect::<std::collections::BTreeSet<_>>().len()
-        };
-        // The object row and two versions in the old shard, and the first version in the new one.
-        while count_keys(&cluster) < 4 && job.step(&mut cluster) {}
+    for replica in 0..3 {
+        let (mut cluster, holder) = cluster_with_failed_write(replica);
+        let (mut job, _) = run_move_until(&mut cluster, in_transit("a"));
+        run_until_a_row_is_copied(&mut cluster, &mut job);
         let failed = cluster.hosts[holder].view.node;
         cluster.set_down(&[holder]);
         for at in (0..GATEWAY).filter(|at| *at != holder) {
@@ -394,9 +407,26 @@ fn reshard_keeps_current_version_consistent_after_failed_run() {
         }
         cluster.set_down(&[]);
         finish_move(&mut cluster);
-        let latest =
-            cluster.send(GATEWAY, Req::get("/bucket?versions")).element("Size").map(str::to_owned);
-        let current = get_object(&mut cluster, GATEWAY, "a").map(|body| body.len().to_string());
-        assert_eq!(current.ok(), latest, "on node {holder}, moved by {mover}");
+        assert_newest_version_is_current(&mut cluster);
+    }
+}
+
+#[test]
+fn reshard_keeps_current_version_consistent_beside_a_run_with_another_quorum() {
+    for replica in 0..3 {
+        let (mut cluster, holder) = cluster_with_failed_write(replica);
+        for host in &mut cluster.hosts {
+            // A run that reads a second page notices the other one.
+            host.view_mut().config.resharding.as_mut().unwrap().page_rows = 10;
+        }
+        let (mut first, mover) = run_move_until(&mut cluster, in_transit("a"));
+        cluster.set_down(&[holder]);
+        run_until_a_row_is_copied(&mut cluster, &mut first);
+        cluster.set_down(&[]);
+        let mut second = cluster.begin_job(mover, Job::Reshard);
+        run_until_a_row_is_copied(&mut cluster, &mut second);
+        first.run(&mut cluster);
+        finish_move(&mut cluster);
+        assert_newest_version_is_current(&mut cluster);
     }
 }

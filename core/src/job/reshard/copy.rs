@@ -156,6 +156,9 @@ impl ShardCopier {
     }
 
     /// Versions come before the object rows, whose hooks and jobs rely on them.
+    ///
+    /// But an object row with the newest version comes first. If that is unacknowledged, a concurrent run with another quorum
+    /// may finish the slice, and the version must not stay beside that run's older object row.
     async fn copy_objects(
         &mut self,
         mover: &BucketMove<'_>,
@@ -172,18 +175,22 @@ impl ShardCopier {
         let (mut from, until) = mover.row_range(self.shard, ListKind::Versions, keys);
         // The keys with a deleted version, which their object row may still have.
         let mut unsettled = BTreeSet::new();
+        let mut copied_first = BTreeSet::new();
         while from < until {
             let page = source.read_versions((from, until.clone()), mover.config.page_rows).await?;
             from = page.range.1.clone();
-            let [versions, mut objects] = source.merge_rows(&page)?;
-            objects.retain(|_| from == until);
+            let [versions, objects] = source.merge_rows(&page)?;
+            let (newest, mut objects) = split_off_newest(objects, &versions);
+            copied_first.extend(newest.iter().map(|(row_key, _)| row_key.clone()));
+            objects.retain(|(row_key, _)| from == until && !copied_first.contains(row_key));
             let deleted = versions.iter().filter(|(_, row)| row.content == Content::Deleted);
             unsettled.extend(deleted.filter_map(|(row_key, _)| key::current_of_version(row_key)));
             let inline = versions.iter().chain(&objects).map(|(_, row)| row);
             let inline = inline.filter(|row| matches!(row.content, Content::Inline(_)));
             let payloads =
                 source.read_payloads(&page, &inline.map(|row| row.version).collect()).await?;
-            for rows in versions.chunks(CONCURRENT_ROWS).chain(objects.chunks(CONCURRENT_ROWS)) {
+            let stages = [&newest[..], &versions, &objects];
+            for rows in stages.into_iter().flat_map(|rows| rows.chunks(CONCURRENT_ROWS)) {
                 let copy = |row| self.prepare_object(mover, &source, row, &payloads, &unsettled);
                 let copies =
                     run_concurrently(CONCURRENT_ROWS, rows.iter().map(copy).collect()).await?;
@@ -366,6 +373,19 @@ impl ShardCopier {
         let writes = copies.into_iter().map(|copy| copy.write(mover, before.clone())).collect();
         run_concurrently(CONCURRENT_ROWS, writes).await.map(drop)
     }
+}
+
+/// Separates the object rows that are ordinary writes of one of these versions from the others.
+fn split_off_newest(
+    objects: Vec<KeyedRow>,
+    versions: &[KeyedRow],
+) -> (Vec<KeyedRow>, Vec<KeyedRow>) {
+    let kept = versions.iter().filter(|(_, row)| row.content != Content::Deleted);
+    let kept: BTreeMap<_, _> = kept.map(|(row_key, row)| (row_key, row.version)).collect();
+    objects.into_iter().partition(|(row_key, row)| {
+        let is_kept = |(key, _)| kept.get(&key) == Some(&row.version);
+        !row.is_restored() && row.to_version_row(row_key, false).is_some_and(is_kept)
+    })
 }
 
 /// A page of a block list from a read quorum, or from all replicas before a copy may be incomplete.
