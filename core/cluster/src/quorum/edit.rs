@@ -79,7 +79,7 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
     view: &View,
     row_key: &[u8],
     require_live: impl Fn(Option<R>) -> Result<R, E>,
-    change: impl Fn(&mut R) -> Result<(), E>,
+    mut change: impl FnMut(&mut R) -> Result<(), E>,
 ) -> Result<Option<R>, E> {
     let began = cx.now().mono;
     for attempt in 0..ATTEMPTS_MAX {

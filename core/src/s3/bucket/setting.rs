@@ -141,7 +141,7 @@ pub(crate) async fn edit_bucket(
     edited.map(drop).ok_or_else(S3Error::aborted)
 }
 
-/// Once this returns, every reachable node has the new value.
+/// Once this returns, every reachable node has the new value, or that of a concurrent request.
 pub(super) async fn store_setting<S: Setting>(
     cx: Cx,
     call: &S3Call,
@@ -149,10 +149,16 @@ pub(super) async fn store_setting<S: Setting>(
 ) -> Result<(), S3Error> {
     let (bucket, now) = (call.bucket(), cx.now().wall);
     let live = |row| S::Row::require_live(bucket, row);
+    let mut written_at = None;
     let change = |row: &mut S::Row| {
         S::check(row, &value)?;
         let date = if S::GUARDS_WRITES { row.change_time(now) } else { now };
-        S::field_mut(row).set(value.clone(), date);
+        let field = S::field_mut(row);
+        // A concurrent request that has replaced this value counts as the later one. Otherwise, they would undo each other.
+        if written_at.is_none_or(|written_at| field.at <= written_at) {
+            field.set(value.clone(), date);
+            written_at = Some(field.at);
+        }
         Ok(())
     };
     let key = S::Row::key(bucket, S::NAME);
