@@ -86,9 +86,10 @@ impl Stress {
             match slot.ok_or("the bucket was never made")? {
                 Ok(_) => break,
                 // Of two connections between the same nodes, one is closed, together with its calls in flight. Others break.
-                Err(QuickstartError::Peer(PeerError::Unreachable | PeerError::TimedOut)) => {
-                    has_failed = true;
-                }
+                // A new one is busy until its peer is admitted.
+                Err(QuickstartError::Peer(
+                    PeerError::Unreachable | PeerError::TimedOut | PeerError::Busy,
+                )) => has_failed = true,
                 Err(error) => return Err(error.to_string()),
             }
         }
