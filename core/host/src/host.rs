@@ -15,7 +15,7 @@ use mews_core::{
     id::{Hash, NodeId},
     node::{Api, Node, NodeEffect, NodeEvent},
     rpc::{self, Call, ExpectedReply, Origin},
-    store::{Answer, Outcome, Read, redb::Db},
+    store::{Answer, Outcome, Read, digest::FULL_COPY_TABLES, redb::Db},
     task::Task,
     time::Now,
     wire::Identity,
@@ -166,8 +166,9 @@ impl<R: Runtime> Host<R> {
 
     /// Answers reads that take microseconds immediately; `None` for others.
     pub fn try_read_inline(&self, at: NodeId, read: &Read) -> Option<Result<Answer, PeerError>> {
-        let is_object = matches!(read, Read::Object { .. } | Read::ObjectDigest(_));
-        let is_slow = || is_object && self.page_cache_misses.are_recent();
+        // Keys and buckets are few, and stay in memory.
+        let is_cached = matches!(read, Read::Get(keys) if keys.iter().all(|(table, _)| FULL_COPY_TABLES.contains(table)));
+        let is_slow = || !is_cached && self.page_cache_misses.are_recent();
         (at == self.id && read.is_point_read() && !is_slow()).then(|| rows::read(&self.db, read))
     }
 
