@@ -97,7 +97,7 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
 ];
 
 /// The release that has introduced each level, from level 1 on.
-const RELEASES: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 /// Something that nodes send, store or offer, and that an earlier release may lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ pub struct Level(pub u8);
 
 impl Level {
     /// The level of this release.
-    pub const CURRENT: Self = Self(3);
+    pub const CURRENT: Self = Self(4);
 
     /// The lowest level of a node that this release works with.
     pub const OLDEST_PEER: Self = Self(2);

@@ -5,6 +5,7 @@
 //! | 1 | have no checksum |
 //! | 2 | have one if they were written since format 1, except for a few rows of [`Table::Meta`] |
 //! | 3 | all have one |
+//! | 4 | as in format 3. [`Table::Meta`] has rows that 0.3.0 would ignore, and so delete data that they protect |
 //!
 //! A database of an earlier format is opened only to replay its journal and to take a snapshot. Then it is
 //! [migrated](super::migration).
@@ -23,7 +24,10 @@ pub struct Format(pub u32);
 
 impl Format {
     /// The format of this release.
-    pub const CURRENT: Self = Self(3);
+    pub const CURRENT: Self = Self(4);
+
+    /// The first format in which every value has a checksum.
+    pub(super) const WITH_CHECKSUMS: Self = Self(3);
 
     /// Reads the marker. It has no checksum in any format, so that every release can read it.
     pub(crate) fn read(meta: &impl ReadableTable<RawBytes, RawBytes>) -> Result<Self, OpenError> {
@@ -50,9 +54,9 @@ impl Format {
         self >= Self(2)
     }
 
-    /// A value as it is stored. Both earlier formats allow values without a checksum.
+    /// A value as it is stored. Formats 1 and 2 allow values without a checksum.
     pub(super) fn encode_value(self, row_key: &[u8], value: &[u8]) -> Vec<u8> {
-        if self == Self::CURRENT {
+        if self >= Self::WITH_CHECKSUMS {
             checksum::append_checksum(row_key, value)
         } else {
             value.to_vec()
@@ -68,7 +72,7 @@ impl Format {
     ) -> Option<&'v [u8]> {
         checksum::verify_checksum(row_key, stored).or_else(|| {
             let is_sound =
-                self < Self::CURRENT && migration::is_legacy_value(table, row_key, stored);
+                self < Self::WITH_CHECKSUMS && migration::is_legacy_value(table, row_key, stored);
             is_sound.then_some(stored)
         })
     }

@@ -1,4 +1,5 @@
-//! Converts a database of format 1 or 2: every sound value gets its checksum.
+//! Converts a database of an earlier format. Format 3 only gets a new marker. In formats 1 and 2, every sound value gets
+//! its checksum.
 //!
 //! The first transaction changes the marker, so that earlier releases refuse the database from then on. Each further
 //! one converts a chunk of rows, and records where the next one begins. So a start continues an interrupted migration.
@@ -205,12 +206,17 @@ impl Db {
     /// After an error, the database cannot be used. Opening it again continues the migration, if that has begun.
     pub fn migrate(&mut self, snapshot: Timestamp) -> Result<(), OpenError> {
         let transaction = self.begin_durable()?;
-        self.format = Format::CURRENT;
+        let earlier = std::mem::replace(&mut self.format, Format::CURRENT);
         self.format.write_marker(&transaction)?;
         let row_key = key::upgrade_snapshot(snapshot);
         self.format.put_meta(&transaction, &row_key, &table::encode(&()))?;
-        let first = MigrationRow { table: Table::Meta, from: Vec::new() };
-        self.convert_chunk(transaction, &first, false)?;
+        if earlier >= Format::WITH_CHECKSUMS {
+            transaction.commit()?;
+            self.drop_shared_snapshot();
+        } else {
+            let first = MigrationRow { table: Table::Meta, from: Vec::new() };
+            self.convert_chunk(transaction, &first, false)?;
+        }
         self.finish_migration()
     }
 
