@@ -187,7 +187,7 @@
 // Tests that match one variant mean all others, including future ones.
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
-pub use mews_cluster::{acme, effect, flow, node, placement, quorum, rpc, task, view};
+pub use mews_cluster::{acme, effect, flow, node, placement, problem, quorum, rpc, task, view};
 pub use mews_http as http;
 pub use mews_store as store;
 pub use mews_store::{block, table};

@@ -11,6 +11,7 @@ pub mod flow;
 pub mod job;
 pub mod node;
 pub mod placement;
+pub mod problem;
 pub mod quorum;
 pub mod rpc;
 pub mod task;

@@ -159,6 +159,8 @@ pub fn describe_status(status: &GetClusterStatusResponse) -> Vec<Advice> {
         .chain(describe_upgrade(status))
         .chain(nodes);
     let all = all.chain(describe_certificates(status)).chain(failing).chain(stalled);
+    let problems = status.problems.iter().map(|it| warning(it.text()));
+    let all = all.chain(problems);
     let names = NodeNames::from_answer(status);
     all.map(|advice| Advice { text: names.replace_ids(&advice.text), ..advice }).collect()
 }
@@ -302,20 +304,11 @@ fn describe_node(node: &NodeResp) -> Vec<Advice> {
             "{name} is fetching missing rows; meanwhile, other replicas serve them."
         )));
     }
-    let rows = node.unconfirmed_rows;
-    if rows > 0 {
-        all.push(warning(format!(
-            "{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since. See \"A node that was cut off\" in core/docs/cluster.md."
-        )));
-    }
     let damaged = node.damaged_rows;
     if damaged > 0 {
         all.push(warning(format!(
             "{name} has {damaged} damaged rows without a replica; their objects are unreadable. Find them in its log. Upload them again or restore a snapshot, then run `mews repair tables --node {name}`."
         )));
-    }
-    for problem in &node.problems {
-        all.push(warning(format!("{name}: {}", problem.text)));
     }
     all.extend(describe_keys(node).map(warning));
     all.extend(describe_blocks(node));

@@ -7,6 +7,7 @@ use super::{
     api::{self, NodeRequest},
     error::AdminError,
     layout::describe_wait,
+    node_names::NodeNames,
     zones,
 };
 use crate::{
@@ -15,11 +16,11 @@ use crate::{
     node::{
         Contact,
         control::{Command, Report},
-        gossip::Space,
+        gossip::{NoticeKind, Space},
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
     placement::{explain::BinarySize, layout::Role},
-    s3::access::policy::denials,
+    s3::{access::policy::denials, date},
     task::{Cx, Reason},
     view::{Consistency, View},
 };
@@ -121,9 +122,30 @@ pub(super) fn get_status(view: &View, status: &Status) -> api::GetClusterStatusR
         nodes: nodes.collect(),
         jobs: jobs.collect(),
         advice: Vec::new(),
+        problems: describe_problems(status),
     };
     answer.advice = advice::describe_status(&answer);
     answer
+}
+
+fn describe_problems(status: &Status) -> Vec<api::ProblemResp> {
+    let names = NodeNames::from_status(status);
+    let problems = status.list_problems().into_iter().map(|problem| {
+        let (kind, name) = problem.subject.describe();
+        api::ProblemResp {
+            severity: api::ProblemSeverity(problem.severity.name().to_owned()),
+            subject: api::ProblemSubject {
+                kind: kind.to_owned(),
+                node: problem.node.map(|node| node.to_string()),
+                name: name.map(str::to_owned),
+            },
+            since: date::to_iso8601(problem.since.unwrap_or(status.now.wall)),
+            seen: names.replace_ids(&problem.seen),
+            advice: names.replace_ids(&problem.advice),
+            code: problem.code,
+        }
+    });
+    problems.collect()
 }
 
 fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> api::NodeResp {
@@ -167,12 +189,11 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
         lag_bytes: status.count_lag_bytes(node),
         catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
         problems: node
-            .notices
             .problems
             .iter()
-            .map(|(problem, text)| api::NodeProblem {
-                kind: problem.name().to_owned(),
-                text: text.clone(),
+            .map(|problem| api::NodeProblem {
+                kind: NoticeKind::of(problem).map_or(&*problem.code, |kind| kind.name()).to_owned(),
+                text: problem.text(),
             })
             .collect(),
         certificate: node.certificate.as_ref().map(|certificate| api::CertificateResp {

@@ -10,9 +10,10 @@ use super::{
 use crate::{
     id::NodeId,
     node::{
-        gossip::{Problem, Space},
+        gossip::Space,
         status::{NodeStatus, Status},
     },
+    problem::{Severity, code},
     view::Consistency,
 };
 
@@ -80,12 +81,10 @@ pub(super) fn compute_health(status: &Status, mode: Consistency) -> api::GetClus
             history.role(node.id).is_some() && !status.list_missing_keys(node).is_empty();
         lacks_key
             || node.damaged_rows > 0
-            || node.notices.problems.contains_key(&Problem::Unreadable)
+            || node.problems.iter().any(|problem| problem.is(code::UNREADABLE_OBJECTS))
     };
     let unreadable = up().filter(cannot_read).count();
-    let has_problems = |node: &&NodeStatus| {
-        cannot_read(node) || node.unconfirmed_rows > 0 || !node.notices.problems.is_empty()
-    };
+    let has_problems = |node: &&NodeStatus| cannot_read(node) || node.needs_operator();
     let with_problems = up().filter(has_problems).count();
     // Until a node has counted its blocks under a later layout, it does not know what it lacks.
     let has_moved = storage.len() > 1 && history.version() > 1;
@@ -102,6 +101,9 @@ pub(super) fn compute_health(status: &Status, mode: Consistency) -> api::GetClus
         || unwritable > 0
         || failed_requests > 0
         || with_problems > 0
+        || status.list_problems().iter().any(|problem| {
+            problem.severity >= Severity::Error && problem.node.is_none_or(|id| status.is_up(id))
+        })
         || lagging > 0
     {
         "degraded"

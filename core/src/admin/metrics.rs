@@ -1,5 +1,7 @@
 //! `GET /metrics`: the counters of this node, and the current state of the node and the cluster.
 
+use std::collections::BTreeMap;
+
 use crate::{
     job::events,
     metrics::{
@@ -9,6 +11,7 @@ use crate::{
     },
     node::status::{NodeStatus, Status},
     placement::history::History,
+    problem::code,
     quorum,
     store::{Read, Table},
     task::Cx,
@@ -46,6 +49,7 @@ pub(super) fn format_page(
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
     write_node(&mut page, view, status);
     write_health(&mut page, view, status);
+    write_problems(&mut page, status);
     write_members(&mut page, status);
     write_layout(&mut page, view, status);
     let s3 = [&family::API_S3_REQUESTS, &family::API_S3_ERRORS, &family::API_S3_DURATION];
@@ -118,6 +122,19 @@ fn write_health(page: &mut MetricsPage, view: &View, status: &Status) {
     }
     let expires_soon = certificate.is_some_and(|certificate| certificate.needs_attention(now));
     page.flag(&family::CERTIFICATE_EXPIRES_SOON, &[], expires_soon);
+}
+
+/// Each code of this release has a sample, so that an alert sees its problem end.
+fn write_problems(page: &mut MetricsPage, status: &Status) {
+    let problems = status.list_problems();
+    let mut counts: BTreeMap<_, u64> =
+        code::ALL.iter().map(|code| ((code.name, code.severity), 0)).collect();
+    for problem in &problems {
+        *counts.entry((&problem.code, problem.severity)).or_default() += 1;
+    }
+    for ((code, severity), count) in counts {
+        page.sample(&family::PROBLEMS, &[code, severity.name()], count);
+    }
 }
 
 /// The labels of a node with a role: id, zone, capacity, and whether it is a gateway.

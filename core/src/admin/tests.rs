@@ -155,11 +155,12 @@ fn single_node_status_has_the_expected_json() {
         "waitingFor": [],
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
-        "level": { "current": 3, "supported": 3, "release": "0.3.0", "waitingFor": [] },
+        "level": { "current": 4, "supported": 4, "release": "0.4.0", "waitingFor": [] },
         "copies": 1, "staged": null, "lines": [], "relayed": [],
         "zones": [zone],
         "nodes": [only_node],
         "jobs": [],
+        "problems": [],
         "advice": [
             { "isWarning": false, "text": "Layout version 1." },
             { "isWarning": false, "text": "The missing blocks of 1111111111111111 are not known yet." },

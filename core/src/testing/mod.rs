@@ -72,6 +72,8 @@ pub struct Host {
     pub authority: TestAuthority,
     /// The last report of `Job::Watch`.
     pub watch_report: Option<crate::node::WatchReport>,
+    /// The problems that other jobs have reported.
+    pub problems: Vec<crate::problem::Problem>,
     pub seed: Seed,
     lookups: LookupLimiter,
     pacer: Pacer,
@@ -130,6 +132,7 @@ impl Host {
             faults: Faults::default(),
             authority: TestAuthority::default(),
             watch_report: None,
+            problems: Vec::new(),
             seed,
             lookups: LookupLimiter::default(),
             pacer: Pacer::new(Instant(0)),

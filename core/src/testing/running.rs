@@ -292,6 +292,12 @@ impl Host {
     }
 
     #[allow(clippy::wildcard_enum_match_arm)]
+    /// The text of a problem that a job has reported.
+    pub fn find_problem(&self, code: crate::problem::Code) -> Option<String> {
+        let watched = self.watch_report.iter().flat_map(|report| &report.problems);
+        Some(watched.chain(&self.problems).find(|problem| problem.is(code))?.text())
+    }
+
     fn handle_control(&mut self, command: Command) -> Report {
         let now = self.now.mono;
         match command {
@@ -319,6 +325,11 @@ impl Host {
             Command::Watched(watched) => {
                 self.view_mut().trusted_clock = Some(watched.trusted_clock);
                 self.watch_report = Some(watched);
+                Report::Done
+            }
+            Command::Problems(code, problems) => {
+                self.problems.retain(|problem| !problem.is(code));
+                self.problems.extend(problems);
                 Report::Done
             }
             Command::Rest(ask) => {

@@ -70,6 +70,7 @@ families! {
     CLUSTER_PARTITIONS_ALL_OK = "cluster_partitions_all_ok" Gauge [] "Partitions with all nodes connected.";
     CLUSTER_WRITABLE = "mews_cluster_writable" Gauge [] "1 if all partitions have a write quorum of storage nodes with free disk space.";
     NODES_WITH_PROBLEMS = "mews_nodes_with_problems" Gauge [] "Nodes that need their operator: known loss, unreadable objects, a missing encryption key, rows that are held back, a jump of the clock, no free inodes.";
+    PROBLEMS = "mews_problems" Gauge ["code", "severity"] "Problems of the cluster that this node knows of, as in `mews status`.";
     UNWRITABLE_DIRECTORIES = "mews_unwritable_directories" Gauge [] "Directories of this node on a read-only or failing disk.";
     CERTIFICATE_EXPIRY = "mews_certificate_expiry_seconds" Gauge [] "Time until the first TLS certificate of this node expires. 0 if it has expired. Absent without TLS.";
     CERTIFICATE_EXPIRES_SOON = "mews_certificate_expires_soon" Gauge [] "1 if a TLS certificate of this node expires within 14 days, or within the last 7 % of its life if that is shorter, or if it is missing.";

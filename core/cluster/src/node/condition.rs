@@ -6,24 +6,28 @@ use mews_base::time::Now;
 
 use super::{
     Node,
-    gossip::{DiskReport, Notices, Problem},
+    gossip::{DiskReport, Notices},
     pace::Waits,
     publish::CLOCK_CHANGE_MIN,
 };
-use crate::view::{PeerClock, View};
+use crate::{
+    job::Job,
+    problem::{Problem, Subject, code},
+    view::{PeerClock, View},
+};
 
 /// The result of [`Job::Watch`](crate::job::Job::Watch).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchReport {
-    /// Excludes the node's lag and the state of its disks, which the job does not know.
+    /// Excludes the node's lag, which the job does not know.
     pub notices: Notices,
+    /// Replace those of the last report.
+    pub problems: Vec<Problem>,
     /// The number of rows that are held back, because they may have been deleted.
     pub held_rows: u64,
     /// See [`View::trusted_clock`].
     pub trusted_clock: PeerClock,
 }
-
-const NO_INODES_MESSAGE: &str = "A disk has no free inodes, so it takes no more blocks; see `df -i`. Delete objects or other files, or add a disk.";
 
 /// How long the last failed request stays visible.
 const FAILURE_RESET_DELAY: Duration = Duration::from_secs(60);
@@ -48,18 +52,22 @@ impl Node {
         if now.mono >= self.failed_at.after(FAILURE_RESET_DELAY) {
             info.condition.failed = 0;
         }
-        info.notices.problems.remove(&Problem::Inodes);
-        if disks.lacks_inodes {
-            info.notices.problems.insert(Problem::Inodes, NO_INODES_MESSAGE.to_owned());
-        }
+        let no_inodes = disks.lacks_inodes.then(|| {
+            code::NO_INODES.report(
+                Subject::Disk(String::new()),
+                "A disk has no free inodes, so it takes no more blocks; see `df -i`.",
+                "Delete objects or other files, or add a disk.",
+            )
+        });
+        self.set_problems(now, code::NO_INODES, no_inodes);
     }
 
-    pub(super) fn record_watch_report(&mut self, report: WatchReport) {
-        let WatchReport { mut notices, held_rows, trusted_clock } = report;
+    pub(super) fn record_watch_report(&mut self, now: Now, report: WatchReport) {
+        let WatchReport { mut notices, problems, held_rows, trusted_clock } = report;
         let before = &mut self.membership.info.notices;
         notices.may_lack_writes = before.may_lack_writes;
-        notices.problems.extend(before.problems.remove_entry(&Problem::Inodes));
         *before = notices;
+        self.replace_problems(now, Job::Watch.name(), problems);
         self.set_unconfirmed_rows((self.unconfirmed_rows.0, held_rows));
         if self
             .view

@@ -25,6 +25,7 @@ use crate::{
         history::{ApplyError, Draft, History, StageError},
         layout::{Parameters, ParametersChange, Role},
     },
+    problem::{Code, Problem},
     rpc::Origin,
     view::{Config, Tuning, View},
 };
@@ -100,6 +101,8 @@ pub enum Command {
     Certificate(Option<CertificateInfo>),
     /// Show these findings in the status → [`Report::Done`].
     Watched(WatchReport),
+    /// Replace this node's problems of this code → [`Report::Done`].
+    Problems(Code, Vec<Problem>),
     /// Give a client's request the newest view → [`Report::Renewed`]. From now on, the request only reads an object's
     /// data, which is immutable, and writes nothing. So no new layout has to wait for its end.
     Renew(Origin),
@@ -205,7 +208,8 @@ impl Node {
             }
             Command::SettleCertificate(name) => self.end_certificate_wait(&name),
             Command::Certificate(info) => self.report_certificate(now, info),
-            Command::Watched(watched) => self.record_watch_report(watched),
+            Command::Watched(watched) => self.record_watch_report(now, watched),
+            Command::Problems(code, problems) => self.set_problems(now, code, problems),
             Command::Renew(origin) => {
                 let origin = self.renew_origin(now, origin);
                 return Ok(Report::Renewed(Arc::clone(&self.view), origin));

@@ -10,7 +10,11 @@ use mews_base::{
 use mews_store::block::disk;
 use serde::{Deserialize, Serialize};
 
-use crate::{acme::Validity, cbor::is_default};
+use crate::{
+    acme::Validity,
+    cbor::is_default,
+    problem::{Code, Problem, Subject, code},
+};
 
 /// One side of a gossip exchange. The payload contains the sender's layout history if the receiver lacks part of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +104,9 @@ pub struct NodeInfo {
     /// Not sent to nodes below level 3.
     #[serde(rename = "x", default, skip_serializing_if = "is_default")]
     pub network: Network,
+    /// The problems that it has detected itself. Not sent to nodes below level 4.
+    #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
 }
 
 /// A node's place in the network.
@@ -139,9 +146,9 @@ pub struct Line {
 /// A node's findings about its own data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notices {
-    /// Each with sentences that say what is wrong and what to do.
+    /// In place of [`NodeInfo::problems`], from and to nodes of level 3: what is wrong, and what to do.
     #[serde(rename = "p", default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub problems: BTreeMap<Problem, String>,
+    pub problems: BTreeMap<NoticeKind, String>,
     /// The IDs of the encryption keys that its objects and uploads need.
     #[serde(rename = "k", default, skip_serializing_if = "Vec::is_empty")]
     pub keys_in_use: Vec<u64>,
@@ -153,9 +160,9 @@ pub struct Notices {
     pub may_lack_writes: bool,
 }
 
-/// A problem of a node that does not end by itself.
+/// The problems that level 3 knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Problem {
+pub enum NoticeKind {
     /// Acknowledged writes are lost, or may be.
     #[serde(rename = "l")]
     Loss,
@@ -170,7 +177,22 @@ pub enum Problem {
     Inodes,
 }
 
-impl Problem {
+impl NoticeKind {
+    /// The kind of a problem, if level 3 knows it.
+    pub fn of(problem: &Problem) -> Option<Self> {
+        let kinds = [Self::Loss, Self::Unreadable, Self::Clock, Self::Inodes];
+        kinds.into_iter().find(|kind| problem.is(kind.code()))
+    }
+
+    fn code(self) -> Code {
+        match self {
+            Self::Loss => code::DATA_LOSS,
+            Self::Unreadable => code::UNREADABLE_OBJECTS,
+            Self::Clock => code::CLOCK_JUMP,
+            Self::Inodes => code::NO_INODES,
+        }
+    }
+
     /// The name in the Admin API.
     pub fn name(self) -> &'static str {
         match self {
@@ -183,6 +205,20 @@ impl Problem {
 }
 
 impl NodeInfo {
+    /// Its problems, whichever level it has.
+    pub(super) fn list_problems(&self) -> Vec<Problem> {
+        let notices = self.notices.problems.iter();
+        let notices = notices.map(|(kind, text)| kind.code().report(Subject::Node, text, ""));
+        self.problems.iter().cloned().chain(notices).collect()
+    }
+
+    /// Replaces its problems by those that level 3 knows.
+    pub(super) fn downgrade_problems(&mut self) {
+        let problems = self.problems.drain(..);
+        let known = problems.filter_map(|it| Some((NoticeKind::of(&it)?, it.text())));
+        self.notices.problems = known.collect();
+    }
+
     /// The level of a node that speaks only protocol 1.
     pub(super) fn level_of_protocol_1(&self) -> Level {
         if self.handed_over.is_some() { Level(2) } else { Level(1) }

@@ -16,6 +16,7 @@ mod membership;
 pub mod metrics_history;
 pub mod pace;
 mod peers;
+mod problems;
 mod publish;
 mod ready;
 mod schedule;
@@ -60,6 +61,7 @@ use lookups::LookupLimiter;
 use membership::{Membership, ReceivedGossip};
 use metrics_history::MetricsHistory;
 use pace::Pacer;
+use problems::Problems;
 use schedule::Schedule;
 use upgrade::Upgrade;
 use uplink::Uplink;
@@ -183,6 +185,7 @@ pub struct Node {
     unconfirmed_rows: (u64, u64),
     running_jobs: BTreeMap<EffectId, RunningJob>,
     certificates: Certificates,
+    problems: Problems,
     /// The time of the last failed client request.
     failed_at: Instant,
     effects: Effects,
@@ -239,6 +242,7 @@ impl Node {
             unconfirmed_rows: (0, 0),
             running_jobs: BTreeMap::new(),
             certificates: Certificates::default(),
+            problems: Problems::default(),
             failed_at: now.mono,
             effects: Effects::default(),
         };
@@ -468,6 +472,7 @@ impl Node {
         self.cancel_stale_jobs(now);
         self.start_sync_early(now);
         self.start_due_jobs(now);
+        self.track_problems_if_due(now);
     }
 
     /// Delivers the answer to an effect. Then drain [`Node::poll_effect`].

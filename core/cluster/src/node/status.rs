@@ -1,6 +1,10 @@
 //! The status of a node, and of the cluster as seen by it.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use mews_base::{
     id::NodeId,
@@ -18,6 +22,8 @@ use super::{
 use crate::{
     job::Job,
     placement::{history::History, layout::Parameters},
+    problem::{Problem, ProblemKey, Severity},
+    view::Consistency,
 };
 
 /// The cluster as the queried node sees it.
@@ -46,6 +52,10 @@ pub struct Status {
     pub requests: usize,
     /// Other nodes' requests in flight.
     pub peer_requests: usize,
+    /// The queried node's mode.
+    pub consistency: Consistency,
+    /// When the queried node first saw each problem; see [`Status::list_problems`].
+    pub first_seen: BTreeMap<ProblemKey, Timestamp>,
     /// The time of this status.
     pub now: Now,
 }
@@ -215,6 +225,8 @@ pub struct NodeStatus {
     pub encryption_keys: Vec<u64>,
     pub notices: Notices,
     pub network: Network,
+    /// The problems that it has detected itself. [`Status::list_problems`] has all.
+    pub problems: Vec<Problem>,
 }
 
 impl NodeStatus {
@@ -240,8 +252,15 @@ impl NodeStatus {
             encryption_keys: info.encryption_keys.clone(),
             notices: info.notices.clone(),
             network: info.network.clone(),
+            problems: info.list_problems(),
             ..Self::default()
         }
+    }
+
+    /// Whether it holds rows back, or reports a problem that degrades the cluster.
+    pub fn needs_operator(&self) -> bool {
+        let degrades = |problem: &Problem| problem.severity >= Severity::Error;
+        self.unconfirmed_rows > 0 || self.problems.iter().any(degrades)
     }
 
     pub(super) fn name(&self) -> String {
@@ -350,6 +369,8 @@ impl Node {
             pace: self.pacer.status(self.view.config.tuning.pace),
             requests: self.requests,
             peer_requests: self.peer_requests,
+            consistency: self.view.config.consistency,
+            first_seen: self.problems.list_first_seen(now),
             now,
         };
         status.obstacles = self.upgrade.find_obstacles(&status);

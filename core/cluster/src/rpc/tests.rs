@@ -49,6 +49,7 @@ fn sample_gossip() -> Gossip {
             encryption_keys: Vec::new(),
             notices: Default::default(),
             network: Default::default(),
+            problems: Vec::new(),
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),

@@ -58,11 +58,7 @@ impl Stress {
             let status = self.cluster.hosts[self.members[0]]
                 .status(&self.cluster.world)
                 .ok_or("a host is down")?;
-            if status
-                .nodes
-                .iter()
-                .any(|node| node.unconfirmed_rows > 0 || !node.notices.problems.is_empty())
-            {
+            if status.nodes.iter().any(|node| node.needs_operator()) {
                 return Ok(());
             }
             // The only file of an unacknowledged write may be lost with a disk. Its data is dropped after a day.

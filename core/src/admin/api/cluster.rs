@@ -23,6 +23,45 @@ pub struct GetClusterStatusResponse {
     pub nodes: Vec<NodeResp>,
     pub jobs: Vec<JobResp>,
     pub advice: Vec<Advice>,
+    /// Everything that needs attention, the most severe first. `advice` has each as a warning.
+    pub problems: Vec<ProblemResp>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Problem")]
+pub struct ProblemResp {
+    /// The kind of problem. Codes never change; later releases add more.
+    pub code: String,
+    pub severity: ProblemSeverity,
+    pub subject: ProblemSubject,
+    /// When it began, or when a running node first saw it.
+    #[schemars(extend("format" = "date-time"))]
+    pub since: String,
+    /// What was seen.
+    pub seen: String,
+    /// What to do.
+    pub advice: String,
+}
+
+impl ProblemResp {
+    /// What was seen, then what to do.
+    pub fn text(&self) -> String {
+        format!("{} {}", self.seen, self.advice).trim_end().to_owned()
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("enum" = ["warning", "error", "critical"]))]
+pub struct ProblemSeverity(pub String);
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ProblemSubject {
+    #[schemars(extend("enum" = ["cluster", "node", "disk", "bucket", "job"]))]
+    pub kind: String,
+    /// The ID of the node that has the problem, or has reported it.
+    pub node: Option<String>,
+    /// The name of the disk, the bucket or the job.
+    pub name: Option<String>,
 }
 
 /// Changes of the layout that are not applied yet.

@@ -1,7 +1,7 @@
 //! Jobs that delete by age go by the clocks of a majority.
 
 use super::*;
-use crate::{node::gossip::Problem, testing::Req};
+use crate::{problem::code, testing::Req};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const STALLED: JobOutcome = JobOutcome::Stalled(NO_AGREED_TIME);
@@ -86,7 +86,7 @@ fn node_after_a_jump() -> Cluster {
 
 fn read_clock_problem(cluster: &mut Cluster) -> Option<String> {
     assert_eq!(cluster.run(0, Job::Watch), JobOutcome::Done);
-    cluster.hosts[0].watch_report.as_mut()?.notices.problems.remove(&Problem::Clock)
+    cluster.hosts[0].find_problem(code::CLOCK_JUMP)
 }
 
 #[test]

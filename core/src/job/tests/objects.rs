@@ -4,7 +4,7 @@ use super::{
     repair::{finish_repairs, run_repair},
     *,
 };
-use crate::{job::repair::Repair, node::gossip::Problem, testing::Req};
+use crate::{job::repair::Repair, problem::code, testing::Req};
 
 const ENABLE_VERSIONING: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -27,7 +27,7 @@ fn lose_rows(cluster: &mut Cluster, table: Table, is_lost: impl Fn(&[u8], &[u8])
 fn list_unreadable(cluster: &mut Cluster) -> Vec<String> {
     let find = |at| {
         assert_eq!(cluster.run(at, Job::Watch), JobOutcome::Done);
-        cluster.hosts[at].watch_report.as_mut()?.notices.problems.remove(&Problem::Unreadable)
+        cluster.hosts[at].find_problem(code::UNREADABLE_OBJECTS)
     };
     (0..3).filter_map(find).collect()
 }

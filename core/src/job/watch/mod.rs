@@ -9,11 +9,8 @@ use super::{
 };
 use crate::{
     effect::PeerError,
-    node::{
-        WatchReport,
-        control::Command,
-        gossip::{Notices, Problem},
-    },
+    node::{WatchReport, control::Command, gossip::Notices},
+    problem::{Subject, code},
     s3::date,
     store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use},
     task::Cx,
@@ -31,6 +28,12 @@ const NAMES_SHOWN: usize = 3;
 /// The value of the row at [`LOSS_KEY`]. `cause` is a sentence of the log.
 pub fn describe_loss(at: Timestamp, cause: &str) -> String {
     format!("Data loss at {}: {cause}.", date::to_iso8601(at))
+}
+
+/// The time in a text of [`describe_loss`].
+fn parse_loss_time(text: &str) -> Option<Timestamp> {
+    let (time, _) = text.strip_prefix("Data loss at ")?.split_once(": ")?;
+    date::parse_iso8601(time.as_bytes())
 }
 
 pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
@@ -51,19 +54,23 @@ pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
 /// Reads the rows, and reports the problems to the node.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let node = format!("--node {:.16}", view.node.to_string());
-    let mut notices = Notices::default();
+    let (mut notices, mut problems) = (Notices::default(), Vec::new());
     if let Some(loss) = read_meta::<String>(cx, view, LOSS_KEY).await? {
         let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
         let advice =
             format!("Upload what is missing again, then run `mews node confirm loss {node}`.");
-        notices.problems.insert(Problem::Loss, format!("{loss} {advice}"));
+        let since = parse_loss_time(&loss);
+        problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
     }
     if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx, view).await? {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
-        let text = format!(
-            "Objects or versions that cannot be read: {count}, such as {shown}; see `mews worker info repair {node}`. Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
+        let seen = format!(
+            "Objects or versions that cannot be read: {count}, such as {shown}; see `mews worker info repair {node}`."
         );
-        notices.problems.insert(Problem::Unreadable, text);
+        let advice = format!(
+            "Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
+        );
+        problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
     }
     let (trusted_clock, jump) = clock::check_clock(cx, view).await?;
     let suspension = get_value(cx, view, Table::Meta, CLAIM_SUSPENSION_KEY).await?;
@@ -72,7 +79,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     if let Some(jump) = jump.filter(|_| view.ring.full_copy().nodes.len() == 1) {
         let advice = format!("If the clock is right, run `mews node confirm clock {node}`.");
-        notices.problems.insert(Problem::Clock, format!("{jump} {advice}"));
+        problems.push(code::CLOCK_JUMP.report(Subject::Node, jump, advice));
     }
     // Read the end of the repair first: it is written after all the key records that it covers.
     notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
@@ -80,8 +87,9 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
     notices.keys_in_use = keys.map(u64::from_be_bytes).collect();
     let held_rows = held_rows::count_rows(cx, view).await?;
-    let reported =
-        cx.control(Command::Watched(WatchReport { notices, held_rows, trusted_clock })).await;
+    let reported = cx
+        .control(Command::Watched(WatchReport { notices, problems, held_rows, trusted_clock }))
+        .await;
     reported.expect("the node refuses no report");
     Ok(JobOutcome::Done)
 }

@@ -176,6 +176,9 @@ impl Membership {
         // Not the recorded level: the peer may have gone back to the release before.
         let protocol = self.links.of_peer(to).map(|(_, link)| link.protocol).min();
         let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
+        if level < (Item::Field { of: "NodeInfo", name: "q" }).level() {
+            info.downgrade_problems();
+        }
         if level < (Item::Field { of: "NodeInfo", name: "n" }).level() {
             (info.notices, info.network) = (Notices::default(), Network::default());
         }

@@ -1,0 +1,179 @@
+//! Problems: everything that needs the operator's attention. The status, the health, the console and the metrics derive
+//! from one list of them, [`Status::list_problems`](crate::node::status::Status::list_problems).
+//!
+//! # Add a problem
+//!
+//! Add a line to the table in [`code`]. Then make the problem with [`Code::report`], where it is detected:
+//!
+//! | detected | hand it over |
+//! |---|---|
+//! | in a node's [`Status`](crate::node::status::Status) | return it from a function in `find.rs` |
+//! | in the node's own rows | push it to `problems` in `job::watch::run`, which runs every five seconds |
+//! | by another job | [`report`], at each run: with no problems, it ends those of the code |
+//! | by the [`Node`](crate::node::Node) | `Node::set_problems`, likewise |
+//!
+//! The last three are gossiped, so that any node shows them, after the name of the reporting node. Nodes below level 4
+//! get only four codes, as a [`NoticeKind`](crate::node::gossip::NoticeKind). A new code needs no level.
+//!
+//! The node remembers when it first saw each problem. If a row has the true time, pass it to [`Problem::since`].
+//!
+//! Name nodes by [`format_id`]; the status shows their host names instead. The advice must be safe at any moment, also
+//! on the cut-off side of a network partition.
+
+pub mod code;
+mod find;
+
+use mews_base::{id::NodeId, time::Timestamp};
+use serde::{Deserialize, Serialize};
+
+use crate::{node::control::Command, task::Cx};
+
+/// The effect of a problem on the health of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Severity {
+    /// The cluster stays healthy.
+    #[serde(rename = "w")]
+    Warning,
+    /// The cluster is degraded.
+    #[serde(rename = "e")]
+    Error,
+    /// Data is lost, or cannot be read or written. The cluster is degraded or unavailable.
+    #[serde(rename = "c")]
+    Critical,
+}
+
+impl Severity {
+    /// The name in the Admin API and in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Error => "error",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// The thing that has a problem. Nodes, disks and jobs are those of [`Problem::node`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Subject {
+    #[serde(rename = "c")]
+    Cluster,
+    #[serde(rename = "n")]
+    Node,
+    /// A directory, or `data` or `metadata`. Empty if the node does not tell which.
+    #[serde(rename = "d")]
+    Disk(String),
+    #[serde(rename = "b")]
+    Bucket(String),
+    #[serde(rename = "j")]
+    Job(String),
+}
+
+impl Subject {
+    /// Its kind and its name in the Admin API.
+    pub fn describe(&self) -> (&'static str, Option<&str>) {
+        let (kind, name) = match self {
+            Self::Cluster => ("cluster", ""),
+            Self::Node => ("node", ""),
+            Self::Disk(name) => ("disk", name.as_str()),
+            Self::Bucket(name) => ("bucket", name.as_str()),
+            Self::Job(name) => ("job", name.as_str()),
+        };
+        (kind, Some(name).filter(|name| !name.is_empty()))
+    }
+}
+
+/// A kind of problem: a line of the table in [`code`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Code {
+    /// Stable, because alerts and scripts match it.
+    pub name: &'static str,
+    pub severity: Severity,
+    /// A sentence for the manual.
+    pub meaning: &'static str,
+}
+
+impl Code {
+    /// A problem of this kind. `seen` and `advice` are whole sentences.
+    pub fn report(
+        self,
+        subject: Subject,
+        seen: impl Into<String>,
+        advice: impl Into<String>,
+    ) -> Problem {
+        Problem {
+            code: self.name.to_owned(),
+            severity: self.severity,
+            node: None,
+            subject,
+            since: None,
+            seen: seen.into(),
+            advice: advice.into(),
+        }
+    }
+}
+
+/// See the [module](self).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Problem {
+    /// A text, because a later release has more codes.
+    #[serde(rename = "c")]
+    pub code: String,
+    #[serde(rename = "v")]
+    pub severity: Severity,
+    /// The node that has the problem, or has reported it.
+    #[serde(skip)]
+    pub node: Option<NodeId>,
+    #[serde(rename = "o")]
+    pub subject: Subject,
+    /// A stored time, or else when a running node first saw it. Always set in the list of a status.
+    #[serde(rename = "t")]
+    pub since: Option<Timestamp>,
+    /// What was seen.
+    #[serde(rename = "s")]
+    pub seen: String,
+    /// What to do.
+    #[serde(rename = "a")]
+    pub advice: String,
+}
+
+/// The identity of a problem, which lasts while its texts change.
+pub type ProblemKey = (String, Option<NodeId>, Subject);
+
+impl Problem {
+    /// Sets the time at which it began.
+    #[must_use]
+    pub fn since(self, since: impl Into<Option<Timestamp>>) -> Self {
+        Self { since: since.into(), ..self }
+    }
+
+    /// Sets the node that has it. A node's own reports do not need this.
+    #[must_use]
+    pub fn on(self, node: NodeId) -> Self {
+        Self { node: Some(node), ..self }
+    }
+
+    pub fn is(&self, code: Code) -> bool {
+        self.code == code.name
+    }
+
+    pub fn key(&self) -> ProblemKey {
+        (self.code.clone(), self.node, self.subject.clone())
+    }
+
+    /// What was seen, then what to do.
+    pub fn text(&self) -> String {
+        format!("{} {}", self.seen, self.advice).trim_end().to_owned()
+    }
+}
+
+/// A node in the text of a problem: the beginning of its ID, which commands accept.
+pub fn format_id(node: NodeId) -> String {
+    format!("{:.16}", node.to_string())
+}
+
+/// Replaces this node's problems of one code. They last until the next report, or the end of the process.
+pub async fn report(cx: Cx, code: Code, problems: impl IntoIterator<Item = Problem>) {
+    let command = Command::Problems(code, problems.into_iter().collect());
+    cx.control(command).await.expect("the node refuses no report");
+}
