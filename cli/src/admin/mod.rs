@@ -10,6 +10,7 @@ pub mod console;
 pub mod encryption;
 mod expire;
 mod find;
+mod held;
 pub mod json_api;
 pub mod key;
 pub mod layout;

@@ -8,12 +8,12 @@ use mews_core::admin::{
 use serde_json::json;
 
 use super::{
-    Client, Failure, Output, confirm, find, layout::show_staged_layout, run_with_node_names,
+    Client, Failure, Output, confirm, find, held, layout::show_staged_layout, run_with_node_names,
     value::parse_answer,
 };
 use crate::{client::complete_address, page::Page, terminal};
 
-/// Manage nodes: connect, drain, replace, forget, confirm.
+/// Manage nodes: connect, drain, replace, forget, held, confirm.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "node")]
 pub struct NodeArgs {
@@ -29,6 +29,7 @@ pub enum NodeCommand {
     Drain(NodeDrain),
     Replace(NodeReplace),
     Forget(NodeForget),
+    Held(held::NodeHeld),
     Confirm(NodeConfirm),
 }
 
@@ -100,8 +101,9 @@ fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Output, Failur
         "clock" => Warning::Clock,
         "loss" => Warning::Loss,
         "deletion" => {
-            let effect = "This deletes the objects and uploads that the node holds back";
-            confirm::require_confirmation(args.yes, effect)?;
+            if !args.yes {
+                confirm::require_confirmation(false, &held::describe_deletion(client, &args.node))?;
+            }
             Warning::Deletion
         }
         other => {
@@ -167,6 +169,7 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
                 client.post(Call::ReplaceNode, &api::ReplaceNodeRequest { old, new })?,
             )
         }
+        NodeCommand::Held(args) => held::list_held(client, &args),
         NodeCommand::Confirm(args) => confirm_warning(client, &args),
         NodeCommand::Forget(args) => {
             let node = find::node_id(client, &args.node)?;

@@ -2,10 +2,10 @@
 
 use argh::{ArgsInfo, FromArgs};
 use mews_core::admin::{
-    api::{RepairRequest, RepairType, ScrubAction},
+    api::{NOTHING_HELD, PerNode, RepairRequest, RepairType, ScrubAction},
     call::Call,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Client, Failure, Output, find, format_node_errors, value::parse_answer, wait};
 use crate::page::Page;
@@ -75,9 +75,19 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
         )));
     }
     let body = RepairRequest { repair_type, cancel, pause_secs: None };
-    let json = find::call_nodes(client, Call::LaunchRepairOperation, &args.node, &body)?;
+    let mut json = find::call_nodes(client, Call::LaunchRepairOperation, &args.node, &body)?;
+    if repair == "hand-over" {
+        // With `--node '*'`, only some nodes need to have rows.
+        let mut answers: PerNode<Value> = parse_answer(&json)?;
+        if !answers.success.is_empty() {
+            answers.error.retain(|_, error| error != NOTHING_HELD);
+            json = json!(answers);
+        }
+    }
     let message = match (repair, action) {
-        ("hand-over", _) => "The other nodes get the rows within about ten minutes.",
+        ("hand-over", _) => {
+            "The held objects are being published. `mews status` shows when all nodes have them."
+        }
         ("scrub", "pause") => "Scrub paused for one day. To resume: mews repair scrub resume",
         ("scrub", "resume") => "Scrub resumed.",
         ("scrub", "cancel") => "Scrub cancelled. The next one starts on schedule.",

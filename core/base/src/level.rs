@@ -110,6 +110,10 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "RepairRow", name: "n" }, Level(3)),
     (Item::Field { of: "MigrationRow", name: "k" }, Level(3)),
     (Item::Field { of: "MigrationRow", name: "t" }, Level(3)),
+    // The cluster of a database, and rows that are held back.
+    (Item::Field { of: "OriginRow", name: "c" }, Level(4)),
+    (Item::Field { of: "OriginRow", name: "f" }, Level(4)),
+    (Item::Call("ListHeldObjects"), Level(4)),
 ];
 
 /// The release that has introduced each level, from level 1 on.

@@ -106,11 +106,6 @@ pub enum JobOutcome {
     SyncedByQuorum {
         version: u64,
     },
-    /// [`Job::Offload`] only: this node keeps rows that no present holder has. They may have been deleted there.
-    KeptRows {
-        /// The number of objects, uploads and block references.
-        rows: u64,
-    },
 }
 
 impl JobOutcome {
@@ -118,7 +113,7 @@ impl JobOutcome {
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         match self {
-            Self::Done | Self::Synced { .. } | Self::KeptRows { .. } => other,
+            Self::Done | Self::Synced { .. } => other,
             Self::Failed | Self::Paused | Self::Stalled(_) | Self::SyncedByQuorum { .. } => self,
         }
     }

@@ -22,7 +22,7 @@ pub use quorums::{Consistency, Quorums, Replicas};
 
 use crate::placement::layout::Layout;
 use mews_base::{
-    id::{NodeId, Position},
+    id::{ClusterId, NodeId, Position},
     level::{Item, Level, LevelTooLow},
     metrics::Metrics,
 };
@@ -38,6 +38,8 @@ pub struct View {
     pub node: NodeId,
     /// Number of this start of the process. Intents of earlier boots are dead.
     pub boot: u64,
+    /// `None` before the cluster's first layout.
+    pub cluster: Option<ClusterId>,
     /// The placement of data on nodes.
     pub ring: Ring,
     /// All other nodes, and their state.
@@ -67,6 +69,7 @@ impl View {
         Self {
             node,
             boot,
+            cluster: Some(ClusterId::default()),
             ring,
             peers,
             recovering: false,
@@ -128,6 +131,12 @@ impl View {
         node == self.node || self.peers.get(&node).is_some_and(|peer| peer.up)
     }
 
+    /// This node, and the others that [hold rows back](Peer::holds_rows_back).
+    pub fn list_keepers(&self) -> impl Iterator<Item = NodeId> {
+        let others = self.peers.iter().filter(|(_, peer)| peer.holds_rows_back);
+        [self.node].into_iter().chain(others.map(|(node, _)| *node))
+    }
+
     /// The rates of the slow line to a peer. The own node has none.
     pub fn slow_rates(&self, node: NodeId) -> SlowRates {
         self.peers.get(&node).map(|peer| peer.slow_rates).unwrap_or_default()
@@ -157,6 +166,8 @@ pub struct Peer {
     /// The number of the start of its process; 0 if that is unknown.
     pub boot: u64,
     pub slow_rates: SlowRates,
+    /// Whether it has last reported rows that may be the only copies, and wait for the operator.
+    pub holds_rows_back: bool,
 }
 
 /// The bytes per second of the line to a peer, in each direction in which it is a bottleneck.

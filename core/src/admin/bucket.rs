@@ -333,6 +333,10 @@ pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing
         DeleteOutcome::Done => Ok(api::Nothing),
         DeleteOutcome::NotFound => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
         DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
+        DeleteOutcome::HasHeldObjects => Err(AdminError::conflict(
+            "BucketNotEmpty",
+            "the bucket is not empty: a node holds objects of it back; see `mews node held`",
+        )),
         DeleteOutcome::NotEmpty => {
             let counted = quorum::read_usage(cx, view, bucket, &stored.all_shards()).await?.objects;
             let many = match counted {

@@ -161,6 +161,8 @@ calls! {
     CreateMetadataSnapshot() -> LocalCreateMetadataSnapshotResponse: "Node", Post ("node");
     /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back. Not in Garage.
     ConfirmNodeWarning(Confirmation) -> LocalConfirmNodeWarningResponse: "Node", Post ("node");
+    /// List a page of the objects and uploads that a node holds back. Not in Garage.
+    ListHeldObjects(Option<HeldListRequest>) -> LocalListHeldObjectsResponse: "Node", Post ("node");
     /// List a page of the objects that need another encryption key than the first one of a node. Not in Garage.
     ListObjectsWithOldKey(Option<OldKeyListRequest>) -> LocalListObjectsWithOldKeyResponse: "Node", Post ("node");
     /// List blocks with fetch errors.

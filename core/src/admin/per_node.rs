@@ -109,6 +109,7 @@ pub(super) async fn run_locally(
         Call::ConfirmNodeWarning => {
             json!(warning::confirm_warning(cx, view, parse_body(body)?).await?)
         }
+        Call::ListHeldObjects => json!(warning::list_held(cx, view, parse_body(body)?).await?),
         Call::ListObjectsWithOldKey => {
             json!(encryption::list_objects(cx, view, parse_body(body)?).await?)
         }

@@ -1,7 +1,7 @@
-//! `ConfirmNodeWarning`: the operator's answer to a warning that does not end by itself.
+//! Warnings that do not end by themselves: the objects that a node holds back, and the operator's answers.
 
 use super::{
-    api::{self, Confirmation, Warning},
+    api::{self, Confirmation, HeldListRequest, Warning},
     error::AdminError,
 };
 use crate::{
@@ -24,6 +24,11 @@ pub(super) async fn confirm_warning(
             "The node no longer reports the loss.".to_owned()
         }
         Warning::Loss => "The node knows of no loss.".to_owned(),
+        Warning::Deletion if view.recovering => {
+            return Err(AdminError::invalid(
+                "this node is still fetching rows, and may hold back more; retry when `mews status` shows it as up",
+            ));
+        }
         Warning::Deletion => format!(
             "Rows that were held back and are deleted now: {}.",
             held_rows::discard_rows(cx, view).await?
@@ -32,4 +37,24 @@ pub(super) async fn confirm_warning(
     // The next status must not show it any more.
     watch::run(cx, view).await?;
     Ok(api::LocalConfirmNodeWarningResponse { message })
+}
+
+pub(super) async fn list_held(
+    cx: Cx,
+    view: &View,
+    request: Option<HeldListRequest>,
+) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
+    let from =
+        hex::decode(request.unwrap_or_default().after.unwrap_or_default()).map_err(|_| {
+            AdminError::invalid("after: expected the value of `next` in the last answer")
+        })?;
+    let (names, next) = held_rows::list_names(cx, view, &from).await?;
+    let objects = names.into_iter().map(|name| api::HeldObject {
+        bucket: name.bucket,
+        key: name.key,
+        version_id: name.version.map(|version| version.to_string()),
+        upload_id: name.upload.map(|upload| upload.to_string()),
+    });
+    let (rows, next) = (held_rows::count_rows(cx, view).await?, next.map(hex::encode));
+    Ok(api::LocalListHeldObjectsResponse { rows, objects: objects.collect(), next })
 }

@@ -18,9 +18,9 @@ use crate::{
         FetchProgress, Job,
         block::{inspect, scrub},
         events,
-        rebalance::offload,
         repair::{self, Repair, Unrepaired},
         snapshot,
+        sync::held_rows,
         variables::{self, SetError, Variable},
     },
     node::{control::Command, pace::PaceStatus, status::JobError},
@@ -69,7 +69,7 @@ async fn control_scrub(
     Ok(api::Nothing)
 }
 
-/// Sends rows that only this node has to the other nodes, even if they may have been deleted there.
+/// Publishes the rows that this node holds back: the other nodes get them, even if they may have been deleted there.
 async fn hand_over_rows(
     cx: Cx,
     view: &View,
@@ -83,8 +83,8 @@ async fn hand_over_rows(
             "this node is still fetching rows; retry when `mews status` shows it as up",
         ));
     }
-    if !offload::force_hand_over(cx, view).await? {
-        return Err(AdminError::invalid("this node has no rows to hand over"));
+    if !held_rows::request_publication(cx, view).await? {
+        return Err(AdminError::invalid(api::NOTHING_HELD));
     }
     cx.control(Command::Start(Job::Offload)).await?;
     Ok(api::Nothing)

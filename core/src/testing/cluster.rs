@@ -188,6 +188,7 @@ impl Cluster {
             let others = (0..count).filter(|other| *other != index);
             let clock = Some(PeerClock::new(self.now.wall, self.now.mono));
             let peer = Peer {
+                holds_rows_back: false,
                 up: true,
                 rtt: Some(RTT),
                 clock,

@@ -340,7 +340,7 @@ impl Host {
             }
             Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
             Command::View => Report::View(Arc::clone(&self.view)),
-            Command::EndTurn(_) | Command::Missing(_) => Report::Done,
+            Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,
             other => panic!("neither a request of S3 nor a job asks for this: {other:?}"),
         }
     }

@@ -68,7 +68,7 @@ impl Node {
         notices.may_lack_writes = before.may_lack_writes;
         *before = notices;
         self.replace_problems(now, Job::Watch.name(), problems);
-        self.set_unconfirmed_rows((self.unconfirmed_rows.0, held_rows));
+        self.membership.info.unconfirmed = held_rows;
         if self
             .view
             .trusted_clock
@@ -77,11 +77,6 @@ impl Node {
             let trusted_clock = Some(trusted_clock);
             self.view = Arc::new(View { trusted_clock, ..View::clone(&self.view) });
         }
-    }
-
-    pub(super) fn set_unconfirmed_rows(&mut self, (kept, held): (u64, u64)) {
-        self.unconfirmed_rows = (kept, held);
-        self.membership.info.unconfirmed = kept.saturating_add(held);
     }
 }
 

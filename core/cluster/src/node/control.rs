@@ -74,6 +74,8 @@ pub enum Command {
     Tune(Tuning),
     /// Run a job as soon as its slot is free → [`Report::Done`].
     Start(Job),
+    /// Tell the other members that they lack rows of this node → [`Report::Done`].
+    AskPeersToSync,
     /// Return how long a job has to rest now → [`Report::Rest`].
     Rest(RestQuery),
     /// Return whether an upload may send its next block over a slow line → [`Report::Admission`].
@@ -285,6 +287,11 @@ impl Node {
             Command::Tune(tuning) => {
                 let config = Config { tuning, ..self.view.config.clone() };
                 self.view = Arc::new(View { config, ..View::clone(&self.view) });
+            }
+            Command::AskPeersToSync => {
+                for member in self.history().members() {
+                    self.membership.record_missed_write(member, 0);
+                }
             }
             Command::Start(job) => self.schedule.make_due(now.mono, job),
         }

@@ -73,8 +73,7 @@ pub struct NodeInfo {
     /// The node is still fetching rows that it should have.
     #[serde(rename = "r", default, skip_serializing_if = "std::ops::Not::not")]
     pub recovering: bool,
-    /// Rows that only this node has, and that may have been deleted elsewhere; see
-    /// [`JobOutcome::KeptRows`](crate::job::JobOutcome::KeptRows).
+    /// Rows that the node holds back: they were deleted elsewhere, or are the only copies.
     #[serde(rename = "k", default, skip_serializing_if = "is_default")]
     pub unconfirmed: u64,
     /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in

@@ -182,10 +182,6 @@ impl Node {
             self.layouts.record_offload(completed);
             self.membership.info.handed_over = Some(handed_over);
         }
-        if job == Job::Offload {
-            let rows = if let JobOutcome::KeptRows { rows } = outcome { rows } else { 0 };
-            self.set_unconfirmed_rows((rows, self.unconfirmed_rows.1));
-        }
         let wait = self.schedule.end_run(now.mono, job, outcome);
         if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
             let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());

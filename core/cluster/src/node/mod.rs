@@ -181,8 +181,6 @@ pub struct Node {
     /// Whether a sync has ended since the start of the process.
     has_synced: bool,
     catch_up: CatchUpState,
-    /// The numbers of rows that may have been deleted elsewhere: those that the offload keeps, and those held back.
-    unconfirmed_rows: (u64, u64),
     running_jobs: BTreeMap<EffectId, RunningJob>,
     certificates: Certificates,
     problems: Problems,
@@ -239,7 +237,6 @@ impl Node {
             synced_at: now.mono,
             has_synced: false,
             catch_up: CatchUpState::default(),
-            unconfirmed_rows: (0, 0),
             running_jobs: BTreeMap::new(),
             certificates: Certificates::default(),
             problems: Problems::default(),

@@ -161,6 +161,10 @@ impl PeerState {
         self.info.as_ref().map_or(0, |info| info.boot)
     }
 
+    pub(super) fn holds_rows_back(&self) -> bool {
+        self.info.as_ref().is_some_and(|info| info.unconfirmed > 0)
+    }
+
     /// A peer of which this node has just heard.
     pub(super) fn new(now: Now) -> Self {
         Self { last_seen: now.wall, down_since: now.mono, ..Self::default() }

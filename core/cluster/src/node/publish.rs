@@ -30,6 +30,7 @@ impl Node {
             };
             clocks
                 && old.boot == peer.boot()
+                && old.holds_rows_back == peer.holds_rows_back()
                 && old.slow_rates == peer.slow_rates
                 && !differs(old.rtt, peer.rtt)
         };
@@ -62,12 +63,19 @@ impl Node {
     pub(super) fn publish_view(&mut self, now: Now) {
         let me = self.view.node;
         let members = self.layouts.summary().members.iter().filter(|id| **id != me);
-        let down =
-            Peer { up: false, rtt: None, clock: None, boot: 0, slow_rates: SlowRates::default() };
-        let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down)).collect();
+        let down = |id: &NodeId| Peer {
+            up: false,
+            rtt: None,
+            clock: None,
+            boot: 0,
+            slow_rates: SlowRates::default(),
+            holds_rows_back: self.membership.peers.get(id).is_some_and(PeerState::holds_rows_back),
+        };
+        let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down(id))).collect();
         peers.extend(self.membership.up_peers().map(|(id, peer)| {
             let PeerState { rtt, clock, slow_rates, .. } = *peer;
-            (id, Peer { up: true, rtt, clock, boot: peer.boot(), slow_rates })
+            let (boot, holds_rows_back) = (peer.boot(), peer.holds_rows_back());
+            (id, Peer { up: true, rtt, clock, boot, slow_rates, holds_rows_back })
         }));
         let distance = |id: NodeId| {
             let micros = match peers.get(&id) {
@@ -96,8 +104,16 @@ impl Node {
         if level > self.view.level {
             log::info!("the cluster has level {level}: all features of {} work", level.release());
         }
-        let view =
-            View { ring, peers, recovering, complete_version, level, ..View::clone(&self.view) };
+        let cluster = self.layouts.saved().cluster();
+        let view = View {
+            cluster,
+            ring,
+            peers,
+            recovering,
+            complete_version,
+            level,
+            ..View::clone(&self.view)
+        };
         self.view = Arc::new(view);
     }
 }

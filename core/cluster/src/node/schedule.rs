@@ -166,7 +166,7 @@ impl Schedule {
         state.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
         let wait = match outcome {
             JobOutcome::Stalled(_) => state.timing.retry.min(state.interval),
-            JobOutcome::Done | JobOutcome::Synced { .. } | JobOutcome::KeptRows { .. } => {
+            JobOutcome::Done | JobOutcome::Synced { .. } => {
                 state.failures = 0;
                 state.interval
             }

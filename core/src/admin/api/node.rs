@@ -161,6 +161,26 @@ pub struct LocalConfirmNodeWarningResponse {
     pub message: String,
 }
 
+/// The error of the repair `handOver` at a node that holds nothing back.
+pub const NOTHING_HELD: &str = "this node has no rows to hand over";
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LocalListHeldObjectsResponse {
+    /// All rows that the node holds back, including references to blocks.
+    pub rows: u64,
+    pub objects: Vec<HeldObject>,
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct HeldObject {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: Option<String>,
+    pub upload_id: Option<String>,
+}
+
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LocalListObjectsWithOldKeyResponse {
     pub objects: Vec<ObjectWithOldKey>,

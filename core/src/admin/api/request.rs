@@ -364,6 +364,14 @@ pub enum Warning {
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LocalListHeldObjectsRequest")]
+pub struct HeldListRequest {
+    // The value of `next` in the last answer.
+    pub after: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 #[schemars(rename = "LocalListObjectsWithOldKeyRequest")]
 pub struct OldKeyListRequest {
     // The value of `next` in the last answer.

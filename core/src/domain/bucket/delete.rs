@@ -4,7 +4,10 @@ use std::ops::Range;
 
 use super::{alias::build_change, seal};
 use crate::{
-    domain::index::{self, ListKind},
+    domain::{
+        index::{self, ListKind},
+        pager::{Pager, ScanSource},
+    },
     effect::PeerError,
     id::{BucketId, NodeId},
     quorum,
@@ -13,6 +16,7 @@ use crate::{
         self,
         access::{AliasRow, BucketRow, Lww, internal_alias},
         ballot::FullCopyRow,
+        key,
         reshard::KeyBound,
     },
     task::Cx,
@@ -28,6 +32,8 @@ pub enum DeleteOutcome {
     Done,
     NotFound,
     NotEmpty,
+    /// A node holds back objects or uploads of the bucket, which no listing shows.
+    HasHeldObjects,
     /// Concurrent changes prevented the deletion.
     Contended,
 }
@@ -35,6 +41,9 @@ pub enum DeleteOutcome {
 /// Deletes a bucket, if it has no objects.
 pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOutcome, PeerError> {
     let view = &view.for_deletion();
+    if Box::pin(has_held_objects(cx, view, id)).await? {
+        return Ok(DeleteOutcome::HasHeldObjects);
+    }
     if !quorum::has_single_full_copy(view) {
         return Box::pin(delete_replicated(cx, view, id)).await;
     }
@@ -59,6 +68,25 @@ pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOu
         }
     }
     Ok(DeleteOutcome::Contended)
+}
+
+async fn has_held_objects(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
+    let has_rows = |node, prefix: &[u8]| {
+        Pager::new(cx, view, ScanSource::Node(node), Table::Meta, key::held_range(prefix))
+            .has_rows()
+    };
+    for node in view.list_keepers() {
+        if !has_rows(node, &[]).await? {
+            continue;
+        }
+        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+        for shard in row.iter().flat_map(BucketRow::all_shards) {
+            if has_rows(node, &key::shard_prefix(id, shard)).await? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// No node counts all objects and versions of a bucket, so listings check that it is empty: one before sealing, so that

@@ -15,7 +15,7 @@ use crate::{
     },
     effect::PeerError,
     id::{Hash, NodeId, Position, VersionId},
-    job::{commit_local, commit_quorum, get_row, malformed_key, remove_op},
+    job::{commit_local, commit_quorum, get_row, malformed_key, remove_op, sync::held_rows},
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
     store::{Batch, Read, Table},
@@ -298,8 +298,11 @@ pub(crate) async fn drop_if_unused(
             cx.commit(*node, Batch::new(cx.now().wall, ops)).await?;
         }
         complete_proposals(cx, view, &holders, listed, kind).await?;
-        in_use =
-            is_used_by_any(cx, view, &view.ring.possible_holders(position), listed, kind).await?;
+        // An old snapshot may have the open intent of data whose object is held back.
+        let is_data = matches!(kind, DataKind::Data(_));
+        in_use = is_data && held_rows::has_rows_at(cx, view, position).await?
+            || is_used_by_any(cx, view, &view.ring.possible_holders(position), listed, kind)
+                .await?;
     }
     let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
     commit_quorum(cx, view, position, vec![intent_op(position, id, verdict)]).await?;

@@ -6,11 +6,9 @@
 //! off has continued to acknowledge writes.
 //!
 //! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all of them lack either
-//! never reached them, or was deleted. Its age tells which: a tombstone is later than the row that it deletes, and
-//! lives for [`tombstone_delay`](crate::view::Config::tombstone_delay). A younger row never reached them, and is sent
-//! to them. An older row is not sent, because that might revive a deleted object. It was deleted if fewer nodes than a
-//! write quorum were skipped, because these cannot acknowledge a row alone, and if the holders are its
-//! [witnesses](is_witnessed), because they have not lost it. Otherwise its fate is unknown, and this node keeps it.
+//! never reached them, or was deleted. A young one never reached them, and is sent to them. An older one is not sent,
+//! because that might revive a deleted object. The [judge](crate::job::sync::judge) decides whether it goes, or is
+//! [held back](held_rows).
 //!
 //! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
 //! sent. But then its data must be there. If no holder's row names old data, the write was not acknowledged by a write
@@ -21,13 +19,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::row_origin::{RowOrigin, parse_origin};
 use crate::{
     domain::pager::Pager,
     effect::PeerError,
     id::{NodeId, Position, VersionId},
     job::{
-        TimeSlice, full_row_read, malformed_key, repair,
-        sync::{WITNESS_KEY, Witness, is_witnessed},
+        TimeSlice, commit_local, full_row_read, repair,
+        sync::{
+            held_rows,
+            judge::{self, Judge, Testimony, Verdict},
+        },
     },
     node::pace::WorkKind,
     quorum,
@@ -42,8 +44,7 @@ use crate::{
         self,
         key::{self, RowRange},
         merge,
-        object::{Content, ObjectRow},
-        upload::{IntentRow, ManifestRow, PartRow},
+        upload::IntentRow,
     },
     task::Cx,
     time::Timestamp,
@@ -66,10 +67,11 @@ pub(crate) struct HandOverProgress {
     /// Rows that too few of their holders have yet.
     #[serde(rename = "w")]
     pub waiting: u64,
-    /// Objects, uploads and block references that only this node has, and that may have been deleted elsewhere.
+    /// The most rows that were held back at a time during this pass. If there were any, it proves nothing: the operator may
+    /// have put them back into tables that it has finished.
     #[serde(rename = "u")]
-    pub unconfirmed: u64,
-    /// Whether any row had to stay for that reason, including rows that belong to an object or upload.
+    pub held: u64,
+    /// Whether any row was in doubt, including rows that belong to an object or upload.
     #[serde(rename = "p")]
     has_kept_rows: bool,
     /// Damaged rows that no other node has. Nobody can read them any more, so they need not stay.
@@ -81,27 +83,24 @@ impl HandOverProgress {
     /// Whether the holders have all rows.
     pub(crate) fn is_complete(&self) -> bool {
         self.tables_done >= FULL_COPY_TABLES.len() + SHARDED_TABLES.len()
-            && (self.waiting, self.unconfirmed) == (0, 0)
+            && (self.waiting, self.held) == (0, 0)
     }
 }
 
-pub(crate) struct HandOver<'a> {
+pub(super) struct HandOver<'a> {
     pub cx: Cx,
     pub view: &'a View,
     pub slice: TimeSlice,
-    /// Whether a write quorum was skipped since this node last had no rows to hand over.
-    pub has_skipped_quorum: bool,
-    /// Whether the operator wants all rows on the other nodes, deleted or not.
+    pub judge: Judge,
+    /// Whether the operator has published the held rows: all rows go to the other nodes, deleted or not.
     pub restore: bool,
-    /// See [`is_witnessed`].
-    pub compared: Timestamp,
 }
 
 type PartitionBounds = (Position, Position);
 
 impl HandOver<'_> {
     /// Continues table by table, first those that others refer to. Returns false if the time slice ends first.
-    pub(crate) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
+    pub(super) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
         let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();
         while let Some(table) = tables.get(progress.tables_done).copied() {
             for chunk in self.list_released(table).chunks(PARTITIONS_PER_READ) {
@@ -222,8 +221,8 @@ impl HandOver<'_> {
         lacking.map(|(_, row)| row).collect()
     }
 
-    /// Sends rows to those of their holders that have neither them nor something later, and counts the rows that have
-    /// to stay here.
+    /// Sends rows to those of their holders that have neither them nor something later. Counts the rows that have to wait,
+    /// and has the others judged.
     async fn hand_over_rows(
         &self,
         table: Table,
@@ -231,25 +230,18 @@ impl HandOver<'_> {
         rows: &[(Vec<u8>, Vec<u8>)],
         progress: &mut HandOverProgress,
     ) -> Result<(), PeerError> {
-        let keys = rows.iter().map(|(key, _)| (table, key.clone()));
-        let keys = [(Table::Meta, WITNESS_KEY.to_vec())].into_iter().chain(keys).collect();
-        let parse = |answer: Answer| {
-            let mut values = answer.into_values().into_iter();
-            Some((Witness::decode(values.next()?.as_ref()), values.collect::<Vec<_>>()))
-        };
-        let answers = self.read_from_all(sets, &Read::Get(keys), parse).await;
-        let witnesses: Vec<_> =
-            answers.iter().map(|(node, (witness, _))| (*node, *witness)).collect();
-        let remote_rows = answers.into_iter().map(|(node, (_, values))| (node, values)).collect();
+        let question = Testimony::ask_about(table, rows.iter().map(|(key, _)| key.clone()));
+        let answers =
+            self.read_from_all(sets, &question, |it| Some(Testimony::from_answer(it))).await;
         let mut full_rows = self.load_full_rows(table, rows, progress).await?;
-        self.omit_dropped(sets, &mut full_rows).await;
-        mark_unreferenced(table, &mut full_rows, &remote_rows);
-        let has = self.send_rows(table, &full_rows, &remote_rows).await;
+        mark_unreferenced(table, &mut full_rows, &answers);
+        self.mark_dropped(sets, &mut full_rows).await;
+        let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
-            sets.iter().flat_map(|set| set.nodes).all(|node| remote_rows.contains_key(node));
+            sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
+        let (mut deleted, mut doubtful) = (Vec::new(), Vec::new());
         for (at, row) in full_rows.iter().enumerate() {
-            let nowhere =
-                remote_rows.values().all(|values| values.get(at).is_some_and(Option::is_none));
+            let nowhere = answers.values().all(|it| it.values.get(at).is_some_and(Option::is_none));
             let Some(row) = row else {
                 if nowhere && self.is_damaged(table, &rows[at].0).await {
                     if all_answered {
@@ -269,29 +261,36 @@ impl HandOver<'_> {
             }
             if !all_answered || (row.is_complete && (row.is_young || !nowhere)) {
                 progress.waiting += 1;
-            } else if (self.has_skipped_quorum || !self.is_witnessed(row, &witnesses))
-                && !digest::is_tombstone(table, &row.value).unwrap_or(false)
-            {
-                // A new part belongs to an upload that is counted.
-                let is_counted = matches!(table, Table::Object | Table::Upload | Table::BlockRef)
-                    || (table == Table::Part && !nowhere);
-                progress.unconfirmed += u64::from(is_counted);
+            } else if digest::is_tombstone(table, &row.value).unwrap_or(false) {
+                // It deletes nothing that the holders have.
+            } else if self.judge_row(row, &answers) == Verdict::Deleted {
+                deleted.push(row);
+            } else {
                 progress.has_kept_rows = true;
+                // The other rows belong to an object or upload at their position, and share its fate.
+                let stands_alone = matches!(table, Table::Object | Table::Upload | Table::BlockRef)
+                    || (table == Table::Part && !nowhere);
+                doubtful.extend(stands_alone.then_some((&row.key[..], &row.value[..])));
             }
         }
+        if matches!(table, Table::Object | Table::Upload) {
+            // At once, so that they stay deleted if the operator publishes others.
+            let ops = deleted.iter().map(|row| Op::Forget { table, key: row.key.clone() });
+            commit_local(self.cx, self.view, ops.collect()).await?;
+        }
+        held_rows::hold_back(self.cx, self.view, table, &doubtful).await?;
+        progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
     }
 
-    /// Whether the holders would have the row if it were acknowledged and not deleted.
-    fn is_witnessed(&self, row: &PendingRow, witnesses: &[(NodeId, Option<Witness>)]) -> bool {
-        row.position().zip(row.written).is_some_and(|(position, written)| {
-            is_witnessed(self.view, position, witnesses, written, self.compared)
+    fn judge_row(&self, row: &PendingRow, answers: &BTreeMap<NodeId, Testimony>) -> Verdict {
+        row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
+            self.judge.judge_missing_row(self.view, position, written, answers)
         })
     }
 
-    /// Leaves out rows whose data the holders have dropped. Their writes were not acknowledged: otherwise, a holder would
-    /// have had the row, and kept the data.
-    async fn omit_dropped(&self, sets: &[Replicas<'_>], rows: &mut [Option<PendingRow>]) {
+    /// Marks rows as incomplete if the holders have dropped their data.
+    async fn mark_dropped(&self, sets: &[Replicas<'_>], rows: &mut [Option<PendingRow>]) {
         let data = |row: &PendingRow| Some(key::intent(row.position()?, row.data?));
         let named = rows.iter().enumerate();
         let named = named.filter_map(|(at, row)| Some((at, data(row.as_ref()?)?)));
@@ -303,9 +302,9 @@ impl HandOver<'_> {
         let intents =
             self.read_from_all(sets, &Read::Get(keys), |answer| Some(answer.into_values())).await;
         for (at, intent) in intents.values().flat_map(|values| at.iter().zip(values)) {
-            let row = intent.as_ref().and_then(|intent| table::decode(Table::Intent, intent).ok());
-            if row == Some(IntentRow::Dropped) {
-                rows[*at] = None;
+            let intent = intent.as_ref().and_then(|it| table::decode(Table::Intent, it).ok());
+            if let (Some(IntentRow::Dropped), Some(row)) = (intent, &mut rows[*at]) {
+                row.is_complete = false;
             }
         }
     }
@@ -315,10 +314,10 @@ impl HandOver<'_> {
         &self,
         table: Table,
         rows: &[Option<PendingRow>],
-        remote_rows: &BTreeMap<NodeId, Vec<Option<Vec<u8>>>>,
+        answers: &BTreeMap<NodeId, Testimony>,
     ) -> BTreeSet<(NodeId, usize)> {
         let (mut has, mut calls) = (BTreeSet::new(), Vec::new());
-        for (node, values) in remote_rows {
+        for (node, Testimony { values, .. }) in answers {
             let (mut batch, mut sent) = (Batch::new(self.cx.now().wall, Vec::new()), Vec::new());
             for (at, (row, theirs)) in rows.iter().zip(values).enumerate() {
                 let Some(row) = row else { continue };
@@ -378,7 +377,7 @@ impl HandOver<'_> {
             let row = self.classify_row(table, key, (value, inline), progress.has_kept_rows);
             if let Err(error) = &row {
                 log::error!("cannot hand over a row, keeping it: {error}");
-                progress.unconfirmed += 1;
+                progress.waiting += 1;
             }
             full_rows.push(row.ok());
         }
@@ -392,10 +391,7 @@ impl HandOver<'_> {
         (value, inline): FullRow,
         partial: bool,
     ) -> Result<PendingRow, PeerError> {
-        let delay = self.view.config.tombstone_delay;
-        // An eighth less, because clocks differ.
-        let now = self.view.median_time(self.cx.now());
-        let is_young = |made: Timestamp| made.after(delay - delay / 8) > now;
+        let is_young = |made: Timestamp| judge::is_young(self.cx, self.view, made);
         let RowOrigin { written, data, completion } = parse_origin(table, key, &value)?;
         let is_row_young = written.is_none_or(is_young);
         let is_data_young = data.is_none_or(|data| is_young(data.stamp().wall()));
@@ -405,7 +401,7 @@ impl HandOver<'_> {
             inline,
             is_young: self.restore || is_row_young,
             is_complete: self.restore || !partial || is_data_young,
-            may_lack_data: !(self.restore || (self.has_skipped_quorum && is_row_young)),
+            may_lack_data: !(self.restore || (self.judge.has_skipped_quorum && is_row_young)),
             is_data_young,
             written,
             data,
@@ -443,11 +439,11 @@ impl HandOver<'_> {
 fn mark_unreferenced(
     table: Table,
     rows: &mut [Option<PendingRow>],
-    remote_rows: &BTreeMap<NodeId, Vec<Option<Vec<u8>>>>,
+    answers: &BTreeMap<NodeId, Testimony>,
 ) {
     for (at, row) in rows.iter_mut().enumerate() {
         let Some(row) = row.as_mut().filter(|row| row.may_lack_data) else { continue };
-        let theirs = remote_rows.values().filter_map(|values| values.get(at)?.as_ref());
+        let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
         let theirs: Vec<_> = theirs.map(|theirs| parse_origin(table, &row.key, theirs)).collect();
         let is_completed_otherwise = theirs
             .iter()
@@ -522,58 +518,6 @@ impl PendingRow {
             (key.clone(), value.clone(), digest::to_inline_bytes(inline.clone()));
         SendDecision::Send(unchanged, Op::Merge { table, key, value, inline })
     }
-}
-
-/// When a row was written, and the data that it names.
-struct RowOrigin {
-    /// `None` for rows whose tombstones are never collected.
-    written: Option<Timestamp>,
-    /// The data of an object or a part, or the upload with its parts.
-    data: Option<VersionId>,
-    /// The completion that has selected the upload's parts.
-    completion: Option<VersionId>,
-}
-
-/// When a row was written. `None` for rows that do not decode.
-pub(crate) fn find_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Option<Timestamp> {
-    parse_origin(table, row_key, value).ok()?.written
-}
-
-#[allow(clippy::wildcard_enum_match_arm)]
-fn parse_origin(table: Table, row_key: &[u8], value: &[u8]) -> Result<RowOrigin, PeerError> {
-    // A row that the holders cannot merge is damaged, too.
-    merge::merge_encoded(table, value.to_vec(), value.to_vec())?;
-    let made = |row, data| RowOrigin { written: row, data, completion: None };
-    if FULL_COPY_TABLES.contains(&table) {
-        return Ok(made(None, None));
-    }
-    if table == Table::Object {
-        let row: ObjectRow = table::decode(table, value)?;
-        let written = Some(row.last_modified());
-        return Ok(match row.content {
-            Content::Blocks(_, data) => made(written, Some(data.data)),
-            Content::Parts(_, parts) => {
-                RowOrigin { completion: parts.completion, ..made(written, Some(parts.upload)) }
-            }
-            Content::Inline(_) | Content::Deleted | Content::Marker => made(written, None),
-        });
-    }
-    if table == Table::Part {
-        let data = table::decode::<PartRow>(table, value)?.data;
-        return Ok(made(Some(data.stamp().wall()), Some(data)));
-    }
-    let id = match table {
-        Table::Upload => key::parse_key_and_id(row_key).map(|parts| parts.1),
-        Table::BlockRef => key::parse_block_ref(row_key).map(|parts| parts.1),
-        _ => key::data_of(row_key),
-    };
-    let id = id.ok_or_else(|| malformed_key(table, row_key))?;
-    if table == Table::Manifest {
-        let completion = table::decode::<ManifestRow>(table, value)?.completion;
-        let written = completion.unwrap_or(id).stamp().wall();
-        return Ok(RowOrigin { completion, ..made(Some(written), Some(id)) });
-    }
-    Ok(made(Some(id.stamp().wall()), None))
 }
 
 /// The first key, and the first key after these positions.

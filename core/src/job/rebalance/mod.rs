@@ -2,3 +2,4 @@
 
 pub(super) mod hand_over;
 pub mod offload;
+pub(super) mod row_origin;

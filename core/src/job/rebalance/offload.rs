@@ -5,7 +5,7 @@
 //! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
 //! for holders that still have to fetch it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -17,8 +17,8 @@ use crate::{
     id::{Hash, NodeId, Position},
     job::{
         JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
-        repair, save_meta,
-        sync::{self, held_rows},
+        remove_op, repair, save_meta, set_meta_op,
+        sync::{held_rows, judge::Judge},
     },
     node::pace::WorkKind,
     quorum,
@@ -43,9 +43,6 @@ const OFFLOADED_TABLES: [Table; 6] =
 /// Ranges of positions per question: with seven tables, fingerprints of 12 KiB.
 const RANGES_PER_READ: usize = 64;
 
-/// The interval between checks of rows that only this node has.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(3600);
-
 /// The key of the [`OffloadRow`] in [`Table::Meta`].
 const PROGRESS_KEY: &[u8] = b"offload";
 
@@ -69,13 +66,10 @@ struct OffloadRow {
     kept: u64,
     #[serde(rename = "h", default)]
     hand_over: HandOverProgress,
-    /// The number of rows that only this node has and that cannot be handed over, and when they were counted.
-    #[serde(rename = "u", default)]
-    unconfirmed: Option<(u64, Timestamp)>,
     /// The newest layout version for which this node had nothing to offload while no other version was in force.
     #[serde(rename = "s", default)]
     clean_version: u64,
-    /// Whether the operator wants the unconfirmed rows handed over after all.
+    /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
     #[serde(rename = "r", default)]
     restore: bool,
 }
@@ -87,9 +81,9 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if version == 0 || view.recovering {
         return Ok(JobOutcome::Done);
     }
-    // Offloading would drop the data of held rows, which the operator may still publish.
-    if held_rows::count_rows(cx, view).await? > 0 {
-        return Ok(JobOutcome::Done);
+    let slice = TimeSlice::begin(cx, view);
+    if publish_held_rows(cx, view, slice).await? == JobOutcome::Paused {
+        return Ok(JobOutcome::Paused);
     }
     let mut row = load_progress(cx, view).await?;
     let oldest = view.ring.oldest();
@@ -105,15 +99,21 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if clean && row.ended.is_some() && settled == (row.clean_version == version) {
         return Ok(JobOutcome::Done);
     }
-    if let Some((rows, at)) = row.unconfirmed
-        && !row.restore
-        && cx.now().wall < at.after(RECHECK_INTERVAL)
-    {
-        return Ok(JobOutcome::KeptRows { rows });
+    let held = held_rows::count_rows(cx, view).await?;
+    if held == 0 && row.hand_over.held > 0 {
+        row.hand_over = HandOverProgress::default();
     }
-    row.ended = None;
-    let slice = TimeSlice::begin(cx, view);
+    let before = row.clone();
+    (row.ended, row.hand_over.held) = (None, held.max(row.hand_over.held));
     let mut verdict = hand_over(cx, view, slice, &mut row).await;
+    if verdict == Ok(JobOutcome::Done) && row.hand_over.held > 0 {
+        // The data of held rows stays until the operator has decided.
+        row.restore = false;
+        if row != before {
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+        }
+        return verdict;
+    }
     if verdict == Ok(JobOutcome::Done) && !clean {
         let released: Vec<RowRange> = released.into_iter().map(key::partition_range).collect();
         verdict = remove_released_rows(cx, view, slice, &released, &mut row).await;
@@ -130,52 +130,38 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     verdict
 }
 
-/// Publishes the rows that may have been deleted elsewhere, or makes the next run hand them over. Returns false if there are none.
-pub async fn force_hand_over(cx: Cx, view: &View) -> Result<bool, PeerError> {
-    let published = held_rows::publish_rows(cx, view).await?;
-    let mut row = load_progress(cx, view).await?;
-    if published == 0 && row.unconfirmed.is_none() {
-        return Ok(false);
+/// Puts held rows back into their tables, if the operator has asked for it. The hand-over then begins again.
+async fn publish_held_rows(cx: Cx, view: &View, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
+    let (version, oldest) = (view.ring.version(), view.ring.oldest());
+    let clean_version = read_clean_version(cx, view).await?;
+    let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
+    while held_rows::publish_page(cx, view, set_meta_op(PROGRESS_KEY, &row)).await? {
+        if slice.is_over(cx) {
+            return Ok(JobOutcome::Paused);
+        }
     }
-    let version = view.ring.version();
-    if row.version != version {
-        row = OffloadRow { version, clean_version: row.clean_version, ..OffloadRow::default() };
-    }
-    (row.restore, row.ended) = (true, None);
-    save_meta(cx, view, PROGRESS_KEY, &row).await?;
-    Ok(true)
+    Ok(JobOutcome::Done)
 }
 
-/// Hands rows over to their present holders. Done once these have all of them.
+/// Hands rows over to their present holders. Done once these have all that are not deleted or held back.
 async fn hand_over(
     cx: Cx,
     view: &View,
     slice: TimeSlice,
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
-    let has_skipped_quorum = view.ring.forced_version() > row.clean_version;
-    let compared = sync::read_compared_time(cx, view).await?;
-    let hand_over =
-        HandOver { cx, view, slice, has_skipped_quorum, restore: row.restore, compared };
+    let judge = Judge::load(cx, view).await?;
+    let hand_over = HandOver { cx, view, slice, judge, restore: row.restore };
     if !hand_over.run(&mut row.hand_over).await? {
         return Ok(JobOutcome::Paused);
     }
-    let (waiting, rows) = (row.hand_over.waiting, row.hand_over.unconfirmed);
-    row.unconfirmed = (rows > 0).then_some((rows, cx.now().wall));
-    if waiting == 0 && rows == 0 {
-        return Ok(JobOutcome::Done);
-    }
-    row.hand_over = HandOverProgress::default();
-    if rows > 0 {
-        log::warn!(
-            "offload: keeping {rows} objects, uploads and block references that exist on this node only: written during a network partition, or lost or deleted elsewhere since"
-        );
-    }
+    let waiting = row.hand_over.waiting;
     if waiting > 0 {
+        row.hand_over = HandOverProgress::default();
         log::info!("offload: keeping {waiting} rows until enough of their new nodes have them");
         return Ok(JobOutcome::Failed);
     }
-    Ok(JobOutcome::KeptRows { rows })
+    Ok(JobOutcome::Done)
 }
 
 /// Removes all rows at positions that this node does not hold, references last.
@@ -212,6 +198,10 @@ pub(crate) async fn read_state(cx: Cx, view: &View) -> Result<OffloadProgress, P
 /// The newest layout version for which this node had nothing to offload while no other version was in force.
 pub(crate) async fn read_clean_version(cx: Cx, view: &View) -> Result<u64, PeerError> {
     Ok(load_progress(cx, view).await?.clean_version)
+}
+
+pub(in crate::job) fn forget_progress_op() -> Op {
+    remove_op(Table::Meta, PROGRESS_KEY.to_vec())
 }
 
 /// The ranges of positions that this node does not hold, both ends inclusive.

@@ -128,14 +128,14 @@ async fn remove_referenced(
     kind: IdKind,
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
+    // First, because a row that is published meanwhile is then found in its table.
+    if table == Table::Object
+        && !ids.is_empty()
+        && held_rows::has_rows_at(cx, view, position).await?
+    {
+        ids.clear();
+    }
     for holder in view.ring.possible_holders(position) {
-        // First, because a row that is published meanwhile is then found in its table.
-        if table == Table::Object
-            && !ids.is_empty()
-            && held_rows::has_rows_at(cx, view, holder, position).await?
-        {
-            ids.clear();
-        }
         let rows = (table, key::position_range(position));
         reference_check::remove_referenced(cx, view, holder, rows, kind, ids).await?;
     }

@@ -21,6 +21,7 @@ use crate::{
             intents, reference_check,
         },
         malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
+        sync::held_rows,
     },
     quorum,
     store::{Op, Read, Table, is_damaged},
@@ -98,7 +99,8 @@ async fn drop_orphaned_references(
 async fn is_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
     let DataRef { position, id } = listed;
     match read_remains(cx, view, &view.ring.possible_holders(position), position, id).await? {
-        DataRemains::Nothing => Ok(true),
+        // A node that is no holder may have the list of a held row.
+        DataRemains::Nothing => Ok(!held_rows::has_rows_at(cx, view, position).await?),
         DataRemains::Unfinished(intent) => {
             let referrer = intents::find_stale_referrer(view, cx.now(), id, intent);
             let Some(referrer) = referrer else { return Ok(false) };

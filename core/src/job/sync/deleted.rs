@@ -5,10 +5,8 @@
 //! that were deleted long ago. Other nodes do not fetch rows of a recovering node. At the end of its recovery, it
 //! removes what was deleted.
 //!
-//! **The rule.** An old row was deleted or never acknowledged if none of its other holders has it or a later one at its
-//! key, and a read quorum of them are witnesses. A witness has all rows that it should have, and has [lost none](Witness)
-//! since the row was written. Each acknowledged row is on a write quorum. So without a deletion, one witness of a read
-//! quorum would have it, or a later one.
+//! The [judge](super::judge) decides about each old row that none of its other holders has, nor a later one at its key.
+//! Among [foreign](super::origin) rows, it also decides about the young ones.
 //!
 //! The others may have an earlier row at the key: that of the last acknowledged write, or its tombstone. This node had it
 //! too, or would have fetched it, but the later row replaced it here. So it fetches theirs before it vouches. Otherwise,
@@ -17,8 +15,7 @@
 //! References to blocks are removed only if no holder lists their data either, so that no remaining object loses its
 //! blocks.
 //!
-//! Without that proof, the row may be deleted, or the only copy: the others have lost their databases, or its side has
-//! acknowledged it without them. Such an object or upload is [held back](crate::job::sync::held_rows) for the operator.
+//! An object or upload that is in doubt is [held back](super::held_rows) for the operator.
 //!
 //! Only a replica that reads rely on keeps and spreads a row that too few others have reported missing. It may be one of
 //! those that have acknowledged it. With `consistency_mode = "dangerous"`, it may have done so alone.
@@ -26,9 +23,10 @@
 use std::{collections::BTreeMap, convert::Infallible};
 
 use super::{
-    SyncError, SyncRun, WITNESS_KEY, Witness,
+    SyncError, SyncRun,
     compare::{PositionRange, key_range, split_positions},
-    is_witnessed, read_compared_time,
+    held_rows,
+    judge::{self, Judge, Testimony, Verdict},
 };
 use crate::{
     domain::pager::Pager,
@@ -36,16 +34,15 @@ use crate::{
     id::{NodeId, Position},
     job::{
         PAGE_ROWS,
-        rebalance::{hand_over, offload},
+        rebalance::row_origin,
         remove_op,
         repair::refs::{self, DataRemains},
         run_concurrently,
-        sync::held_rows,
     },
     node::pace::WorkKind,
     rpc::RPC_TIMEOUT,
     store::{
-        Batch, Guard, Op, Outcome, Read, Table,
+        Batch, Guard, Op, Outcome, Table,
         digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
     },
     table::{
@@ -130,7 +127,7 @@ impl SyncRun<'_> {
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
     ) -> Result<bool, PeerError> {
-        let mut all = true;
+        let (judge, mut all) = (Judge::load(self.cx, self.view).await?, true);
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
             let ring = &self.view.ring;
@@ -144,7 +141,7 @@ impl SyncRun<'_> {
             }
         }
         for (peer, ranges) in by_peer {
-            match self.check_against_peer(peer, ranges).await {
+            match self.check_against_peer(judge, peer, ranges).await {
                 Err(SyncError::Local(error)) => return Err(error),
                 Err(SyncError::Peer(error)) => {
                     log::info!("sync: cannot get the deletions of {peer}: {error}");
@@ -159,6 +156,7 @@ impl SyncRun<'_> {
     /// Finds old rows that `peer` lacks in these ranges, and checks them.
     async fn check_against_peer(
         &self,
+        judge: Judge,
         peer: NodeId,
         ranges: Vec<PositionRange>,
     ) -> Result<(), SyncError> {
@@ -182,31 +180,30 @@ impl SyncRun<'_> {
             let range = (from.into_vec(), until.map(RowKey::into_vec));
             let mut pager = Pager::local(self.cx, self.view, table, range);
             while let Some(rows) = pager.next_page().await? {
-                suspects.extend(self.find_suspects(peer, at, rows).await?);
+                suspects.extend(self.find_suspects(judge, peer, at, rows).await?);
                 if suspects.iter().map(SuspectRow::size).sum::<usize>() >= SUSPECT_BYTES_MAX {
-                    self.resolve_suspects(std::mem::take(&mut suspects)).await?;
+                    self.resolve_suspects(judge, std::mem::take(&mut suspects)).await?;
                 }
                 pager.rest(WorkKind::Backlog).await;
             }
         }
-        self.resolve_suspects(suspects).await
+        self.resolve_suspects(judge, suspects).await
     }
 
-    /// The rows that `peer` lacks or has differently, and that are so old that their tombstones may have been
-    /// collected.
+    /// The rows that `peer` lacks or has differently, and that are foreign, or so old that their tombstones may have
+    /// been collected.
     async fn find_suspects(
         &self,
+        judge: Judge,
         peer: NodeId,
         range: PositionRange,
         rows: Vec<(Vec<u8>, Vec<u8>)>,
     ) -> Result<Vec<SuspectRow>, SyncError> {
-        let delay = self.view.config.tombstone_delay;
-        let now = self.now();
         let suspect = |(key, value): (Vec<u8>, Vec<u8>)| {
             let written = find_live_write_time(range.0, &key, &value)?;
-            // An eighth less, because clocks differ.
-            let is_old = written.after(delay - delay / 8) <= now;
-            is_old.then_some(SuspectRow { range, key, value, written })
+            let is_suspect =
+                judge.has_foreign_rows || !judge::is_young(self.cx, self.view, written);
+            is_suspect.then_some(SuspectRow { range, key, value, written })
         };
         let old: Vec<SuspectRow> = rows.into_iter().filter_map(suspect).collect();
         if old.is_empty() {
@@ -220,7 +217,11 @@ impl SyncRun<'_> {
     }
 
     /// Removes the rows that were deleted.
-    async fn resolve_suspects(&self, suspects: Vec<SuspectRow>) -> Result<(), SyncError> {
+    async fn resolve_suspects(
+        &self,
+        judge: Judge,
+        suspects: Vec<SuspectRow>,
+    ) -> Result<(), SyncError> {
         if suspects.is_empty() {
             return Ok(());
         }
@@ -231,7 +232,8 @@ impl SyncRun<'_> {
             suspects.chunk_by(|a, b| a.range == b.range).flat_map(|rows| rows.chunks(PAGE_ROWS))
         {
             let Some((table, ..)) = chunk.first().map(|row| row.range) else { continue };
-            let SuspectVerdicts { mut deleted, earlier, doubtful } = self.judge_rows(chunk).await?;
+            let SuspectVerdicts { mut deleted, earlier, doubtful } =
+                self.judge_rows(judge, chunk).await?;
             if table == Table::BlockRef {
                 deleted = self.filter_unlisted(deleted).await;
             }
@@ -250,7 +252,7 @@ impl SyncRun<'_> {
         }
         if held > 0 {
             log::warn!(
-                "sync: holding back {held} rows that may have been deleted while this node was down; see `mews status`"
+                "sync: holding back {held} objects and uploads that no other node has; see `mews status`"
             );
         }
         Ok(())
@@ -259,6 +261,7 @@ impl SyncRun<'_> {
     /// Asks the other holders about rows of one position.
     async fn judge_rows<'s>(
         &self,
+        judge: Judge,
         rows: &'s [SuspectRow],
     ) -> Result<SuspectVerdicts<'s>, SyncError> {
         let mut judged = SuspectVerdicts::default();
@@ -266,13 +269,10 @@ impl SyncRun<'_> {
             return Ok(judged);
         };
         let ring = &self.view.ring;
-        let keys = rows.iter().map(|row| (table, row.key.clone()));
-        let read =
-            Read::Get([(Table::Meta, WITNESS_KEY.to_vec())].into_iter().chain(keys).collect());
+        let read = Testimony::ask_about(table, rows.iter().map(|row| row.key.clone()));
         let holders = ring.holders(position).into_iter().filter(|node| *node != self.view.node);
         let calls: Vec<_> = holders.map(|node| (node, self.cx.read(node, read.clone()))).collect();
-        let compared = read_compared_time(self.cx, self.view).await?;
-        let (mut answers, mut witnesses) = (Vec::new(), Vec::new());
+        let mut answers = BTreeMap::new();
         for (node, call) in calls {
             let answer = match call.await {
                 Ok(answer) => answer,
@@ -283,17 +283,12 @@ impl SyncRun<'_> {
                 }
                 Err(_) => continue,
             };
-            let mut values = answer.into_values().into_iter();
-            witnesses.push((node, Witness::decode(values.next().flatten().as_ref())));
-            answers.push((node, values.collect::<Vec<_>>()));
+            answers.insert(node, Testimony::from_answer(answer));
         }
         let holds = ring.holds(self.view.node, position);
-        // In this mode, or after the others have continued without its side, this node may have acknowledged rows without them.
         let is_dangerous = self.view.config.consistency == Consistency::Dangerous;
-        let settled = offload::read_clean_version(self.cx, self.view).await?;
-        let has_proof = !is_dangerous && ring.forced_version() <= settled;
         let replicas = ring.replicas(position);
-        let reports = answers.iter().filter(|(node, _)| replicas.nodes.contains(node)).count();
+        let reports = answers.keys().filter(|node| replicas.nodes.contains(node)).count();
         let may_hold_back = matches!(table, Table::Object | Table::Upload)
             && if replicas.nodes.contains(&self.view.node) {
                 !is_dangerous && reports >= replicas.sync_quorum()
@@ -301,11 +296,11 @@ impl SyncRun<'_> {
                 reports > 0
             };
         for (at, row) in rows.iter().enumerate() {
-            let theirs = |(_, values): &(NodeId, Vec<Option<Vec<u8>>>)| values.get(at).cloned();
-            let is_unknown = answers.iter().all(|answer| {
-                theirs(answer).is_some_and(|theirs| row.is_unknown_to(theirs.as_ref()))
+            let is_unknown = answers.values().all(|answer| {
+                answer.values.get(at).is_some_and(|theirs| row.is_unknown_to(theirs.as_ref()))
             });
-            let earlier = answers.iter().filter(|answer| theirs(answer).flatten().is_some());
+            let earlier =
+                answers.iter().filter(|(_, it)| it.values.get(at).is_some_and(Option::is_some));
             let earlier: Vec<NodeId> = earlier.map(|(node, _)| *node).collect();
             // A holder removes parts and manifests with their object or upload, unless a peer has an earlier row.
             let is_alone =
@@ -313,7 +308,9 @@ impl SyncRun<'_> {
             if !is_unknown || !is_alone {
                 continue;
             }
-            if has_proof && is_witnessed(self.view, position, &witnesses, row.written, compared) {
+            if judge.judge_missing_row(self.view, position, row.written, &answers)
+                == Verdict::Deleted
+            {
                 judged.deleted.push(row);
                 for node in earlier.into_iter().filter(|_| holds) {
                     judged.earlier.entry(node).or_default().push(row.key.clone().into());
@@ -397,7 +394,7 @@ fn find_live_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Option<Ti
         let row: BlockRefRow = table::decode(table, value).ok()?;
         key::parse_block_ref(row_key).filter(|_| row.is_live()).map(|parts| parts.1)
     } else {
-        return hand_over::find_write_time(table, row_key, value);
+        return row_origin::find_write_time(table, row_key, value);
     };
     id.map(|id| id.stamp().wall())
 }

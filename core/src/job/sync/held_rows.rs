@@ -1,15 +1,22 @@
-//! Holds back objects and uploads of a returned node that may have been deleted while it was away.
+//! Holds back rows that are [in doubt](super::judge): they were deleted elsewhere, or are the last copies.
 //!
-//! Such a row moves to [`Table::Meta`], where no client and no other node finds it. Its data stays: the repairs that drop
-//! data skip its position, and the node offloads nothing. The operator decides whether to publish or discard the rows.
+//! Such a row moves to [`Table::Meta`], where no client and no other node finds it. A reference to a block also stays in
+//! its table, where it keeps the file. All their data stays: the node erases nothing that it has handed over, and no node
+//! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
 
 use serde_bytes::ByteBuf;
 
+use super::origin;
 use crate::{
-    domain::pager::{Pager, Paging},
+    domain::pager::Pager,
     effect::PeerError,
-    id::{NodeId, Position},
-    job::{commit_local, malformed_key, read_meta, remove_op, set_meta_op},
+    id::Position,
+    job::{
+        commit_local, get_value, malformed_key, parse_position, read_meta, remove_op,
+        repair::encryption_keys::{VersionName, name_version},
+        save_meta, set_meta_op,
+    },
+    node::control::Command,
     quorum,
     store::{
         Batch, Guard, Op, Outcome, Read, Table,
@@ -20,97 +27,202 @@ use crate::{
     view::View,
 };
 
-/// The prefix of the keys of held rows. The row's own key follows, and the number of its table.
-const PREFIX: &[u8] = b"held/";
-
 /// The key of the number of held rows.
 const COUNT_KEY: &[u8] = b"held";
+
+/// The key of a row that exists from the operator's request to publish the rows until the last one is back in its table.
+const PUBLISH_KEY: &[u8] = b"publish";
 
 /// Rows per batch: at most some 1 MiB with their payloads.
 const ROWS_PER_BATCH: usize = 64;
 
+/// The stored number of held rows. Each change of these rows checks that no other one has come between.
+struct HeldCount(Option<Vec<u8>>);
+
+impl HeldCount {
+    async fn read(cx: Cx, view: &View) -> Result<Self, PeerError> {
+        get_value(cx, view, Table::Meta, COUNT_KEY).await.map(Self)
+    }
+
+    /// A damaged number counts as one, so that the data stays.
+    fn rows(&self) -> u64 {
+        self.0.as_ref().map_or(0, |value| table::decode(Table::Meta, value).unwrap_or(1))
+    }
+
+    /// Commits a batch after which so many rows are held.
+    async fn commit(
+        self,
+        cx: Cx,
+        view: &View,
+        mut batch: Batch,
+        rows: u64,
+    ) -> Result<(), PeerError> {
+        let (table, key) = (Table::Meta, COUNT_KEY.to_vec());
+        batch.ops.push(match rows {
+            0 => remove_op(table, key.clone()),
+            rows => set_meta_op(key.clone(), &rows),
+        });
+        batch.guards.push(match self.0 {
+            Some(value) => Guard::Unchanged { table, key, value },
+            None => Guard::Absent { table, key },
+        });
+        match cx.commit(view.node, batch).await? {
+            Outcome::Applied(_) => Ok(()),
+            // A client or the operator has changed one of them just now.
+            Outcome::Refused { .. } => Err(PeerError::Busy),
+        }
+    }
+}
+
 /// Holds back the rows of a table at these keys, unless they have other values by now.
-pub(crate) async fn hold_back(
+pub(in crate::job) async fn hold_back(
     cx: Cx,
     view: &View,
     table: Table,
     rows: &[(&[u8], &[u8])],
 ) -> Result<(), PeerError> {
     for rows in rows.chunks(ROWS_PER_BATCH) {
+        let count = HeldCount::read(cx, view).await?;
         let keys = rows.iter().map(|(row_key, _)| RowKey::from(row_key.to_vec())).collect();
         let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
         let found = quorum::read_local(cx, view, Read::Compare(question)).await?;
         let found = found.into_compared().into_rows().unwrap_or_default();
-        let mut batch = Batch::new(cx.now().wall, Vec::new());
-        for ((row_key, value), row) in rows.iter().zip(found) {
+        let keys = rows.iter().map(|(row_key, _)| (Table::Meta, key::held_row(table, row_key)));
+        let held = quorum::get_local(cx, view, keys.collect()).await?;
+        let (mut batch, mut total) = (Batch::new(cx.now().wall, Vec::new()), count.rows());
+        for (((row_key, value), row), held) in rows.iter().zip(found).zip(held) {
             let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
-            batch.ops.push(set_meta_op([PREFIX, row_key, &[u8::from(table)]].concat(), &row));
-            batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
+            total += u64::from(held.is_none());
+            batch.ops.push(set_meta_op(key::held_row(table, row_key), &row));
+            if table != Table::BlockRef {
+                batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
+            }
             let (key, value) = (row_key.to_vec(), value.to_vec());
             batch.guards.push(Guard::Unchanged { table, key, value });
         }
-        let count = count_rows(cx, view).await? + batch.guards.len() as u64;
-        batch.ops.push(set_meta_op(COUNT_KEY, &count));
-        if let Outcome::Refused { .. } = cx.commit(view.node, batch).await? {
-            // A client has written one of them just now. The next sync looks at the others again.
-            return Err(PeerError::Busy);
+        if total > count.rows() {
+            // A request to publish was about the rows that were held then.
+            batch.ops.push(remove_op(Table::Meta, PUBLISH_KEY.to_vec()));
         }
+        count.commit(cx, view, batch, total).await?;
     }
     Ok(())
 }
 
 pub(crate) async fn count_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    let count = read_meta::<u64>(cx, view, COUNT_KEY).await?;
-    Ok(count.map_or(0, |count| count.unwrap_or(1)))
+    Ok(HeldCount::read(cx, view).await?.rows())
 }
 
-/// Whether a node holds back rows at this position. They may name any data there.
-pub(crate) async fn has_rows_at(
+/// Whether any node holds back rows at this position. They may name any data there.
+pub(in crate::job) async fn has_rows_at(
     cx: Cx,
     view: &View,
-    node: NodeId,
     position: Position,
 ) -> Result<bool, PeerError> {
-    let range = key::prefix_range([PREFIX, &key::position_range(position).0].concat());
-    Pager::holder(cx, view, node, Table::Meta, range).has_rows().await
+    let mut nodes = view.ring.possible_holders(position);
+    let others: Vec<_> = view.list_keepers().filter(|node| !nodes.contains(node)).collect();
+    nodes.extend(others);
+    for node in nodes {
+        let range = key::held_range(&key::position_range(position).0);
+        if Pager::holder(cx, view, node, Table::Meta, range).has_rows().await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
-/// Puts the rows back into their tables, from where other nodes fetch them. Returns their number.
-pub async fn publish_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    release_rows(cx, view, |held_key, value| {
-        let parts = held_key.strip_prefix(PREFIX).and_then(<[u8]>::split_last);
-        let parts = parts.and_then(|(table, key)| Some((Table::try_from(*table).ok()?, key)));
-        let (table, key) = parts.ok_or_else(|| malformed_key(Table::Meta, held_key))?;
+/// The names of the objects and uploads on a page of held rows, and the key at which the next page begins.
+pub(crate) async fn list_names(
+    cx: Cx,
+    view: &View,
+    from: &[u8],
+) -> Result<(Vec<VersionName>, Option<Vec<u8>>), PeerError> {
+    let (first, until) = key::held_range(&[]);
+    let range = (first.max(from.to_vec()), until);
+    let page = Pager::local(cx, view, Table::Meta, range).first_page().await?;
+    let mut names = Vec::new();
+    for (held_key, _) in &page.rows {
+        if let (table @ (Table::Object | Table::Upload), row_key) = parse_key(held_key)? {
+            names.extend(name_version(cx, view, table, row_key).await?);
+        }
+    }
+    Ok((names, page.next))
+}
+
+/// Lets [`Job::Offload`](crate::job::Job::Offload) publish the rows. Returns false if there are none.
+pub async fn request_publication(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let has_rows = count_rows(cx, view).await? > 0;
+    if has_rows {
+        save_meta(cx, view, PUBLISH_KEY, &()).await?;
+    }
+    Ok(has_rows)
+}
+
+/// If the operator has asked for it, puts a page of rows back into their tables, in one batch with `progress`. Other
+/// nodes fetch them from there, or get them in the next hand-over. Returns false if there was nothing to do.
+pub(in crate::job) async fn publish_page(
+    cx: Cx,
+    view: &View,
+    progress: Op,
+) -> Result<bool, PeerError> {
+    if read_meta::<()>(cx, view, PUBLISH_KEY).await?.is_none() {
+        return Ok(false);
+    }
+    let ops = vec![progress, origin::mark_foreign_op(cx, view)];
+    let (_, is_last) = release_page(cx, view, ops, |table, key, value| {
         let (value, inline): FullRow = table::decode(Table::Meta, value)?;
         let (key, value) = (key.to_vec(), ByteBuf::into_vec(value));
         Ok(Some(Op::Merge { table, key, value, inline: digest::to_inline_bytes(inline) }))
     })
-    .await
+    .await?;
+    if is_last {
+        cx.control(Command::AskPeersToSync).await.expect("the node refuses no report");
+    }
+    Ok(true)
 }
 
-/// Deletes the rows. The monthly repairs then drop their data. Returns their number.
+/// Deletes the rows. The offload or the monthly repairs then drop their data. Returns their number.
 pub async fn discard_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    release_rows(cx, view, |_, _| Ok(None)).await
+    commit_local(cx, view, vec![remove_op(Table::Meta, PUBLISH_KEY.to_vec())]).await?;
+    let forget_reference = |table, key: &[u8], _: &[u8]| {
+        // The next hand-over would hold it back again. A holder's reference has spread, and is the repairs' business.
+        let is_left =
+            table == Table::BlockRef && !view.ring.holds(view.node, parse_position(table, key)?);
+        Ok(is_left.then(|| Op::Forget { table, key: key.to_vec() }))
+    };
+    let mut discarded = 0;
+    loop {
+        let (rows, is_last) = release_page(cx, view, Vec::new(), forget_reference).await?;
+        discarded += rows;
+        if is_last {
+            return Ok(discarded);
+        }
+    }
 }
 
-/// Removes all held rows, each together with the change that `replace` makes of it.
-async fn release_rows(
+/// Removes the first page of held rows, in one batch with `ops` and the change that `replace` makes of each row. Returns
+/// their number, and whether they were the last.
+async fn release_page(
     cx: Cx,
     view: &View,
-    replace: impl Fn(&[u8], &[u8]) -> Result<Option<Op>, PeerError>,
-) -> Result<u64, PeerError> {
-    let mut released = 0;
-    let pager = Pager::local(cx, view, Table::Meta, key::prefix_range(PREFIX));
-    let mut pager = pager.limit(ROWS_PER_BATCH).paging(Paging::Draining);
-    while let Some(rows) = pager.next_page().await? {
-        let mut ops = Vec::new();
-        for (held_key, value) in rows {
-            ops.extend(replace(&held_key, &value)?);
-            ops.push(remove_op(Table::Meta, held_key));
-            released += 1;
-        }
-        ops.extend((!pager.has_more()).then(|| remove_op(Table::Meta, COUNT_KEY.to_vec())));
-        commit_local(cx, view, ops).await?;
+    mut ops: Vec<Op>,
+    replace: impl Fn(Table, &[u8], &[u8]) -> Result<Option<Op>, PeerError>,
+) -> Result<(u64, bool), PeerError> {
+    let count = HeldCount::read(cx, view).await?;
+    let pager = Pager::local(cx, view, Table::Meta, key::held_range(&[]));
+    let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
+    let (released, is_last) = (page.rows.len() as u64, page.next.is_none());
+    for (held_key, value) in page.rows {
+        let (table, row_key) = parse_key(&held_key)?;
+        ops.extend(replace(table, row_key, &value)?);
+        ops.push(remove_op(Table::Meta, held_key));
     }
-    Ok(released)
+    ops.extend(is_last.then(|| remove_op(Table::Meta, PUBLISH_KEY.to_vec())));
+    let left = if is_last { 0 } else { count.rows().saturating_sub(released).max(1) };
+    count.commit(cx, view, Batch::new(cx.now().wall, ops), left).await?;
+    Ok((released, is_last))
+}
+
+fn parse_key(held_key: &[u8]) -> Result<(Table, &[u8]), PeerError> {
+    key::parse_held_row(held_key).ok_or_else(|| malformed_key(Table::Meta, held_key))
 }

@@ -15,6 +15,8 @@
 mod compare;
 mod deleted;
 pub mod held_rows;
+pub(super) mod judge;
+mod origin;
 mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +35,7 @@ use crate::{
     view::{Replicas, View},
 };
 use compare::FIRST_WINDOW;
-pub(super) use witness::{WITNESS_KEY, Witness, is_witnessed, read_compared_time};
+pub(super) use witness::{WITNESS_KEY, Witness};
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
 /// 12 KiB.
@@ -53,6 +55,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         log::info!("sync: waiting for the clocks of other nodes");
         return Ok(JobOutcome::Failed);
     }
+    origin::record_cluster(cx, view).await?;
     let mut run = SyncRun {
         cx,
         view,

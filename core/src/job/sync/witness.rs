@@ -2,10 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Coverage, SyncRun};
+use super::{Coverage, SyncRun, held_rows, origin};
 use crate::{
     effect::PeerError,
-    id::{NodeId, Position},
     job::{commit_local, read_meta, rebalance::offload, watch},
     quorum,
     store::{Op, SYNCED_LAYOUT_KEY, Table, claim},
@@ -46,35 +45,15 @@ impl Witness {
 
     /// Whether the database has lost no row that was written at this time. An eighth of the tombstone delay is for
     /// clocks that differ.
-    fn covers(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
+    pub(super) fn covers(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
         self.forced >= view.ring.forced_version()
             && (self.since <= compared
                 || self.since.after(view.config.tombstone_delay / 8) <= written)
     }
 }
 
-/// Whether a read quorum of a position's replicas are witnesses of a row that was written at this time. If none of them
-/// has it, it was deleted or never acknowledged. `compared` is that of the node with the row.
-pub(in crate::job) fn is_witnessed(
-    view: &View,
-    position: Position,
-    witnesses: &[(NodeId, Option<Witness>)],
-    written: Timestamp,
-    compared: Timestamp,
-) -> bool {
-    let replicas = view.ring.replicas(position);
-    let witnesses = witnesses.iter().filter(|(node, witness)| {
-        replicas.nodes.contains(node)
-            && witness.is_some_and(|each| each.covers(view, written, compared))
-    });
-    witnesses.count() >= replicas.sync_quorum()
-}
-
 /// See [`Witness::compared`].
-pub(in crate::job) async fn read_compared_time(
-    cx: Cx,
-    view: &View,
-) -> Result<Timestamp, PeerError> {
+pub(super) async fn read_compared_time(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
     let witness = read_meta::<Witness>(cx, view, WITNESS_KEY).await?.flatten();
     Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
@@ -92,10 +71,19 @@ impl SyncRun<'_> {
         let stored = quorum::get_local(self.cx, self.view, keys.to_vec()).await?;
         let witness = Witness::decode(stored.get(1).and_then(Option::as_ref));
         let before = witness.unwrap_or_default();
+        let mut compared = before.compared;
+        if self.is_settled().await? {
+            let are_fetched =
+                |since: Timestamp| self.have_others_fetched(since.max(before.complete_since));
+            origin::end_foreign_time(self.cx, self.view, are_fetched).await?;
+            if self.have_others_fetched(before.complete_since) {
+                compared = self.list_witnesses().map(|other| other.since).fold(compared, Ord::max);
+            }
+        }
         let witness = Witness {
             since: self.lossless_since(coverage, witness),
             forced: self.view.ring.forced_version(),
-            compared: self.update_compared(before).await?,
+            compared,
             complete_since: if self.is_complete() { before.complete_since } else { self.now() },
             last_full_sync: if self.has_pulled_from_all() {
                 self.began
@@ -142,25 +130,28 @@ impl SyncRun<'_> {
         })
     }
 
-    /// See [`Witness::compared`].
-    async fn update_compared(&self, own: Witness) -> Result<Timestamp, PeerError> {
-        let (view, now) = (self.view, self.now());
-        if !self.is_complete()
-            || !self.has_pulled_from_all()
-            || offload::read_clean_version(self.cx, view).await? < view.ring.version()
-        {
-            return Ok(own.compared);
-        }
-        // A time in the future is from a wrong clock, and would cover future losses.
-        let others = self.complete_peers.values().flatten().filter(|other| other.since <= now);
+    /// Whether this node has compared all its rows with all their holders: it neither holds back nor hands over any.
+    async fn is_settled(&self) -> Result<bool, PeerError> {
+        Ok(self.is_complete()
+            && self.has_pulled_from_all()
+            && offload::read_clean_version(self.cx, self.view).await? >= self.view.ring.version()
+            && held_rows::count_rows(self.cx, self.view).await? == 0)
+    }
+
+    /// The records of the other members. A time in the future is from a wrong clock, and would cover future losses.
+    fn list_witnesses(&self) -> impl Iterator<Item = &Witness> {
+        let now = self.now();
+        self.complete_peers.values().flatten().filter(move |other| other.since <= now)
+    }
+
+    /// Whether the other members have fetched all rows of this node after this time, and have lost nothing since.
+    fn have_others_fetched(&self, since: Timestamp) -> bool {
         // For clocks that differ.
-        let slack = view.config.tombstone_delay / 8;
-        let have_fetched = others.clone().all(|other| {
-            let whole = own.complete_since.after(slack).max(other.since);
-            (whole..=now.after(slack)).contains(&other.last_full_sync)
-        });
-        let losses = others.filter(|_| have_fetched).map(|other| other.since);
-        Ok(losses.chain([own.compared]).max().unwrap_or(own.compared))
+        let slack = self.view.config.tombstone_delay / 8;
+        self.list_witnesses().all(|other| {
+            let whole = since.after(slack).max(other.since);
+            (whole..=self.now().after(slack)).contains(&other.last_full_sync)
+        })
     }
 
     /// Since when this node has lost nothing, as of the end of a run.

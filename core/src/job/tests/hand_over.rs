@@ -4,10 +4,7 @@
 use super::*;
 use crate::{
     id::BucketId,
-    job::{
-        rebalance::offload::force_hand_over,
-        repair::{Repair, launch},
-    },
+    job::repair::{Repair, launch},
     placement::layout::Layout,
     table::{
         access::{AliasRow, Lww},
@@ -189,8 +186,8 @@ fn only_copy_is_kept_after_holders_lose_their_databases() {
     }
     cluster.set_recovering(&[]);
     cluster.elapse(7 * DAY);
-    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::KeptRows { rows: 1 });
-    assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([0, 1, 0, 0, 0], 1));
 }
 
 /// All nodes have compared their rows since the loss. Later, the holders have changed, and the object was deleted.
@@ -221,20 +218,71 @@ fn loss_before_last_full_sync_does_not_block_offload() {
     assert_eq!(cluster.row_counts(Table::Object), [0, 1, 0, 0, 0]);
 }
 
-#[test]
-fn possibly_deleted_row_is_kept_until_operator_forces_hand_over() {
+/// The skipped nodes have an old object of one block, which the others lack.
+fn return_with_an_object_in_doubt() -> (Cluster, Hash) {
     let mut cluster = Cluster::with_old_layout();
-    cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
+    let (data, block) = (version_now(&cluster, 1), test_block(7));
+    let content =
+        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
+    for index in [0, 1] {
+        assert_eq!(cluster.hosts[index].files.store(std::slice::from_ref(&block)), [Ok(())]);
+    }
+    let list = block_list_op(Position::of_shard(BUCKET, 0), data, 0, &block);
+    cluster.write_to_old_quorum(&[ref_row(data, &block), list, object_op(b"key", data, content)]);
     cluster.elapse(DAY);
     cluster.apply_forced_layout();
     cluster.run_jobs_for_hours(3);
-    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::KeptRows { rows: 1 });
-    assert_eq!(cluster.row_counts(Table::Object), [1, 1, 0, 0, 0]);
-    // The operator decides.
-    let restored = cluster.run_flow(0, |cx, view| async move { force_hand_over(cx, &view).await });
-    assert_eq!(restored, Ok(true));
+    assert_eq!(cluster.row_counts(Table::Object), [0; 5]);
+    assert_eq!(cluster.count_held(0), 2, "the object, and the reference to its block");
+    let progress = cluster.run_to_end(0, Job::Offload).offloaded;
+    assert_eq!(progress, Some(OffloadProgress::default()), "it is not drained");
+    assert!(cluster.hosts[0].is_block_intact(block.hash()));
+    (cluster, block.hash())
+}
+
+#[test]
+fn publishing_held_rows_hands_them_over_with_their_blocks() {
+    let (mut cluster, block) = return_with_an_object_in_doubt();
+    cluster.publish_held(0);
+    cluster.run_jobs_for_hours(3);
+    assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([0, 0, 1, 1, 1], 0));
+    assert_eq!(cluster.row_counts(Table::BlockList), [0, 1, 1, 1, 1]);
+    assert!((2..5).all(|index| cluster.hosts[index].is_block_intact(block)));
+}
+
+#[test]
+fn discarding_held_rows_lets_a_removed_node_drain() {
+    let (mut cluster, block) = return_with_an_object_in_doubt();
+    let discarded =
+        cluster.run_flow(0, |cx, view| async move { held_rows::discard_rows(cx, &view).await });
+    assert_eq!(discarded, Ok(2));
+    cluster.run_jobs_for_hours(3);
+    let progress = cluster.run_to_end(0, Job::Offload).offloaded;
+    assert_eq!(progress, Some(OffloadProgress { handed_over: 2, completed: 2 }));
+    assert_eq!(cluster.row_counts(Table::BlockList), [0, 1, 0, 0, 0]);
+    assert!(!cluster.hosts[0].is_block_intact(block));
+}
+
+#[test]
+fn held_rows_do_not_delay_the_hand_over_of_young_ones() {
+    let (mut cluster, _) = return_with_an_object_in_doubt();
+    cluster.write_to_old_quorum(&[object_op(b"new", version_now(&cluster, 2), inline_content())]);
+    cluster.set_layouts(&[&build_layout(3, 5, |_| vec![2, 3, 4])], 3);
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
-    assert_eq!(cluster.row_counts(Table::Object), [0, 1, 1, 1, 1]);
+    assert_eq!((cluster.row_counts(Table::Object), cluster.count_held(0)), ([1; 5], 2));
+}
+
+/// It has acknowledged the object alone.
+#[test]
+fn hand_over_holds_an_only_copy_back_in_dangerous_mode() {
+    let mut cluster = Cluster::with_old_layout();
+    let written = object_op(b"key", version_now(&cluster, 1), inline_content());
+    cluster.hosts[0].apply_ops(vec![written]);
+    cluster.elapse(7 * DAY);
+    cluster.set_layouts(&[&old_and_new_layouts().1], 2);
+    cluster.hosts[0].view_mut().config.consistency = crate::view::Consistency::Dangerous;
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.count_held(0), 1);
 }
 
 #[test]

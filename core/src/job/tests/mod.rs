@@ -11,6 +11,7 @@ mod keys;
 mod lifecycle;
 mod objects;
 mod offload;
+mod origin;
 mod proof;
 mod queue;
 mod random_crashes;
@@ -31,7 +32,7 @@ use std::{
     time::Duration,
 };
 
-use super::*;
+use super::{sync::held_rows, *};
 use crate::{
     block::{Payload, encoding::encode_block},
     domain::{data::intent_op, object::block_writer::block_list_op},
@@ -143,6 +144,22 @@ impl Cluster {
             }
             self.elapse(Duration::from_secs(13 * 3600));
         }
+    }
+
+    fn count_held(&mut self, at: usize) -> u64 {
+        self.run_flow(at, |cx, view| async move { held_rows::count_rows(cx, &view).await }).unwrap()
+    }
+
+    /// Publishes the rows that a node holds back, as its operator would.
+    fn publish_held(&mut self, at: usize) {
+        let requested =
+            self.run_flow(
+                at,
+                |cx, view| async move { held_rows::request_publication(cx, &view).await },
+            );
+        assert_eq!(requested, Ok(true));
+        assert_ne!(self.run(at, Job::Offload), JobOutcome::Paused);
+        assert_eq!(self.count_held(at), 0);
     }
 
     /// Applies the changes on the first three nodes.

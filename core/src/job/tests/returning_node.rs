@@ -18,7 +18,7 @@ use crate::{
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Three nodes with an object that has been there for long, and that have compared their rows since.
-fn cluster_with_old_object() -> Cluster {
+pub(super) fn cluster_with_old_object() -> Cluster {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([data_ops(5), vec![object_op(1, blocks_content(5))]].concat());
     for _ in 0..3 {
@@ -51,10 +51,7 @@ fn finish_recovery(cluster: &mut Cluster) {
 fn publish_held_row(cluster: &mut Cluster, at: usize) {
     assert_eq!(cluster.run(at, Job::Watch), JobOutcome::Done);
     assert_eq!(cluster.hosts[at].watch_report.as_ref().map(|watched| watched.held_rows), Some(1));
-    let published = cluster.run_flow(at, |cx, view| async move {
-        crate::job::sync::held_rows::publish_rows(cx, &view).await
-    });
-    assert_eq!(published, Ok(1));
+    cluster.publish_held(at);
 }
 
 #[test]
@@ -328,9 +325,8 @@ fn the_only_copy_is_held_back_with_its_data() {
 #[test]
 fn discarding_held_back_row_drops_its_data() {
     let mut cluster = return_with_the_only_copy();
-    let discarded = cluster.run_flow(2, |cx, view| async move {
-        crate::job::sync::held_rows::discard_rows(cx, &view).await
-    });
+    let discarded =
+        cluster.run_flow(2, |cx, view| async move { held_rows::discard_rows(cx, &view).await });
     assert_eq!(discarded, Ok(1));
     (0..3).for_each(|at| super::repair::run_repair(&mut cluster, at, Repair::Versions));
     cluster.run_jobs_for_days();
@@ -369,10 +365,9 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
             cluster.run_jobs_for_days();
         }
         cluster.down.clear();
-        let verdict = cluster.run(2, Job::Offload);
-        assert_eq!(verdict == JobOutcome::Done, have_fetched, "{verdict:?}");
-        let left = usize::from(!have_fetched);
-        assert_eq!(cluster.hosts[2].count(Table::Object), left, "{have_fetched}");
+        assert_eq!(cluster.run(2, Job::Offload), JobOutcome::Done);
+        let left = (cluster.hosts[2].count(Table::Object), cluster.count_held(2));
+        assert_eq!(left, (0, u64::from(!have_fetched)), "{have_fetched}");
     }
 }
 
@@ -388,10 +383,8 @@ fn object_from_before_forced_layout_is_held_back() {
             cluster.hosts[at].apply_ops(vec![Op::Forget { table, key }]);
         }
         assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
-        let held = cluster.run_flow(2, |cx, view| async move {
-            crate::job::sync::held_rows::count_rows(cx, &view).await
-        });
-        assert_eq!((cluster.hosts[2].count(Table::Object), held), (0, Ok(u64::from(split))));
+        let held = cluster.count_held(2);
+        assert_eq!((cluster.hosts[2].count(Table::Object), held), (0, u64::from(split)));
     }
 }
 
@@ -446,7 +439,7 @@ fn recovery_removes_no_rows_while_too_few_holders_respond() {
 }
 
 /// An inline object that was written now.
-fn inline_object_op(name: &[u8], made: Timestamp) -> Op {
+pub(super) fn inline_object_op(name: &[u8], made: Timestamp) -> Op {
     let version = VersionId::new(Stamp::from_wall(made), [7; 8]);
     let content = Content::Inline(Meta { size: 1, ..Meta::default() });
     let written = merge_op(key::object(BUCKET, 0, name), &ObjectRow::new(version, content));

@@ -22,6 +22,10 @@ pub(crate) async fn delete_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3E
             Err(S3Error::new(Code::BucketNotEmpty, "The bucket you tried to delete is not empty")
                 .detail("BucketName", name.clone()))
         }
+        DeleteOutcome::HasHeldObjects => {
+            let message = "The bucket has objects that wait for a decision of the store's operator";
+            Err(S3Error::new(Code::BucketNotEmpty, message).detail("BucketName", name.clone()))
+        }
         DeleteOutcome::Contended => Err(S3Error::aborted()),
     }
 }

@@ -30,6 +30,7 @@ use crate::{
         event::{DeliveredRow, EventRow},
         key,
         object::ObjectRow,
+        origin::{ORIGIN_KEY, OriginRow},
         queue::QueueItem,
         reshard::UNFINISHED_PREFIX,
         summary::ObjectSummary,
@@ -210,6 +211,8 @@ impl Db {
         self.format.write_marker(&transaction)?;
         let row_key = key::upgrade_snapshot(snapshot);
         self.format.put_meta(&transaction, &row_key, &table::encode(&()))?;
+        // Its rows may be of any cluster: the file may be a restored snapshot.
+        self.format.put_meta(&transaction, ORIGIN_KEY, &table::encode(&OriginRow::default()))?;
         if earlier >= Format::WITH_CHECKSUMS {
             transaction.commit()?;
             self.drop_shared_snapshot();

@@ -328,6 +328,23 @@ fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
     Some(key)
 }
 
+const HELD_PREFIX: &[u8] = b"held/";
+
+/// The key in [`Table::Meta`] of a row that is held back.
+pub fn held_row(table: Table, row_key: &[u8]) -> Vec<u8> {
+    concat_parts(&[HELD_PREFIX, row_key, &[u8::from(table)]])
+}
+
+pub fn parse_held_row(held_key: &[u8]) -> Option<(Table, &[u8])> {
+    let (table, row_key) = held_key.strip_prefix(HELD_PREFIX)?.split_last()?;
+    Some((Table::try_from(*table).ok()?, row_key))
+}
+
+/// The held rows whose own keys begin with this prefix.
+pub fn held_range(prefix: &[u8]) -> RowRange {
+    prefix_range(concat_parts(&[HELD_PREFIX, prefix]))
+}
+
 /// The prefix of the keys in [`Table::Meta`] for which blocks are held: one for each snapshot of the metadata.
 pub const SNAPSHOT_PREFIX: &[u8] = b"snapshot/";
 

@@ -13,6 +13,7 @@ pub mod lifecycle;
 pub mod lock;
 pub mod merge;
 pub mod object;
+pub mod origin;
 pub mod public;
 pub mod queue;
 pub mod reshard;
