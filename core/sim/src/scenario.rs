@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mews_core::view::Consistency;
+use mews_core::{level::Level, view::Consistency};
 
 use crate::{
     disaster::Disaster,
@@ -223,7 +223,8 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
         "reshard" if value == "yes" => plan.enable_resharding(seed),
-        "upgrade" if value == "yes" => plan.enable_upgrade(),
+        "upgrade" if value == "yes" => plan.enable_upgrade(Level::OLDEST_PEER),
+        "upgrade" if value == "previous" => plan.enable_upgrade(Level(Level::CURRENT.0 - 1)),
         "degraded" if value == "yes" => {
             plan.options.config.consistency = Consistency::Degraded;
         }

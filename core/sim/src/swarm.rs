@@ -218,7 +218,7 @@ impl RunPlan {
             plan.enable_resharding(seed);
         }
         if has_upgrade(seed) {
-            plan.enable_upgrade();
+            plan.enable_upgrade(if seed.is_multiple_of(2) { Level::OLDEST_PEER } else { Level(3) });
         }
         if has_null_versions(seed) {
             plan.toggle_versioning();
@@ -267,9 +267,9 @@ impl RunPlan {
         self.enable_resharding(seed);
     }
 
-    /// Starts all hosts with the previous release, and upgrades them while clients and faults go on.
-    pub fn enable_upgrade(&mut self) {
-        self.options.level = Level::OLDEST_PEER;
+    /// Starts all hosts with the release of this level, and upgrades them while clients and faults go on.
+    pub fn enable_upgrade(&mut self, from: Level) {
+        self.options.level = from;
         // About every third fault, so that most runs upgrade their last host before the faults end.
         self.faults.extend(vec![Disruption::Upgrade; 1 + self.faults.len() / 2]);
     }

@@ -304,8 +304,8 @@ fn interrupted_database_creation_is_repeated() {
 #[test]
 fn newer_database_format_is_refused() {
     let error =
-        Db::open(disk_with_marker(Some("mews 4")), CACHE_BYTES, DELAYS).expect_err("it is newer");
-    assert_eq!(error, OpenError::Newer { format: 4 });
+        Db::open(disk_with_marker(Some("mews 99")), CACHE_BYTES, DELAYS).expect_err("it is newer");
+    assert_eq!(error, OpenError::Newer { format: 99 });
     assert!(error.to_string().contains("Use the newer version"), "{error}");
 }
 

@@ -6,6 +6,8 @@
 //!
 //! 1. The *required level* rises. A node that has saved it disconnects all peers below it.
 //! 2. The level rises. By their histories, all nodes that count have taken the first step.
+//!
+//! A node only raises the level to its own. So in a cluster of two later releases, the nodes of the older one raise it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -44,10 +46,11 @@ impl Upgrade {
         nodes
     }
 
-    /// The nodes that count and are not connected with the level of this node. Those that need an upgrade come first.
+    /// The nodes that count and are not connected with the level of this node. Those that block the next level come
+    /// first: the ones that need an upgrade, then the ones that are down.
     pub(super) fn find_obstacles(&self, status: &Status) -> Vec<UpgradeObstacle> {
         let (counted, members) = (self.counted_nodes(status), status.history.members());
-        let (mut older, mut down) = (Vec::new(), Vec::new());
+        let (mut oldest, mut down, mut older) = (Vec::new(), Vec::new(), Vec::new());
         for id in counted {
             // This node forgets a removed one that is down for long.
             let forgotten = NodeStatus { id, ..NodeStatus::default() };
@@ -56,18 +59,19 @@ impl Upgrade {
                 node: node.id,
                 reason: format!("node {} {state}", node.name()),
             };
+            let outdated =
+                |level: Level| obstacle(&format!("runs {}; upgrade it first", level.release()));
             match node.level.filter(|level| *level < self.own_level) {
                 _ if !node.up && !members.contains(&node.id) => down.push(obstacle(&format!(
                     "was removed, and may have data to hand over; start it, or if it is gone for good, run `mews node forget {id}`"
                 ))),
-                Some(level) => {
-                    older.push(obstacle(&format!("runs {}; upgrade it first", level.release())));
-                }
-                None if !node.up => down.push(obstacle("is down; start it first")),
+                Some(level) if level <= status.history.level() => oldest.push(outdated(level)),
+                _ if !node.up => down.push(obstacle("is down; start it first")),
+                Some(level) => older.push(outdated(level)),
                 None => {}
             }
         }
-        [older, down].concat()
+        [oldest, down, older].concat()
     }
 }
 
@@ -116,16 +120,17 @@ impl Node {
             && self.upgrade.counted_nodes(status).iter().all(has_it)
     }
 
-    /// Gives the first layout of a cluster the level of its nodes at once: nothing is stored yet.
+    /// Gives the first layout of a cluster the lowest level of its nodes at once: nothing is stored yet.
     pub(super) fn set_first_level(&self, history: &mut History) {
-        let own = self.upgrade.own_level;
-        let has_level = |node: &NodeId| {
-            let peer = self.membership.peers.get(node);
-            *node == self.view.node
-                || peer.is_some_and(|peer| peer.is_admitted && peer.level == Some(own))
+        let find_level = |node: NodeId| {
+            if node == self.view.node {
+                return Some(self.upgrade.own_level);
+            }
+            self.membership.peers.get(&node).filter(|peer| peer.is_admitted)?.level
         };
-        if history.version() > 0 && history.members().iter().all(has_level) {
-            history.raise_level(own);
+        // An unknown level is the lowest.
+        if let Some(lowest) = history.members().into_iter().map(find_level).min().flatten() {
+            history.raise_level(lowest);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The release that a host runs: the current one, or the previous one, which is this code with a lower level.
+//! The release that a host runs: the current one, or an earlier one, which is this code with a lower level.
 
 use mews_core::level::Level;
 

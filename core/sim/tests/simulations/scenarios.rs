@@ -78,6 +78,7 @@ test_scenarios! {
     started_with_a_fast_clock,
     timer_not_looked_at,
     upgraded_during_faults,
+    upgraded_from_the_previous_release,
     versioning_enabled_during_writes,
     wiped_in_the_first_seconds,
     written_again_after_a_copy,

@@ -1,4 +1,4 @@
-//! Databases of formats 1 and 2. `testdata/releases` has some that their releases have written.
+//! Databases of earlier formats. `testdata/releases` has some that their releases have written.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -61,7 +61,8 @@ fn fill_database(disk: &TestDisk) -> Db {
 fn close_in_format(db: Db, format: u32) {
     for table in Table::ALL {
         for (at, (row_key, _)) in list_stored(&db, table).into_iter().enumerate() {
-            if row_key != FORMAT_KEY && (format == 1 || table == Table::Meta || at % 2 == 0) {
+            let is_legacy = format == 1 || format == 2 && (table == Table::Meta || at % 2 == 0);
+            if row_key != FORMAT_KEY && is_legacy {
                 change_stored(&db, table, &row_key, |stored| stored.truncate(stored.len() - 8));
             }
         }
@@ -85,7 +86,7 @@ fn is_damage_recorded(db: &Db) -> bool {
 
 #[test]
 fn migration_gives_every_row_its_checksum() {
-    for format in [1, 2] {
+    for format in [1, 2, 3] {
         let disk = TestDisk::default();
         let db = fill_database(&disk);
         let expected = list_all_stored(&db);
@@ -99,7 +100,9 @@ fn migration_gives_every_row_its_checksum() {
         let bare = meta
             .iter()
             .filter(|(row_key, stored)| checksum::verify_checksum(row_key, stored).is_none());
-        assert_eq!(bare.collect::<Vec<_>>(), [&(FORMAT_KEY.to_vec(), b"mews 3".to_vec())]);
+        let marker = format!("mews {}", Format::CURRENT).into_bytes();
+        assert_eq!(bare.collect::<Vec<_>>(), [&(FORMAT_KEY.to_vec(), marker)]);
+        assert!(meta.iter().any(|(row_key, _)| *row_key == key::upgrade_snapshot(UPGRADE_TIME)));
         assert!(!is_damage_recorded(&db));
     }
 }
@@ -193,6 +196,41 @@ fn an_interrupted_migration_is_finished_by_the_next_start() {
         assert_eq!(list_all_stored(&db), expected, "after {syncs} syncs");
     }
     assert!(resumed > Table::ALL.len(), "{resumed}");
+}
+
+/// Release 0.3.0 has changed the marker to its own format, and was interrupted.
+#[test]
+fn unfinished_migration_to_format_3_is_finished_before_the_next_one() {
+    let old = TestDisk::default();
+    let db = fill_database(&old);
+    let expected = list_all_stored(&db);
+    close_in_format(db, 2);
+    let mut resumed = 0;
+    for syncs in (0..).step_by(3) {
+        let copy = || TestDisk(Arc::new(Mutex::new(old.lock_state().clone())));
+        let synced = copy();
+        let disk = FailingDisk { disk: copy(), synced: synced.clone(), syncs_left: syncs.into() };
+        if Db::open(disk, CACHE_BYTES, DELAYS).and_then(|mut db| db.migrate(UPGRADE_TIME)).is_ok() {
+            break;
+        }
+        let database = Builder::new().create_with_backend(synced.clone()).unwrap();
+        let transaction = database.begin_write().unwrap();
+        let meta = transaction.open_table(table_definition(Table::Meta)).unwrap();
+        if meta.get(&b"migration"[..]).unwrap().is_none() {
+            continue;
+        }
+        drop(meta);
+        Format(3).write_marker(&transaction).unwrap();
+        transaction.commit().unwrap();
+        drop(database);
+        let mut db = open_db(&synced);
+        // So the snapshot that precedes the next migration is a sound one of format 3.
+        assert_eq!((db.format(), list_all_stored(&db)), (Format(3), expected.clone()));
+        db.migrate(UPGRADE_TIME).expect("migrated");
+        assert_eq!((db.format(), list_all_stored(&db)), (Format::CURRENT, expected.clone()));
+        resumed += 1;
+    }
+    assert!(resumed > 3, "{resumed}");
 }
 
 #[test]

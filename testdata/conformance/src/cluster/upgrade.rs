@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use mews_core::{level::Level, release::VERSION};
+use mews_core::{level::Level, release::VERSION, store::redb::Format};
 use serde_json::Value;
 
 use super::{ADMIN_TOKEN, Cluster, ExtraConfig, restarts::keep_clients_busy};
@@ -87,7 +87,8 @@ fn downgrade_first_node(cluster: &mut Cluster, old: &Path) {
         let (config, snapshots) = (dir.join("mews.toml"), list_upgrade_snapshots(dir));
         let config = config.to_str().expect("a plain path");
         let started = run_to_exit(old, &["serve", "--config", config]);
-        assert!(String::from_utf8_lossy(&started.stderr).contains("has format 3"), "{started:?}");
+        let refusal = format!("has format {}", Format::CURRENT);
+        assert!(String::from_utf8_lossy(&started.stderr).contains(&refusal), "{started:?}");
         let restored = run_to_exit(old, &["restore", "--config", config, "--from", &snapshots[0]]);
         assert!(restored.status.success(), "{restored:?}");
     });

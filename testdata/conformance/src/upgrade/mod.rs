@@ -23,8 +23,11 @@ pub struct Release {
 
 pub const FIRST_RELEASE: Release = Release { level: Level(1), commit: "728e1c5" };
 
+/// The oldest release that can share a cluster with this one.
+pub const SECOND_RELEASE: Release = Release { level: Level(2), commit: "f93ced2" };
+
 /// The release before this one.
-pub const PREVIOUS_RELEASE: Release = Release { level: Level(2), commit: "f93ced2" };
+pub const PREVIOUS_RELEASE: Release = Release { level: Level(3), commit: "c517953" };
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -68,7 +71,7 @@ impl Release {
 fn the_table_of_releases_has_their_commits_and_levels() {
     let page = include_str!("../../../../core/docs/upgrades.md");
     assert_eq!(PREVIOUS_RELEASE.level.0 + 1, Level::CURRENT.0);
-    for release in [FIRST_RELEASE, PREVIOUS_RELEASE] {
+    for release in [FIRST_RELEASE, SECOND_RELEASE, PREVIOUS_RELEASE] {
         let begins = format!("| {} | `{}` |", release.version(), release.commit);
         let row = page.lines().find(|line| line.starts_with(&begins));
         assert!(

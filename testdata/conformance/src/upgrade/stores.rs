@@ -13,7 +13,7 @@ use std::{
 use mews_core::{daemon::plan, level::Level, release::VERSION};
 use tempfile::TempDir;
 
-use super::{FIRST_RELEASE, PREVIOUS_RELEASE, Release, features, find_repository};
+use super::{FIRST_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE, features, find_repository};
 use crate::{
     admin,
     daemon::Daemon,
@@ -25,6 +25,7 @@ const BUCKET_PREFIX: &str = "old";
 
 test_both_daemons! {
     store_of_the_first_release_upgrades_without_data_loss,
+    store_of_the_second_release_upgrades_without_data_loss,
     store_of_the_previous_release_upgrades_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
 }
@@ -137,6 +138,10 @@ fn check_store_upgrade(binary: &Path, release: Release) {
 
 fn store_of_the_first_release_upgrades_without_data_loss(binary: &Path) {
     check_store_upgrade(binary, FIRST_RELEASE);
+}
+
+fn store_of_the_second_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, SECOND_RELEASE);
 }
 
 fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {

@@ -24,9 +24,11 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 const OLD_LEVEL: Level = Level::OLDEST_PEER;
+/// The level of a release between the two others.
+const MIDDLE_LEVEL: Level = Level(3);
 const NEW_LEVEL: Level = Level::CURRENT;
 
-/// Machines with the previous release. The first three have a role.
+/// Machines with the oldest release that may be a peer. The first three have a role.
 fn start_old_cluster(count: usize) -> Net {
     let mut net = Net::new(count);
     for host in 0..count {
@@ -99,6 +101,46 @@ fn level_rises_after_the_last_upgrade_and_survives_restarts() {
     (0..3).for_each(|host| net.stop(host));
     net.start(1);
     assert_eq!(list_levels(&net, &[1]), [NEW_LEVEL]);
+}
+
+#[test]
+fn level_rises_to_that_of_the_oldest_release_in_a_mixed_cluster() {
+    let mut net = start_old_cluster(3);
+    install_release(&mut net, &[0], NEW_LEVEL);
+    install_release(&mut net, &[1], MIDDLE_LEVEL);
+    assert!(read_refusal(&net, 0).contains(&format!("{} runs 0.2.0", name_host(2))));
+    install_release(&mut net, &[2], NEW_LEVEL);
+    assert!(net.is_mesh(&[0, 1, 2]));
+    assert_eq!(list_levels(&net, &[0, 1, 2]), [MIDDLE_LEVEL; 3]);
+    install_release(&mut net, &[0], MIDDLE_LEVEL);
+    assert!(net.is_mesh(&[0, 1, 2]), "a node can go back");
+    install_release(&mut net, &[0, 1], NEW_LEVEL);
+    assert_eq!(list_levels(&net, &[0, 1, 2]), [NEW_LEVEL; 3]);
+}
+
+#[test]
+fn cluster_below_the_level_of_its_release_is_upgraded_node_by_node() {
+    let mut net = start_old_cluster(3);
+    net.stop(2);
+    install_release(&mut net, &[0, 1], MIDDLE_LEVEL);
+    install_release(&mut net, &[0], NEW_LEVEL);
+    assert!(net.is_mesh(&[0, 1]));
+    assert_eq!(list_levels(&net, &[0, 1]), [OLD_LEVEL; 2]);
+    assert!(read_refusal(&net, 0).ends_with("is down; start it first"));
+    install_release(&mut net, &[1], NEW_LEVEL);
+    net.machines[2].level = NEW_LEVEL;
+    net.start(2);
+    net.run_until(30 * SECOND, |net| list_levels(net, &[0, 1, 2]) == [NEW_LEVEL; 3]);
+}
+
+#[test]
+fn first_layout_of_two_releases_has_the_level_of_the_older_one() {
+    let mut net = Net::new(3);
+    net.machines[2].level = MIDDLE_LEVEL;
+    (0..3).for_each(|host| net.start(host));
+    net.run_until(10 * SECOND, |net| net.is_mesh(&[0, 1, 2]));
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    assert_eq!(net.node(0).history().level(), MIDDLE_LEVEL);
 }
 
 #[test]
@@ -198,7 +240,9 @@ fn try_to_join(net: &mut Net, host: usize, level: Level) -> String {
 fn a_node_below_the_level_cannot_join_until_its_upgrade() {
     let mut net = start_quickstart_mesh(2);
     let reason = try_to_join(&mut net, 1, OLD_LEVEL);
-    let expected = "runs 0.2.0, but this cluster needs 0.3.0 or later; upgrade it first";
+    let needed = NEW_LEVEL.release();
+    let expected =
+        format!("runs 0.2.0, but this cluster needs {needed} or later; upgrade it first");
     assert_eq!(reason, format!("node {} {expected}", name_host(1)));
     let stage = Command::Stage {
         roles: vec![(host_id(1), Some(role_in_zone(1)))],
