@@ -3,12 +3,12 @@
 pub(crate) mod abort;
 pub(crate) mod config;
 pub mod daemon;
+mod data_dirs;
 mod listen;
 pub(crate) mod logger;
-pub mod loss;
 pub mod machine;
-pub(crate) mod owner_files;
 pub mod process;
+mod steps;
 pub(crate) mod store_dir;
 #[cfg(test)]
 mod store_dir_tests;

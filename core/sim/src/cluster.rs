@@ -67,6 +67,7 @@ impl Cluster {
     /// # Errors
     /// The error that the operator gets if the store does not open.
     pub fn boot(&mut self, host: usize) -> Result<(), String> {
+        self.net.set_node_id(host, self.hosts[host].node);
         let booted = self.hosts[host].boot(&mut self.world);
         self.flush();
         booted

@@ -10,14 +10,15 @@ use std::{
 };
 
 use mews_core::block::{Payload, deferred::DeferredBlock, files::BlockStore};
-use mews_core::id::DatabaseId;
+use mews_core::daemon::start::{self, JournalState};
 use mews_core::store::{
-    BOOT_COUNT_KEY, Batch, Cursor, Outcome, ROWS_LOST, ReplacedVersions, SYNCED_LAYOUT_KEY,
-    Snapshot, StoreError, Table, Writer,
+    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, Outcome, ROWS_LOST, ReplacedVersions,
+    SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
     apply::{DeletionDelays, apply_batch},
+    copy,
     journal::{self, SyncPolicy},
     map::MapStore,
-    redb::{Db, JournalReplay},
+    redb::{Db, Format},
 };
 
 use crate::{disk_image::DiskImage, rng::Rng};
@@ -26,10 +27,7 @@ use crate::{disk_image::DiskImage, rng::Rng};
 const CACHE_SIZE: usize = 256 << 10;
 
 /// The size of the journal: small, so that there are many checkpoints.
-const JOURNAL_SIZE: usize = 44 << 10;
-
-/// Writes the blocks of a journal to their files.
-pub type BlockRewriter<'a> = &'a dyn Fn(&[Payload]) -> Result<(), String>;
+pub const JOURNAL_SIZE: usize = 44 << 10;
 
 /// The kind of database of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -44,12 +42,12 @@ pub enum Engine {
 #[derive(Clone, Default)]
 pub struct DatabaseDisk {
     engine: Engine,
-    /// The id of the database. Copies have the same one.
-    pub id: DatabaseId,
     /// The file of redb, and its journal.
     pub disk_image: DiskImage,
     /// A planted fault: the journal is not synced.
     pub skips_journal_sync: bool,
+    /// A disaster has taken the journal. Without one, a journal that does not replay is a bug.
+    pub has_lost_journal: bool,
     tables: Arc<Mutex<MemoryTables>>,
 }
 
@@ -76,8 +74,8 @@ fn roll_back(store: &mut MapStore, undo: UndoLog) -> Result<(), StoreError> {
 }
 
 impl DatabaseDisk {
-    pub fn new(engine: Engine, id: DatabaseId) -> Self {
-        Self { engine, id, ..Self::default() }
+    pub fn new(engine: Engine) -> Self {
+        Self { engine, ..Self::default() }
     }
 
     fn lock_tables(&self) -> MutexGuard<'_, MemoryTables> {
@@ -102,7 +100,7 @@ impl DatabaseDisk {
         };
         Self {
             engine: self.engine,
-            id: self.id,
+            has_lost_journal: self.has_lost_journal,
             disk_image: self.disk_image.copy(),
             skips_journal_sync: self.skips_journal_sync,
             tables: Arc::new(Mutex::new(copied)),
@@ -149,29 +147,34 @@ impl DatabaseDisk {
         rows.unsynced.clear();
     }
 
-    /// Opens or creates the database, and counts the boot.
+    /// Whether a process has created the database.
+    pub fn exists(&self) -> bool {
+        match self.engine {
+            Engine::Redb => self.disk_image.has_database(),
+            Engine::Map => self.lock_tables().store.rows(Table::Meta).next().is_some(),
+        }
+    }
+
+    /// Opens or creates the database, counts the boot, and replays the journal. Also returns the journal's blocks.
     ///
     /// # Errors
     /// The error that the operator gets if it does not open.
-    pub fn open(&self, delays: DeletionDelays) -> Result<Database, String> {
-        self.open_with_blocks(delays, &|_| Err("the journal has blocks".to_owned()))
-    }
-
-    /// Like [`DatabaseDisk::open`]. `rewrite` writes the blocks of the journal to their files.
-    ///
-    /// # Errors
-    /// Also those of `rewrite`.
-    pub fn open_with_blocks(
+    pub fn open(
         &self,
         delays: DeletionDelays,
-        rewrite: BlockRewriter<'_>,
-    ) -> Result<Database, String> {
+    ) -> Result<(Database, JournalState, Vec<Payload>), String> {
         match self.engine {
             Engine::Redb => {
                 let db = Db::open(self.disk_image.open(), CACHE_SIZE, delays);
                 let db = db.map_err(|error| error.to_string())?;
-                self.begin_journal(&db, rewrite)?;
-                Ok(Database::Redb(Box::new(db)))
+                let read = || Ok(Some(self.disk_image.journal()).filter(|bytes| !bytes.is_empty()));
+                let replayed = start::replay_journal(&db, "journal", read, "");
+                let (journal, blocks) = replayed.map_err(|error| error.to_string())?;
+                let is_whole = matches!(journal, JournalState::Ended | JournalState::Complete);
+                if !is_whole && !self.has_lost_journal {
+                    return Err(format!("the journal was not replayed: {journal:?}"));
+                }
+                Ok((Database::Redb(Box::new(db)), journal, blocks))
             }
             Engine::Map => {
                 let mut rows = self.lock_tables();
@@ -183,28 +186,17 @@ impl DatabaseDisk {
                 put.map_err(|error| error.to_string())?;
                 *rows.store.replaced_versions() = ReplacedVersions::default();
                 drop(rows);
-                Ok(Database::Map { map: self.tables.clone(), boot, delays })
+                let db = Database::Map { map: self.tables.clone(), boot, delays };
+                Ok((db, JournalState::Ended, Vec::new()))
             }
         }
     }
-}
 
-impl DatabaseDisk {
-    /// Replays the last journal and begins another one, as a daemon does.
-    fn begin_journal(&self, db: &Db, rewrite: BlockRewriter<'_>) -> Result<(), String> {
-        let left = self.disk_image.journal();
-        let remains = (!left.is_empty()).then(|| journal::parse_journal(&left, "")).transpose();
-        let remains = remains.map_err(|error| format!("the journal is unreadable: {error:?}"))?;
-        let replayed = db.replay(remains.clone()).map_err(|error| error.to_string())?;
-        if !matches!(replayed, JournalReplay::Records { is_complete: true, .. }) {
-            return Err(format!("the journal was not replayed: {replayed:?}"));
-        }
-        let blocks = remains.map(|remains| db.list_journaled_blocks(&remains)).transpose();
-        let blocks = blocks.map_err(|error| error.to_string())?.unwrap_or_default();
-        if !blocks.is_empty() {
-            rewrite(&blocks)?;
-        }
-        db.end_journal().map_err(|error| error.to_string())?;
+    /// Creates a journal of this size, and lets the database commit through it.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn begin_journal(&self, db: &Db, bytes: usize) -> Result<(), String> {
         let mut run = [0; 16];
         run[..8].copy_from_slice(&db.boot_count().to_be_bytes());
         let syncs = if self.skips_journal_sync {
@@ -212,10 +204,40 @@ impl DatabaseDisk {
         } else {
             SyncPolicy::EachRecord
         };
-        let file =
-            self.disk_image.replace_journal(journal::empty_journal(&run, syncs, JOURNAL_SIZE));
+        let file = self.disk_image.replace_journal(journal::empty_journal(&run, syncs, bytes));
         let file = file.map_err(|error| error.to_string())?;
         db.begin_journal(file, run, syncs).map_err(|error| error.to_string())
+    }
+
+    /// A copy with all commits so far that needs no journal, as a snapshot.
+    ///
+    /// # Errors
+    /// The database does not open.
+    pub fn copy_without_journal(&self, delays: DeletionDelays) -> Result<Self, String> {
+        let copy = self.copy();
+        if self.engine == Engine::Redb
+            && let (Database::Redb(db), ..) = copy.open(delays)?
+        {
+            db.end_journal().map_err(|error| error.to_string())?;
+            copy.disk_image.replace_journal(Vec::new()).map_err(|error| error.to_string())?;
+        }
+        Ok(copy)
+    }
+
+    /// Marks the database as a restored copy, as `mewsd restore` does.
+    ///
+    /// # Errors
+    /// It is not a sound database.
+    pub fn mark_as_copy(&self) -> Result<(), String> {
+        match self.engine {
+            Engine::Redb => {
+                copy::adopt_as_copy(self.disk_image.open()).map_err(|error| error.to_string())
+            }
+            Engine::Map => {
+                let marked = self.lock_tables().store.put(Table::Meta, COPY_MARKER_KEY, b"1");
+                marked.map_err(|error| error.to_string())
+            }
+        }
     }
 }
 
@@ -240,6 +262,28 @@ impl Database {
         }
     }
 
+    pub fn format(&self) -> Format {
+        match self {
+            Self::Redb(db) => db.format(),
+            Self::Map { .. } => Format::CURRENT,
+        }
+    }
+
+    /// As [`Db::set_meta`].
+    ///
+    /// # Errors
+    /// Errors of the engine.
+    pub fn set_meta(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        match self {
+            Self::Redb(db) => db.set_meta(key, value),
+            Self::Map { map, .. } => map.lock().unwrap_or_else(PoisonError::into_inner).store.put(
+                Table::Meta,
+                key,
+                value,
+            ),
+        }
+    }
+
     /// As [`Db::set_block_store`].
     pub fn set_block_store(&mut self, files: &Arc<BlockStore>) {
         if let Self::Redb(db) = self {
@@ -258,6 +302,7 @@ impl Database {
                 *boot = (*boot).max(before + 1);
                 let mut rows = map.lock().unwrap_or_else(PoisonError::into_inner);
                 rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes())?;
+                rows.store.delete(Table::Meta, COPY_MARKER_KEY)?;
                 if !incomplete {
                     return Ok(());
                 }

@@ -50,10 +50,16 @@ pub enum Disaster {
     CutOffReplacement,
     /// It is off, and is replaced. It has no hardware clock, so days later it starts with the time of its stop.
     StoppedClock,
+    /// It goes down, and its journal is lost or damaged.
+    JournalLoss,
+    /// It starts with a database of an earlier format.
+    Migration,
+    /// It starts with full disks.
+    FullDiskAtStart,
 }
 
 /// The number of requests in each phase of a disaster: before it, during an absence, and after it.
-const PHASE_OPS: u64 = 60;
+pub(crate) const PHASE_OPS: u64 = 60;
 
 /// The maximum number of days for completing the work that a disaster has left.
 const WORK_DAYS_MAX: u32 = 5;
@@ -63,7 +69,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 impl Disaster {
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 20] = [
         Self::Absence,
         Self::Replacement,
         Self::DatabaseLoss,
@@ -81,7 +87,13 @@ impl Disaster {
         Self::OverlappingLayouts,
         Self::CutOffReplacement,
         Self::StoppedClock,
+        Self::JournalLoss,
+        Self::Migration,
+        Self::FullDiskAtStart,
     ];
+
+    /// The disasters at a start. They need redb: the in-memory tables have no journal and no format.
+    pub const AT_START: [Self; 3] = [Self::JournalLoss, Self::Migration, Self::FullDiskAtStart];
 
     /// The name in scenarios.
     pub fn name(self) -> &'static str {
@@ -103,6 +115,9 @@ impl Disaster {
             Self::OverlappingLayouts => "overlapping-layouts",
             Self::CutOffReplacement => "cut-off-replacement",
             Self::StoppedClock => "stopped-clock",
+            Self::JournalLoss => "journal-loss",
+            Self::Migration => "migration",
+            Self::FullDiskAtStart => "full-disk-at-start",
         }
     }
 
@@ -118,6 +133,7 @@ impl Disaster {
             | Self::CutOffSide
             | Self::CutOffReplacement
             | Self::StoppedClock
+            | Self::JournalLoss
             | Self::RowRot => true,
             Self::Absence
             | Self::WrongDatabase
@@ -125,6 +141,8 @@ impl Disaster {
             | Self::DiskFull
             | Self::DiskReadOnly
             | Self::ClockJump
+            | Self::Migration
+            | Self::FullDiskAtStart
             | Self::OverlappingLayouts => false,
         }
     }
@@ -277,6 +295,9 @@ impl Stress {
                 self.run_replacement(host, false)?;
             }
             Disaster::StoppedClock => self.run_stopped_clock(host)?,
+            Disaster::JournalLoss => self.run_journal_loss(host)?,
+            Disaster::Migration => self.run_migration(host)?,
+            Disaster::FullDiskAtStart => self.run_full_disk_at_start(host)?,
         }
         Ok(())
     }
@@ -464,7 +485,7 @@ impl Stress {
         })
     }
 
-    fn add_trace_line(&mut self, what: &str) {
+    pub(crate) fn add_trace_line(&mut self, what: &str) {
         let world = &mut self.cluster.world;
         world.trace.record(world.now, format_args!("{what}"));
     }

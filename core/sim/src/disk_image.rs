@@ -26,6 +26,8 @@ struct DiskState {
     epoch: u64,
     steps: u64,
     stop_at: Option<u64>,
+    /// There is no room for a further file. The database can grow into the space that a daemon keeps for it.
+    is_full: bool,
     /// A planted fault: syncs do nothing.
     ignores_syncs: bool,
 }
@@ -114,7 +116,7 @@ impl DiskImage {
         self.lock().journal.current.clone()
     }
 
-    /// Replaces the journal, atomically and durably, and opens it.
+    /// Replaces the journal, atomically and durably, and opens it. No bytes are no journal.
     ///
     /// # Errors
     /// The power has failed.
@@ -122,6 +124,22 @@ impl DiskImage {
         let handle = FileHandle { is_journal: true, ..self.open() };
         handle.count_step()?.journal = SimFile::from_bytes(bytes);
         Ok(handle)
+    }
+
+    pub fn has_database(&self) -> bool {
+        !self.lock().database.current.is_empty()
+    }
+
+    pub fn has_journal(&self) -> bool {
+        !self.lock().journal.current.is_empty()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.lock().is_full
+    }
+
+    pub fn set_full(&self, is_full: bool) {
+        self.lock().is_full = is_full;
     }
 
     /// The number of requested operations that change the disk, including syncs.

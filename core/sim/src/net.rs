@@ -252,6 +252,11 @@ impl Net {
         }
     }
 
+    /// A host that has lost its key starts as another node.
+    pub fn set_node_id(&mut self, host: usize, node: NodeId) {
+        self.node_ids[host] = node;
+    }
+
     pub fn add_host(&mut self, zone: usize, name: NodeId) {
         self.zones.push(zone);
         self.node_ids.push(name);

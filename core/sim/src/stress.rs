@@ -1,6 +1,7 @@
 //! A run of a whole cluster. First, clients work while faults happen (safety). Then all faults are healed, and the
 //! cluster has to converge within a bound (liveness). Finally, all data is checked for consistency.
 
+mod bad_starts;
 mod calls;
 mod events;
 mod health;
@@ -20,6 +21,8 @@ use crate::{
     clients::Clients,
     cluster::Cluster,
     convergence,
+    database::Engine,
+    disaster::Disaster,
     host::{ClientEvent, Crash, HttpResponse},
     rebalance,
     rng::Rng,
@@ -122,6 +125,9 @@ impl Stress {
         let mut plan = plan;
         if plan.emits_events() {
             plan.options.config.webhooks = vec!["sim".to_owned()];
+        }
+        if plan.disasters.iter().any(|disaster| Disaster::AT_START.contains(disaster)) {
+            plan.options.engine = Engine::Redb;
         }
         // Disasters may permanently remove the only relays, and the previous release has none.
         plan.network.has_nat &=

@@ -198,11 +198,18 @@ fn has_household_lines(seed: u64) -> bool {
     seed > 40 && seed % 9 == 4
 }
 
-/// The disasters of a seed: none for three of four seeds, one or two for the others.
+/// Whether a seed has a disaster at a start. Few do, because redb makes a run slow.
+fn has_bad_start(seed: u64) -> bool {
+    seed > 40 && [0, 1].contains(&(seed % 31))
+}
+
+/// The disasters of a seed: none for three of four seeds, one or two for the others. One at a start may follow.
 fn choose_disasters(seed: u64) -> Vec<Disaster> {
     let mut rng = Rng::new(seed ^ 0x6469_7361_7374);
     let count = if rng.one_in(4) { rng.range(1, 2) } else { 0 };
-    (0..count).map(|_| rng.pick(&Disaster::ALL[..15])).collect()
+    let mut disasters: Vec<_> = (0..count).map(|_| rng.pick(&Disaster::ALL[..15])).collect();
+    disasters.extend(has_bad_start(seed).then(|| rng.pick(&Disaster::AT_START)));
+    disasters
 }
 
 /// The number of clients that create and delete buckets.

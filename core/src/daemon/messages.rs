@@ -241,6 +241,48 @@ pub fn journal_lost(alone: bool) -> &'static str {
     }
 }
 
+/// Logged when quickstart founds a cluster with a database that it has not created.
+pub const CLUSTER_FROM_RESTORED_DATABASE: &str = "the database was restored without its cluster layout, so this node is now a cluster of its own. It serves the objects in that database. Later writes are lost";
+
+/// The cause of a loss of metadata, with its consequence for blocks.
+pub fn loss_with_orphans(cause: &str) -> String {
+    format!(
+        "{cause}. The blocks of the lost objects are kept until you confirm this loss, so you can still restore a later database"
+    )
+}
+
+/// What `--adopt-data` does to blocks.
+pub const UNKNOWN_BLOCKS: &str =
+    "Blocks that no object refers to afterwards are deleted, after seven days at the earliest";
+
+/// Logged at each start with `--adopt-data`.
+pub const ADOPT_ONCE: &str =
+    "--adopt-data is needed for one start only; remove it from the command line";
+
+/// How to restore one of these snapshots, of which the last is the newest.
+fn suggest_restore(snapshots: &[String]) -> String {
+    const SHOWN: usize = 5;
+    let command = "`mewsd restore --from SNAPSHOT` and the same --dir or --config";
+    if snapshots.is_empty() {
+        return format!("if you have a snapshot, restore it with {command}");
+    }
+    let names = snapshots[snapshots.len().saturating_sub(SHOWN)..].join(", ");
+    format!("restore a snapshot with {command}. These exist: {names}")
+}
+
+/// Logged at a start with `--adopt-data` that has blocks, but no database.
+pub fn blocks_adopted(snapshots: &[String]) -> String {
+    format!(
+        "starting with an empty database, although there are blocks. {UNKNOWN_BLOCKS}. Unless other nodes have the metadata, stop this node before then, and {}",
+        suggest_restore(snapshots)
+    )
+}
+
+/// Logged at a start without these data directories.
+pub fn searching_blocks(paths: &str) -> String {
+    format!("{paths} is no longer in data_dir; looking for all blocks in the other directories")
+}
+
 /// The refusal of a start without these data directories.
 pub fn data_dir_missing(paths: &str) -> String {
     format!(
@@ -299,9 +341,14 @@ pub fn unwritable_database(path: &str, reason: &str) -> String {
 /// The log line before a migration of the database.
 pub fn migration_begins(from: Format, snapshot: &str) -> String {
     format!(
-        "converting the metadata database from format {from} to {}. To go back, run `mewsd restore --from {snapshot}` with the earlier release; see core/docs/upgrades.md",
+        "converting the metadata database from format {from} to {}. To go back, run `mewsd restore --from {snapshot}` with the earlier release",
         Format::CURRENT
     )
+}
+
+/// Why a start has not finished the migration of its database.
+pub fn migration_interrupted(reason: &str) -> String {
+    format!("{reason}. The next start continues the upgrade")
 }
 
 /// Why a start has not migrated its database.
@@ -313,7 +360,11 @@ pub fn no_upgrade_snapshot(reason: &str) -> String {
 
 /// The output of a restore, with the next steps.
 pub fn restored_message(from: &str, aside: Option<&str>) -> String {
-    let kept = aside.map(|aside| format!("The previous database was moved to {aside}.\n"));
+    let kept = aside.map(|aside| {
+        format!(
+            "The previous database was moved to {aside}. To undo this restore, restore that file.\n"
+        )
+    });
     format!(
         "Restored the metadata database from {from}.\n{}Start the daemon now. A node of a cluster fetches later changes from the other nodes. On a single node, they are lost.\n",
         kept.unwrap_or_default()

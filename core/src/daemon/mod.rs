@@ -1,4 +1,4 @@
-//! What both daemons share without IO: arguments, file names, keys, quickstart, limits and all printed texts.
+//! What both daemons share without IO: arguments, file names, keys, the start, quickstart, limits and all printed texts.
 
 pub mod args;
 pub mod bounds;
@@ -15,6 +15,7 @@ pub mod owner;
 pub mod plan;
 pub mod quickstart;
 pub mod setup;
+pub mod start;
 pub mod startup;
 pub mod unproven;
 pub mod webhook;

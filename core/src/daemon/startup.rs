@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use crate::{daemon::plan, id::NodeId};
+use crate::{
+    daemon::{messages, plan},
+    id::NodeId,
+};
 
 /// An error at the start. [`fmt::Display`] prints the problem and its solution.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,6 +79,16 @@ pub enum StartupError {
         /// The expected path.
         path: String,
     },
+    /// The database was restored, and the file of its layouts is missing.
+    RestoredWithoutLayout {
+        /// The expected path.
+        path: String,
+    },
+    /// A data directory belongs to this database, but the node has another key now.
+    OtherKey {
+        dir: String,
+        former_owner: NodeId,
+    },
     /// A data directory belongs to another node or database.
     ForeignDataDir {
         dir: String,
@@ -139,6 +152,9 @@ impl StartupError {
     }
 }
 
+/// Quickstart would separate a node from its cluster.
+const JOIN_INSTEAD: &str = "If its cluster has other nodes, do not use quickstart: start with `serve` and one of them in bootstrap_peers";
+
 impl fmt::Display for StartupError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -201,17 +217,30 @@ impl fmt::Display for StartupError {
             Self::Snapshot { from, reason } => {
                 write!(f, "cannot restore {from}: {reason}. Nothing was changed.")
             }
+            Self::RestoredWithoutLayout { path } => write!(
+                f,
+                "the database was restored, but {path} is missing. If this was a single node, start once with --adopt-data: it then serves the objects in that database. {JOIN_INSTEAD}."
+            ),
+            Self::OtherKey { dir, former_owner: node } => write!(
+                f,
+                "data directory {dir} belongs to node {node}, whose key this node lacks. If you have a backup of the file {}, restore it. Otherwise, start once with --adopt-data: this creates a new node with this database and these blocks. {}. {JOIN_INSTEAD}, and replace the old node: `mews node replace {node} NEW`, then `mews layout apply`.",
+                plan::NODE_KEY,
+                messages::UNKNOWN_BLOCKS
+            ),
             Self::ForeignDataDir { dir, owner } => write!(
                 f,
-                "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory and its blocks, start once with --adopt-data."
+                "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory, start once with --adopt-data. {}.",
+                messages::UNKNOWN_BLOCKS
             ),
             Self::NoDatabase { meta, data, former_owner: None } => write!(
                 f,
-                "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database, start once with --adopt-data: the blocks are kept, and a node of a cluster fetches its rows from the others. A single node loses all its objects."
+                "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database instead, start once with --adopt-data: a node of a cluster fetches its rows from the others, but a single node loses all its objects. {}.",
+                messages::UNKNOWN_BLOCKS
             ),
             Self::NoDatabase { meta, data, former_owner: Some(node) } => write!(
                 f,
-                "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup. Without a backup, start once with --adopt-data: this creates a new node and keeps the blocks. In a cluster, replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
+                "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty database instead, start once with --adopt-data. In a cluster, then replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects. {}.",
+                messages::UNKNOWN_BLOCKS
             ),
             Self::Explained { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
             Self::DatabaseFailed { reason } => write!(

@@ -45,7 +45,7 @@ pub use claim::ClaimReply;
 pub use counts::{count_commit, count_read};
 pub use replaced::ReplacedVersions;
 
-/// Key in [`Table::Meta`] of the format marker, such as `mews 3`. The only value without a checksum.
+/// Key in [`Table::Meta`] of the format marker, such as `mews 4`. The only value without a checksum.
 pub const FORMAT_KEY: &[u8] = b"format";
 
 /// Key in [`Table::Meta`] of the boot counter, a big-endian `u64`.

@@ -28,8 +28,8 @@ use ::redb::{
 };
 
 use super::{
-    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, DATABASE_ID_KEY, Outcome, ROWS_LOST,
-    ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
+    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, Outcome, ROWS_LOST, ReplacedVersions,
+    SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
     apply::{DeletionDelays, apply_batch},
     block::{deferred::DeferredBlock, files::BlockStore},
     journal::applied_batches,
@@ -40,7 +40,7 @@ pub use error::OpenError;
 pub use format::Format;
 use journaled::Journal;
 pub use journaled::JournalReplay;
-use mews_base::{id::DatabaseId, metrics::Metrics};
+use mews_base::metrics::Metrics;
 
 type RawBytes = &'static [u8];
 
@@ -144,18 +144,6 @@ impl Db {
         self.boot
     }
 
-    /// The id of this database. Sets it to `fresh` if the database has none.
-    pub fn get_or_init_id(&self, fresh: DatabaseId) -> Result<DatabaseId, StoreError> {
-        if let Some(id) = self.snapshot()?.get(Table::Meta, DATABASE_ID_KEY)? {
-            return DatabaseId::from_slice(&id).ok_or_else(|| StoreError::Damaged {
-                table: Table::Meta,
-                reason: format!("{} bytes instead of the database's id", id.len()),
-            });
-        }
-        self.set_meta(DATABASE_ID_KEY, &fresh.0)?;
-        Ok(fresh)
-    }
-
     /// Writes a row of [`Table::Meta`] durably. For the start, before the journal has begun.
     pub fn set_meta(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
@@ -163,11 +151,6 @@ impl Db {
         transaction.commit().map_err(engine_error)?;
         self.drop_shared_snapshot();
         Ok(())
-    }
-
-    /// Whether this database is a restored [copy](super::copy::copy_database) on which [`Self::advance_boot_past`] has not run.
-    pub fn is_restored_copy(&self) -> Result<bool, StoreError> {
-        Ok(self.snapshot()?.get(Table::Meta, COPY_MARKER_KEY)?.is_some())
     }
 
     /// Advances the boot counter past `last_boot`, the last start that the node remembers outside of the database: the

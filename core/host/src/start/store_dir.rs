@@ -10,30 +10,26 @@ use std::{
 
 use mews_core::{
     admin::auth::Tokens,
-    block::{
-        disk::Disk,
-        files::{BlockStore, BlockStoreOptions},
-    },
+    block::files::BlockStore,
     daemon::{
         bounds::ResourceLimits,
         identity::{self, KeyPair, NodeKey},
         messages::{self, BoundAddresses},
         plan,
         setup::Setup,
+        start::Purpose,
         startup::StartupError,
     },
-    id::{ClusterId, DatabaseId, NodeId},
-    job::{founding_rows, variables},
+    id::NodeId,
+    job::variables,
     level::Level,
-    node::{self, Api, Node, SavedState, StateFile, layouts},
+    node::{self, Api, Node, StateFile},
     seed::Seed,
     service::Service,
     store::{
         StoreError,
-        apply::DeletionDelays,
         key_use::{self, KeyId},
-        read,
-        redb::{Db, Format, OpenError},
+        redb::Db,
         reserve::SpaceReserve,
     },
     time::Timestamp,
@@ -44,26 +40,28 @@ use rustix::fs::FlockOperation;
 use crate::{
     clock::Clock,
     db::{
-        file::{DatabaseFile, PageCacheMisses},
-        journal::{self, ReplayOutcome},
+        file::PageCacheMisses,
+        journal,
         snapshots::{self, Snapshots},
     },
     disk::{
         self, StdDisk, ballast::adjust_ballast, if_found, state_files::StateFiles, warn_of_fuse,
     },
     start::{
-        logger,
-        loss::{check_data_dirs, record_loss},
+        data_dirs, logger,
         machine::{self, random_bytes},
-        owner_files::{self, OwnerFiles},
+        steps::{Started, Starter},
     },
 };
+
+/// redb's page cache during a restore, which only replays a small journal.
+const RESTORE_CACHE_BYTES: usize = 16 << 20;
 
 /// The daemon's directories, locked for this process.
 #[derive(Debug)]
 pub struct StoreDir {
     home: Option<PathBuf>,
-    meta: PathBuf,
+    pub(super) meta: PathBuf,
     /// Page cache misses of the database file.
     pub(crate) misses: Arc<PageCacheMisses>,
     /// The locks last as long as the files are open.
@@ -116,7 +114,7 @@ impl StoreDir {
             adjust_ballast(&meta);
         }
         let mut locks = vec![lock_dir(name, &meta.join(plan::LOCK_FILE))?];
-        locks.extend(owner_files::lock_data_dirs(setup)?);
+        locks.extend(data_dirs::lock_data_dirs(setup)?);
         Ok(Self { home, meta, misses: Arc::default(), _locks: locks })
     }
 
@@ -142,9 +140,9 @@ impl StoreDir {
         bounds: &ResourceLimits,
         bound: &BoundAddresses,
     ) -> Result<OpenedNode, StartupError> {
-        // Before any write, which could end up in the mount point of an unmounted disk.
-        owner_files::check_database(setup)?;
-        let key = self.load_or_create_node_key()?;
+        let clock = Clock::start();
+        let Started { key, mut db, files, saved } =
+            Starter::new(self, setup, bounds.cache_bytes)?.start_node(clock.now().wall)?;
         let secret = match setup.rpc_secret {
             Some(secret) => secret,
             None => self.load_or_create_rpc_secret()?,
@@ -158,21 +156,9 @@ impl StoreDir {
         if let (Some(token), Some(home)) = (&setup.admin_token, &self.home) {
             write_if_changed(&home.join(plan::ADMIN_TOKEN), &format!("{token}\n"))?;
         }
-        let mut db = self.open_database(bounds.cache_bytes, setup)?;
         let (id, state) = (key.id(), StateFiles { meta: self.meta.clone() });
-        let (owners, is_new) = (OwnerFiles::new(id, setup), db.boot_count() == 1);
-        // Before anything else can end this start: the next one would not notice that changes are missing.
-        self.recover_database(&mut db, &owners, setup)?;
-        self.compact(&mut db)?;
         let database = |error: StoreError| self.database_error(error);
-        let known = owners.last_database().filter(|_| !is_new);
-        let identity = check_ownership(&db, &owners, known, setup.adopt_data, database)?;
-        let (clock, snapshots) = (Clock::start(), self.snapshots(setup));
-        migrate_database(&mut db, &snapshots, clock.now().wall)?;
         let rows = db.snapshot().map_err(database)?;
-        let used_before = read::has_block_counts(&rows).map_err(database)?;
-        let synced = read::read_synced_layout(&rows).map_err(database)?;
-        let synced = (synced, read::has_lost_rows(&rows).map_err(database)?);
         let mut config = setup.config.clone();
         config.s3_ports = bound.ports(Api::S3);
         config.web_ports = bound.ports(Api::Web);
@@ -181,12 +167,8 @@ impl StoreDir {
         variables::restore_saved(&rows, &mut config.tuning).map_err(database)?;
         drop(rows);
         let replication = config.replication_factor;
-        let files = open_files(setup, used_before)?;
-        let has_single_copy = layouts::has_one_copy(state.load()?.layout.as_deref());
-        check_data_dirs(&db, &files, setup, has_single_copy)?;
         warn_of_fuse(&self.meta);
         setup.data_dirs.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
-        owners.save(db.boot_count(), Some(identity))?;
         let reserve =
             Arc::new(SpaceReserve::new(Arc::new(working_dir_disk()), &setup.metadata_dir, None));
         let node = node::Setup {
@@ -200,7 +182,7 @@ impl StoreDir {
             public_address: setup.rpc_public.clone(),
             disk: None,
             bootstrap: setup.bootstrap.clone(),
-            saved: load_saved_state(id, setup, &state, &db, synced)?,
+            saved,
         };
         let tokens = Tokens::new(token.as_deref(), setup.metrics_token.as_deref());
         let service = Service::new(tokens.metrics_need_token(setup.metrics_require_token));
@@ -221,17 +203,17 @@ impl StoreDir {
         let files = Arc::new(files.with_metrics(Arc::clone(metrics)));
         db.set_block_store(Arc::clone(&files));
         let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
-        journal::begin(&db, &self.meta, setup.config.metadata_fsync)?;
-        let snapshots = Arc::new(snapshots);
+        journal::spawn_syncer(&db)?;
+        let snapshots = Arc::new(self.snapshots(setup));
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
     }
 
-    fn database_error(&self, reason: impl ToString) -> StartupError {
+    pub(super) fn database_error(&self, reason: impl ToString) -> StartupError {
         let path = self.meta.join(plan::DATABASE).display().to_string();
         StartupError::Database { path, reason: reason.to_string() }
     }
 
-    fn snapshots(&self, setup: &Setup) -> Snapshots {
+    pub(super) fn snapshots(&self, setup: &Setup) -> Snapshots {
         Snapshots::new(snapshots_dir(setup), self.meta.join(plan::DATABASE))
     }
 
@@ -252,40 +234,18 @@ impl StoreDir {
             return Err(StartupError::Snapshot { from: from.to_owned(), reason });
         };
         let store_dir = Self::open(setup)?;
-        store_dir.recover_before_restore(setup);
+        let recovered = Starter::new(&store_dir, setup, RESTORE_CACHE_BYTES)
+            .and_then(|mut starter| starter.run(Purpose::Restore, now));
+        if let Err(error) = recovered {
+            log::warn!(
+                "the replaced database lacks its latest changes, which stay in its journal: {error}"
+            );
+        }
         let copy = snapshots::prepare_restore(&file, &database)?;
         let aside = store_dir.meta.join(plan::database_backup_name(now));
         let kept = snapshots::replace_database(&copy, &database, &aside)?;
         let kept = kept.then(|| aside.display().to_string());
         Ok(messages::restored_message(&file.display().to_string(), kept.as_deref()))
-    }
-
-    /// Adds the changes in the journal to a database that was not closed cleanly, before it is set aside. A damaged
-    /// database stays as it is.
-    fn recover_before_restore(&self, setup: &Setup) {
-        /// redb's page cache. A journal is small.
-        const CACHE: usize = 16 << 20;
-        if !self.meta.join(plan::JOURNAL).exists() || !self.meta.join(plan::DATABASE).exists() {
-            return;
-        }
-        let replayed = || {
-            let mut db = self.open_database(CACHE, setup)?;
-            let owners = OwnerFiles::new(self.load_or_create_node_key()?.id(), setup);
-            self.recover_database(&mut db, &owners, setup)?;
-            journal::remove(&self.meta)
-        };
-        if let Err(error) = replayed() {
-            log::warn!(
-                "the replaced database lacks its latest changes, which stay in its journal: {error}"
-            );
-        }
-    }
-
-    fn load_or_create_node_key(&self) -> Result<NodeKey, StartupError> {
-        let path = self.meta.join(plan::NODE_KEY);
-        let fresh = NodeKey::from_random(random_bytes()?).to_text();
-        let key = NodeKey::from_text(&read_or_create_secret(&path, &fresh)?);
-        key.ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })
     }
 
     fn load_or_create_rpc_secret(&self) -> Result<[u8; 32], StartupError> {
@@ -327,102 +287,9 @@ impl StoreDir {
         }
         Ok(())
     }
-
-    /// Adds the changes that only the journal has. If others are missing, the database remembers that until this node has
-    /// fetched them.
-    fn recover_database(
-        &self,
-        db: &mut Db,
-        owners: &OwnerFiles,
-        setup: &Setup,
-    ) -> Result<(), StartupError> {
-        let failed = |error: StoreError| self.database_error(error);
-        let state = StateFiles { meta: self.meta.clone() };
-        let alone = layouts::is_only_member(owners.node, state.load()?.layout.as_deref());
-        let last = owners.last_start();
-        let is_restored = db.boot_count() <= last || db.is_restored_copy().map_err(failed)?;
-        let (outcome, blocks) = journal::replay(db, &self.meta, is_restored)?;
-        let missing = match (is_restored, outcome) {
-            (true, _) if db.boot_count() == 1 => Some(messages::new_database(alone)),
-            (true, _) => Some(messages::older_database(alone)),
-            (false, ReplayOutcome::Unsynced) => Some(messages::unsynced_lost(alone)),
-            (false, ReplayOutcome::Incomplete) => Some(messages::journal_lost(alone)),
-            (false, ReplayOutcome::Complete) => None,
-        };
-        if let Some(text) = missing {
-            log::warn!("{text}");
-            // With other members, the recovery finds out whether something is lost.
-            if alone {
-                record_loss(db, text).map_err(failed)?;
-            }
-            db.advance_boot_past(last, !alone).map_err(failed)?;
-        }
-        if !blocks.is_empty() {
-            // The journal must not end if its blocks went to a wrong disk, or to a mount point.
-            if !setup.adopt_data {
-                owners.check(db.get_or_init_id(DatabaseId(random_bytes()?)).map_err(failed)?)?;
-            }
-            let files = open_files(setup, true)?;
-            files.rewrite_blocks(&blocks).map_err(|error| {
-                StartupError::explained(messages::unwritable_journaled_blocks(&error.to_string()))
-            })?;
-            // After a refusal, the operator may bring back the old directory, which needs these blocks, too.
-            let has_single_copy = layouts::has_one_copy(state.load()?.layout.as_deref());
-            check_data_dirs(db, &files, setup, has_single_copy)?;
-            log::info!("recovered {} blocks from the journal", blocks.len());
-        }
-        journal::finish_replay(db, &self.meta, outcome)
-    }
-
-    /// Returns the space of deleted rows to the disk, if that is quick.
-    fn compact(&self, db: &mut Db) -> Result<(), StartupError> {
-        let path = self.meta.join(plan::DATABASE);
-        let len = fs::metadata(&path).map_err(startup_error(&path))?.len();
-        let (space, _) = disk::read_space(&self.meta).map_err(startup_error(&path))?;
-        db.compact(len, space.available).map_err(StartupError::explained)
-    }
-
-    fn open_database(&self, cache: usize, setup: &Setup) -> Result<Db, StartupError> {
-        let path = self.meta.join(plan::DATABASE);
-        let file = open_private_file(&path).map_err(startup_error(&path))?;
-        let backend = DatabaseFile::new(file, Arc::clone(&self.misses));
-        let backend = backend.map_err(|error| self.database_error(error))?;
-        let config = &setup.config;
-        let delays =
-            DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay };
-        Db::open(backend, cache, delays).map_err(|error| match &error {
-            OpenError::Damaged(reason) => self.database_error(format!("it is damaged ({reason})")),
-            // The texts of these errors say what to do. A restore would not help.
-            OpenError::Foreign(_)
-            | OpenError::Newer { .. }
-            | OpenError::Busy
-            | OpenError::Disk(_) => StartupError::explained(error),
-        })
-    }
 }
 
-/// Converts a database of an earlier format, after a snapshot that its release can restore. The journal must be replayed,
-/// so that the snapshot has every acknowledged write.
-fn migrate_database(
-    db: &mut Db,
-    snapshots: &Snapshots,
-    now: Timestamp,
-) -> Result<(), StartupError> {
-    if db.format() == Format::CURRENT {
-        return Ok(());
-    }
-    let name = plan::upgrade_snapshot_name(now);
-    log::info!("upgrading: taking a snapshot of the metadata database");
-    snapshots.take_snapshot(db, &name, 0).map_err(|error| {
-        StartupError::explained(messages::no_upgrade_snapshot(&error.to_string()))
-    })?;
-    log::info!("{}", messages::migration_begins(db.format(), &name));
-    db.migrate(now).map_err(|error| {
-        StartupError::explained(format!("{error}. The next start continues the upgrade"))
-    })
-}
-
-fn snapshots_dir(setup: &Setup) -> PathBuf {
+pub(super) fn snapshots_dir(setup: &Setup) -> PathBuf {
     let default = || Path::new(&setup.metadata_dir).join(plan::SNAPSHOTS_DIR);
     setup.snapshots_dir.as_ref().map_or_else(default, PathBuf::from)
 }
@@ -443,86 +310,23 @@ fn check_home_dir(home: &Path) -> Result<(), StartupError> {
     plan::inspect_dir(&home.display().to_string(), &names).map(drop)
 }
 
-/// The database's id, after a check that all data directories belong to the database. With `adopt`, they do from now
-/// on. A database of format 1 has no id, and takes the one in the directories, which were written later.
-fn check_ownership(
-    db: &Db,
-    owners: &OwnerFiles,
-    known: Option<DatabaseId>,
-    adopt: bool,
-    failed: impl Fn(StoreError) -> StartupError,
-) -> Result<DatabaseId, StartupError> {
-    let fresh = known.map_or_else(|| random_bytes().map(DatabaseId), Ok)?;
-    let identity = db.get_or_init_id(fresh).map_err(failed)?;
-    if adopt {
-        log::warn!("--adopt-data is needed for one start only; remove it from the command line");
-    } else {
-        owners.check(identity)?;
-    }
-    Ok(identity)
-}
-
 /// The file system, with paths as in the setup.
-fn working_dir_disk() -> StdDisk {
+pub(super) fn working_dir_disk() -> StdDisk {
     StdDisk::new(Path::new("."))
 }
 
-/// The contents of a file with a secret. Creates it from `fresh` if it is missing.
-fn read_or_create_secret(path: &Path, fresh: &str) -> Result<String, StartupError> {
+/// The contents of a file with a secret. Creates it from random bytes if it is missing.
+fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
     if let Some(text) = if_found(fs::read_to_string(path)).map_err(startup_error(path))? {
         return Ok(text);
     }
+    let fresh = identity::format_secret(random_bytes()?);
     disk::replace_file(path, fresh.as_bytes()).map_err(startup_error(path))?;
-    Ok(fresh.to_owned())
-}
-
-/// The same for a secret of random bytes.
-fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
-    read_or_create_secret(path, &identity::format_secret(random_bytes()?))
-}
-
-/// The state saved by an earlier run. A quickstart creates a cluster of this node alone, if the node has never been in
-/// another one.
-fn load_saved_state(
-    id: NodeId,
-    setup: &Setup,
-    state: &StateFiles,
-    db: &Db,
-    (synced, lost): (u64, bool),
-) -> Result<SavedState, StartupError> {
-    let mut saved = state.load()?;
-    (saved.synced_version, saved.has_lost_rows) = (synced, lost);
-    if setup.quickstart.is_some() && saved.layout.is_none() {
-        let path = state.path(StateFile::Layout);
-        if !layouts::may_create_cluster(&saved) {
-            return Err(StartupError::NoLayout { path: path.display().to_string() });
-        }
-        let space =
-            setup.data_dirs.first().map(|data| working_dir_disk().space(&data.path)).transpose();
-        let space = space.map_err(StartupError::explained)?;
-        let role = layouts::default_role(space.map_or(0, |space| space.total));
-        let bytes = layouts::encode_first_layout(id, role, ClusterId(random_bytes()?));
-        if db.boot_count() == 1 {
-            for (key, value) in &founding_rows() {
-                db.set_meta(key, value).map_err(StartupError::explained)?;
-            }
-        }
-        state.save(StateFile::Layout, &bytes).map_err(startup_error(&path))?;
-        // A new cluster has no rows that could be missing.
-        (saved.layout, saved.synced_version, saved.has_lost_rows) =
-            (Some(bytes), synced.max(1), false);
-    }
-    Ok(saved)
-}
-
-fn open_files(setup: &Setup, used_before: bool) -> Result<BlockStore, StartupError> {
-    let options = BlockStoreOptions { fsync: setup.data_fsync, reserve: None, used_before };
-    BlockStore::open(Arc::new(working_dir_disk()), setup.data_dirs.clone(), options)
-        .map_err(StartupError::explained)
+    Ok(fresh)
 }
 
 /// Opens or creates a file for reading and writing, with access for the owner only.
-fn open_private_file(path: &Path) -> std::io::Result<File> {
+pub(super) fn open_private_file(path: &Path) -> std::io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE).open(path)
 }

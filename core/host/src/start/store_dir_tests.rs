@@ -337,8 +337,27 @@ fn restore_accepts_any_valid_database_and_creates_directories() {
 
     fs::remove_dir_all(&home.0).expect("removed");
     restore(name, 5000).expect("it is sound");
+    for _ in 0..2 {
+        let error = home.open().err().expect("it may have been in a cluster");
+        assert!(error.contains("If this was a single node"), "{error}");
+    }
+    open_node(&Setup { adopt_data: true, ..home.setup() }).expect("the operator knows");
     home.open_ok();
     fs::remove_file(killed).and_then(|()| fs::remove_file(rubbish)).expect("removed");
+}
+
+/// The journal has the only copy of the last changes of the replaced database.
+#[test]
+fn restore_keeps_a_journal_that_it_cannot_apply() {
+    let home = TestHome::new("restore-journal");
+    home.open_ok();
+    let copy = home.meta("copy");
+    fs::rename(home.meta(plan::DATABASE), &copy).expect("moved");
+    fs::write(home.meta(plan::DATABASE), "rubbish").expect("written");
+    let journal = fs::read(home.meta(plan::JOURNAL)).expect("it was not closed cleanly");
+    StoreDir::restore(&home.setup(), "copy", Timestamp(1000)).expect("it is sound");
+    home.open_ok();
+    assert!(fs::read(home.meta(plan::FOREIGN_JOURNAL)).expect("it is kept") == journal);
 }
 
 /// Without its key, a node gets a new id, and receives no rows before it has a role.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mews_core::node::SavedState;
+use mews_core::{daemon::owner::DataDirOwner, id::NodeId, node::SavedState};
 
 use super::{Host, create_database_disk};
 use crate::{database::DatabaseDisk, disk::SimDisk, fault::PlantedFault, rng::Rng, world::World};
@@ -12,8 +12,15 @@ pub struct HostSnapshot {
     database_disk: DatabaseDisk,
     disk: SimDisk,
     saved: SavedState,
-    starts: u64,
+    meta_owner: Option<DataDirOwner>,
+    node: NodeId,
+    has_key: bool,
 }
+
+/// A database that `mewsd restore` accepts: a snapshot of the metadata, or the database that a restore has replaced. It
+/// is independent of its host, and can be restored on any host, any number of times.
+#[derive(Clone)]
+pub struct DatabaseSnapshot(DatabaseDisk);
 
 impl Host {
     /// Replaces all disks by empty ones.
@@ -21,39 +28,100 @@ impl Host {
         assert!(self.process.is_none(), "it is running");
         world.stats.wipes += 1;
         world.trace.record(world.now, format_args!("host {} loses all it had", self.number));
-        self.database_disk = create_database_disk(&self.options, self.recorded_boots + 1);
+        self.database_disk = create_database_disk(&self.options);
         if self.options.fault != Some(PlantedFault::HiddenRecovery) {
             self.state_files = SavedState::default();
         }
-        (self.recorded_boots, self.backup) = (0, None);
+        (self.meta_owner, self.backup) = (None, None);
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 
+    /// Copies the database with all its commits, as `mews meta snapshot` does; also while the host is off. No blocks are
+    /// held for the copy.
+    ///
+    /// # Errors
+    /// There is no database, or it does not open.
+    pub fn take_snapshot(&self) -> Result<DatabaseSnapshot, String> {
+        if !self.database_disk.exists() {
+            return Err("there is no database".to_owned());
+        }
+        self.database_disk.copy_without_journal(self.deletion_delays()).map(DatabaseSnapshot)
+    }
+
+    /// `mewsd restore`: replaces the database of a host that is off; the other data on the disks stays. Returns the database
+    /// that it sets aside, if there was one. The next start is refused without [`Host::adopt_data_once`] if the data disk
+    /// belongs to another node or database by now.
+    ///
+    /// # Errors
+    /// The snapshot is not a sound database. Nothing is replaced then.
+    pub fn restore_snapshot(
+        &mut self,
+        world: &mut World,
+        snapshot: &DatabaseSnapshot,
+    ) -> Result<Option<DatabaseSnapshot>, String> {
+        assert!(self.process.is_none(), "it is running");
+        world.stats.restores += 1;
+        let number = self.number;
+        world.trace.record(world.now, format_args!("host {number}: an older database is put back"));
+        if let Err(error) = self.recover_before_restore(world) {
+            world.trace.record(world.now, format_args!("host {number} keeps its journal: {error}"));
+        }
+        let copy = snapshot.0.copy();
+        if self.options.fault == Some(PlantedFault::UnnoticedRestore) {
+            self.meta_owner = None;
+            if let Some(owner) = self.disk.owner() {
+                self.disk.set_owner(DataDirOwner { start_count: 0, ..owner });
+            }
+        } else {
+            copy.mark_as_copy()?;
+        }
+        let replaced = std::mem::replace(&mut self.database_disk, copy);
+        Ok(replaced.exists().then_some(DatabaseSnapshot(replaced)))
+    }
+
+    /// Takes a snapshot for [`Host::restore_backup`], if the host has a database.
     pub fn back_up_database(&mut self) {
-        self.backup = Some(self.database_disk.copy());
+        self.backup = self.take_snapshot().ok();
     }
 
     pub fn has_backup(&self) -> bool {
         self.backup.is_some()
     }
 
-    /// Restores the database from the backup, as `mewsd restore` does; the other data on the disks stays. The node can
-    /// detect the restore only by the boot count, which is now ahead of the database's.
+    /// Restores the backup, if there is one.
     pub fn restore_backup(&mut self, world: &mut World) {
-        assert!(self.process.is_none(), "it is running");
-        if let Some(copy) = self.backup.take() {
-            world.stats.restores += 1;
-            let number = self.number;
-            world
-                .trace
-                .record(world.now, format_args!("host {number}: an older database is put back"));
-            self.database_disk = copy;
-            if self.options.fault == Some(PlantedFault::UnnoticedRestore) {
-                self.recorded_boots = 0;
-            } else {
-                self.recorded_boots += 1;
-            }
+        if let Some(backup) = self.backup.take()
+            && let Err(error) = self.restore_snapshot(world, &backup)
+        {
+            world.errors.push(format!("host {} cannot restore its backup: {error}", self.number));
         }
+    }
+
+    /// Deletes the metadata directory: database, journal, layout and peers. The block files stay, so the next start is
+    /// refused unless a snapshot is restored or the data is adopted. Unless it `keeps_key`, the host is a new node, with
+    /// another [`Host::node`].
+    pub fn lose_metadata(&mut self, world: &mut World, keeps_key: bool) {
+        assert!(self.process.is_none(), "it is running");
+        world.stats.losses += 1;
+        world.trace.record(world.now, format_args!("host {} loses its metadata", self.number));
+        self.database_disk = create_database_disk(&self.options);
+        (self.state_files, self.meta_owner, self.backup) = (SavedState::default(), None, None);
+        if !keeps_key {
+            (self.node, self.has_key) = (NodeId(self.derive_unique_bytes()), false);
+        }
+    }
+
+    /// Deletes the journal, or overwrites it with these bytes. The database then lacks the commits since its last checkpoint.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn lose_journal(&mut self, world: &mut World, remains: &[u8]) -> Result<(), String> {
+        assert!(self.process.is_none(), "it is running");
+        world.stats.losses += 1;
+        world.trace.record(world.now, format_args!("host {} loses its journal", self.number));
+        self.database_disk.has_lost_journal = true;
+        let replaced = self.disk_image().replace_journal(remains.to_vec());
+        replaced.map(drop).map_err(|error| error.to_string())
     }
 
     /// Deletes the database, but neither the small files beside it nor the block files. The operator knows that, and
@@ -62,15 +130,15 @@ impl Host {
         assert!(self.process.is_none(), "it is running");
         world.stats.losses += 1;
         world.trace.record(world.now, format_args!("host {} loses its database", self.number));
-        self.adopts_database = true;
-        self.database_disk = create_database_disk(&self.options, self.recorded_boots + 1);
+        self.adopts_data = true;
+        self.database_disk = create_database_disk(&self.options);
     }
 
     /// Replaces the database by an empty one. Returns the right one.
     pub fn move_database_away(&mut self, world: &mut World) -> DatabaseDisk {
         let right = self.database_disk.clone();
         self.lose_database(world);
-        self.adopts_database = false;
+        self.adopts_data = false;
         right
     }
 
@@ -106,18 +174,21 @@ impl Host {
             database_disk: self.database_disk.copy(),
             disk: self.disk.copy(),
             saved: self.state_files.clone(),
-            starts: self.recorded_boots,
+            meta_owner: self.meta_owner,
+            node: self.node,
+            has_key: self.has_key,
         }
     }
 
-    /// Restores all disks from a snapshot.
+    /// Restores all disks from a snapshot, and with them the key of the node.
     pub fn roll_back(&mut self, world: &mut World, image: HostSnapshot) {
         assert!(self.process.is_none(), "it is running");
         world.stats.losses += 1;
         world.trace.record(world.now, format_args!("host {} is rolled back", self.number));
-        let HostSnapshot { database_disk, disk, saved, starts } = image;
-        (self.database_disk, self.state_files, self.recorded_boots) =
-            (database_disk, saved, starts);
+        let HostSnapshot { database_disk, disk, saved, meta_owner, node, has_key } = image;
+        (self.database_disk, self.state_files, self.meta_owner) =
+            (database_disk, saved, meta_owner);
+        (self.node, self.has_key) = (node, has_key);
         self.disk = Arc::new(disk);
     }
 }

@@ -10,6 +10,7 @@ mod peers;
 mod perform;
 mod release;
 mod run;
+mod start;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,27 +19,22 @@ use std::{
 };
 
 use bytes::Bytes;
-pub use disks::HostSnapshot;
+pub use disks::{DatabaseSnapshot, HostSnapshot};
 use mews_core::{
     block::{
         Payload,
         deferred::DeferredBlock,
-        disk::Disk,
-        files::{BlockPin, BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
+        files::{BlockPin, BlockStore},
     },
     daemon::owner::DataDirOwner,
     effect::{Completion, Effect, EffectId},
     http::{RequestHead, ResponseHead},
-    id::{DatabaseId, Hash, NodeId},
+    id::{Hash, NodeId},
     level::Level,
-    node::{Contact, Node, SavedState, Setup, StateFile, layouts, status::Status},
+    node::{Contact, Node, SavedState, Setup, StateFile, status::Status},
     rpc::{self, Origin},
     service::Service,
-    store::{
-        Batch, Snapshot, StoreError,
-        apply::DeletionDelays,
-        read::{has_block_counts, has_lost_rows, read_synced_layout},
-    },
+    store::{Batch, Snapshot, StoreError},
     task::Task,
     time::{Instant, Now},
     view::{Config, EncryptionKey, View},
@@ -236,14 +232,18 @@ pub struct Host {
     process: Option<Process>,
     next_task: u64,
     boots: u64,
-    /// The number of starts, as recorded beside the database.
-    recorded_boots: u64,
+    /// The owner file in the metadata directory.
+    meta_owner: Option<DataDirOwner>,
+    /// Whether the key of `node` is on the disk.
+    has_key: bool,
+    /// The number of attempts to start, from which new IDs are derived.
+    start_attempts: u64,
     /// A backup of the database.
-    backup: Option<DatabaseDisk>,
+    backup: Option<DatabaseSnapshot>,
     /// Selects the effects to hold back.
     hold_filter: Option<EffectFilter>,
-    /// The next start has the operator's permission to use another database.
-    adopts_database: bool,
+    /// The next start has `--adopt-data`.
+    adopts_data: bool,
 }
 
 impl Host {
@@ -252,7 +252,7 @@ impl Host {
         Self {
             number,
             node,
-            database_disk: create_database_disk(&options, 0),
+            database_disk: create_database_disk(&options),
             disk: Arc::new(SimDisk::new(options.fault)),
             state_files: SavedState::default(),
             options,
@@ -262,10 +262,12 @@ impl Host {
             process: None,
             next_task: 0,
             boots: 0,
-            recorded_boots: 0,
+            meta_owner: None,
+            has_key: false,
+            start_attempts: 0,
             backup: None,
             hold_filter: None,
-            adopts_database: false,
+            adopts_data: false,
         }
     }
 
@@ -313,42 +315,23 @@ impl Host {
         self.options.config.encryption_keys = keys;
     }
 
-    /// Starts the process.
+    /// Lets the next [`Host::boot`], and only that, run with `--adopt-data`.
+    pub fn adopt_data_once(&mut self) {
+        self.adopts_data = true;
+    }
+
+    /// Starts the process: as `mewsd quickstart` on a single node, and as `mewsd serve` in a cluster.
     ///
     /// # Errors
     /// The error that the operator gets if the store does not open.
     pub fn boot(&mut self, world: &mut World) -> Result<(), String> {
         assert!(self.process.is_none(), "it is running");
-        self.disk.mem.set_clock(self.now(world).wall.0);
-        let config = self.options.config.clone();
         if self.options.fault == Some(PlantedFault::WrongCounters) && self.boots > 0 {
             fault_injection::corrupt_counter(&self.database_disk.disk_image)?;
         }
-        let no_delay = self.options.fault == Some(PlantedFault::NoBlockDelay);
-        let block = if no_delay { Duration::ZERO } else { config.block_delay };
-        let forgets = self.options.fault == Some(PlantedFault::EarlyTombstoneGc);
-        let tombstone = if forgets { Duration::ZERO } else { config.tombstone_delay };
         let unlinks_orphans = self.options.fault == Some(PlantedFault::BlindOrphanGc);
-        let adopts = std::mem::take(&mut self.adopts_database) || unlinks_orphans;
-        if let Some(owner) = self.disk.owner().filter(|_| !adopts) {
-            let own = owner.check("data", self.node, self.database_disk.id);
-            own.map_err(|error| error.to_string())?;
-        }
-        let rewrite = |blocks: &[Payload]| {
-            if self.options.fault == Some(PlantedFault::NoBlockReplay) {
-                return Ok(());
-            }
-            let files = self.open_files(true).map_err(|error| error.to_string())?;
-            files.rewrite_blocks(blocks).map_err(|error| error.to_string())
-        };
-        let mut db =
-            self.database_disk.open_with_blocks(DeletionDelays { block, tombstone }, &rewrite)?;
-        if db.boot() <= self.recorded_boots {
-            let alone = layouts::is_only_member(self.node, self.state_files.layout.as_deref());
-            db.advance_boot_past(self.recorded_boots, !alone).map_err(|error| error.to_string())?;
-        }
-        let used_before = db.read(has_block_counts).map_err(|error| error.to_string())?;
-        let files = Arc::new(self.open_files(used_before).map_err(|error| error.to_string())?);
+        let adopt_data = std::mem::take(&mut self.adopts_data) || unlinks_orphans;
+        let (mut db, files, mut saved) = self.start_node(world, adopt_data)?;
         db.set_block_store(&files);
         if unlinks_orphans {
             db.read(|rows| self.disk.unlink_uncounted(rows)).map_err(|error| error.to_string())?;
@@ -356,16 +339,12 @@ impl Host {
         let boot = db.boot();
         world.trace.record(world.now, format_args!("host {} boot {boot}", self.number));
         self.boots += 1;
-        self.recorded_boots = boot;
-        let database = Some(self.database_disk.id);
-        self.disk.set_owner(DataDirOwner { node: self.node, start_count: boot, database });
-        let complete = db.read(read_synced_layout).map_err(|error| error.to_string())?;
-        let hides_recovery = self.options.fault == Some(PlantedFault::HiddenRecovery);
-        self.state_files.synced_version =
-            if hides_recovery { complete.max(self.state_files.synced_version) } else { complete };
-        self.state_files.has_lost_rows =
-            !hides_recovery && db.read(has_lost_rows).map_err(|error| error.to_string())?;
-        let setup = self.build_setup(boot, config);
+        if self.options.fault == Some(PlantedFault::HiddenRecovery) {
+            let highest = &mut self.state_files.synced_version;
+            *highest = saved.synced_version.max(*highest);
+            (saved.synced_version, saved.has_lost_rows) = (*highest, false);
+        }
+        let setup = self.build_setup(boot, saved);
         let node = Node::new(setup, Arc::new(Service::default()), self.now(world))
             .map_err(|error| error.to_string())?;
         self.process = Some(Process {
@@ -386,10 +365,10 @@ impl Host {
         Ok(())
     }
 
-    fn build_setup(&mut self, boot: u64, config: Config) -> Setup {
-        let seed = self.rng.seed();
+    fn build_setup(&mut self, boot: u64, saved: SavedState) -> Setup {
+        let (seed, config) = (self.rng.seed(), self.options.config.clone());
         if self.options.is_single_node {
-            return Setup::single_node(self.node, boot, config, seed);
+            return Setup { saved, ..Setup::single_node(self.node, boot, config, seed) };
         }
         // Every node knows one other. Establishing the full mesh is up to the nodes.
         let known = if self.number == 0 { 1 } else { 0 };
@@ -405,7 +384,7 @@ impl Host {
             public_address: Some(Net::address(self.number)),
             disk: None,
             bootstrap,
-            saved: self.state_files.clone(),
+            saved,
         }
     }
 
@@ -433,24 +412,6 @@ impl Host {
         }
         // The destructors no longer have access to the disks.
         drop(process);
-    }
-
-    /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
-    /// demands.
-    fn open_files(&self, used_before: bool) -> Result<BlockStore, BlockStoreError> {
-        let dirs = vec![DataDir { path: "data".to_owned(), capacity: 1, read_only: false }];
-        let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
-        match BlockStore::open(self.disk.clone(), dirs.clone(), options.clone()) {
-            Err(BlockStoreError::NoMarker { marker, .. })
-                if self.disk.mem.list_files().is_empty() =>
-            {
-                let marked =
-                    self.disk.create_dir("data").and_then(|()| self.disk.create(&marker, b""));
-                marked.map_err(|error| BlockStoreError::Disk { path: marker, error })?;
-                BlockStore::open(self.disk.clone(), dirs, options)
-            }
-            opened => opened,
-        }
     }
 
     /// Sets the lead of the wall clock over true time, in milliseconds.
@@ -508,10 +469,9 @@ impl Host {
     }
 }
 
-/// An empty database. No other database of this host has the same `start`.
-fn create_database_disk(options: &HostOptions, start: u64) -> DatabaseDisk {
-    let mut medium =
-        DatabaseDisk::new(options.engine, DatabaseId((u128::from(start) + 1).to_be_bytes()));
+/// An empty database.
+fn create_database_disk(options: &HostOptions) -> DatabaseDisk {
+    let mut medium = DatabaseDisk::new(options.engine);
     medium.skips_journal_sync = options.fault == Some(PlantedFault::NoJournalSync);
     if options.fault == Some(PlantedFault::NoDatabaseSync) {
         medium.ignore_syncs();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_core::{
-    id::{BucketId, DatabaseId, VersionId},
+    id::{BucketId, VersionId},
     seed::Seed,
     store::{
         Batch, Op, Snapshot, StoreError, Table,
@@ -18,7 +18,7 @@ use mews_core::{
     time::{Stamp, Timestamp},
 };
 use mews_sim::{
-    database::{Database, DatabaseDisk, Engine},
+    database::{Database, DatabaseDisk, Engine, JOURNAL_SIZE},
     disk_image::DiskImage,
 };
 
@@ -38,8 +38,17 @@ fn open_db(disk_image: &DiskImage) -> Db {
     Db::open(disk_image.open(), 1 << 20, DELAYS).expect("the database opens")
 }
 
+/// Replays the journal, and begins the next one.
+fn try_boot_db(database_disk: &DatabaseDisk) -> Result<Database, String> {
+    let (db, ..) = database_disk.open(DELAYS)?;
+    let Database::Redb(redb) = &db else { unreachable!("the engine is redb") };
+    redb.end_journal().map_err(|error| error.to_string())?;
+    database_disk.begin_journal(redb, JOURNAL_SIZE)?;
+    Ok(db)
+}
+
 fn boot_db(database_disk: &DatabaseDisk) -> Database {
-    database_disk.open(DELAYS).expect("it starts")
+    try_boot_db(database_disk).expect("it starts")
 }
 
 fn read_counter(rows: &dyn Snapshot) -> Result<Option<Vec<u8>>, StoreError> {
@@ -83,7 +92,7 @@ fn commit_until_failure(db: &Database, mut done: u64, seed: &mut Seed) -> (u64, 
 /// second run writes records with the same numbers over the remains of the first.
 fn fail_power_at(step: u64) -> bool {
     let mut seed = Seed::new([u8::try_from(step % 251).expect("small"); 32]);
-    let database_disk = DatabaseDisk::new(Engine::Redb, DatabaseId::default());
+    let database_disk = DatabaseDisk::new(Engine::Redb);
     let disk_image = &database_disk.disk_image;
     let (mut done, mut failed) = (0, true);
     for _ in 0..2 {
@@ -95,7 +104,7 @@ fn fail_power_at(step: u64) -> bool {
         disk_image.crash(&mut seed);
         drop(db);
         disk_image.stop_at(disk_image.steps() + seed.below(40));
-        let interrupted = database_disk.open(DELAYS);
+        let interrupted = try_boot_db(&database_disk);
         disk_image.crash(&mut seed);
         drop(interrupted);
         let left = count_and_check_objects(&boot_db(&database_disk));
@@ -117,7 +126,7 @@ fn unsynced_journal_survives_a_kill_but_loses_its_tail_on_power_failure() {
     let (mut lost, mut replayed) = (0, 0);
     for number in 0..25 {
         let mut seed = Seed::new([number; 32]);
-        let mut database_disk = DatabaseDisk::new(Engine::Redb, DatabaseId::default());
+        let mut database_disk = DatabaseDisk::new(Engine::Redb);
         database_disk.skips_journal_sync = true;
         let mut done = 0;
         for _ in 0..4 {

@@ -2,16 +2,18 @@
 //! or between removing a row and its file. So do writes that are refused at the last moment.
 //!
 //! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
-//! complete, and deletes nothing if most blocks are orphans. Files that are set aside come back when their block is
+//! complete, and deletes nothing if most blocks are orphans or a loss is not confirmed. Files that are set aside come back when their block is
 //! needed (`block::orphans`).
 
 use std::time::Duration;
+
+use serde::de::IgnoredAny;
 
 use crate::{
     block::chore::{BlockChore, ChoreReport, OrphanState},
     effect::PeerError,
     id::Hash,
-    job::{JobOutcome, PAGE_ROWS, repair, yield_to_requests},
+    job::{JobOutcome, PAGE_ROWS, read_meta, repair, watch, yield_to_requests},
     node::pace::WorkKind,
     quorum,
     store::Table,
@@ -57,8 +59,10 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if too_many && orphans > SUSPECT_ORPHANS_MAX {
         return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
     }
-    let to_unlink =
-        if too_many || view.agreed_time(cx.now()).is_none() { 0 } else { expired.len() };
+    // The operator may still restore a database that refers to them.
+    let has_loss = read_meta::<IgnoredAny>(cx, view, watch::LOSS_KEY).await?.is_some();
+    let keeps_all = too_many || has_loss || view.agreed_time(cx.now()).is_none();
+    let to_unlink = if keeps_all { 0 } else { expired.len() };
     let has_more = found.len() == ORPHANS_PER_RUN || to_unlink == ORPHANS_PER_RUN;
     let failed = quarantine_or_unlink(cx, view, found).await
         + quarantine_or_unlink(cx, view, expired.into_iter().take(to_unlink).collect()).await;

@@ -260,6 +260,24 @@ fn undone_snapshot_restore_loses_no_blocks() {
     assert_eq!(host.blocks().len(), 300);
 }
 
+/// The loss may be that of a restore, which the operator can still undo.
+#[test]
+fn orphans_are_kept_until_a_loss_is_confirmed() {
+    let mut host = bare_host(13);
+    host.put_data(POSITION, test_id(1), &(0..20).map(test_block).collect::<Vec<_>>());
+    assert_eq!(host.files.store(&[test_block(20)]), [Ok(())]);
+    host.store.put(Table::Meta, crate::job::watch::LOSS_KEY, &table::encode(&"lost")).unwrap();
+    let files = host.disk.list_files().len();
+    for _ in 0..3 {
+        host.elapse(Duration::from_secs(8 * 24 * 3600));
+        assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    }
+    assert_eq!(host.disk.list_files().len(), files);
+    host.store.delete(Table::Meta, crate::job::watch::LOSS_KEY).unwrap();
+    assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    assert_eq!(host.disk.list_files().len(), files - 1);
+}
+
 /// Runs the orphan job with a temporarily changed view. Returns the number of blocks left.
 fn run_orphans_with_view(host: &mut Host, change: impl FnOnce(&mut View)) -> usize {
     let right = host.view.clone();

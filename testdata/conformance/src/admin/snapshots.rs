@@ -23,6 +23,7 @@ const OBJECTS: usize = 24;
 
 test_both_daemons! {
     a_snapshot_under_load_restores_a_lost_database,
+    a_snapshot_restores_a_single_node_without_its_metadata_directory,
     automatic_snapshots_follow_the_configuration,
     only_the_newest_snapshots_are_kept,
 }
@@ -72,6 +73,49 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
     }
     assert_eq!(signed::put(&daemon, "after", &object_content(5)).status, 200);
     assert!(signed::get(&daemon, "after").body == object_content(5));
+}
+
+/// The key of the node and its layout are lost, too.
+fn a_snapshot_restores_a_single_node_without_its_metadata_directory(binary: &Path) {
+    let mut daemon = Daemon::start(binary);
+    let (dir, copies) = (daemon.shared_dir(), daemon.dir().join("copies"));
+    let quickstart = crate::daemon::quickstart_args(dir.path());
+    daemon.restart_with(
+        &format!("metadata_snapshots_dir = {copies:?}"),
+        &format!(
+            "[admin]\napi_bind_addr = \"127.0.0.1:0\"\nadmin_token_file = {:?}",
+            dir.path().join(plan::ADMIN_TOKEN)
+        ),
+    );
+    for n in 0..4 {
+        assert_eq!(signed::put(&daemon, &format!("kept-{n}"), &object_content(n)).status, 200);
+    }
+    let response = call_ok(&daemon, "POST CreateMetadataSnapshot?node=self", None);
+    let snapshot = copies.join(single_node_result(&response)["snapshot"].as_str().expect("a name"));
+    daemon.kill();
+    fs::remove_dir_all(dir.path().join(plan::META_DIR)).expect("removed");
+
+    let (home, from) = (dir.path().display().to_string(), snapshot.display().to_string());
+    let restored = run_to_exit(binary, &["restore", "--dir", &home, "--from", &from]);
+    assert!(restored.status.success(), "{restored:?}");
+    let text = expect_exit(binary, &quickstart.iter().map(String::as_str).collect::<Vec<_>>(), 1);
+    assert!(text.contains("whose key this node lacks") && text.contains("--adopt-data"), "{text}");
+    let adopting = [&quickstart[..], &["--adopt-data".to_owned()]].concat();
+    for args in [adopting, quickstart] {
+        let mut daemon = Daemon::launch(binary, dir.clone(), args);
+        // The sync after a start is the job that could hold back or remove rows.
+        let began = Instant::now();
+        while call_ok(&daemon, "GET GetClusterStatus", None)["copying"]["complete"] != true {
+            assert!(began.elapsed() < Duration::from_secs(120), "{}", daemon.output());
+            thread::sleep(Duration::from_millis(100));
+        }
+        for n in 0..4 {
+            let response = signed::get(&daemon, &format!("kept-{n}"));
+            assert!(response.body == object_content(n), "kept-{n}: {}", daemon.output());
+        }
+        assert_eq!(signed::put(&daemon, "after", &object_content(5)).status, 200);
+        daemon.kill();
+    }
 }
 
 /// The arguments of the documented command that restores a snapshot.

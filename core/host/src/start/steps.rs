@@ -1,0 +1,261 @@
+//! Gathers the facts for the [start](mews_core::daemon::start), and performs its steps. All decisions are in the core.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use mews_core::{
+    block::{
+        Payload,
+        disk::Disk,
+        files::{BlockStore, BlockStoreOptions},
+    },
+    daemon::{
+        identity::NodeKey,
+        messages, plan,
+        setup::Setup,
+        start::{self, DatabaseFacts, Facts, Findings, Purpose, RowFacts, Step},
+        startup::StartupError,
+    },
+    id::{ClusterId, DatabaseId},
+    node::{SavedState, StateFile},
+    store::{
+        apply::DeletionDelays,
+        journal::JOURNAL_BYTES,
+        redb::{Db, OpenError},
+    },
+    time::Timestamp,
+};
+
+use crate::{
+    db::{file::DatabaseFile, journal, snapshots},
+    disk::{self, if_found, state_files::StateFiles},
+    start::{
+        data_dirs,
+        machine::random_bytes,
+        store_dir::{StoreDir, open_private_file, snapshots_dir, startup_error, working_dir_disk},
+    },
+    system,
+};
+
+/// A start in progress, with all that its steps have opened.
+pub(super) struct Starter<'a> {
+    dir: &'a StoreDir,
+    setup: &'a Setup,
+    /// The size of redb's page cache.
+    cache_bytes: usize,
+    key: NodeKey,
+    has_key: bool,
+    db: Option<Db>,
+    journaled_blocks: Vec<Payload>,
+    files: Option<BlockStore>,
+}
+
+/// The result of a start.
+pub(super) struct Started {
+    pub key: NodeKey,
+    pub db: Db,
+    pub files: BlockStore,
+    pub saved: SavedState,
+}
+
+impl<'a> Starter<'a> {
+    pub(super) fn new(
+        dir: &'a StoreDir,
+        setup: &'a Setup,
+        cache_bytes: usize,
+    ) -> Result<Self, StartupError> {
+        let path = dir.meta.join(plan::NODE_KEY);
+        let text = if_found(fs::read_to_string(&path)).map_err(startup_error(&path))?;
+        let key = match &text {
+            Some(text) => NodeKey::from_text(text)
+                .ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })?,
+            None => NodeKey::from_random(random_bytes()?),
+        };
+        let (has_key, journaled_blocks) = (text.is_some(), Vec::new());
+        Ok(Self { dir, setup, cache_bytes, key, has_key, db: None, journaled_blocks, files: None })
+    }
+
+    /// The start of `serve` or `quickstart`.
+    pub(super) fn start_node(mut self, now: Timestamp) -> Result<Started, StartupError> {
+        let purpose = match self.setup.data_dirs.first() {
+            Some(data) if self.setup.quickstart.is_some() => {
+                let space = working_dir_disk().space(&data.path);
+                Purpose::Quickstart { capacity: space.map_err(StartupError::explained)?.total }
+            }
+            Some(_) | None => Purpose::Serve,
+        };
+        let saved = self.run(purpose, now)?;
+        let (db, files) = self.db.zip(self.files).expect("a start opens both");
+        Ok(Started { key: self.key, db, files, saved })
+    }
+
+    pub(super) fn run(
+        &mut self,
+        purpose: Purpose,
+        now: Timestamp,
+    ) -> Result<SavedState, StartupError> {
+        let facts = self.gather_facts(purpose, now)?;
+        start::run_start(&facts, |step, found| self.perform(step, found))
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.meta.join(name)
+    }
+
+    fn state_files(&self) -> StateFiles {
+        StateFiles { meta: self.dir.meta.clone() }
+    }
+
+    fn gather_facts(&self, purpose: Purpose, now: Timestamp) -> Result<Facts, StartupError> {
+        let (setup, database) = (self.setup, self.path(plan::DATABASE));
+        let has_database = fs::metadata(&database).is_ok_and(|file| file.len() > 0);
+        let SavedState { layout, peers, .. } = self.state_files().load()?;
+        let dirs = setup.data_dirs.iter();
+        Ok(Facts {
+            purpose,
+            adopt_data: setup.adopt_data,
+            now,
+            node: self.key.id(),
+            has_key: self.has_key,
+            fresh_database: DatabaseId(random_bytes()?),
+            fresh_cluster: ClusterId(random_bytes()?),
+            meta_dir: setup.metadata_dir.clone(),
+            meta_owner: data_dirs::read_owner(&setup.metadata_dir),
+            has_database,
+            has_journal: self.path(plan::JOURNAL).exists(),
+            layout,
+            peers,
+            data_dirs: dirs
+                .map(|dir| data_dirs::inspect_data_dir(&dir.path, !has_database))
+                .collect(),
+            snapshots: if has_database { Vec::new() } else { list_snapshots(setup, &database) },
+        })
+    }
+
+    fn db(&mut self) -> &mut Db {
+        self.db.as_mut().expect("an earlier step has opened the database")
+    }
+
+    fn files(&self) -> &BlockStore {
+        self.files.as_ref().expect("an earlier step has opened the block store")
+    }
+
+    fn perform(&mut self, step: Step, found: &mut Findings) -> Result<(), StartupError> {
+        let (dir, setup) = (self.dir, self.setup);
+        let (meta, fsync) = (&dir.meta, setup.config.metadata_fsync);
+        let failed = |error| dir.database_error(error);
+        match step {
+            Step::Log(level, text) => log::log!(level, "{text}"),
+            Step::SaveKey => {
+                let path = self.path(plan::NODE_KEY);
+                let saved = disk::replace_file(&path, self.key.to_text().as_bytes());
+                saved.map_err(startup_error(&path))?;
+            }
+            Step::OpenDatabase => found.database = Some(self.open_and_replay()?),
+            Step::WriteRow { key, value } => self.db().set_meta(key, &value).map_err(failed)?,
+            Step::AdvanceBoot { past, has_lost_rows } => {
+                self.db().advance_boot_past(past, has_lost_rows).map_err(failed)?;
+            }
+            Step::OpenBlocks { used_before } => {
+                let options =
+                    BlockStoreOptions { fsync: setup.data_fsync, reserve: None, used_before };
+                let disk = Arc::new(working_dir_disk());
+                let files = BlockStore::open(disk, setup.data_dirs.clone(), options);
+                self.files = Some(files.map_err(StartupError::explained)?);
+            }
+            Step::RewriteBlocks => {
+                let blocks = std::mem::take(&mut self.journaled_blocks);
+                self.files().rewrite_blocks(&blocks).map_err(|error| {
+                    StartupError::explained(messages::unwritable_journaled_blocks(
+                        &error.to_string(),
+                    ))
+                })?;
+                log::info!("recovered {} blocks from the journal", blocks.len());
+            }
+            Step::SearchBlocks => {
+                let rows = self.db().snapshot().map_err(failed)?;
+                found.has_missing_blocks = Some(start::has_missing_blocks(&rows, self.files())?);
+            }
+            Step::EndJournal => journal::finish_replay(self.db(), meta)?,
+            Step::SetJournalAside => journal::set_aside(meta)?,
+            Step::RemoveJournal => journal::remove(meta)?,
+            Step::Compact => {
+                let path = self.path(plan::DATABASE);
+                let len = fs::metadata(&path).map_err(startup_error(&path))?.len();
+                let (space, _) = disk::read_space(meta).map_err(startup_error(&path))?;
+                self.db().compact(len, space.available).map_err(StartupError::explained)?;
+            }
+            Step::TakeSnapshot(name) => {
+                dir.snapshots(setup).take_snapshot(self.db(), &name, 0).map_err(|error| {
+                    StartupError::explained(messages::no_upgrade_snapshot(&error.to_string()))
+                })?;
+            }
+            Step::Migrate(snapshot) => self.db().migrate(snapshot).map_err(|error| {
+                StartupError::explained(messages::migration_interrupted(&error.to_string()))
+            })?,
+            Step::SaveOwner(owner) => data_dirs::save_owner(setup, owner)?,
+            Step::SaveLayout(bytes) => {
+                let (state, file) = (self.state_files(), StateFile::Layout);
+                state.save(file, &bytes).map_err(startup_error(&state.path(file)))?;
+            }
+            Step::BeginJournal => {
+                found.has_begun_journal =
+                    match journal::begin(self.db(), meta, JOURNAL_BYTES, fsync) {
+                        Err(StartupError::NoSpace { .. }) => Some(false),
+                        begun => begun.map(|()| Some(true))?,
+                    };
+            }
+            Step::BeginEmptyJournal => journal::begin(self.db(), meta, 0, fsync)?,
+        }
+        Ok(())
+    }
+
+    fn open_and_replay(&mut self) -> Result<DatabaseFacts, StartupError> {
+        let (db, path) = (self.open_database()?, self.path(plan::JOURNAL));
+        let read = || if_found(fs::read(&path)).map_err(startup_error(&path));
+        let name = path.display().to_string();
+        let (journal, blocks) = start::replay_journal(&db, &name, read, &system::read_boot_id())?;
+        let rows = db.snapshot().and_then(|rows| RowFacts::read(&rows));
+        let facts = DatabaseFacts {
+            boot: db.boot_count(),
+            format: db.format(),
+            journal,
+            has_journaled_blocks: !blocks.is_empty(),
+            rows: rows.map_err(|error| self.dir.database_error(error))?,
+        };
+        (self.db, self.journaled_blocks) = (Some(db), blocks);
+        Ok(facts)
+    }
+
+    fn open_database(&self) -> Result<Db, StartupError> {
+        let path = self.path(plan::DATABASE);
+        let file = open_private_file(&path).map_err(startup_error(&path))?;
+        let backend = DatabaseFile::new(file, Arc::clone(&self.dir.misses));
+        let backend = backend.map_err(|error| self.dir.database_error(error))?;
+        let config = &self.setup.config;
+        let delays =
+            DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay };
+        Db::open(backend, self.cache_bytes, delays).map_err(|error| match &error {
+            OpenError::Damaged(reason) => {
+                self.dir.database_error(format!("it is damaged ({reason})"))
+            }
+            // The texts of these errors say what to do. A restore would not help.
+            OpenError::Foreign(_)
+            | OpenError::Newer { .. }
+            | OpenError::Busy
+            | OpenError::Disk(_) => StartupError::explained(error),
+        })
+    }
+}
+
+/// The names are only for messages, so an unreadable directory must not prevent a start.
+fn list_snapshots(setup: &Setup, database: &Path) -> Vec<String> {
+    let dir = snapshots_dir(setup);
+    snapshots::list_restorable(&dir, database).unwrap_or_else(|error| {
+        log::warn!("cannot list the snapshots in {}: {error}", dir.display());
+        Vec::new()
+    })
+}
