@@ -59,6 +59,7 @@ pub enum Command {
     Repair(admin::repair::RepairArgs),
     Worker(admin::worker::WorkerArgs),
     Block(admin::block::BlockArgs),
+    Kept(admin::kept::KeptArgs),
     Meta(admin::meta::MetaArgs),
     Encryption(admin::encryption::EncryptionArgs),
     Tls(admin::tls::TlsArgs),
@@ -96,6 +97,7 @@ pub fn run_command(command: Command, options: admin::AdminOptions) -> Result<Out
         Command::Block(args) => {
             run_with_node_names(&client()?, |client| admin::block::run_block(client, args))
         }
+        Command::Kept(args) => admin::kept::run_kept(&client()?, args),
         Command::Meta(args) => {
             run_with_node_names(&client()?, |client| admin::meta::run_meta(client, args))
         }

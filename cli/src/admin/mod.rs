@@ -12,6 +12,7 @@ mod expire;
 mod find;
 mod held;
 pub mod json_api;
+pub mod kept;
 pub mod key;
 pub mod layout;
 mod locate;

@@ -37,6 +37,8 @@ pub enum Job {
     Reshard,
     /// Reports known loss, a jump of the clock, and the encryption keys in use.
     Watch,
+    /// Keeps old data while the site lags behind another zone, and restores it after the loss of that zone.
+    Keep,
 }
 
 impl Job {
@@ -58,6 +60,7 @@ impl Job {
             Self::Events => "events",
             Self::Reshard => "reshard",
             Self::Watch => "watch",
+            Self::Keep => "keep",
         }
     }
 
@@ -79,7 +82,8 @@ impl Job {
             | Self::Snapshot
             | Self::Certificates
             | Self::Events
-            | Self::Watch => false,
+            | Self::Watch
+            | Self::Keep => false,
         }
     }
 }

@@ -6,6 +6,7 @@ mod encryption_key;
 mod hours;
 mod pace;
 mod quorums;
+mod sites;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +20,7 @@ pub use encryption_key::EncryptionKey;
 pub use hours::DailyHours;
 pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};
+pub use sites::Site;
 
 use crate::placement::layout::Layout;
 use mews_base::{
@@ -196,6 +198,8 @@ pub struct Ring {
     forced_version: u64,
     /// See [`History::stale_holders`](crate::placement::history::History::stale_holders).
     stale_holders: BTreeSet<NodeId>,
+    /// The zone of each node in the newest version in force that gives it a role.
+    zones: Arc<BTreeMap<NodeId, String>>,
 }
 
 /// The replica sets of one layout.
@@ -325,6 +329,7 @@ impl Ring {
             members,
             mode: Consistency::Consistent,
             forced_version: 0,
+            zones: Arc::default(),
             stale_holders: BTreeSet::new(),
         }
     }
@@ -347,6 +352,8 @@ impl Ring {
             active.iter().flat_map(|layout| layout.roles.keys().copied()).collect();
         members.sort_by_key(|node| distance(*node));
         members.dedup();
+        let roles = active.iter().flat_map(|layout| &layout.roles);
+        let zones = Arc::new(roles.map(|(node, role)| (*node, role.zone.clone())).collect());
         Self {
             version: newest.version,
             read,
@@ -354,6 +361,7 @@ impl Ring {
             writes,
             members,
             mode,
+            zones,
             forced_version: 0,
             stale_holders: BTreeSet::new(),
         }
@@ -374,6 +382,7 @@ impl Ring {
             writes,
             members,
             mode: self.mode,
+            zones: Arc::clone(&self.zones),
             forced_version: self.forced_version,
             stale_holders: self.stale_holders.clone(),
         }

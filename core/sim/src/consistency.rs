@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
     id::{BucketId, Hash, NodeId, Position, VersionId},
-    store::{Snapshot, StoreError, Table},
+    store::{Snapshot, StoreError, Table, kept},
     table::{
         self, CounterRow,
         block::{BlockCountRow, BlockListRow, BlockRefRow},
@@ -63,7 +63,7 @@ pub fn check_local_state(host: &Host) -> Vec<String> {
                 check.errors.push(format!("block {block:?} is counted, and its file: {error}"));
             }
         }
-        check.check_block_files(host, &blocks);
+        check.check_block_files(host, &blocks, &check.list_kept_blocks()?);
         Ok(check.errors)
     });
     let errors =
@@ -346,15 +346,25 @@ impl ConsistencyCheck<'_> {
             let block = Hash::from_slice(key).unwrap_or_default();
             Ok((block, decode::<BlockCountRow>(Table::BlockCount, value)?.refs))
         })?;
-        let stored: BTreeMap<Hash, u64> = rows.into_iter().collect();
+        let mut stored: BTreeMap<Hash, u64> = rows.into_iter().collect();
+        let kept = self.list_kept_blocks()?;
+        stored.retain(|block, refs| *refs > 0 || !kept.contains(block));
         if stored != counts {
             self.errors.push(format!("blocks are counted {stored:?}, a recount gives {counts:?}"));
         }
         Ok(stored.into_keys().collect())
     }
 
-    /// There must be a file for each counted block, and no others in the data directory.
-    fn check_block_files(&mut self, host: &Host, blocks: &BTreeSet<Hash>) {
+    /// The blocks that a site keeps until it has caught up. Some have never arrived.
+    fn list_kept_blocks(&self) -> Result<BTreeSet<Hash>, StoreError> {
+        let parse = |key: &[u8], _: &[u8]| {
+            Ok(key.strip_prefix(kept::BLOCK_PREFIX).and_then(Hash::from_slice))
+        };
+        Ok(self.map_rows(Table::Meta, parse)?.into_iter().flatten().collect())
+    }
+
+    /// There must be a file for each counted block, and no others in the data directory but those of `kept` blocks.
+    fn check_block_files(&mut self, host: &Host, blocks: &BTreeSet<Hash>, kept: &BTreeSet<Hash>) {
         let mut found = BTreeSet::new();
         for path in host.disk().mem.list_files() {
             let name = path.rsplit('/').next().unwrap_or_default();
@@ -363,7 +373,10 @@ impl ConsistencyCheck<'_> {
                 continue;
             }
             let damaged = name.strip_suffix(".corrupted").map(|name| name.trim_end_matches(".zst"));
-            if damaged.and_then(Hash::from_hex).is_some_and(|block| blocks.contains(&block)) {
+            if damaged
+                .and_then(Hash::from_hex)
+                .is_some_and(|block| blocks.contains(&block) || kept.contains(&block))
+            {
                 // It was unlinked, and a power failure has restored it. The monthly scrub unlinks it again.
                 continue;
             }
@@ -375,7 +388,7 @@ impl ConsistencyCheck<'_> {
                 Some(_) | None => {}
             }
         }
-        for block in found.difference(blocks) {
+        for block in found.difference(blocks).filter(|block| !kept.contains(block)) {
             self.errors.push(format!("the file of block {block:?} is nobody's"));
         }
         for block in blocks.difference(&found) {

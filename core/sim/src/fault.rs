@@ -93,6 +93,8 @@ pub enum PlantedFault {
     LocalProofsOnly,
     /// A node without a role assumes that the present holders have all of its rows.
     NoHandOver,
+    /// A site that lags gives up its old data at once.
+    NoKeptData,
     /// A copy assumes that all replicas have the files of its blocks.
     BlindBlockCopy,
     /// Values are returned without a check of their checksums.
@@ -133,7 +135,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 32] = [
+    pub const CLUSTER: [Self; 33] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -161,6 +163,7 @@ impl PlantedFault {
         Self::LocalProofsOnly,
         Self::NoHandOver,
         Self::BlindBlockCopy,
+        Self::NoKeptData,
         Self::IgnoredChecksums,
         Self::LostEvents,
         Self::NoReshardFreeze,
@@ -216,6 +219,7 @@ impl PlantedFault {
             Self::LocalProofsOnly => "proofs",
             Self::NoHandOver => "hand-over",
             Self::BlindBlockCopy => "copied-blocks",
+            Self::NoKeptData => "kept",
             Self::IgnoredChecksums => "checksums",
             Self::LostEvents => "deliveries",
             Self::NoReshardFreeze => "freeze",

@@ -9,6 +9,7 @@ use mews_core::{
     store::{
         Answer, Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, Read, StoreError, Table,
         digest::{CompareQuery, CompareResult},
+        kept,
     },
     table::{
         self, CounterRow,
@@ -49,6 +50,9 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
             batch.ops.retain(|op| !(is_tombstone(op) && is_version(op)));
         }
         PlantedFault::LostLocks => batch.ops.iter_mut().for_each(forget_lock),
+        PlantedFault::NoKeptData => batch.ops.retain(|op| {
+            !matches!(op, Op::Merge { table: Table::Meta, key, .. } if key == kept::SWITCH_KEY)
+        }),
         PlantedFault::NoReshardFreeze => batch.ops.iter_mut().for_each(unfreeze_keys),
         PlantedFault::RevivedRows => disable_guards(batch, is_tombstone_gc_guard),
         PlantedFault::NoDatabaseSync

@@ -32,6 +32,7 @@
 //! | a layout change ended before its blocks had moved | offload, fetch |
 //! | a replaced data disk stayed empty | fetch, and `losses-one-after-another.txt` |
 //! | a copy was acknowledged while only one replica had its blocks | copied-blocks |
+//! | the loss of the primary zone also lost old data | kept |
 //! | a file system ignored the sync of block files | file-sync, directory-sync |
 //! | a flipped bit in a small object was served | checksums |
 //! | a restored database served reads although it lacked rows | starts, recovering |
@@ -102,7 +103,7 @@ const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 53] = [
+pub const ALL: [FaultCase; 54] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -243,6 +244,7 @@ pub const ALL: [FaultCase; 53] = [
     ),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
     in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
+    in_script(PlantedFault::NoKeptData, scripts::sites::LOST_PRIMARY_ZONE),
     in_disaster(PlantedFault::IgnoredChecksums, Disaster::RowRot, &[("small_only", "yes")]),
     in_cluster(PlantedFault::LostEvents, &[("faults", "kill"), ("events", "yes"), ("night", "no")]),
     in_cluster(

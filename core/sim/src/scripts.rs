@@ -3,6 +3,7 @@
 
 pub(crate) mod lines;
 pub(crate) mod seams;
+pub(crate) mod sites;
 
 use std::time::Duration;
 

@@ -165,6 +165,12 @@ calls! {
     ListHeldObjects(Option<HeldListRequest>) -> LocalListHeldObjectsResponse: "Node", Post ("node");
     /// List a page of the objects that need another encryption key than the first one of a node. Not in Garage.
     ListObjectsWithOldKey(Option<OldKeyListRequest>) -> LocalListObjectsWithOldKeyResponse: "Node", Post ("node");
+    /// List a page of the overwritten and deleted objects whose earlier contents a node keeps. Not in Garage.
+    ListKeptObjects(Option<KeptListRequest>) -> LocalListKeptObjectsResponse: "Node", Post ("node");
+    /// Restore the objects that a node keeps, deleted ones included, in the background. Not in Garage.
+    RestoreKeptObjects(Option<KeptRestoreRequest>) -> Nothing: "Node", Post ("node");
+    /// Delete the earlier contents that a node keeps, in the background. Not in Garage.
+    DiscardKeptObjects() -> Nothing: "Node", Post ("node");
     /// List blocks with fetch errors.
     ListBlockErrors() -> Vec<BlockErrorResp>: "Block", Get ("node");
     /// Get a block and its references.

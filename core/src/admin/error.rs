@@ -13,7 +13,7 @@ use crate::{
 };
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct AdminError {
+pub(crate) struct AdminError {
     pub status: u16,
     pub code: &'static str,
     pub message: String,

@@ -23,6 +23,7 @@ mod health;
 mod history;
 mod inspect;
 mod json_body;
+pub(crate) mod kept;
 mod key;
 mod key_session;
 mod layout;

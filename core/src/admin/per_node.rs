@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{
     api, block, call::Call, cluster, encryption, error::AdminError, history, json_body::parse_body,
-    usage, warning, worker,
+    kept, usage, warning, worker,
 };
 use crate::{id::NodeId, rpc::AdminCall, task::Cx, view::View};
 
@@ -113,6 +113,11 @@ pub(super) async fn run_locally(
         Call::ListObjectsWithOldKey => {
             json!(encryption::list_objects(cx, view, parse_body(body)?).await?)
         }
+        Call::ListKeptObjects => json!(kept::list_objects(cx, view, parse_body(body)?).await?),
+        Call::RestoreKeptObjects => {
+            json!(kept::restore_objects(cx, view, parse_body(body)?).await?)
+        }
+        Call::DiscardKeptObjects => json!(kept::discard_objects(cx, view).await?),
         Call::ListBlockErrors => json!(block::list_errors(cx, view).await?),
         Call::GetBlockInfo => json!(block::get_info(cx, view, parse_body(body)?).await?),
         Call::RetryBlockResync => json!(block::retry_fetches(cx, view, parse_body(body)?).await?),

@@ -4,6 +4,7 @@ use super::{
     api::{self, RecoverRequest},
     cluster::{self, parse_node_id},
     error::AdminError,
+    kept,
 };
 use crate::{
     id::NodeId,
@@ -13,10 +14,12 @@ use crate::{
     },
     placement::{history::Draft, survivors::Survivors},
     task::Cx,
+    view::View,
 };
 
 pub(super) async fn recover_layout(
     cx: Cx,
+    view: &View,
     recover: RecoverRequest,
 ) -> Result<api::RecoverClusterLayoutResponse, AdminError> {
     let lost =
@@ -43,7 +46,9 @@ pub(super) async fn recover_layout(
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     let complete = |id: NodeId| !status.nodes.iter().any(|node| node.id == id && node.recovering);
     let survivors = Survivors::count(history, &draft.lost, complete);
-    let message = describe_recovery(&status, &draft, &survivors);
+    let mut message = describe_recovery(&status, &draft, &survivors);
+    let lost: Vec<NodeId> = draft.lost.iter().copied().collect();
+    message.extend(kept::describe_kept(cx, view, &lost).await);
     let answer = api::RecoverClusterLayoutResponse {
         message,
         version: draft.layout.version,
@@ -58,6 +63,7 @@ pub(super) async fn recover_layout(
             return Err(AdminError::internal("unexpected answer of the node to a layout request"));
         };
         cluster::wait_for_save(cx).await?;
+        kept::wait_for_restoration(cx, view, &lost, answer.version).await;
     }
     Ok(answer)
 }

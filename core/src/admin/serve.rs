@@ -263,7 +263,9 @@ async fn dispatch_call(
             json!(layout::get_history(&cluster::read_status(cx).await?))
         }
         Call::ClusterLayoutSkipDeadNodes => json!(layout::skip_dead(cx, parse_body(body)?).await?),
-        Call::RecoverClusterLayout => json!(recovery::recover_layout(cx, parse_body(body)?).await?),
+        Call::RecoverClusterLayout => {
+            json!(recovery::recover_layout(cx, view, parse_body(body)?).await?)
+        }
         Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
         Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
         Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),

@@ -11,6 +11,7 @@ pub mod block;
 pub(crate) mod certificates;
 pub mod events;
 pub mod gc;
+pub mod keep;
 mod lifecycle;
 pub mod rebalance;
 pub mod repair;
@@ -72,6 +73,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Events => events::run(cx, &view).await,
             Job::Reshard => reshard::run(cx, &view).await,
             Job::Watch => watch::run(cx, &view).await,
+            Job::Keep => Box::pin(keep::run(cx, &view)).await,
         };
         let is_stalled = outcome == Ok(JobOutcome::Paused)
             && before.is_some()

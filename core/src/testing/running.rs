@@ -341,6 +341,7 @@ impl Host {
             Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
             Command::View => Report::View(Arc::clone(&self.view)),
             Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,
+            Command::Start(_) => Report::Done,
             other => panic!("neither a request of S3 nor a job asks for this: {other:?}"),
         }
     }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{
     Applied, Batch, Op, Outcome, StoreError, Table, Writer, claim,
     digest::{self, Fingerprint, RowHash},
-    events, guard, hook, is_damaged, key_use,
+    events, guard, hook, is_damaged, kept, key_use,
     read::{read_count, read_sound},
     recount, reshard, versions,
 };
@@ -360,6 +360,8 @@ impl BatchApplier<'_> {
                 let reason = "the format marker and the boot counter stay";
                 return Err(invalid_row_error(table, reason));
             }
+            Table::BlockList => kept::keep_row(self.writer, (table, kept::LIST_PREFIX), key)?,
+            Table::Manifest => kept::keep_row(self.writer, (table, kept::MANIFEST_PREFIX), key)?,
             Table::Event => events::on_event_removed(self, key)?,
             Table::Part => {
                 if let Some(value) = self.writer.get(table, key)? {
@@ -430,7 +432,7 @@ impl BatchApplier<'_> {
         let key = key::block_count(block);
         // If the row is damaged, there may be references to the block.
         let row = read_sound::<BlockCountRow>(self.writer, Table::BlockCount, &key)?;
-        if row.is_some_and(|row| row.refs == 0) {
+        if row.is_some_and(|row| row.refs == 0) && !kept::defer_reap(self.writer, block)? {
             for table in [Table::BlockCount, Table::Fetch, Table::BlockError] {
                 self.writer.delete(table, &key)?;
             }

@@ -115,6 +115,7 @@ pub enum Op {
     },
     /// Deletes a block without references. If it still has none when the batch is applied, its count row is deleted and
     /// its hash added to [`Applied::reaped`]. The shell unlinks the file after the commit, on the writer's thread.
+    /// A [kept](crate::kept) block stays.
     Reap {
         block: Hash,
     },

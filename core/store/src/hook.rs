@@ -8,7 +8,7 @@ use super::{
     Snapshot, StoreError, Superseded, Table,
     apply::BatchApplier,
     digest::SHARDED_TABLES,
-    is_damaged,
+    is_damaged, kept,
     read::{parse_position, read_count, read_payload, read_sound},
     versions::{
         is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
@@ -95,6 +95,9 @@ pub(super) fn on_object_merged(
             }
         }
         count_object(applier, row_key, before.as_ref(), Some(after))?;
+        if let Some(before) = before.as_ref().filter(|_| !key::is_version(row_key)) {
+            kept::keep_object(applier.writer, (position, row_key), before, after)?;
+        }
     }
     let Some(before) = before else { return Ok(()) };
     let (loser, inline, kept) = match before.write_order().cmp(&incoming.write_order()) {
@@ -469,6 +472,7 @@ pub(super) fn change_refcount(
     if refs == 0 {
         let due = applier.at.after(applier.delays.block);
         applier.enqueue(due, &QueueItem::Reap { block })?;
+        kept::keep_block(applier.writer, block)?;
         if applier.writer.get(Table::BlockError, &key)?.is_some() {
             // A block without references is not missing.
             applier.writer.delete(Table::BlockError, &key)?;

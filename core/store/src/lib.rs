@@ -22,6 +22,7 @@ pub mod group;
 mod guard;
 mod hook;
 pub mod journal;
+pub mod kept;
 pub mod key_use;
 mod list;
 pub mod map;

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use mews_base::{id::NodeId, time::Now};
 
 use super::{Node, peers::PeerState};
-use crate::view::{Peer, SlowRates, View};
+use crate::{
+    job::Job,
+    view::{Peer, SlowRates, View},
+};
 
 /// A round-trip time must change by this fraction, and by [`RTT_CHANGE_MIN`], before replicas are reordered.
 const RTT_CHANGE_DIVISOR: u32 = 4;
@@ -93,6 +96,7 @@ impl Node {
                 0 => log::info!("this node has no layout"),
                 version => log::info!("this node uses layout version {version}"),
             }
+            self.schedule.make_due(now.mono, Job::Keep);
         }
         if self.epoch.0 != self.layouts.epoch() {
             self.epoch = (self.layouts.epoch(), now.mono);

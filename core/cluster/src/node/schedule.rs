@@ -3,7 +3,7 @@
 //! The queue has a slot of its own because deletes wait for it. Fetching and the sync have their own
 //! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
 //! wait for their authority, events because webhooks may be slow, resharding because requests wait for it,
-//! and the watch because the status does.
+//! the watch because the status does, and kept data because a recovery does.
 //! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
 //! waited longest runs first.
 
@@ -50,7 +50,7 @@ const fn timing(
 
 /// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
 /// that are due at the same time.
-const JOB_TIMINGS: [JobTiming; 15] = [
+const JOB_TIMINGS: [JobTiming; 16] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
@@ -84,6 +84,8 @@ const JOB_TIMINGS: [JobTiming; 15] = [
     timing(Job::Reshard, MINUTE, MINUTE, SECOND..MINUTE),
     // A run costs some reads of single rows.
     timing(Job::Watch, Duration::ZERO, seconds(5), SECOND..MINUTE),
+    // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once.
+    timing(Job::Keep, SECOND, seconds(30), seconds(2)..MINUTE),
 ];
 
 struct JobState {
@@ -252,6 +254,7 @@ fn slot_number(job: Job) -> u8 {
         Job::Events => 6,
         Job::Reshard => 7,
         Job::Watch => 8,
+        Job::Keep => 9,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle

@@ -22,6 +22,8 @@ codes! {
 
     // Copies.
     HELD_ROWS = "held-rows" Error "A node has records that no other node has. They may be lost writes, or deleted objects.";
+    KEPT_DATA = "kept-data" Warning "A site is behind another zone, and keeps old data until it has caught up.";
+    RESTORABLE_OBJECTS = "restorable-objects" Warning "Objects that were deleted shortly before a loss of nodes are kept, until they are restored or discarded.";
 
     // Disks.
     NO_INODES = "no-inodes" Error "A disk has no free inodes.";

@@ -58,6 +58,7 @@ test_scenarios! {
     lines_upload_once,
     locked_while_layouts_change,
     losses_one_after_another,
+    lost_primary_zone,
     manifest_without_an_object,
     named_on_a_lost_disk_alone,
     names_of_a_saved_bucket,

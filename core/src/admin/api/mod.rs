@@ -6,6 +6,7 @@
 mod bucket;
 mod certificate;
 mod cluster;
+mod kept;
 mod key;
 mod layout;
 mod lenient;
@@ -18,8 +19,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    bucket::*, certificate::*, cluster::*, key::*, layout::*, lenient::read_answer, node::*,
-    request::*,
+    bucket::*, certificate::*, cluster::*, kept::*, key::*, layout::*, lenient::read_answer,
+    node::*, request::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

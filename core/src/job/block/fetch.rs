@@ -22,8 +22,8 @@ use crate::{
     flow::{Either, Window, either},
     id::{Hash, Position},
     job::{
-        JobOutcome, TimeSlice, commit_local, get_value, is_referenced, load_progress_row,
-        parse_block, remove_op, save_meta,
+        JobOutcome, TimeSlice, commit_local, get_value, is_referenced, keep::catch_up,
+        load_progress_row, parse_block, remove_op, save_meta,
     },
     node::{control::Command, pace::WorkKind},
     quorum,
@@ -97,8 +97,11 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let mut progress = load_progress(cx, view).await?;
     let run = FetchRun { sources: BlockSources::new(view), stop_reason: OnceLock::new() };
     let end = || run.stop_reason.get().cloned().map_or(Ok(()), Err);
-    let mut pager = Pager::local(cx, view, Table::Fetch, key::ALL).limit(PAGE_BLOCKS);
+    let mut round = catch_up::Step::begin_fetch(cx, view).await?;
+    let range = (round.first_key(), None);
+    let mut pager = Pager::local(cx, view, Table::Fetch, range).limit(PAGE_BLOCKS);
     while let Some(rows) = pager.next_page().await? {
+        let keys = rows.iter().map(|(row_key, _)| row_key.clone()).collect();
         if !rows.is_empty() {
             if progress.checked == 0 {
                 progress.since = cx.now().wall;
@@ -109,6 +112,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             save_meta(cx, view, PROGRESS_KEY, &progress).await?;
             worked?;
         }
+        round.end_page(cx, view, keys, pager.next.clone()).await?;
         if pager.has_more() && slice.is_over(cx) {
             return end().map(|()| JobOutcome::Paused);
         }

@@ -21,7 +21,7 @@ mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{JobOutcome, yield_to_requests};
+use super::{JobOutcome, keep::catch_up, yield_to_requests};
 use crate::{
     effect::PeerError,
     id::{NodeId, Position},
@@ -56,6 +56,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         return Ok(JobOutcome::Failed);
     }
     origin::record_cluster(cx, view).await?;
+    let round = catch_up::Step::begin_sync(cx, view).await?;
     let mut run = SyncRun {
         cx,
         view,
@@ -65,6 +66,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         damaged_peers: BTreeSet::new(),
         failed_peers: BTreeSet::new(),
         skipped_reachable: false,
+        has_read_quorums: true,
         pulled: 0,
         window_rows: FIRST_WINDOW,
     };
@@ -88,6 +90,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     if view.has_role() || view.recovering {
         run.record_synced(coverage).await?;
+    }
+    if run.has_read_quorums {
+        round.end_sync(cx, view).await?;
     }
     let version = view.ring.version();
     Ok(if run.skipped_reachable {
@@ -142,6 +147,8 @@ struct SyncRun<'a> {
     failed_peers: BTreeSet<NodeId>,
     /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is back.
     skipped_reachable: bool,
+    /// Whether each partition was compared with a read quorum, so that this node has all acknowledged rows.
+    has_read_quorums: bool,
     pulled: u64,
     /// Rows per question about a large position.
     window_rows: u64,
@@ -184,6 +191,13 @@ impl SyncRun<'_> {
         let complete = self.view.complete_version >= ring.version();
         let work = if complete { WorkKind::Backlog } else { WorkKind::Recovery };
         yield_to_requests(self.cx, work, began, 1).await;
+        let has_all = |node: &&NodeId| {
+            responders.complete.contains(node)
+                || (**node == self.view.node && !self.view.recovering)
+        };
+        let mut sets = chunk.iter().flat_map(|(first, _)| ring.write_sets(*first));
+        self.has_read_quorums &=
+            sets.all(|set| set.nodes.iter().filter(has_all).count() >= set.sync_quorum());
         let each = chunk
             .iter()
             .map(|(first, _)| assess_coverage(self.view, &ring.write_sets(*first), &responders));

@@ -7,6 +7,7 @@ mod cleanup;
 mod clocks;
 mod fetch;
 mod hand_over;
+mod keep;
 mod keys;
 mod lifecycle;
 mod objects;

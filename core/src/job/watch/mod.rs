@@ -3,8 +3,10 @@
 
 mod clock;
 
+use std::collections::BTreeSet;
+
 use super::{
-    JobOutcome, PAGE_ROWS, commit_local, get_value, read_meta, remove_op, repair, scan_meta,
+    JobOutcome, PAGE_ROWS, commit_local, get_value, keep, read_meta, remove_op, repair, scan_meta,
     set_meta_op, sync::held_rows,
 };
 use crate::{
@@ -85,7 +87,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
     let keys = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
-    notices.keys_in_use = keys.map(u64::from_be_bytes).collect();
+    let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx, view).await?).collect();
+    notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
     let held_rows = held_rows::count_rows(cx, view).await?;
     let reported = cx
         .control(Command::Watched(WatchReport { notices, problems, held_rows, trusted_clock }))
