@@ -49,6 +49,7 @@ pub struct TopLevel {
 pub enum Command {
     Status(admin::cluster::StatusArgs),
     Health(admin::cluster::HealthArgs),
+    Lost(admin::lost::LostArgs),
     Stats(admin::cluster::StatsArgs),
     Console(admin::console::ConsoleArgs),
     Node(admin::node::NodeArgs),
@@ -74,11 +75,16 @@ pub enum Command {
 }
 
 /// Executes a command.
-pub fn run_command(command: Command, options: admin::AdminOptions) -> Result<Output, Failure> {
+pub fn run_command(
+    command: Command,
+    options: admin::AdminOptions,
+    as_json: bool,
+) -> Result<Output, Failure> {
     let client = || Client::new(options);
     match command {
         Command::Status(_) => admin::cluster::run_status(&client()?),
         Command::Health(args) => admin::cluster::run_health(&client()?, &args),
+        Command::Lost(_) => admin::lost::run_lost(client()?, as_json),
         Command::Stats(_) => admin::cluster::run_stats(&client()?),
         Command::Console(_) => admin::console::run_console(&client()?),
         Command::Node(args) => admin::node::run_node(&client()?, args),

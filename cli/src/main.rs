@@ -70,7 +70,7 @@ fn run_and_print(
     options: admin::AdminOptions,
     json: bool,
 ) -> ExitCode {
-    match command::run_command(command, options) {
+    match command::run_command(command, options, json) {
         Ok(done) => {
             let (text, reason) = done.render(json, Screen::of_stdout());
             let code = if reason.is_some() { EXIT_FAILURE } else { EXIT_SUCCESS };

@@ -140,7 +140,8 @@ def follow_tutorial(folder, programs):
         home.run(page.take("mews status"), expect="No layout exists")
         plan = home.run(page.take("layout assign"))
         assert set(page.take("Usable capacity", "text").splitlines()) <= set(plan.splitlines()), plan
-        home.run(page.take("layout apply"), expect="Each object has 3 copies")
+        home.run(page.take("layout apply"))
+        wait_until("three copies", lambda: "Each object has 3 copies" in home.run("mews status"))
 
         home.run(page.take("bucket create photos"))
         copy_files(home, ".", ["laptop.env"], office, ".")
@@ -179,7 +180,8 @@ def follow_cluster(folder, programs):
         start_node(parents)
         start_node(office)
         home.wait_for_nodes(3)
-        home.run(page.take("layout assign home"), expect="Each object has 3 copies")
+        home.run(page.take("layout assign home"))
+        wait_until("three copies", lambda: "Each object has 3 copies" in home.run("mews status"))
         assert_three_copies(home)
 
         home.run("mews layout config --replication-factor 2; mews layout apply")

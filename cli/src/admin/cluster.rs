@@ -6,11 +6,12 @@ use mews_core::{
         advice,
         api::{
             Advice, GetClusterHealthResponse, GetClusterStatisticsResponse,
-            GetClusterStatusResponse, LocalGetNodeInfoResponse, PerNode, ZoneLineResp,
+            GetClusterStatusResponse, LocalGetNodeInfoResponse, PerNode, ProblemResp, ZoneLineResp,
         },
         call::Call,
     },
     placement::explain::BinarySize,
+    problem::code,
     rate,
     release::Build,
 };
@@ -48,21 +49,32 @@ pub struct StatsArgs {}
 pub fn run_status(client: &Client) -> Result<Output, Failure> {
     let health = client.fetch(Call::GetClusterHealth, &[])?;
     let status = client.get(Call::GetClusterStatus, &[])?;
+    let parsed: GetClusterStatusResponse = parse_answer(&status)?;
     let syncing = match client.fetch(Call::GetNodeInfo, &[("node", "*")]) {
-        Ok(answer) => warn_of_disabled_fsync(&answer).map_texts(|text| client.name_nodes(text)),
+        Ok(answer) => warn_of_disabled_fsync(&answer, &parsed.problems)
+            .map_texts(|text| client.name_nodes(text)),
         // The token may lack this permission.
         Err(Failure::Failed(reason) | Failure::Usage(reason) | Failure::Unconfirmed(reason)) => {
             Page::new().line(format!("Cannot check metadata_fsync on all nodes: {reason}."))
         }
     };
-    let page = summarize_health(&health).blank_line().append(show_status(parse_answer(&status)?));
+    let page = summarize_health(&health).blank_line().append(show_status(parsed));
     Ok(Output::with_page(status, page.append(syncing)))
 }
 
-/// Nodes that acknowledge writes before they are synced to disk, from the answer of `GetNodeInfo`.
-fn warn_of_disabled_fsync(infos: &PerNode<LocalGetNodeInfoResponse>) -> Page {
+/// Nodes that acknowledge writes before they are synced to disk, from the answer of `GetNodeInfo`. Nodes before
+/// 0.4.0 do not report this as a problem.
+fn warn_of_disabled_fsync(
+    infos: &PerNode<LocalGetNodeInfoResponse>,
+    problems: &[ProblemResp],
+) -> Page {
+    let is_reported = |node: &String| {
+        problems
+            .iter()
+            .any(|it| it.code == code::NO_FSYNC.name && it.subject.node.as_ref() == Some(node))
+    };
     let unsynced = infos.success.iter().filter(|(_, info)| info.metadata_fsync == Some(false));
-    unsynced.fold(Page::new(), |page, (node, _)| {
+    unsynced.filter(|(node, _)| !is_reported(node)).fold(Page::new(), |page, (node, _)| {
         page.warning(format!(
             "{} runs with metadata_fsync = false: a power failure loses its newest metadata, which it then fetches from replicas.",
             shorten_id(node)
@@ -79,7 +91,9 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
     let has_counts = has_field(&json, "partitionsWritable");
     let full = has_counts && health.partitions_writable < health.partitions;
     let lacks_blocks = health.blocks_failed > 0 && health.storage_nodes_up == health.storage_nodes;
-    let unreadable = health.nodes_with_unreadable_data > 0 || lacks_blocks;
+    let unreadable = health.nodes_with_unreadable_data > 0
+        || health.partitions_lacking_blocks > 0
+        || lacks_blocks;
     let fails = unavailable || full || (unreadable && !args.serving);
     if args.quiet {
         return Ok(Output::text(String::new()).with_failure(fails.then(String::new)));
@@ -155,7 +169,7 @@ pub(super) fn summarize_health(health: &GetClusterHealthResponse) -> Page {
 
 fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
     let count = |number: u64| or_dash(has_counts.then_some(number));
-    Page::new().line(format!(
+    let page = Page::new().line(format!(
         "{}: {} of {} partitions have a quorum, {} have all their nodes; {} of {} storage nodes are up, {} of {} nodes connected; {} blocks lack a replica. {} storage nodes have a full disk, {} directories are not writable, {} recent requests failed.",
         health.status.0,
         health.partitions_quorum,
@@ -169,7 +183,13 @@ fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
         count(health.storage_nodes_full as u64),
         count(health.unwritable_directories),
         count(health.failed_requests),
-    ))
+    ));
+    match health.partitions_lacking_blocks {
+        0 => page,
+        lacking => page.warning(format!(
+            "In {lacking} partitions, no reachable node is known to have all blocks. `mews lost` lists the objects that cannot be read."
+        )),
+    }
 }
 
 #[cfg(test)]
@@ -188,7 +208,7 @@ mod tests {
             },
             "error": { "3c3c3c3c3c3c3c3c3c3c": "it is down" },
         });
-        let text = warn_of_disabled_fsync(&sample(&infos)).render(Screen::default());
+        let text = warn_of_disabled_fsync(&sample(&infos), &[]).render(Screen::default());
         assert!(
             text.starts_with("1f3a1f3a1f3a1f3a runs with metadata_fsync = false: a power failure"),
             "{text}"

@@ -11,6 +11,7 @@ use mews_core::{
         call::Call,
     },
     placement::explain::RoundSize,
+    problem::Severity,
 };
 use serde::Deserialize;
 use serde_json::Value;
@@ -252,10 +253,13 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
     if down.is_empty() && !args.yes {
         return Err(Failure::Failed("no node with a role is down".to_owned()));
     }
+    // The operator needs to know before the question whether these nodes may have the only copies.
+    let critical = status.problems.iter().filter(|it| it.severity.0 == Severity::Critical.name());
+    terminal::print_to_stderr(&critical.fold(Page::new(), |page, it| page.warning(it.text())));
     require_confirmation(
         args.yes,
         &format!(
-            "this stops waiting for {}. If one of these nodes returns, its unfinished writes may be lost",
+            "this stops waiting for {}. If one of these nodes returns, its unfinished writes may be lost. Keep their disks until `mews lost` finds nothing",
             client.name_nodes(&down.join(", "))
         ),
     )?;

@@ -16,6 +16,7 @@ pub mod kept;
 pub mod key;
 pub mod layout;
 mod locate;
+pub mod lost;
 pub mod meta;
 pub mod node;
 pub mod repair;

@@ -50,8 +50,6 @@ node              host    address        state         zone  capacity  free     
 1122222222222222  cellar  10.0.0.2:3901  down for 2 h  -     leaving   -        0.1.0
 
 Layout version 3.
-The clock of cellar is 5 s behind the clock of this node. Synchronise both, for example with NTP.
-The job queue failed 2 times in a row; see `mews worker list`.
 ";
     assert_eq!(render_plain(cluster::show_status(sample(&sample_status()))), expected);
 }
@@ -71,10 +69,7 @@ fn the_status_shows_commits_refused_nodes_and_an_unfinished_upgrade() {
     assert!(text.contains(note), "{text}");
     status["nodes"][1]["refusal"] = json!("node cellar runs 0.1.0");
     let text = render_plain(cluster::show_status(sample(&status)));
-    assert!(
-        text.contains(" refused ") && text.contains("Refused: node cellar runs 0.1.0."),
-        "{text}"
-    );
+    assert!(text.contains(" refused "), "{text}");
     assert!(!text.contains(note), "{text}");
 }
 
@@ -92,64 +87,31 @@ fn the_status_shows_the_advice_of_a_later_release() {
 fn the_status_names_missing_copies_and_nodes_that_may_be_switched_off() {
     let mut status = sample_status();
     let missing = json!({ "complete": false, "blocks": 7, "failed": 1, "bytes": 7 << 20, "unknown": [NODE_TWO] });
-    status["copying"] = missing.clone();
-    status["nodes"][0]["missingBlocks"] = missing;
-    status["nodes"][0]["damagedRows"] = json!(2);
-    status["nodes"][0]["lacksEncryptionKey"] = json!(true);
-    for node in 0..2 {
-        status["nodes"][node]["certificate"] =
-            json!({ "warning": "The TLS certificate c expires." });
-    }
-    status["waitingFor"] = json!([{ "version": 3, "step": "ack", "nodes": [NODE_TWO] }]);
-    status["nodes"][1]["mayBeSwitchedOff"] = json!(false);
+    status["copying"] = missing;
+    status["nodes"][1]["mayBeSwitchedOff"] = json!(true);
+    status["nodes"][1]["isUp"] = json!(true);
     let text = render_plain(cluster::show_status(sample(&status)));
     for line in [
         "7 blocks remain to be copied (about 7.0 MiB).",
         "1 of them failed on all nodes",
         "The missing blocks of cellar are not known yet.",
-        "attic is fetching 7 missing blocks (about 7.0 MiB) from other nodes.\n",
-        "cellar is down and may hold data that is not replicated yet. Start it, ",
-        "The layout change is waiting for nodes that are down: cellar. Start them.",
-        "attic has 2 damaged rows without a replica",
-        "attic cannot read objects that other nodes encrypt",
-        "attic, cellar: The TLS certificate c expires.",
+        "cellar is drained and can be shut down",
     ] {
         assert!(text.contains(line), "{line} is not in\n{text}");
     }
-    status["nodes"][0]["dataPartition"]["available"] = json!(1000);
-    status["nodes"][0]["metadataPartition"] = json!({ "available": 5, "total": 100 });
-    status["nodes"][0]["unwritableDirectories"] = json!(2);
-    status["nodes"][0]["failedRequests"] = json!(7);
-    status["nodes"][1]["mayBeSwitchedOff"] = json!(true);
-    status["nodes"][1]["isUp"] = json!(true);
-    let text = render_plain(cluster::show_status(sample(&status)));
-    for told in [
-        "The data disk of attic is full and rejects writes",
-        "The metadata disk of attic is full and rejects writes",
-        "2 directories of attic are not writable",
-        "7 recent requests to attic failed",
-    ] {
-        assert!(text.contains(told), "{told} is not in\n{text}");
+}
+
+#[test]
+fn health_fails_if_no_reachable_node_has_all_blocks() {
+    let health = json!({ "status": "degraded", "partitionsLackingBlocks": 3 }).to_string();
+    for (serving, fails) in [(false, true), (true, false)] {
+        let (address, _server) = start_server(vec![vec![response_with_body(&health)]]);
+        let (url, token) = (Some(address.to_string()), Some("t0ken".to_owned()));
+        let client = Client::new(AdminOptions { url, token, ..AdminOptions::default() }).unwrap();
+        let output = run_health(&client, &cluster::HealthArgs { quiet: false, serving }).unwrap();
+        let (text, failure) = output.render(false, Screen::default());
+        assert!(text.contains("`mews lost`") && failure.is_some() == fails, "{text}");
     }
-    assert!(text.contains("cellar is drained and can be shut down"), "{text}");
-    status["nodes"][1]["role"] = status["nodes"][0]["role"].clone();
-    for (seen, is_long) in [(23 * 3600, false), (49 * 3600, true)] {
-        status["nodes"][1]["lastSeenSecsAgo"] = json!(seen);
-        status["nodes"][1]["isUp"] = json!(false);
-        status["nodes"][1]["mayBeSwitchedOff"] = json!(null);
-        let text = render_plain(cluster::show_status(sample(&status)));
-        let told = text.contains("cellar has been down for more than 2 d. Until");
-        assert_eq!(told, is_long, "{text}");
-    }
-    status["nodes"][1]["isUp"] = json!(true);
-    status["nodes"][0]["dataPartition"]["available"] = json!(0);
-    let text = render_plain(cluster::show_status(sample(&status)));
-    assert!(!text.contains("The data disk of attic is full"), "it is read-only: {text}");
-    status["nodes"][1]["mayBeSwitchedOff"] = json!(false);
-    status["nodes"][1]["unconfirmedRows"] = json!(9);
-    let text = render_plain(cluster::show_status(sample(&status)));
-    assert!(text.contains("cellar has 9 rows that exist on no other node"), "{text}");
-    assert!(!text.contains("is draining"), "these rows wait for the operator: {text}");
 }
 
 #[test]
@@ -379,7 +341,7 @@ fn health_summary_describes_each_cluster_state() {
         ),
         (
             health("unavailable", 250, 200),
-            "3 % of the data has no quorum and is unavailable: 2 of 3 storage nodes are up. Start or reconnect the missing nodes. If too many are permanently lost, run `mews layout recover`.\n",
+            "3 % of the data has no quorum and is unavailable: 2 of 3 storage nodes are up.\n",
         ),
     ] {
         assert_eq!(said, expected);

@@ -55,6 +55,10 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "Subject", name: "d" }, Level(4)),
     (Item::Field { of: "Subject", name: "j" }, Level(4)),
     (Item::Field { of: "Subject", name: "n" }, Level(4)),
+    // Copies by what nodes hold.
+    (Item::Field { of: "NodeInfo", name: "f" }, Level(4)),
+    // It asks other nodes nothing new, and must work while a lost node keeps the level from rising.
+    (Item::Call("ListLostObjects"), Level(2)),
     // Copies that follow a write.
     (Item::Field { of: "QueueItem", name: "follow" }, Level(3)),
     (Item::Field { of: "QueueItem", name: "follow.h" }, Level(3)),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
-    id::Position,
+    id::{Hash, NodeId, Position},
     store::Table,
     table::{
         block::BlockListRow,
@@ -68,6 +68,63 @@ pub(crate) fn check_copies(cluster: &Cluster, observer: &Host) -> Result<(), Str
     Ok(())
 }
 
+/// For each block of each object that a write quorum has: the object's key, and the running hosts with the block's file.
+pub(crate) fn locate_blocks(
+    cluster: &Cluster,
+    observer: &Host,
+) -> Result<Vec<(String, Vec<NodeId>)>, String> {
+    let ring = &observer.view().ok_or("it is down")?.ring;
+    let running = || cluster.hosts.iter().filter(|host| host.is_up());
+    let load = |table| -> Result<Vec<(NodeId, TableRows)>, String> {
+        running().map(|host| Ok((host.node, read_rows(cluster, host.number, table)?))).collect()
+    };
+    let merge = |table| -> Result<TableRows, String> {
+        Ok(load(table)?.into_iter().flat_map(|(_, rows)| rows).collect())
+    };
+    let (objects, manifests, lines) =
+        (load(Table::Object)?, merge(Table::Manifest)?, merge(Table::BlockList)?);
+    let mut found = Vec::new();
+    for row_key in objects.iter().flat_map(|(_, rows)| rows.keys()).collect::<BTreeSet<_>>() {
+        let position = decode_position(row_key);
+        let rows = objects.iter().filter_map(|(node, rows)| {
+            Some((*node, decode::<ObjectRow>(Table::Object, rows.get(row_key)?).ok()?))
+        });
+        let rows: Vec<_> = rows.collect();
+        let newest = rows.iter().map(|(_, row)| row);
+        let newest = newest.max_by_key(|row| (row.content.meta().is_none(), row.write_order()));
+        let Some(newest) = newest else { continue };
+        let nodes = rows.iter().filter(|(_, row)| row.version == newest.version);
+        let nodes: Vec<NodeId> = nodes.map(|(node, _)| *node).collect();
+        if !ring.replicas(position).has_write_quorum(&nodes) {
+            continue;
+        }
+        let lists = match &newest.content {
+            Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
+            Content::Blocks(_, data) => vec![data.data],
+            Content::Parts(_, parts) => {
+                let pages = parts.page_keys(position).filter_map(|key| manifests.get(&key));
+                let pages = pages.filter_map(|it| decode::<ManifestRow>(Table::Manifest, it).ok());
+                pages.flat_map(|page| page.parts).map(|part| part.part.data).collect()
+            }
+        };
+        let name = String::from_utf8_lossy(key::parse_object_key(row_key));
+        for prefix in lists.into_iter().map(|data| key::intent(position, data)) {
+            let list =
+                lines.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
+            for line in list.filter_map(|(_, it)| decode::<BlockListRow>(Table::BlockList, it).ok())
+            {
+                let holders = running().filter(|host| has_file(host, line.block));
+                found.push((name.to_string(), holders.map(|host| host.node).collect()));
+            }
+        }
+    }
+    Ok(found)
+}
+
+fn has_file(host: &Host, block: Hash) -> bool {
+    host.stores().is_some_and(|(_, files)| files.has_files(&[block]).is_ok_and(|it| it == [true]))
+}
+
 struct CopyCheck<'a> {
     cluster: &'a Cluster,
     ring: &'a Ring,
@@ -118,11 +175,7 @@ impl CopyCheck<'_> {
             for line in self.read_from_all(&self.block_lists, &key::intent(position, data))? {
                 let BlockListRow { block, .. } =
                     decode(Table::BlockList, line).map_err(|error| error.to_string())?;
-                let lacks = |host: &&Host| {
-                    host.stores().is_none_or(|(_, files)| {
-                        !files.has_files(&[block]).is_ok_and(|held| held == [true])
-                    })
-                };
+                let lacks = |host: &&Host| !has_file(host, block);
                 if let Some(host) = self.list_holders(Position::of_block(block)).find(lacks) {
                     return Err(format!("host {} lacks the block {block:?}", host.number));
                 }

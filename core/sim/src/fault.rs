@@ -107,6 +107,8 @@ pub enum PlantedFault {
     ForgedLevel,
     /// The status always says that the cluster is healthy.
     AlwaysHealthy,
+    /// The status counts the copies that the layout assigns, whether they exist or not.
+    AssumedCopies,
 }
 
 impl PlantedFault {
@@ -169,6 +171,7 @@ impl PlantedFault {
         Self::NoReshardFreeze,
         Self::ForgedLevel,
         Self::AlwaysHealthy,
+        Self::AssumedCopies,
     ];
 
     /// The name on the command line and in scenarios.
@@ -225,6 +228,7 @@ impl PlantedFault {
             Self::NoReshardFreeze => "freeze",
             Self::ForgedLevel => "levels",
             Self::AlwaysHealthy => "health",
+            Self::AssumedCopies => "copies",
         }
     }
 

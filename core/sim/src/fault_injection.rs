@@ -87,6 +87,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::IgnoredChecksums
         | PlantedFault::LostEvents
         | PlantedFault::ForgedLevel
+        | PlantedFault::AssumedCopies
         | PlantedFault::AlwaysHealthy => {}
     }
 }

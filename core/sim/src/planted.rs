@@ -14,6 +14,7 @@
 //! | each acknowledged write has an event | `Stress::check_events` | deliveries |
 //! | a node of the previous release gets no newer encoding | `level_check` | levels |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
+//! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
 //! | one bucket per name; its deletion loses no object | `bucket_history::find_order` | promises, seal |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
@@ -269,6 +270,7 @@ pub const ALL: [FaultCase; 54] = [
             ("night", "no"),
         ],
     ),
+    in_script(PlantedFault::AssumedCopies, scripts::growth::EARLY_DEATH),
 ];
 
 /// Many clients create and delete one object concurrently.

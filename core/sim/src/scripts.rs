@@ -1,6 +1,7 @@
 //! Runs that force the coincidence which a fault needs to show: they hold back effects of a node until the other events
 //! have happened.
 
+pub(crate) mod growth;
 pub(crate) mod lines;
 pub(crate) mod seams;
 pub(crate) mod sites;

@@ -3,6 +3,7 @@
 
 mod bad_starts;
 mod calls;
+mod claims;
 mod events;
 mod health;
 mod lifecycle;

@@ -125,6 +125,8 @@ calls! {
     ReplaceNode(ReplaceNodeRequest) -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// Forget a node without a role. Not in Garage.
     ForgetNode(NodeRequest) -> Done: "Cluster", Post;
+    /// Check a page of all objects and versions, and list those whose data no reachable node has. Not in Garage.
+    ListLostObjects(Option<LostListRequest>) -> ListLostObjectsResponse: "Cluster", Post;
     /// List the TLS certificates that the cluster gets by ACME. Not in Garage.
     ListCertificates() -> Vec<ListCertificatesResponseItem>: "Cluster", Get;
     /// Order a new TLS certificate by ACME, in the background. Not in Garage.

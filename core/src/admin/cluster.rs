@@ -20,6 +20,7 @@ use crate::{
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
     placement::{explain::BinarySize, layout::Role},
+    problem::Severity,
     s3::{access::policy::denials, date},
     task::{Cx, Reason},
     view::{Consistency, View},
@@ -63,21 +64,16 @@ pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
     })
 }
 
-/// The answer of GetClusterStatus, which also warns of bucket policies that deny nothing.
+/// The answer of GetClusterStatus, after a check of the bucket policies: one may just have been corrected.
 pub(super) async fn get_status_with_policies(
     cx: Cx,
     view: &View,
 ) -> Result<api::GetClusterStatusResponse, AdminError> {
-    let mut status = get_status(view, &read_status(cx).await?);
-    // The status is needed most when the database fails.
-    let warnings = denials::list_policy_warnings(cx, view).await;
-    let warnings =
-        warnings.unwrap_or_else(|error| vec![format!("Cannot check bucket policies: {error}.")]);
-    status.advice.extend(warnings.into_iter().map(advice::warning));
-    Ok(status)
+    denials::report_policy_problems(cx, view).await;
+    Ok(get_status(&read_status(cx).await?))
 }
 
-pub(super) fn get_status(view: &View, status: &Status) -> api::GetClusterStatusResponse {
+pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
     let former = status.former_holders();
     let nodes =
         status.nodes.iter().map(|node| describe_node(status, node, former.contains(&node.id)));
@@ -92,7 +88,7 @@ pub(super) fn get_status(view: &View, status: &Status) -> api::GetClusterStatusR
         failures: job.failures.into(),
         stall: job.stall.map(str::to_owned),
     });
-    let mode = match view.config.consistency {
+    let mode = match status.consistency {
         Consistency::Consistent => "consistent",
         Consistency::Degraded => "degraded",
         Consistency::Dangerous => "dangerous",
@@ -112,11 +108,12 @@ pub(super) fn get_status(view: &View, status: &Status) -> api::GetClusterStatusR
             waiting_for: obstacles.collect(),
         },
         copies: status.history.current().map(|layout| layout.parameters.replication.into()),
+        complete_copies: status.history.current().map(|_| status.assess().complete_copies.0 as u64),
         staged: (!staged.is_empty()).then(|| api::StagedLayout {
             nodes: staged.roles().map(|(node, _)| node.to_string()).collect(),
             copies: staged.parameters().as_ref().map(|it| it.replication.into()),
         }),
-        zones: zones::describe_zones(status, view.config.consistency),
+        zones: zones::describe_zones(status),
         lines: zones::describe_lines(status),
         relayed: zones::describe_relayed(status),
         nodes: nodes.collect(),
@@ -191,6 +188,7 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
         problems: node
             .problems
             .iter()
+            .filter(|problem| problem.severity >= Severity::Error)
             .map(|problem| api::NodeProblem {
                 kind: NoticeKind::of(problem).map_or(&*problem.code, |kind| kind.name()).to_owned(),
                 text: problem.text(),

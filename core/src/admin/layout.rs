@@ -218,11 +218,16 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
         let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
         let state = if has_connected { "is down" } else { "has never connected" };
         format!(
-            "Node {id} {state}, and the layout change waits for it. If it is permanently lost, run `mews layout skip-dead-nodes` after `mews layout apply`."
+            "Node {id} {state}, and the layout change waits for it. If you know it to be destroyed, run `mews layout skip-dead-nodes` after `mews layout apply`."
         )
     });
     let idle = plan.nodes.iter().filter_map(|node| explain_idle_node(plan, node));
-    let notes: Vec<String> = idle.chain(missing).collect();
+    let is_complete = status.assess().complete_copies.0 >= plan.replication.into();
+    let is_pending = plan.version > 1 && (plan.copies_moved() > 0 || !is_complete);
+    let pending = is_pending.then(|| {
+        "The layout survives these failures only once all copies are complete. Until `mews status` says so, keep all nodes and their disks.".to_owned()
+    });
+    let notes: Vec<String> = pending.into_iter().chain(idle).chain(missing).collect();
     if !notes.is_empty() {
         lines.push(String::new());
         lines.extend(notes.iter().map(|note| names.replace_ids(note)));

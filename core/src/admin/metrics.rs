@@ -48,8 +48,7 @@ pub(super) fn format_page(
     let (mut page, metrics) = (MetricsPage::default(), &*view.metrics);
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
     write_node(&mut page, view, status);
-    write_health(&mut page, view, status);
-    write_problems(&mut page, status);
+    write_health(&mut page, status);
     write_members(&mut page, status);
     write_layout(&mut page, view, status);
     let s3 = [&family::API_S3_REQUESTS, &family::API_S3_ERRORS, &family::API_S3_DURATION];
@@ -97,8 +96,8 @@ fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
     page.sample(&family::PANICS, &[], metrics.panics.get());
 }
 
-fn write_health(page: &mut MetricsPage, view: &View, status: &Status) {
-    let health = super::health::compute_health(status, view.config.consistency);
+fn write_health(page: &mut MetricsPage, status: &Status) {
+    let health = super::health::compute_health(status);
     let healthy = health.storage_nodes > 0 && health.storage_nodes_up == health.storage_nodes;
     page.flag(&family::CLUSTER_HEALTHY, &[], healthy);
     page.flag(&family::CLUSTER_AVAILABLE, &[], health.is_available());
@@ -112,6 +111,7 @@ fn write_health(page: &mut MetricsPage, view: &View, status: &Status) {
     page.sample(&family::CLUSTER_PARTITIONS_ALL_OK, &[], health.partitions_all_ok);
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
     page.sample(&family::NODES_WITH_PROBLEMS, &[], health.nodes_with_problems);
+    write_problems(page, status);
     let me = status.nodes.iter().find(|node| node.id == status.node);
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);
@@ -202,6 +202,7 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
         );
     }
     page.sample(&family::COPIES, &[], u64::from(layout.parameters.replication));
+    page.sample(&family::COMPLETE_COPIES, &[], status.assess().complete_copies.0);
     page.sample(&family::RELAYED_PAIRS, &[], super::zones::list_relayed_pairs(status).len());
     let lines = super::zones::list_lines(status);
     for ((from, to), line) in &lines {

@@ -28,6 +28,7 @@ mod key;
 mod key_session;
 mod layout;
 mod lifecycle;
+mod lost;
 mod metrics;
 pub mod node_names;
 mod objects;

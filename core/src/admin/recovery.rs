@@ -8,13 +8,14 @@ use super::{
 };
 use crate::{
     id::NodeId,
+    job::watch,
     node::{
         control::{Command, Report},
         status::{NodeStatus, Status},
     },
     placement::{history::Draft, survivors::Survivors},
     task::Cx,
-    view::View,
+    view::{Consistency, View},
 };
 
 pub(super) async fn recover_layout(
@@ -44,8 +45,7 @@ pub(super) async fn recover_layout(
         None => history.draft_without(lost),
     };
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
-    let complete = |id: NodeId| !status.nodes.iter().any(|node| node.id == id && node.recovering);
-    let survivors = Survivors::count(history, &draft.lost, complete);
+    let survivors = count_survivors(&status, &draft.lost);
     let mut message = describe_recovery(&status, &draft, &survivors);
     let lost: Vec<NodeId> = draft.lost.iter().copied().collect();
     message.extend(kept::describe_kept(cx, view, &lost).await);
@@ -63,13 +63,32 @@ pub(super) async fn recover_layout(
             return Err(AdminError::internal("unexpected answer of the node to a layout request"));
         };
         cluster::wait_for_save(cx).await?;
+        if answer.partitions_lost + answer.partitions_stale > 0 {
+            watch::record_given_up(cx, view, answer.partitions_lost > 0).await?;
+        }
         kept::wait_for_restoration(cx, view, &lost, answer.version).await;
     }
     Ok(answer)
 }
 
+/// The replicas that have their rows. They may still lack blocks.
+pub(super) fn count_survivors(status: &Status, lost: &[NodeId]) -> Survivors {
+    let has_rows = |id: NodeId| !status.nodes.iter().any(|node| node.id == id && node.recovering);
+    let mut survivors = Survivors::count(&status.history, lost, has_rows);
+    if status.consistency == Consistency::Dangerous {
+        // One replica acknowledges a write.
+        let reduced = survivors.copies.iter().take(survivors.replication).skip(1);
+        survivors.stale = reduced.sum();
+    }
+    survivors
+}
+
 /// Describes what is lost, what is left, and what may be missing.
-fn describe_recovery(status: &Status, draft: &Draft, survivors: &Survivors) -> Vec<String> {
+pub(super) fn describe_recovery(
+    status: &Status,
+    draft: &Draft,
+    survivors: &Survivors,
+) -> Vec<String> {
     let Draft { lost, layout, .. } = draft;
     let (replication, partitions) = (survivors.replication, survivors.partitions());
     let names: Vec<String> = lost.iter().map(|node| format_node(status, *node)).collect();
@@ -91,9 +110,18 @@ fn describe_recovery(status: &Status, draft: &Draft, survivors: &Survivors) -> V
             survivors.stale
         ));
     }
-    if survivors.lost_partitions() + survivors.stale == 0 {
-        lines.push("No acknowledged write is lost.".to_owned());
+    let lacking = status.count_partitions_lacking_blocks();
+    if lacking > 0 {
+        lines.push(format!(
+            "In {lacking} partitions, no remaining node is known to have all blocks. The lost nodes may have the only copies, so keep their disks."
+        ));
     }
+    let is_proven = survivors.lost_partitions() + survivors.stale == 0
+        && status.assess().readable == partitions;
+    lines.push(match is_proven {
+        true => "No acknowledged write is lost.".to_owned(),
+        false => "Acknowledged writes may be lost. `mews lost` lists the objects that the remaining nodes cannot serve.".to_owned(),
+    });
     let members = layout.roles.keys();
     let members: Vec<&NodeStatus> =
         members.filter_map(|id| status.nodes.iter().find(|node| node.id == *id)).collect();
@@ -105,6 +133,10 @@ fn describe_recovery(status: &Status, draft: &Draft, survivors: &Survivors) -> V
             lines.push(format!(
                 "{name} is still fetching lost rows. The numbers above exclude its replicas."
             ));
+        } else if layout.storage.contains(&node.id)
+            && !node.has_all_blocks(status.history.read_version())
+        {
+            lines.push(format!("{name} may lack blocks, so its replicas are no complete copies."));
         }
     }
     lines.push(format!(

@@ -140,8 +140,7 @@ async fn handle_request(
     match (head.method.as_str(), path) {
         ("OPTIONS", _) => return Ok(AdminBody::Text(200, String::new())),
         ("GET" | "HEAD", HEALTH_PATH) => {
-            let mode = view.config.consistency;
-            let (is_available, text) = health::health_line(&cluster::read_status(cx).await?, mode);
+            let (is_available, text) = health::health_line(&cluster::read_status(cx).await?);
             return Ok(AdminBody::Text(if is_available { 200 } else { 503 }, text));
         }
         ("GET" | "HEAD", metrics::PATH) => {
@@ -248,7 +247,7 @@ async fn dispatch_call(
     Ok(match call {
         Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
         Call::GetClusterHealth => {
-            json!(health::get_health(&cluster::read_status(cx).await?, view.config.consistency))
+            json!(health::get_health(&cluster::read_status(cx).await?))
         }
         Call::GetClusterStatistics => {
             json!(cluster::get_statistics(&cluster::read_status(cx).await?))
@@ -269,6 +268,9 @@ async fn dispatch_call(
         Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
         Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
         Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),
+        Call::ListLostObjects => {
+            json!(super::lost::list_objects(cx, view, parse_body(body)?).await?)
+        }
         Call::ListCertificates => json!(certificate::list(cx, view).await?),
         Call::RenewCertificate => json!(certificate::renew(cx, view, parse_body(body)?).await?),
         Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),

@@ -10,6 +10,7 @@ mod listings;
 mod objects;
 mod openapi;
 mod permissions;
+mod problems;
 mod public;
 mod reference;
 mod uploads;
@@ -124,8 +125,8 @@ fn cors_headers_cover_only_token_calls_and_openapi() {
 
 #[test]
 fn single_node_status_has_the_expected_json() {
-    let (node, status) = single_node();
-    let mut json = json!(cluster::get_status(node.view(), &status));
+    let (_, status) = single_node();
+    let mut json = json!(cluster::get_status(&status));
     json["jobs"] = json!([]);
     json["clusterId"] = json!(null);
     json["nodes"][0]["garageVersion"] = json!("x");
@@ -146,7 +147,7 @@ fn single_node_status_has_the_expected_json() {
     });
     let zone = json!({
         "name": "default", "isPrimary": false, "hasOnlyCopies": true, "bytesOnlyHere": 0,
-        "without": { "partitions": 256, "partitionsReadable": 0, "partitionsWritable": 0, "canChangeBuckets": false },
+        "without": { "partitions": 256, "partitionsReadable": 0, "partitionsLackingBlocks": 0, "partitionsWritable": 0, "canChangeBuckets": false },
     });
     let expected = json!({
         "layoutVersion": 1,
@@ -156,7 +157,7 @@ fn single_node_status_has_the_expected_json() {
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
         "level": { "current": 4, "supported": 4, "release": "0.4.0", "waitingFor": [] },
-        "copies": 1, "staged": null, "lines": [], "relayed": [],
+        "copies": 1, "completeCopies": 0, "staged": null, "lines": [], "relayed": [],
         "zones": [zone],
         "nodes": [only_node],
         "jobs": [],
@@ -180,9 +181,9 @@ fn single_node_health_and_history_have_the_expected_json() {
         "storageNodesUp": 1, "storageNodesOk": 1, "storageNodesFull": 0, "unwritableDirectories": 0,
         "failedRequests": 0, "partitions": 256, "partitionsWritable": 256,
         "partitionsQuorum": 256, "partitionsAllOk": 256, "blocksMissing": 0, "blocksFailed": 0, "bytesMissing": 0,
-        "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0,
+        "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0, "partitionsLackingBlocks": 0,
     });
-    assert_eq!(json!(super::health::get_health(&status, Consistency::Consistent)), health);
+    assert_eq!(json!(super::health::get_health(&status)), health);
     let history = json!(layout::get_history(&status));
     assert_eq!(history["currentVersion"], 1);
     assert_eq!(history["waitingFor"], json!([]));
@@ -209,10 +210,11 @@ fn health_depends_on_the_consistency_mode() {
         (Consistency::Degraded, "unavailable", 0),
         (Consistency::Dangerous, "degraded", 256),
     ] {
-        let health = json!(super::health::get_health(&status, mode));
+        status.consistency = mode;
+        let health = json!(super::health::get_health(&status));
         assert_eq!(health["status"], state, "{mode:?}");
         assert_eq!(health["partitionsQuorum"], quorum, "{mode:?}");
-        assert_eq!(super::health::health_line(&status, mode).0, quorum > 0, "{mode:?}");
+        assert_eq!(super::health::health_line(&status).0, quorum > 0, "{mode:?}");
     }
 }
 
@@ -221,26 +223,23 @@ fn a_cluster_that_lacks_copies_is_degraded() {
     let (_, mut status) = single_node();
     let missing = MissingBlocks { version: 1, queued: 3, failed: 2, bytes: 4096 };
     status.nodes[0].missing = Some(missing);
-    let health = json!(super::health::get_health(&status, Consistency::Consistent));
+    let health = json!(super::health::get_health(&status));
     let reported =
         ["status", "blocksMissing", "blocksFailed", "bytesMissing"].map(|key| &health[key]);
     assert_eq!(reported, [&json!("degraded"), &json!(5), &json!(2), &json!(4096)]);
-    assert!(super::health::health_line(&status, Consistency::Consistent).0, "everything is served");
+    assert!(super::health::health_line(&status).0, "everything is served");
     status.nodes[0].missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
-    assert_eq!(
-        json!(super::health::get_health(&status, Consistency::Consistent))["status"],
-        "healthy"
-    );
+    assert_eq!(json!(super::health::get_health(&status))["status"], "healthy");
 }
 
 #[test]
 fn a_cluster_with_a_full_disk_is_degraded() {
     let (_, mut status) = single_node();
     status.nodes[0].disk = Some(Space { total: 100 << 30, available: 1 << 30 });
-    let health = json!(super::health::get_health(&status, Consistency::Consistent));
+    let health = json!(super::health::get_health(&status));
     assert_eq!((&health["status"], &health["storageNodesFull"]), (&json!("degraded"), &json!(1)));
     assert_eq!(health["partitionsWritable"], 0);
-    assert!(super::health::health_line(&status, Consistency::Consistent).0, "it can be read");
+    assert!(super::health::health_line(&status).0, "it can be read");
 }
 
 #[test]
@@ -253,7 +252,7 @@ fn disk_problems_and_failed_requests_degrade_health() {
     ] {
         let (_, mut status) = single_node();
         status.nodes[0].condition = condition;
-        let health = json!(super::health::get_health(&status, Consistency::Consistent));
+        let health = json!(super::health::get_health(&status));
         let reported = ["status", field, "partitionsWritable"].map(|key| &health[key]);
         assert_eq!(reported, [&json!("degraded"), &json!(1), &json!(writable)]);
     }
@@ -263,7 +262,7 @@ fn disk_problems_and_failed_requests_degrade_health() {
 fn recovering_node_does_not_count_as_a_replica() {
     let (_, mut status) = single_node();
     status.nodes[0].recovering = true;
-    let health = json!(super::health::get_health(&status, Consistency::Consistent));
+    let health = json!(super::health::get_health(&status));
     assert_eq!((&health["partitionsAllOk"], &health["status"]), (&json!(0), &json!("unavailable")));
 }
 
@@ -425,8 +424,7 @@ fn layout_plan_says_why_a_node_gets_no_data() {
 #[test]
 fn health_message_begins_with_the_copies_and_names_the_missing_nodes() {
     let (_, mut status) = single_node();
-    let message =
-        |status: &Status| super::health::get_health(status, Consistency::Consistent).message;
+    let message = |status: &Status| super::health::get_health(status).message;
     let healthy = message(&status);
     status.nodes[0].condition.failed = 1;
     assert_eq!(message(&status), format!("{healthy} 1 recent request failed."));
@@ -438,7 +436,9 @@ fn health_message_begins_with_the_copies_and_names_the_missing_nodes() {
     status.history = History::new(status.history.cluster().expect("an ID"), layout).into();
     let last_seen = Some(Timestamp(status.now.wall.0 - 49_000));
     let hostname = Some("parents".to_owned());
-    status.nodes.push(NodeStatus { id: ids[1], up: true, ..NodeStatus::default() });
+    let missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
+    status.nodes[0].missing = missing;
+    status.nodes.push(NodeStatus { id: ids[1], up: true, missing, ..NodeStatus::default() });
     status.nodes.push(NodeStatus { id: ids[2], hostname, last_seen, ..NodeStatus::default() });
     assert_eq!(
         message(&status),

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{api, health::is_full};
+use super::api;
 use crate::{
     id::NodeId,
-    node::status::{NodeStatus, Status},
-    view::Consistency,
+    node::{copies::Availability, status::Status},
 };
 
 /// The measurements from the nodes of one zone to those of another.
@@ -68,56 +67,8 @@ pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
     list_relayed_pairs(status).into_iter().map(describe).collect()
 }
 
-/// The partitions and operations available to a node that reaches only some nodes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Availability {
-    writable: usize,
-    readable: usize,
-    can_change_buckets: bool,
-}
-
-fn compute_availability(
-    status: &Status,
-    mode: Consistency,
-    reached: &BTreeSet<NodeId>,
-) -> Availability {
-    let history = &status.history;
-    let list_nodes = |test: fn(&NodeStatus) -> bool| -> Vec<NodeId> {
-        status
-            .nodes
-            .iter()
-            .filter(|node| reached.contains(&node.id) && test(node))
-            .map(|node| node.id)
-            .collect()
-    };
-    let (readers, writers) =
-        (list_nodes(|node| !node.recovering), list_nodes(|node| !is_full(node)));
-    let judge_set = |nodes: &[NodeId], before: usize| {
-        let needed = mode.quorums(nodes.len(), before);
-        let count = |able: &[NodeId]| nodes.iter().filter(|node| able.contains(node)).count();
-        let can_read = count(&readers) >= needed.read;
-        // If all nodes of a set are lost for good, those of the next layout have taken over.
-        (can_read, can_read && (nodes.is_empty() || count(&writers) >= needed.write))
-    };
-    let can_change_buckets = history.active().all(|layout| {
-        let storage: Vec<NodeId> = history.storage(layout).collect();
-        judge_set(&storage, layout.storage.len()).1
-    });
-    let mut availability = Availability { can_change_buckets, ..Availability::default() };
-    for partition in 0..history.current().map_or(0, |layout| layout.partitions()) {
-        let sets = history.active().map(|layout| {
-            judge_set(&history.replicas(layout, partition), layout.parameters.replication.into())
-        });
-        let (can_read, can_write) =
-            sets.fold((true, true), |all, set| (all.0 && set.0, all.1 && set.1));
-        availability.readable += usize::from(can_read);
-        availability.writable += usize::from(can_write);
-    }
-    availability
-}
-
 /// The availability at the best-connected node if this zone failed now.
-fn availability_without(status: &Status, mode: Consistency, zone: &str) -> Availability {
+fn availability_without(status: &Status, zone: &str) -> Availability {
     let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
     let left: BTreeSet<NodeId> =
         status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
@@ -136,36 +87,26 @@ fn availability_without(status: &Status, mode: Consistency, zone: &str) -> Avail
     let reaches: BTreeSet<BTreeSet<NodeId>> = left.iter().map(list_reached).collect();
     reaches
         .iter()
-        .map(|reached| compute_availability(status, mode, reached))
-        .max()
+        .map(|reached| status.assess_with(|node| reached.contains(&node)))
+        .max_by_key(|it| (it.writable, it.readable, it.lacking_blocks, it.can_change_buckets))
         .unwrap_or_default()
 }
 
-pub(super) fn describe_zones(status: &Status, mode: Consistency) -> Vec<api::ZoneResp> {
+pub(super) fn describe_zones(status: &Status) -> Vec<api::ZoneResp> {
     let Some(layout) = status.history.current() else { return Vec::new() };
     let zones: BTreeSet<&str> = layout.roles.values().map(|role| role.zone.as_str()).collect();
-    let sets: BTreeSet<Vec<NodeId>> =
-        (0..layout.partitions()).map(|partition| layout.replicas(partition)).collect();
     let copies = usize::from(layout.parameters.replication);
     let describe = |zone: &str| {
-        let is_inside = |node: NodeId| find_zone(status, node) == Some(zone);
-        let most_inside = sets
-            .iter()
-            .map(|set| set.iter().filter(|node| is_inside(**node)).count())
-            .fold(0, usize::max);
-        // Only a zone that acknowledges writes by itself can have their only copies.
-        let outside = status.nodes.iter().filter(|node| !is_inside(node.id));
-        let lag = outside.map(|node| status.count_lag_bytes(node)).fold(0, u64::saturating_add);
-        let acknowledges_alone = most_inside >= mode.quorums(copies, copies).write;
-        let availability = availability_without(status, mode, zone);
+        let availability = availability_without(status, zone);
         api::ZoneResp {
             name: zone.to_owned(),
             is_primary: layout.parameters.primary_zone.as_deref() == Some(zone),
-            has_only_copies: most_inside == copies,
-            bytes_only_here: if acknowledges_alone { lag } else { 0 },
+            has_only_copies: status.count_most_replicas_in(zone) == copies,
+            bytes_only_here: status.count_bytes_only_in(zone),
             without: api::WithoutZone {
                 partitions: layout.partitions(),
                 partitions_readable: availability.readable,
+                partitions_lacking_blocks: availability.lacking_blocks,
                 partitions_writable: availability.writable,
                 can_change_buckets: availability.can_change_buckets,
             },
@@ -183,7 +124,8 @@ mod tests {
         id::ClusterId,
         node::{
             Node, Setup,
-            gossip::{Line, Space},
+            gossip::{Line, MissingBlocks, Space},
+            status::NodeStatus,
         },
         placement::{
             history::History,
@@ -214,7 +156,8 @@ mod tests {
                     Timestamp(1),
                 )
                 .unwrap();
-            status.nodes.push(NodeStatus { id, up: true, ..NodeStatus::default() });
+            let missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
+            status.nodes.push(NodeStatus { id, up: true, missing, ..NodeStatus::default() });
         }
         let parameters =
             Parameters { primary_zone: primary.map(str::to_owned), ..Parameters::default() };
@@ -222,7 +165,7 @@ mod tests {
         history.apply(history.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
         status.history = Arc::new(history);
         change(&mut status.nodes);
-        format!("{:?}", super::super::cluster::get_status(node.view(), &status).advice)
+        format!("{:?}", super::super::cluster::get_status(&status).advice)
     }
 
     fn line_to(peer: u8, relay: Option<u8>, missed_bytes: u64) -> Line {
@@ -255,6 +198,18 @@ mod tests {
                     nodes[2].disk = Some(Space { total: 1 << 40, available: 0 })
                 }),
                 vec!["zone a or b, objects can be read, but writes fail"],
+            ),
+            (
+                advise_on("abc", None, |nodes| {
+                    nodes[1].missing =
+                        Some(MissingBlocks { version: 1, queued: 9, failed: 0, bytes: 9 });
+                    nodes[2].missing = None;
+                }),
+                vec![
+                    "only 1 is known to be complete",
+                    "zone a, objects may be unreadable",
+                    "zone b or c, everything",
+                ],
             ),
             (
                 advise_on("aabb", None, |_| ()),

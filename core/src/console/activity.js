@@ -93,7 +93,7 @@ function blockErrors(name, node, errors) {
   ];
   return h("div", { class: "notice bad" },
     h("h3", {}, `${count(errors.length, "block")} without a sound copy on ${name}`),
-    h("p", {}, "Their objects cannot be read completely. If a node with a copy is down, start it."),
+    h("p", {}, "If a node with a copy is down, start it. ", h("code", {}, "mews lost"), " lists the objects that cannot be read."),
     table(columns, errors.slice(0, 100)), button("Try again now", retry));
 }
 

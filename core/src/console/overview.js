@@ -1,7 +1,7 @@
 // The cluster at a glance: health, advice, nodes by zone, and how much is stored.
 
 import { get, getAll } from "./api.js";
-import { bytes, count, duration, givenBytes, millis, nameNodes, number, shortId } from "./format.js";
+import { bytes, count, duration, givenBytes, millis, nameNodes, number, shortId, time } from "./format.js";
 import { drawMap, formatRate } from "./map.js";
 import { badge, formatCommands, h, link, meter, section, table, tiles } from "./ui.js";
 
@@ -18,8 +18,8 @@ async function load(options) {
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
   const lines = status.lines.map((line) => ({ ...line, rttMillis: round(line.rttMillis, 1), bytesPerSecond: round(line.bytesPerSecond, 2) }));
-  const { layoutVersion, nodes, advice, node, copies, relayed } = status;
-  return { health, space, layoutVersion, nodes, advice, node, copies, lines, relayed };
+  const { layoutVersion, nodes, advice, problems, node, copies, completeCopies, relayed } = status;
+  return { health, space, layoutVersion, nodes, advice, problems, node, copies, completeCopies, lines, relayed };
 }
 
 const usage = async (options) => {
@@ -53,6 +53,11 @@ function nodeCard(node, own, nameOf) {
       h("dt", {}, "Version"), h("dd", {}, node.commit ? `${node.garageVersion} (${node.commit})` : node.garageVersion ?? "–")));
 }
 
+function problemItem({ code, severity, since, seen, advice }) {
+  return h("li", { class: severity === "critical" ? "bad" : "warning" },
+    formatCommands(`${seen} ${advice}`), " ", h("span", { class: "hint" }, `${code}, since ${time(since)}`));
+}
+
 const LINE_COLUMNS = [
   { label: "From", cell: ({ from }) => from },
   { label: "To", cell: ({ to }) => to },
@@ -60,23 +65,23 @@ const LINE_COLUMNS = [
   { label: "Rate", cell: ({ bytesPerSecond }) => (bytesPerSecond === null ? "not measured yet" : formatRate(bytesPerSecond)) },
 ];
 
-function view({ health, space, layoutVersion, nodes, advice, node, copies, lines, relayed }, stored) {
+function view({ health, space, layoutVersion, nodes, advice, problems, node, copies, completeCopies, lines, relayed }, stored) {
   const nameOf = nameNodes(nodes);
   const groups = Map.groupBy(nodes.toSorted((a, b) => nameOf(a.id).localeCompare(nameOf(b.id))), ({ role }) => role?.zone ?? null);
   const zones = Array.from(groups, ([name, nodes]) => ({ name, nodes })).sort((a, b) => (a.name === null) - (b.name === null) || (a.name > b.name ? 1 : -1));
   const placed = zones.filter(({ name }) => name !== null);
   const isCounted = health.storageNodesUp === health.storageNodes;
   const missing = !isCounted ? "unknown" : health.bytesMissing ? bytes(health.bytesMissing) : health.blocksMissing ? count(health.blocksMissing, "block") : "none";
-  // These describe the layout. While a node is down, its number of copies would contradict the banner.
-  const notes = advice.filter(({ isWarning, text }) => isWarning || !/^(Layout version|Each object has \d+ copies\.$)/.test(text)).sort((a, b) => b.isWarning - a.isWarning);
+  // Each warning is one of the problems, and a tile has the number of copies.
+  const notes = advice.filter(({ isWarning, text }) => !isWarning && !/^(Layout version|Each object has \d+ copies\.$)/.test(text));
   return [
     h("div", { class: `notice ${KINDS[health.status]}` },
       h("p", {}, badge(health.status, KINDS[health.status]), " ", health.message),
-      notes.length > 0 && h("ul", { class: "advice" }, notes.map(({ isWarning, text }) => h("li", { class: isWarning && "warning" }, formatCommands(text)))),
+      problems.length + notes.length > 0 && h("ul", { class: "advice" }, problems.map(problemItem), notes.map(({ text }) => h("li", {}, formatCommands(text)))),
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
     h("div", { class: "summary" },
       h("div", { class: "figures" },
-        tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", number(copies)], ["Missing copies", missing], ["Free for new data", bytes(space.dataAvail)]),
+        tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", completeCopies < copies ? `${completeCopies} of ${copies} complete` : number(copies)], ["Missing copies", missing], ["Free for new data", bytes(space.dataAvail)]),
         stored),
       placed.length > 1 && drawMap(placed, { lines, relayed, nameOf })),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "Without a role" : `Zone ${name}`,

@@ -293,7 +293,7 @@ pub fn data_dir_missing(paths: &str) -> String {
 /// The loss after a start without these data directories.
 pub fn data_dir_given_up(paths: &str) -> String {
     format!(
-        "{paths} was removed from data_dir with the only copies of some blocks. `mews block list-errors` shows them"
+        "{paths} was removed from data_dir with the only copies of some blocks. `mews lost` lists their objects"
     )
 }
 

@@ -60,7 +60,11 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         let outcome = match job {
             Job::Queue => gc::queue::run(cx, &view).await,
             Job::Intents => gc::intents::run(cx, &view).await,
-            Job::Uploads => lifecycle::abort_uploads::run(cx, &view).await,
+            Job::Uploads => {
+                // Too costly for `Job::Watch`. This job runs every hour.
+                crate::s3::access::policy::denials::report_policy_problems(cx, &view).await;
+                lifecycle::abort_uploads::run(cx, &view).await
+            }
             Job::Lifecycle => lifecycle::run(cx, &view).await,
             Job::Orphans => gc::orphans::run(cx, &view).await,
             Job::Scrub => block::scrub::run(cx, &view).await,

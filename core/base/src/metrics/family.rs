@@ -82,6 +82,7 @@ families! {
     LAG_BYTES = "mews_lag_bytes" Gauge ["id"] "Estimate of the bytes that a storage node lacks, also while it is down.";
     CATCH_UP = "mews_catch_up_seconds" Gauge ["id"] "Estimate of the time in which a connected storage node fetches its missing blocks. 0 without an estimate.";
     COPIES = "mews_copies" Gauge [] "Copies of each object in the newest layout.";
+    COMPLETE_COPIES = "mews_complete_copies" Gauge [] "Copies of each object that are known to be complete and reachable.";
     RELAYED_PAIRS = "mews_relayed_pairs" Gauge [] "Pairs of nodes that talk through a relay.";
     LINE_ROUND_TRIP = "mews_line_round_trip_seconds" Gauge ["from_zone", "to_zone"] "Smoothed round-trip time between two zones.";
     LINE_RATE = "mews_line_bytes_per_second" Gauge ["from_zone", "to_zone"] "Rate at which blocks have last moved from one zone to another. Absent before any have.";

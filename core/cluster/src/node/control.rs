@@ -183,7 +183,11 @@ impl Node {
     pub fn control(&mut self, now: Now, command: Command) -> Result<Report, CommandError> {
         let wall = now.wall;
         match command {
-            Command::Status => return Ok(Report::Status(Box::new(self.status(now)))),
+            Command::Status => {
+                let status = self.status(now);
+                self.track_problems(&status);
+                return Ok(Report::Status(Box::new(status)));
+            }
             Command::History => return Ok(Report::History(self.metrics_history.samples())),
             Command::Rest(query) => return Ok(Report::Rest(self.compute_rest(now, query))),
             Command::TakeTurn(turn) => {

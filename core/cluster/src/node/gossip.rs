@@ -106,6 +106,9 @@ pub struct NodeInfo {
     /// The problems that it has detected itself. Not sent to nodes below level 4.
     #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// The newest layout version of which this process has once had all blocks. Not sent to nodes below level 4.
+    #[serde(rename = "f", default, skip_serializing_if = "is_default")]
+    pub filled_version: u64,
 }
 
 /// A node's place in the network.

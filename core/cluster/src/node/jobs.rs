@@ -149,6 +149,9 @@ impl Node {
         let FetchProgress { queued, errors, bytes_left, time_left, .. } = missing;
         let info = &mut self.membership.info;
         info.missing = Some(MissingBlocks { version, queued, failed: errors, bytes: bytes_left });
+        if queued == 0 && errors == 0 && !info.recovering {
+            info.filled_version = version;
+        }
         info.damaged = missing.damaged_rows;
         info.network.fetch_seconds = time_left.filter(|_| queued > 0).map(|time| time.as_secs());
     }

@@ -5,6 +5,7 @@ mod certificates;
 mod condition;
 mod connections;
 pub mod control;
+pub mod copies;
 mod effects;
 pub mod gossip;
 mod jobs;
@@ -244,6 +245,7 @@ impl Node {
             effects: Effects::default(),
         };
         this.use_saved_history(now);
+        this.report_settings(now);
         Ok(this)
     }
 

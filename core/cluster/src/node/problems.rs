@@ -4,14 +4,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::time::{Instant, Now, Timestamp};
 
-use super::{Node, publish::CLOCK_CHANGE_MIN};
-use crate::problem::{Code, Problem, ProblemKey};
+use super::{Node, publish::CLOCK_CHANGE_MIN, status::Status};
+use crate::problem::{Code, Problem, ProblemKey, REPORTED_MAX, Subject, code};
 
 /// The interval between looks for new problems. Each costs as much as a status.
 const TRACKING_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The maximum number of a reporter's problems, which bounds the size of gossip.
-const REPORTED_MAX: usize = 20;
 
 #[derive(Default)]
 pub(super) struct Problems {
@@ -41,6 +38,16 @@ impl Node {
         problems: impl IntoIterator<Item = Problem>,
     ) {
         self.replace_problems(now, code.name, problems);
+    }
+
+    /// Reports the risky settings that other nodes cannot see.
+    pub(super) fn report_settings(&mut self, now: Now) {
+        let unsynced = (!self.view.config.metadata_fsync).then(|| code::NO_FSYNC.report(
+            Subject::Node,
+            "With metadata_fsync = false, a power failure loses its newest metadata, which it then fetches from replicas.",
+            "Remove the setting unless you accept that.",
+        ));
+        self.set_problems(now, code::NO_FSYNC, unsynced);
     }
 
     pub(super) fn replace_problems(
@@ -73,8 +80,9 @@ impl Node {
     }
 
     /// Records the beginning of new problems, and forgets those that have ended.
-    pub(super) fn track_problems(&mut self, now: Now) {
-        let keys = self.status(now).list_problems().into_iter().map(|problem| problem.key());
+    pub(super) fn track_problems(&mut self, status: &Status) {
+        let now = status.now;
+        let keys = status.list_problems().into_iter().map(|problem| problem.key());
         let Problems { first_seen, tracked_at, .. } = &mut self.problems;
         let date = |key| {
             let at = first_seen.get(&key).copied().unwrap_or(now.mono);
@@ -86,7 +94,7 @@ impl Node {
     /// Needs no timeout of its own, because jobs wake the node every second.
     pub(super) fn track_problems_if_due(&mut self, now: Now) {
         if self.problems.tracked_at.is_none_or(|at| now.mono >= at.after(TRACKING_INTERVAL)) {
-            self.track_problems(now);
+            self.track_problems(&self.status(now));
         }
     }
 }
@@ -94,7 +102,6 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::problem::{Subject, code};
 
     fn at(seconds: u64) -> Now {
         Now { mono: Instant(seconds * 1_000_000_000), wall: Timestamp(seconds * 1000) }
@@ -120,9 +127,21 @@ mod tests {
     }
 
     #[test]
+    fn level_3_gets_only_the_problems_that_it_knows() {
+        let mut node = crate::testing::create_single_node(at(0));
+        for code in [code::NO_INODES, code::NO_FSYNC] {
+            node.set_problems(at(0), code, [code.report(Subject::Node, "Seen.", "Do.")]);
+        }
+        let mut info = node.membership.info.clone();
+        info.downgrade_problems();
+        assert_eq!(info.problems, []);
+        assert_eq!(info.list_problems(), [code::NO_INODES.report(Subject::Node, "Seen. Do.", "")]);
+    }
+
+    #[test]
     fn a_problem_in_the_status_begins_before_anybody_asks() {
         let mut node = crate::testing::create_single_node(at(0));
-        node.set_unconfirmed_rows((1, 0));
+        node.membership.info.unconfirmed = 1;
         node.handle_timeout(at(20));
         node.handle_timeout(at(40));
         assert_eq!(read_since(&node, at(900), code::HELD_ROWS), Some(20));

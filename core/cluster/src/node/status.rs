@@ -113,7 +113,7 @@ impl Status {
                     copying.blocks = copying.blocks.saturating_add(missing.blocks());
                     copying.failed = copying.failed.saturating_add(missing.failed);
                     copying.bytes = copying.bytes.saturating_add(missing.bytes);
-                    if missing.version < layout.version {
+                    if missing.version < layout.version || node.is_some_and(|it| it.recovering) {
                         copying.unknown.push(*id);
                     }
                 }
@@ -157,6 +157,10 @@ impl Status {
         let left = held.map(|layout| layout.version).max().unwrap_or(0);
         self.history.waiting_for().is_empty()
             && self.copy_progress().is_complete()
+            && !self
+                .nodes
+                .iter()
+                .any(|it| it.is_catching_up() && self.history.role(it.id).is_some())
             && node.unconfirmed_rows == 0
             && self.list_unshared_keys(node).is_empty()
             && node.handed_over.is_some_and(|version| version > left)
@@ -172,7 +176,7 @@ pub struct CopyProgress {
     pub failed: u64,
     /// An estimate of the bytes still to be copied.
     pub bytes: u64,
-    /// Nodes that are down, or have not counted their blocks under the newest layout yet.
+    /// Nodes that are down or recovering, or have not counted their blocks under the newest layout yet.
     pub unknown: Vec<NodeId>,
 }
 
@@ -216,6 +220,8 @@ pub struct NodeStatus {
     pub handed_over: Option<u64>,
     /// The blocks that it lacks, by its latest report.
     pub missing: Option<MissingBlocks>,
+    /// See [`NodeInfo::filled_version`].
+    pub filled_version: u64,
     /// Damaged rows on it that no other node could replace.
     pub damaged_rows: u64,
     pub condition: Condition,
@@ -246,6 +252,7 @@ impl NodeStatus {
             unconfirmed_rows: info.unconfirmed,
             handed_over: info.handed_over,
             missing: info.missing,
+            filled_version: info.filled_version,
             damaged_rows: info.damaged,
             condition: info.condition,
             certificate: info.certificate.clone(),

@@ -16,24 +16,54 @@ macro_rules! codes {
 }
 
 codes! {
+    // Availability.
+    NO_LAYOUT = "no-layout" Critical "The cluster has no layout, so it stores nothing.";
+    NO_QUORUM = "no-quorum" Critical "Too few nodes are reachable to serve some data.";
+    UNREACHABLE_BLOCKS = "unreachable-blocks" Critical "No reachable node is known to have all blocks of some data.";
+    NODE_DOWN = "node-down" Error "A storage node is not connected.";
+    FAILED_REQUESTS = "failed-requests" Error "Requests of clients have failed in the last minute.";
+
     // Loss.
+    DAMAGED_ROWS = "damaged-rows" Critical "A node has damaged records that no other node can replace.";
+    RECENT_WRITES_LOST = "recent-writes-lost" Warning "`mews layout recover` has given up nodes that may have had the only copies of recent writes.";
     DATA_LOSS = "data-loss" Critical "Acknowledged writes are lost, or may be.";
     UNREADABLE_OBJECTS = "unreadable-objects" Critical "Listed objects or versions cannot be read.";
 
     // Copies.
+    MISSING_BLOCKS = "missing-blocks" Error "A node is fetching blocks that it lacks.";
+    FAILED_BLOCKS = "failed-blocks" Error "A node could not fetch some blocks.";
+    MISSED_WRITES = "missed-writes" Warning "Writes have not reached a node.";
+    WRITES_IN_ONE_ZONE = "writes-in-one-zone" Warning "Recent writes exist in one zone only.";
     HELD_ROWS = "held-rows" Error "A node has records that no other node has. They may be lost writes, or deleted objects.";
     KEPT_DATA = "kept-data" Warning "A site is behind another zone, and keeps old data until it has caught up.";
     RESTORABLE_OBJECTS = "restorable-objects" Warning "Objects that were deleted shortly before a loss of nodes are kept, until they are restored or discarded.";
 
     // Disks.
+    DISK_FULL = "disk-full" Error "A disk is full, and rejects writes.";
+    DISK_UNWRITABLE = "disk-unwritable" Error "A disk is read-only or failing.";
     NO_INODES = "no-inodes" Error "A disk has no free inodes.";
 
     // Clocks.
+    CLOCK_SKEW = "clock-skew" Warning "The clocks of two nodes differ by more than three seconds.";
     CLOCK_JUMP = "clock-jump" Error "The clock of the only storage node has jumped ahead.";
 
     // Jobs.
+    JOB_FAILING = "job-failing" Warning "The last run of a background job has failed.";
+    JOB_STALLED = "job-stalled" Warning "A background job makes no progress.";
 
     // Layouts and releases.
+    STAGED_LAYOUT = "staged-layout" Warning "Changes of the layout are staged, but not applied.";
+    BLOCKED_LAYOUT = "blocked-layout" Warning "A layout change waits for nodes that are down.";
+    LAYOUT_CONFLICT = "layout-conflict" Warning "Two different layouts were applied as one version.";
+    NODE_DRAINING = "node-draining" Warning "A removed node may still have the only copies of some data.";
+    NODE_REFUSED = "node-refused" Warning "A node is refused because of its release.";
 
     // Settings.
+    MISSING_KEY = "missing-key" Critical "A node lacks an encryption key that stored objects need.";
+    DIFFERENT_KEYS = "different-keys" Warning "A node lacks the key with which another one encrypts.";
+    UNSHARED_KEY = "unshared-key" Warning "Only a removed node has an encryption key that objects may need.";
+    CERTIFICATE_EXPIRY = "certificate-expiry" Warning "A TLS certificate expires soon, has expired, or is missing.";
+    BUCKET_POLICY = "bucket-policy" Warning "A bucket policy cannot be read, or denies access to nobody.";
+    WEAK_CONSISTENCY = "weak-consistency" Warning "`consistency_mode` allows stale reads or lost writes.";
+    NO_FSYNC = "no-fsync" Warning "A node runs with `metadata_fsync = false`.";
 }

@@ -1,17 +1,34 @@
 //! Finds the problems in a node's status.
 
+mod cluster;
+mod node;
+
 use std::cmp::Reverse;
 
-use super::{Problem, Subject, code, format_id};
-use crate::node::status::{NodeStatus, Status};
+use super::{Problem, Severity};
+use crate::node::status::Status;
 
 impl Status {
     /// All problems of the cluster that the queried node knows of, the most severe first.
     pub fn list_problems(&self) -> Vec<Problem> {
-        let mut problems = Vec::new();
+        let availability = self.assess();
+        let (storage, former) = (self.list_storage_nodes(), self.former_holders());
+        let mut problems = cluster::find_problems(self, availability);
         for node in &self.nodes {
-            let found = list_reported(node).chain(find_held_rows(node));
-            problems.extend(found.map(|problem| problem.on(node.id)));
+            let checked = node::CheckedNode {
+                status: self,
+                node,
+                name: super::format_id(node.id),
+                is_storage: storage.contains(&node.id),
+                is_former_holder: former.contains(&node.id),
+                has_all_data: availability.readable == availability.partitions,
+            };
+            // The last report of a node that has left must not degrade the cluster for ever.
+            let is_needed = node.up || checked.is_storage;
+            problems.extend(checked.find_problems().into_iter().map(|problem| Problem {
+                severity: if is_needed { problem.severity } else { Severity::Warning },
+                ..problem.on(node.id)
+            }));
         }
         for problem in &mut problems {
             let first_seen = || self.first_seen.get(&problem.key()).copied();
@@ -22,20 +39,4 @@ impl Status {
         problems.sort_by_key(|problem| Reverse(problem.severity));
         problems
     }
-}
-
-fn list_reported(node: &NodeStatus) -> impl Iterator<Item = Problem> {
-    node.problems.iter().map(|problem| Problem {
-        seen: format!("{}: {}", format_id(node.id), problem.seen),
-        ..problem.clone()
-    })
-}
-
-fn find_held_rows(node: &NodeStatus) -> Option<Problem> {
-    let (name, rows) = (format_id(node.id), node.unconfirmed_rows);
-    (rows > 0).then(|| code::HELD_ROWS.report(
-        Subject::Node,
-        format!("{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since."),
-        format!("`mews repair hand-over --node {name}` publishes them; `mews node confirm deletion --node {name}` discards them."),
-    ))
 }

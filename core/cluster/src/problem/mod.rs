@@ -7,7 +7,7 @@
 //!
 //! | detected | hand it over |
 //! |---|---|
-//! | in a node's [`Status`](crate::node::status::Status) | return it from a function in `find.rs` |
+//! | in a node's [`Status`](crate::node::status::Status) | return it from a function in `find/` |
 //! | in the node's own rows | push it to `problems` in `job::watch::run`, which runs every five seconds |
 //! | by another job | [`report`], at each run: with no problems, it ends those of the code |
 //! | by the [`Node`](crate::node::Node) | `Node::set_problems`, likewise |
@@ -27,6 +27,12 @@ use mews_base::{id::NodeId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{node::control::Command, task::Cx};
+
+/// The maximum number of problems in one report, which bounds the size of gossip.
+pub const REPORTED_MAX: usize = 20;
+
+/// The items that a sentence names.
+const LISTED_MAX: usize = 4;
 
 /// The effect of a problem on the health of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -109,6 +115,7 @@ impl Code {
             since: None,
             seen: seen.into(),
             advice: advice.into(),
+            is_local: false,
         }
     }
 }
@@ -135,6 +142,9 @@ pub struct Problem {
     /// What to do.
     #[serde(rename = "a")]
     pub advice: String,
+    /// Every node finds it by itself, so it is not gossiped.
+    #[serde(skip)]
+    pub is_local: bool,
 }
 
 /// The identity of a problem, which lasts while its texts change.
@@ -170,6 +180,30 @@ impl Problem {
 /// A node in the text of a problem: the beginning of its ID, which commands accept.
 pub fn format_id(node: NodeId) -> String {
     format!("{:.16}", node.to_string())
+}
+
+/// The first few nodes, so that a large cluster still fits into a line.
+pub fn format_ids(nodes: &[NodeId]) -> String {
+    join_some(&nodes.iter().copied().map(format_id).collect::<Vec<_>>())
+}
+
+/// Joins the first few items, and counts the others.
+pub fn join_some(items: &[String]) -> String {
+    match items.split_at_checked(LISTED_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{}, and {} more", first.join(", "), rest.len()),
+        Some(_) | None => items.join(", "),
+    }
+}
+
+/// A duration in one suitable unit, rounded.
+pub fn format_duration(seconds: u64) -> String {
+    let (unit, name) = match seconds {
+        0..120 => (1, "s"),
+        120..7200 => (60, "min"),
+        7200..172_800 => (3600, "h"),
+        _ => (86_400, "d"),
+    };
+    format!("{} {name}", seconds.saturating_add(unit / 2) / unit)
 }
 
 /// Replaces this node's problems of one code. They last until the next report, or the end of the process.

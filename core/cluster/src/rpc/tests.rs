@@ -50,6 +50,7 @@ fn sample_gossip() -> Gossip {
             notices: Default::default(),
             network: Default::default(),
             problems: Vec::new(),
+            filled_version: 0,
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),

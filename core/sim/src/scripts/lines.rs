@@ -33,6 +33,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "share-a-home" => connect_behind_same_nat,
         "cut-two-sites" => cut_two_sites,
         "stay-idle" => stay_idle,
+        "lose-the-first-of-three" => super::growth::lose_the_first_of_three,
         _ => return None,
     })
 }

@@ -25,7 +25,13 @@ impl Stress {
     pub(super) fn watch_health_until(&mut self, end: Instant) -> Result<(), String> {
         self.is_health_checked = false;
         self.run_until(self.cluster.world.now.after(STATUS_AGE_MAX))?;
+        let mut suspicion = None;
         while !self.is_health_checked && self.cluster.world.now < end {
+            // Gossip may be on its way, so a false claim must last.
+            match self.check_copy_claims(self.members[0]).err() {
+                Some(claim) if suspicion.as_ref() == Some(&claim) => return Err(claim),
+                claim => suspicion = claim,
+            }
             self.check_health_claim()?;
             self.run_until(self.cluster.world.now.after(POLL_INTERVAL))?;
         }

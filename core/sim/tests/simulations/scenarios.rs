@@ -38,6 +38,7 @@ test_scenarios! {
     expired_behind_locked_versions,
     expired_by_a_fast_clock,
     failed_writes_of_a_replaced_node,
+    first_of_three_dies_early,
     forgot_that_its_data_was_dropped,
     half_created_bucket,
     healed_and_left_over,

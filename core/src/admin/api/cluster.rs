@@ -16,6 +16,8 @@ pub struct GetClusterStatusResponse {
     pub copying: CopyingResp,
     pub level: ClusterLevel,
     pub copies: Option<u64>,
+    /// The copies of each object that are known to be complete and reachable.
+    pub complete_copies: Option<u64>,
     pub staged: Option<StagedLayout>,
     pub zones: Vec<ZoneResp>,
     pub lines: Vec<ZoneLineResp>,
@@ -89,6 +91,8 @@ pub struct ZoneResp {
 pub struct WithoutZone {
     pub partitions: usize,
     pub partitions_readable: usize,
+    /// Partitions with a read quorum, of which no other node is known to have all blocks. They do not count as readable.
+    pub partitions_lacking_blocks: usize,
     pub partitions_writable: usize,
     pub can_change_buckets: bool,
 }
@@ -265,6 +269,8 @@ pub struct GetClusterHealthResponse {
     pub partitions_writable: usize,
     // Partitions whose nodes are all up.
     pub partitions_all_ok: usize,
+    /// Partitions with a read quorum, of which no reachable node is known to have all blocks.
+    pub partitions_lacking_blocks: usize,
     pub blocks_missing: u64,
     pub blocks_failed: u64,
     pub bytes_missing: u64,
@@ -287,4 +293,32 @@ pub struct ConnectNodeResponse {
     pub success: bool,
     pub error: Option<String>,
     pub node: Option<String>,
+}
+
+/// No object is lost if no page has an object or a doubt.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ListLostObjectsResponse {
+    pub objects: Vec<LostObject>,
+    /// The number of objects and versions that this call has checked.
+    pub checked: u64,
+    /// The IDs of nodes that may have data, and could not be asked.
+    pub unreachable_nodes: Vec<String>,
+    /// Reasons why objects may be lost that are not listed.
+    pub doubts: Vec<String>,
+    /// The progress of the whole check.
+    pub thousandths: u16,
+    /// Null on the last page.
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct LostObject {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: Option<String>,
+    /// Some of its blocks, or the list of its blocks or parts.
+    #[schemars(extend("enum" = ["blocks", "list"]))]
+    pub missing: String,
 }

@@ -378,6 +378,14 @@ pub struct OldKeyListRequest {
     pub after: Option<String>,
 }
 
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(rename = "ListLostObjectsRequest")]
+pub struct LostListRequest {
+    /// The value of `next` in the last answer.
+    pub after: Option<String>,
+}
+
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[schemars(rename = "LocalGetBlockInfoRequest")]

@@ -2,5 +2,6 @@
 
 pub(super) mod fetch;
 pub mod inspect;
+pub mod lost;
 pub mod purge;
 pub mod scrub;

@@ -10,6 +10,7 @@ mod hand_over;
 mod keep;
 mod keys;
 mod lifecycle;
+mod lost;
 mod objects;
 mod offload;
 mod origin;

@@ -6,17 +6,21 @@ use super::{
 };
 use crate::{job::repair::Repair, problem::code, testing::Req};
 
-const ENABLE_VERSIONING: &str =
+pub(super) const ENABLE_VERSIONING: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
 
-fn send_expecting_success(cluster: &mut Cluster, ask: Req) -> Option<String> {
+pub(super) fn send_expecting_success(cluster: &mut Cluster, ask: Req) -> Option<String> {
     let reply = cluster.send(0, ask);
     assert_eq!(reply.status / 100, 2, "{}", reply.text());
     reply.header("x-amz-version-id").map(str::to_owned)
 }
 
 /// Removes rows from all replicas, without their hooks.
-fn lose_rows(cluster: &mut Cluster, table: Table, is_lost: impl Fn(&[u8], &[u8]) -> bool) {
+pub(super) fn lose_rows(
+    cluster: &mut Cluster,
+    table: Table,
+    is_lost: impl Fn(&[u8], &[u8]) -> bool,
+) {
     for host in &mut cluster.hosts {
         let lost = host.store.rows(table).filter(|(key, value)| is_lost(key, value));
         let lost = lost.map(|(key, _)| Op::Forget { table, key: key.to_vec() }).collect();

@@ -24,6 +24,10 @@ pub use clock::confirm_clock;
 /// The key in [`Table::Meta`] of the text about the last known loss. It stays until the operator confirms it.
 pub const LOSS_KEY: &[u8] = b"loss";
 
+/// The key in [`Table::Meta`] of the time at which this node gave up nodes that may have had the only copies of recent
+/// writes. It stays until the operator confirms it.
+const GIVEN_UP_KEY: &[u8] = b"given-up";
+
 /// Unreadable versions that the status names.
 const NAMES_SHOWN: usize = 3;
 
@@ -42,11 +46,22 @@ pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
     set_meta_op(LOSS_KEY, &describe_loss(at, cause))
 }
 
+/// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
+pub async fn record_given_up(cx: Cx, view: &View, is_certain: bool) -> Result<(), PeerError> {
+    let now = cx.now().wall;
+    let op = match is_certain {
+        true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
+        false => set_meta_op(GIVEN_UP_KEY, &now),
+    };
+    commit_local(cx, view, vec![op]).await
+}
+
 /// Forgets the known loss and the unreadable versions. Returns false if there are none.
 pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
     let is_known = read_meta::<String>(cx, view, LOSS_KEY).await?.is_some()
+        || get_value(cx, view, Table::Meta, GIVEN_UP_KEY).await?.is_some()
         || find_unreadable(cx, view).await?.is_some();
-    let keys = [LOSS_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
+    let keys = [LOSS_KEY.to_vec(), GIVEN_UP_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
     if is_known {
         commit_local(cx, view, keys.map(|key| remove_op(Table::Meta, key)).to_vec()).await?;
     }
@@ -59,18 +74,24 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let (mut notices, mut problems) = (Notices::default(), Vec::new());
     if let Some(loss) = read_meta::<String>(cx, view, LOSS_KEY).await? {
         let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
-        let advice =
-            format!("Upload what is missing again, then run `mews node confirm loss {node}`.");
+        let advice = format!(
+            "`mews lost` lists the objects that lack data; others may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
+        );
         let since = parse_loss_time(&loss);
         problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
     }
+    if let Some(since) = read_meta::<Timestamp>(cx, view, GIVEN_UP_KEY).await? {
+        let seen = "The nodes that `mews layout recover` gave up may have had the only copies of recent writes.";
+        let advice = format!(
+            "`mews lost` lists the objects that lack data; recent ones may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
+        );
+        problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen, advice).since(since));
+    }
     if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx, view).await? {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
-        let seen = format!(
-            "Objects or versions that cannot be read: {count}, such as {shown}; see `mews worker info repair {node}`."
-        );
+        let seen = format!("Objects or versions that cannot be read: {count}, such as {shown}.");
         let advice = format!(
-            "Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
+            "`mews lost` lists all. Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
         );
         problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
     }

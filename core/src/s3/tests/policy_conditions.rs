@@ -28,10 +28,10 @@ fn deny_if(host: &mut Host, condition: Value) {
 }
 
 fn list_warnings(host: &mut Host) -> Vec<String> {
-    let found = host.run_flow(|cx, view| async move {
-        crate::s3::access::policy::denials::list_policy_warnings(cx, &view).await
+    host.run_flow(|cx, view| async move {
+        crate::s3::access::policy::denials::report_policy_problems(cx, &view).await;
     });
-    found.expect("a sound database")
+    host.problems.iter().map(crate::problem::Problem::text).collect()
 }
 
 #[test]

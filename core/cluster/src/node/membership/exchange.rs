@@ -178,6 +178,7 @@ impl Membership {
         let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
         if level < (Item::Field { of: "NodeInfo", name: "q" }).level() {
             info.downgrade_problems();
+            info.filled_version = 0;
         }
         if level < (Item::Field { of: "NodeInfo", name: "n" }).level() {
             (info.notices, info.network) = (Notices::default(), Network::default());

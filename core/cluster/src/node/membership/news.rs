@@ -40,6 +40,7 @@ impl Membership {
     pub(super) fn describe_self(&mut self, now: Now) -> NodeInfo {
         let mut info = self.info.clone();
         info.network.lines = self.list_lines();
+        info.problems.retain(|problem| !problem.is_local);
         let rounded = round_figures(info.clone());
         let peers: Vec<_> = self.up_peers().map(|(id, peer)| (id, peer.addresses.len())).collect();
         let clock = PeerClock::new(now.wall, now.mono);

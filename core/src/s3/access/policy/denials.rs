@@ -6,6 +6,7 @@ use super::{BucketPolicy, ConditionKey, Effect, Principals, context};
 use crate::{
     domain::pager::Pager,
     effect::PeerError,
+    problem::{self, Problem, Subject, code::BUCKET_POLICY},
     quorum,
     s3::{access::RowSource, operator},
     store::Table,
@@ -70,12 +71,19 @@ pub(in crate::s3) async fn find_ineffective_deny(
         .map(|name| format!("it denies access to {name}, which matches no access key; {REMEDY}")))
 }
 
-/// The status names at most this many buckets.
-const WARNINGS_MAX: usize = 20;
+/// Reports each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
+pub(crate) async fn report_policy_problems(cx: Cx, view: &View) {
+    // The status is needed most when the database fails.
+    let problems = list_policy_problems(cx, view).await.unwrap_or_else(|error| {
+        let seen = format!("Cannot check bucket policies: {error}.");
+        vec![BUCKET_POLICY.report(Subject::Node, seen, "See the log of this node.")]
+    });
+    let problems = problems.into_iter().map(|problem| Problem { is_local: true, ..problem });
+    problem::report(cx, BUCKET_POLICY, problems).await;
+}
 
-/// One warning for each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
-pub(crate) async fn list_policy_warnings(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
-    let mut warnings = Vec::new();
+async fn list_policy_problems(cx: Cx, view: &View) -> Result<Vec<Problem>, PeerError> {
+    let (mut problems, mut more) = (Vec::new(), 0);
     let mut pager = Pager::local(cx, view, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
     while let Some(rows) = pager.next_page().await? {
         for (id, value) in &rows {
@@ -86,14 +94,24 @@ pub(crate) async fn list_policy_warnings(cx: Cx, view: &View) -> Result<Vec<Stri
                 Ok(policy) => find_ineffective_deny(cx, view, &policy, RowSource::Local).await?,
                 Err(error) => Some(format!("it cannot be read, so it denies everything: {error}")),
             };
+            let Some(fault) = fault else { continue };
+            if problems.len() + 1 == problem::REPORTED_MAX {
+                more += 1;
+                continue;
+            }
             let name = row.global_aliases().next().map_or_else(|| hex::encode(id), str::to_owned);
-            warnings
-                .extend(fault.map(|fault| format!("Check the policy of bucket {name}: {fault}.")));
+            let seen = format!("Check the policy of bucket {name}: {fault}.");
+            let problem = BUCKET_POLICY.report(
+                Subject::Bucket(name),
+                seen,
+                "Replace it with PutBucketPolicy.",
+            );
+            problems.push(problem.since(row.policy.at.wall()));
         }
     }
-    if warnings.len() > WARNINGS_MAX {
-        let more = warnings.drain(WARNINGS_MAX..).count();
-        warnings.push(format!("Further buckets with such a policy: {more}."));
+    if more > 0 {
+        let seen = format!("Further buckets with such a policy: {more}.");
+        problems.push(BUCKET_POLICY.report(Subject::Cluster, seen, "Correct the others first."));
     }
-    Ok(warnings)
+    Ok(problems)
 }

@@ -1,0 +1,150 @@
+//! `mews lost`. It prints each page as it arrives, because millions of objects may be lost.
+
+use std::{collections::BTreeSet, io, time::Duration};
+
+use argh::{ArgsInfo, FromArgs};
+use mews_core::admin::{
+    api::{ListLostObjectsResponse, LostListRequest, LostObject},
+    call::Call,
+};
+use serde_json::json;
+
+use super::{Client, Failure, Output, value::parse_answer, wait::ProgressPrinter};
+use crate::terminal;
+
+/// A page may have objects of terabytes.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// List the objects and versions whose data no reachable node has.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "lost",
+    note = "Checks every object of the cluster, and changes nothing. Prints bucket, key and version, separated by tabs. The exit code is 0 only if no object is lost and all could be checked."
+)]
+pub struct LostArgs {}
+
+/// The sum of all pages.
+#[derive(Default)]
+struct Summary {
+    lost: u64,
+    checked: u64,
+    unreachable_nodes: BTreeSet<String>,
+    doubts: BTreeSet<String>,
+}
+
+/// `mews lost`.
+pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
+    let client = client.with_timeout(PAGE_TIMEOUT);
+    let (mut summary, mut request) = (Summary::default(), LostListRequest::default());
+    let mut progress = ProgressPrinter::new();
+    loop {
+        let page: ListLostObjectsResponse =
+            parse_answer(&client.post(Call::ListLostObjects, &request)?)?;
+        let mut text = String::new();
+        if as_json && request.after.is_none() {
+            text.push_str("{\"objects\": [");
+        }
+        for object in &page.objects {
+            text.push_str(&format_object(object, as_json, summary.lost == 0));
+            summary.lost += 1;
+        }
+        terminal::clear_status_line();
+        print(&text)?;
+        summary.checked += page.checked;
+        summary.unreachable_nodes.extend(page.unreachable_nodes);
+        summary.doubts.extend(page.doubts);
+        request.after = page.next;
+        if request.after.is_none() {
+            break;
+        }
+        let percent = page.thousandths / 10;
+        progress.print(&format!("{percent} %: {} checked, {} lost", summary.checked, summary.lost));
+    }
+    let verdict = client.name_nodes(&summary.describe());
+    let is_proven = summary.lost == 0 && summary.doubts.is_empty();
+    if as_json {
+        print(&summary.format_json_end())?;
+    } else if is_proven {
+        return Ok(Output::text(format!("{verdict}\n")));
+    }
+    Ok(Output::text(String::new()).with_failure((!is_proven).then_some(verdict)))
+}
+
+fn print(text: &str) -> Result<(), Failure> {
+    let failed = |error: io::Error| Failure::Failed(format!("cannot print the list: {error}"));
+    terminal::print_escaped(text).map_err(failed)
+}
+
+fn format_object(object: &LostObject, as_json: bool, is_first: bool) -> String {
+    if as_json {
+        let separator = if is_first { "" } else { "," };
+        return terminal::escape_json(&format!("{separator}\n  {}", json!(object)));
+    }
+    let fields = [&*object.bucket, &object.key, object.version_id.as_deref().unwrap_or("-")];
+    fields.map(terminal::escape).join("\t") + "\n"
+}
+
+impl Summary {
+    /// The rest of the document, after its objects.
+    fn format_json_end(&self) -> String {
+        terminal::escape_json(&format!(
+            "\n], \"checked\": {}, \"unreachableNodes\": {}, \"doubts\": {}}}\n",
+            self.checked,
+            json!(self.unreachable_nodes),
+            json!(self.doubts)
+        ))
+    }
+
+    fn describe(&self) -> String {
+        let Self { lost, checked, .. } = self;
+        let mut lines = vec![match (lost, self.doubts.is_empty()) {
+            (0, true) => format!("No object is lost. Objects and versions checked: {checked}."),
+            (0, false) => {
+                format!("none of {checked} objects and versions is lost, but others may be")
+            }
+            (_, true) => format!("{lost} of {checked} objects and versions cannot be read"),
+            (_, false) => format!(
+                "{lost} of {checked} objects and versions cannot be read, and others may be lost"
+            ),
+        }];
+        lines.extend(self.doubts.iter().cloned());
+        let nodes: Vec<&str> = self.unreachable_nodes.iter().map(String::as_str).collect();
+        if !nodes.is_empty() {
+            let hope = if *lost > 0 {
+                " They may have the missing data, so keep their disks."
+            } else {
+                ""
+            };
+            lines.push(format!("Nodes that could not be asked: {}.{hope}", nodes.join(", ")));
+        }
+        lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn the_streamed_pieces_form_one_json_document() {
+        let object = |key: &str| LostObject {
+            bucket: "b".to_owned(),
+            key: key.to_owned(),
+            version_id: None,
+            missing: "blocks".to_owned(),
+        };
+        let pieces =
+            [format_object(&object("a\n"), true, true), format_object(&object("b"), true, false)];
+        let text =
+            format!("{{\"objects\": [{}{}", pieces.concat(), Summary::default().format_json_end());
+        let document: Value = serde_json::from_str(&text).expect("JSON");
+        assert_eq!(
+            (&document["objects"][0]["key"], &document["doubts"]),
+            (&json!("a\n"), &json!([]))
+        );
+        assert_eq!(format_object(&object("a\tb\n"), false, true).matches(['\t', '\n']).count(), 3);
+    }
+}

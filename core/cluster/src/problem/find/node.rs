@@ -1,0 +1,246 @@
+//! Problems of one node, from its gossip.
+
+use std::collections::BTreeSet;
+
+use mews_base::rate;
+
+use crate::{
+    node::status::{NodeStatus, Status},
+    placement::explain::BinarySize,
+    problem::{Problem, Subject, code, format_duration},
+};
+
+/// A greater difference between two clocks is a problem.
+const CLOCK_SKEW_MAX_MILLIS: u64 = 3000;
+
+const DAY_SECONDS: u64 = 24 * 3600;
+
+pub(super) struct CheckedNode<'a> {
+    pub status: &'a Status,
+    pub node: &'a NodeStatus,
+    pub name: String,
+    /// It stores data in a layout in force.
+    pub is_storage: bool,
+    /// See [`Status::former_holders`].
+    pub is_former_holder: bool,
+    /// The nodes that are up can serve all data.
+    pub has_all_data: bool,
+}
+
+impl CheckedNode<'_> {
+    pub(super) fn find_problems(&self) -> Vec<Problem> {
+        let found = [
+            self.find_absence(),
+            self.find_refusal(),
+            self.find_held_rows(),
+            self.find_damaged_rows(),
+            self.find_missing_key(),
+            self.find_unfinished_drain(),
+            self.find_missing_blocks(),
+            self.find_failed_blocks(),
+            self.find_missed_writes(),
+            self.find_full_disk("data"),
+            self.find_full_disk("metadata"),
+            self.find_unwritable_disk(),
+            self.find_failed_requests(),
+            self.find_clock_skew(),
+            self.find_bad_certificate(),
+        ];
+        let reported = self.node.problems.iter().cloned().map(|problem| match problem.is_local {
+            true => problem,
+            false => Problem { seen: format!("{}: {}", self.name, problem.seen), ..problem },
+        });
+        found.into_iter().flatten().chain(reported).collect()
+    }
+
+    fn find_absence(&self) -> Option<Problem> {
+        let Self { status, node, name, .. } = self;
+        (self.is_storage && !node.up).then(|| {
+            let away = node.last_seen.map_or(0, |seen| status.now.wall.0.saturating_sub(seen.0));
+            let days = away / 1000 / DAY_SECONDS;
+            let seen = match days {
+                0 => format!("{name} is down, or this node cannot reach it."),
+                _ => format!("{name} has been down for more than {days} d. Until it is back, records of deleted objects take space on the other nodes."),
+            };
+            // Not on the cut-off side of a partition, and not if it has the only copies.
+            let is_replaceable =
+                days > 0 && self.has_all_data && status.history.role(node.id).is_some();
+            let advice = match is_replaceable {
+                true => format!("Start or reconnect it. If it is permanently lost, replace it with `mews node replace {name} NEW`."),
+                false => "Start or reconnect it.".to_owned(),
+            };
+            code::NODE_DOWN.report(Subject::Node, seen, advice).since(node.last_seen)
+        })
+    }
+
+    fn find_refusal(&self) -> Option<Problem> {
+        // The reason ends with the remedy.
+        let seen = format!("Refused: {}.", self.node.refusal.as_ref()?);
+        Some(code::NODE_REFUSED.report(Subject::Node, seen, "Until then, it counts as down."))
+    }
+
+    fn find_held_rows(&self) -> Option<Problem> {
+        let (name, rows) = (&self.name, self.node.unconfirmed_rows);
+        (rows > 0).then(|| code::HELD_ROWS.report(
+            Subject::Node,
+            format!("{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since."),
+            format!("`mews node held --node {name}` lists them. `mews repair hand-over --node {name}` publishes them; `mews node confirm deletion --node {name}` discards them."),
+        ))
+    }
+
+    fn find_damaged_rows(&self) -> Option<Problem> {
+        let (name, rows) = (&self.name, self.node.damaged_rows);
+        (rows > 0).then(|| code::DAMAGED_ROWS.report(
+            Subject::Node,
+            format!("{name} has {rows} damaged rows without a replica; their objects are unreadable."),
+            format!("Find them in its log and with `mews lost`. Upload them again or restore a snapshot, then run `mews repair tables --node {name}`."),
+        ))
+    }
+
+    fn find_missing_key(&self) -> Option<Problem> {
+        let Self { status, node, name, .. } = self;
+        let missing = status.list_missing_keys(node);
+        if !missing.is_empty() && status.history.role(node.id).is_some() {
+            return Some(code::MISSING_KEY.report(
+                Subject::Node,
+                format!(
+                    "{name} cannot read encrypted objects that need the key {}.",
+                    format_keys(&missing)
+                ),
+                "Add it to encryption_key; `mews encryption status` shows which nodes have it.",
+            ));
+        }
+        status.lacks_key(node).then(|| code::DIFFERENT_KEYS.report(
+            Subject::Node,
+            format!("{name} cannot read objects that other nodes encrypt."),
+            "Set the same encryption_key on all nodes; the first node may have it in meta/encryption_key.",
+        ))
+    }
+
+    fn find_unfinished_drain(&self) -> Option<Problem> {
+        let Self { status, node, name, .. } = self;
+        if !self.is_former_holder || status.is_drained(node) {
+            return None;
+        }
+        let keys = status.list_unshared_keys(node);
+        if !keys.is_empty() {
+            return Some(code::UNSHARED_KEY.report(
+                Subject::Node,
+                format!("Only {name} has the key {}, which encrypted objects may need.", format_keys(&keys)),
+                "Before you shut it down, add its key to encryption_key on the other nodes; it may be in meta/encryption_key.",
+            ));
+        }
+        let (seen, advice) = match node.up {
+            true => ("is draining", "Do not shut it down yet."),
+            false => (
+                "is down and may hold data that is not replicated yet",
+                "Start it, unless it is permanently lost.",
+            ),
+        };
+        // Held rows wait for the operator, and have their own problem.
+        (node.unconfirmed_rows == 0)
+            .then(|| code::NODE_DRAINING.report(Subject::Node, format!("{name} {seen}."), advice))
+    }
+
+    /// Whether it is up, and stores data in the newest layout.
+    fn is_fetching(&self) -> bool {
+        self.node.up && self.is_storage && !self.is_former_holder
+    }
+
+    fn find_missing_blocks(&self) -> Option<Problem> {
+        let missing = self.node.missing.filter(|it| it.blocks() > 0 && self.is_fetching())?;
+        let (name, blocks, size) = (&self.name, missing.blocks(), BinarySize(missing.bytes));
+        let seconds = self.node.network.fetch_seconds.filter(|seconds| *seconds > 0);
+        let estimate = seconds.map(|seconds| {
+            let rate = rate::format_rounded(missing.bytes / seconds);
+            format!(" That takes about {} at {rate}.", format_duration(seconds))
+        });
+        Some(code::MISSING_BLOCKS.report(
+            Subject::Node,
+            format!(
+                "{name} is fetching {blocks} missing blocks (about {size}) from other nodes.{}",
+                estimate.unwrap_or_default()
+            ),
+            "Keep them running.",
+        ))
+    }
+
+    fn find_failed_blocks(&self) -> Option<Problem> {
+        let failed = self.node.missing.filter(|it| it.failed > 0 && self.is_fetching())?.failed;
+        let name = &self.name;
+        Some(code::FAILED_BLOCKS.report(
+            Subject::Node,
+            format!("{name} could not fetch {failed} blocks, and retries."),
+            format!("`mews block list-errors --node {name}` shows why, and `mews lost` lists the objects that cannot be read."),
+        ))
+    }
+
+    fn find_missed_writes(&self) -> Option<Problem> {
+        let lag = self.status.count_lag_bytes(self.node);
+        (lag > self.node.missing.map_or(0, |missing| missing.bytes)).then(|| {
+            let seen = format!("{} has missed about {} of writes.", self.name, BinarySize(lag));
+            code::MISSED_WRITES.report(
+                Subject::Node,
+                seen,
+                "It fetches them while it is connected.",
+            )
+        })
+    }
+
+    fn find_full_disk(&self, disk: &str) -> Option<Problem> {
+        let Self { node, name, .. } = self;
+        let space = if disk == "data" { node.disk } else { node.condition.metadata }?;
+        // An unwritable directory has no space either.
+        let is_unwritable = node.condition.unwritable > 0 && space.available == 0;
+        (node.up && self.is_storage && space.is_full() && !is_unwritable).then(|| {
+            code::DISK_FULL.report(
+                Subject::Disk(disk.to_owned()),
+                format!("The {disk} disk of {name} is full and rejects writes."),
+                "Free space or add capacity.",
+            )
+        })
+    }
+
+    fn find_unwritable_disk(&self) -> Option<Problem> {
+        let (name, count) = (&self.name, self.node.condition.unwritable);
+        (self.node.up && count > 0).then(|| code::DISK_UNWRITABLE.report(
+            Subject::Disk(String::new()),
+            format!("{count} directories of {name} are not writable: the disk is read-only or failing."),
+            format!("See the log of {name}."),
+        ))
+    }
+
+    fn find_failed_requests(&self) -> Option<Problem> {
+        let (name, count) = (&self.name, self.node.condition.failed);
+        (self.node.up && count > 0).then(|| {
+            let requests = if count == 1 { "request" } else { "requests" };
+            let seen = format!("{count} recent {requests} to {name} failed.");
+            code::FAILED_REQUESTS.report(Subject::Node, seen, "See its log.")
+        })
+    }
+
+    fn find_clock_skew(&self) -> Option<Problem> {
+        let skew = self.node.clock_skew.filter(|it| it.unsigned_abs() > CLOCK_SKEW_MAX_MILLIS)?;
+        let (name, time) = (&self.name, format_duration(skew.unsigned_abs() / 1000));
+        let side = if skew > 0 { "ahead of" } else { "behind" };
+        Some(code::CLOCK_SKEW.report(
+            Subject::Node,
+            format!("The clock of {name} is {time} {side} the clock of this node."),
+            "Synchronise both, for example with NTP.",
+        ))
+    }
+
+    fn find_bad_certificate(&self) -> Option<Problem> {
+        let now = self.status.now.wall;
+        let certificate = self.node.certificate.as_ref().filter(|it| it.needs_attention(now))?;
+        Some(code::CERTIFICATE_EXPIRY.report(
+            Subject::Node,
+            format!("{}: {}", self.name, certificate.describe(now)),
+            "Replace its file, or see `mews tls list` if it comes by ACME.",
+        ))
+    }
+}
+
+fn format_keys(keys: &BTreeSet<u64>) -> String {
+    keys.iter().map(|id| format!("{id:016x}")).collect::<Vec<_>>().join(", ")
+}
