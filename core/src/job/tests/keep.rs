@@ -310,25 +310,27 @@ fn first_block(body: &[u8]) -> Hash {
 #[test]
 fn old_data_is_released_although_the_queue_of_blocks_never_becomes_empty() {
     let mut cluster = two_sites();
+    // With one block in flight, each node fetches three in a step.
+    cluster.hosts.iter_mut().for_each(|host| host.view_mut().config.tuning.pace = Pace::Idle);
     cluster.put_at_primary("old", blocks(1));
     cluster.set_network(|call| match crosses_line(call) {
         true if call.effect.starts_with("StoreBlock") => Delivery::Unreachable,
         true if call.effect.starts_with("LoadBlock") => Delivery::Slow(Duration::from_secs(8)),
         true | false => Delivery::Answered,
     });
-    cluster.put_at_primary("backlog", contents(2, 60_000));
+    cluster.put_at_primary("backlog", contents(2, 14_000));
     cluster.delete_at_primary("old");
     let has_old = |cluster: &Cluster| {
         SITE.iter().any(|at| cluster.hosts[*at].is_block_intact(first_block(&blocks(1))))
     };
     for number in 10..60 {
-        cluster.put_at_primary(&format!("new-{number}"), contents(number, 26_000));
+        cluster.put_at_primary(&format!("new-{number}"), contents(number, 7_000));
         cluster.work_for(&ALL, 1);
         assert!(SITE.iter().any(|at| cluster.hosts[*at].count(Table::Fetch) > 0));
         if !has_old(&cluster) {
             assert_eq!(cluster.count_kept(&SITE, kept::OBJECT_PREFIX), 0);
             cluster.lose_primary();
-            return assert_eq!(cluster.read_at_site("backlog"), Some(contents(2, 60_000)));
+            return assert_eq!(cluster.read_at_site("backlog"), Some(contents(2, 14_000)));
         }
     }
     panic!("nothing is released");
