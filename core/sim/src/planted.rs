@@ -104,7 +104,7 @@ const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 54] = [
+pub const ALL: [FaultCase; 55] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
