@@ -53,6 +53,7 @@ pub enum LayoutCommand {
     History(LayoutHistory),
     SkipDeadNodes(LayoutSkip),
     Recover(LayoutRecover),
+    Continue(LayoutContinue),
 }
 
 /// Show the current layout and staged changes.
@@ -171,6 +172,18 @@ pub struct LayoutRecover {
     pub yes: bool,
 }
 
+/// End a fork: one side continues, and the other hands over its writes.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "continue", example = "  {command_name} home")]
+pub struct LayoutContinue {
+    /// a node of the side that continues: ID prefix or host name
+    #[argh(positional)]
+    pub node: String,
+    /// skip the confirmation
+    #[argh(switch)]
+    pub yes: bool,
+}
+
 /// Shows the staged changes.
 pub(super) fn show_staged_layout(json: Value) -> Result<Output, Failure> {
     Output::parse(json, show_layout)
@@ -202,6 +215,7 @@ pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> 
         }
         LayoutCommand::SkipDeadNodes(args) => skip_dead_nodes(client, &args),
         LayoutCommand::Recover(args) => recover_layout(client, &args),
+        LayoutCommand::Continue(args) => continue_layout(client, &args),
     }
 }
 
@@ -288,7 +302,7 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
         parse_answer(&client.post(Call::RecoverClusterLayout, &body)?)?;
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
     terminal::print_to_stderr(&show_lines(plan.message));
-    let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down";
+    let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down: if they are only cut off, the cluster forks, and both sides serve different data";
     require_confirmation(args.yes, warning)?;
     body.version = Some(plan.version);
     let json = client.post(Call::RecoverClusterLayout, &body)?;
@@ -296,6 +310,26 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
         Page::new().line(format!(
             "Layout version {} applied. To restore the replication factor, assign new nodes, then run `mews layout config --replication-factor`.",
             recovered.version
+        ))
+    })
+}
+
+fn continue_layout(client: &Client, args: &LayoutContinue) -> Result<Output, Failure> {
+    let mut body = api::ContinueRequest { node: find::node_id(client, &args.node)?, version: None };
+    let plan: api::ContinueClusterLayoutResponse =
+        parse_answer(&client.post(Call::ContinueClusterLayout, &body)?)?;
+    terminal::print_to_stderr(&show_lines(plan.message));
+    let yielding = client.name_nodes(&plan.yielding_nodes.join(", "));
+    require_confirmation(
+        args.yes,
+        &format!("this ends the fork, and removes {yielding} from the layout"),
+    )?;
+    body.version = Some(plan.version);
+    let json = client.post(Call::ContinueClusterLayout, &body)?;
+    Output::parse(json, |ended: api::ContinueClusterLayoutResponse| {
+        Page::new().line(format!(
+            "Layout version {} applied. Keep {yielding} running: `mews status` shows the hand-over, and says when to assign roles again.",
+            ended.version
         ))
     })
 }

@@ -141,6 +141,15 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "Read", name: "ObjectDigest" }, Level(3)),
     (Item::Field { of: "Read", name: "ListDigest" }, Level(3)),
     (Item::Field { of: "Answer", name: "Digest" }, Level(3)),
+    // Two machines with one node ID, and the file of peers.
+    (Item::Field { of: "Gossip", name: "d" }, Level(4)),
+    (Item::Field { of: "Gossip", name: "r" }, Level(4)),
+    (Item::Field { of: "Known", name: "f" }, Level(4)),
+    (Item::Field { of: "Known", name: "h" }, Level(4)),
+    (Item::Field { of: "Machine", name: "a" }, Level(4)),
+    (Item::Field { of: "Machine", name: "h" }, Level(4)),
+    // A fork keeps the level from rising, so its end must work at each. It stores only items of level 2.
+    (Item::Call("ContinueClusterLayout"), Level(2)),
     // Local rows of format 3.
     (Item::Field { of: "ClockRow", name: "b" }, Level(3)),
     (Item::Field { of: "ClockRow", name: "d" }, Level(3)),

@@ -51,6 +51,10 @@ pub struct View {
     pub recovering: bool,
     /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
     pub complete_version: u64,
+    /// A recovery has called this node lost, and it has had no role since.
+    pub is_left_out: bool,
+    /// The cluster has fewer copies than before that recovery, so this node erases none of its own.
+    pub keeps_copies: bool,
     /// The level of the cluster.
     pub level: Level,
     /// Why the cluster's level is below that of this node, and what to do about it.
@@ -76,6 +80,8 @@ impl View {
             peers,
             recovering: false,
             complete_version: 1,
+            is_left_out: false,
+            keeps_copies: false,
             level,
             level_obstacle,
             trusted_clock: None,

@@ -95,6 +95,8 @@ pub enum PlantedFault {
     NoHandOver,
     /// A site that lags gives up its old data at once.
     NoKeptData,
+    /// Nodes that have kept a quorum adopt a recovery that calls them lost.
+    AdoptedRecovery,
     /// A copy assumes that all replicas have the files of its blocks.
     BlindBlockCopy,
     /// Values are returned without a check of their checksums.
@@ -137,7 +139,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 34] = [
+    pub const CLUSTER: [Self; 35] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -164,6 +166,7 @@ impl PlantedFault {
         Self::BlindIntentDrop,
         Self::LocalProofsOnly,
         Self::NoHandOver,
+        Self::AdoptedRecovery,
         Self::BlindBlockCopy,
         Self::NoKeptData,
         Self::IgnoredChecksums,
@@ -221,6 +224,7 @@ impl PlantedFault {
             Self::BlindIntentDrop => "old-intents",
             Self::LocalProofsOnly => "proofs",
             Self::NoHandOver => "hand-over",
+            Self::AdoptedRecovery => "fork",
             Self::BlindBlockCopy => "copied-blocks",
             Self::NoKeptData => "kept",
             Self::IgnoredChecksums => "checksums",

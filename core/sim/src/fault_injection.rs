@@ -83,6 +83,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::BlindIntentDrop
         | PlantedFault::LocalProofsOnly
         | PlantedFault::NoHandOver
+        | PlantedFault::AdoptedRecovery
         | PlantedFault::BlindBlockCopy
         | PlantedFault::IgnoredChecksums
         | PlantedFault::LostEvents

@@ -25,6 +25,7 @@
 //! | an old intent that came back dropped the data of a live object | old-intents |
 //! | data was deleted after asking only one replica | proofs |
 //! | writes acknowledged by a partitioned quorum were lost with its removal | hand-over |
+//! | a node that was cut off took the cluster from the others | fork |
 //! | a copy of an object onto itself undid a concurrent write | copy-place |
 //! | two clients created a bucket with the same name | promises, and `tests/simulations/first_start.rs` |
 //! | a superseded write was written again over a later one | superseded |
@@ -104,7 +105,7 @@ const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 55] = [
+pub const ALL: [FaultCase; 56] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -244,6 +245,7 @@ pub const ALL: [FaultCase; 55] = [
         ],
     ),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
+    in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
     in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
     in_script(PlantedFault::NoKeptData, scripts::sites::LOST_PRIMARY_ZONE),
     in_disaster(PlantedFault::IgnoredChecksums, Disaster::RowRot, &[("small_only", "yes")]),

@@ -11,7 +11,7 @@ use mews_core::{level::Level, view::Consistency};
 use crate::{
     disaster::Disaster,
     fault::PlantedFault,
-    scripts::{lines, seams, sites},
+    scripts::{forks, lines, seams, sites},
     stress,
     swarm::{Disruption, RunPlan},
     workload::{self, RunReport, SingleNodeScenario},
@@ -182,6 +182,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "script" => {
             let script = seams::find_script(value).or_else(|| lines::find_script(value));
             let script = script.or_else(|| sites::find_script(value));
+            let script = script.or_else(|| forks::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
         "events" => plan.workload.events = value == "yes",

@@ -1,6 +1,7 @@
 //! Runs that force the coincidence which a fault needs to show: they hold back effects of a node until the other events
 //! have happened.
 
+pub(crate) mod forks;
 pub(crate) mod growth;
 pub(crate) mod lines;
 pub(crate) mod seams;
@@ -208,7 +209,7 @@ fn fetch_blocks_slowly(stress: &mut Stress) -> Result<(), String> {
 }
 
 /// A write quorum is partitioned from the others and acknowledges a write. The others permanently continue without it.
-/// Then the quorum is connected again.
+/// Then the quorum is connected again, and the operator makes it yield.
 pub(crate) const REMOVED_QUORUM_RETURNS: Script = Script {
     lines: &[
         ("replication", "3"),
@@ -238,16 +239,7 @@ fn reconnect_removed_quorum(stress: &mut Stress) -> Result<(), String> {
         if view.ring.oldest() == 2 { Ok(()) } else { Err("they wait".to_owned()) }
     })?;
     stress.cluster.net.heal(&mut stress.cluster.world);
-    stress.members = vec![2];
-    stress.wait_until("the rows stay where they were", 5 * SCRIPT_TIMEOUT, SECOND, |stress| {
-        for host in &stress.cluster.hosts[..2] {
-            let (db, _) = host.stores().ok_or("it is down")?;
-            if find_object_row(db)?.is_some() {
-                return Err(format!("on host {}", host.number));
-            }
-        }
-        Ok(())
-    })?;
+    stress.end_fork(2, 2)?;
     stress.read_all()
 }
 

@@ -29,6 +29,9 @@ pub struct Outage {
     /// Their names, and the seconds since they were last seen.
     pub down: Vec<(String, Option<u64>)>,
     pub recovering: Vec<String>,
+    /// They are running, but on another side of a fork, or on two machines.
+    pub refused: Vec<String>,
+    pub is_forked: bool,
     /// The copies of each object; `None` during a layout change.
     pub copies: Option<u16>,
     /// See [`Availability::complete_copies`](crate::node::copies::Availability::complete_copies).
@@ -41,13 +44,17 @@ impl Outage {
             Some(seconds) => format!("{name} is down for {}", format_duration(*seconds)),
             None => format!("{name} is down"),
         });
+        let down = down.chain(self.refused.iter().map(|name| format!("{name} is refused")));
         down.chain(self.recovering.iter().map(|name| format!("{name} is catching up"))).collect()
     }
 }
 
 /// The state of the cluster's data, in a sentence. Failed requests follow it.
 pub fn describe_health(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
-    let state = describe_data(health, outage);
+    let mut state = describe_data(health, outage);
+    if outage.is_forked {
+        state = warning(format!("The cluster has forked. On this side: {}", state.text));
+    }
     match health.failed_requests {
         0 => state,
         failed => warning(format!("{} {} failed.", state.text, format_requests(failed))),

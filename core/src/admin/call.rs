@@ -119,6 +119,8 @@ calls! {
     ClusterLayoutSkipDeadNodes(SkipDeadRequest) -> ClusterLayoutSkipDeadNodesResponse: "Cluster layout", Post;
     /// Remove permanently lost nodes, even without a quorum. Not in Garage.
     RecoverClusterLayout(RecoverRequest) -> RecoverClusterLayoutResponse: "Cluster layout", Post;
+    /// End a fork: name the side that continues. Not in Garage.
+    ContinueClusterLayout(ContinueRequest) -> ContinueClusterLayoutResponse: "Cluster layout", Post;
     /// Stage the removal of a node. Not in Garage.
     DrainNode(NodeRequest) -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// Stage the replacement of a node. Not in Garage.

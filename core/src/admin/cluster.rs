@@ -157,7 +157,10 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
         id: node.id.to_string(),
         garage_version: node.version.clone(),
         commit: node.commit.clone(),
-        refusal: node.refusal.clone(),
+        refusal: node.refusal.clone().or_else(|| {
+            let reason = "it is on another side of a fork, or two machines run with its ID";
+            status.is_kept_apart(node).then(|| reason.to_owned())
+        }),
         addr: node.address.clone(),
         hostname: node.hostname.clone(),
         is_up: node.up,

@@ -94,9 +94,12 @@ fn find_outage(status: &Status) -> Outage {
     let copies = layout.map(|layout| layout.parameters.replication);
     let mut outage =
         Outage { copies, complete_copies: status.assess().complete_copies, ..Outage::default() };
+    outage.is_forked = status.fork.is_some();
     for id in status.list_storage_nodes() {
         let (name, node) = (names.get(&id.to_string()), status.nodes.iter().find(|it| it.id == id));
-        if !status.is_up(id) {
+        if node.is_some_and(|node| status.is_kept_apart(node)) {
+            outage.refused.push(name);
+        } else if !status.is_up(id) {
             let seen = node.and_then(|node| node.last_seen);
             outage
                 .down

@@ -19,6 +19,7 @@ mod cluster;
 mod console;
 mod encryption;
 mod error;
+mod fork;
 mod health;
 mod history;
 mod inspect;

@@ -13,7 +13,7 @@ use super::{
     call::{Call, Method},
     certificate, check_domain, cluster, console,
     error::AdminError,
-    health, inspect,
+    fork, health, inspect,
     json_body::parse_body,
     key, layout, metrics, objects, openapi, per_node, permission,
     query::AdminQuery,
@@ -265,6 +265,7 @@ async fn dispatch_call(
         Call::RecoverClusterLayout => {
             json!(recovery::recover_layout(cx, view, parse_body(body)?).await?)
         }
+        Call::ContinueClusterLayout => json!(fork::continue_layout(cx, parse_body(body)?).await?),
         Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
         Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
         Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),

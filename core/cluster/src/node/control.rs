@@ -15,6 +15,7 @@ use super::{
     lookups::LookupDecision,
     metrics_history::MetricsSample,
     pace::{RestAdvice, RestQuery},
+    peers::PeerState,
     status::Status,
     uplink::{Admission, UplinkTurn},
 };
@@ -22,7 +23,7 @@ use crate::{
     job::{FetchProgress, Job},
     placement::{
         explain::LayoutPlan,
-        history::{ApplyError, Draft, History, StageError},
+        history::{ApplyError, Draft, History, Resolution, StageError},
         layout::{Parameters, ParametersChange, Role},
     },
     problem::{Code, Problem},
@@ -32,7 +33,7 @@ use crate::{
 
 /// How long an unnamed node must have been disconnected to count as dead. Longer than a reboot, and longer than an
 /// unstable line takes to recover.
-const DEAD_AFTER: Duration = Duration::from_secs(60);
+pub(super) const DEAD_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
@@ -59,6 +60,9 @@ pub enum Command {
     /// Make this draft the next version → [`Report::Applied`]. The caller has computed it, so that this node can serve
     /// others meanwhile.
     Apply(Box<Draft>),
+    /// End a fork → [`Report::Done`]. The caller has [computed](crate::placement::history::Fork::resolve) this from
+    /// [`Status::fork`].
+    Continue(Box<Resolution>),
     /// Discard all staged changes → [`Report::Done`].
     Revert,
     /// Stop waiting for dead nodes → [`Report::Skipped`].
@@ -153,6 +157,9 @@ pub enum CommandError {
     /// to do.
     #[error("{0}")]
     BelowLevel(String),
+    /// That node would get a role before it has handed over its writes.
+    #[error("node {0} is on the other side of a fork; end that first, as `mews status` says")]
+    OtherSide(NodeId),
     /// No version in force names that node, so nothing waits for it.
     #[error("node {0} has no role in an active layout")]
     NoMember(NodeId),
@@ -273,6 +280,7 @@ impl Node {
                     .map(|plan| Report::Applied(Box::new(plan)))
                     .map_err(CommandError::Apply);
             }
+            Command::Continue(resolution) => self.end_fork(now, &resolution)?,
             Command::Revert => self.stage_change(now, |history| {
                 history.revert(wall);
                 Ok(())
@@ -311,6 +319,10 @@ impl Node {
 
     /// Checks that a node may get a role. One that has a role already may keep it until its upgrade.
     fn check_may_get_role(&self, node: NodeId) -> Result<(), CommandError> {
+        let is_forked = self.membership.peers.get(&node).is_some_and(PeerState::is_on_other_side);
+        if is_forked && self.history().role(node).is_none() {
+            return Err(CommandError::OtherSide(node));
+        }
         match self.membership.explain_refusal(node) {
             Some(reason) if self.history().role(node).is_none() => {
                 Err(CommandError::BelowLevel(reason))
@@ -372,7 +384,7 @@ impl Node {
     }
 
     /// Whether this is the own node or a connected one.
-    fn is_reachable(&self, node: NodeId) -> bool {
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
         node == self.view.node || self.membership.is_up(node)
     }
 

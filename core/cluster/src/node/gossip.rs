@@ -10,6 +10,7 @@ use mews_base::{
 use mews_store::block::disk;
 use serde::{Deserialize, Serialize};
 
+use super::status::Machine;
 use crate::{
     acme::Validity,
     cbor::is_default,
@@ -43,6 +44,12 @@ pub struct Gossip {
     /// disks were restored from an older state.
     #[serde(rename = "y", default, skip_serializing_if = "is_default")]
     pub receiver_progress: u64,
+    /// A random number of the sender's process. Not sent to nodes below level 4.
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<u64>,
+    /// The machines that run with the receiver's ID, if there are several.
+    #[serde(rename = "d", default, skip_serializing_if = "Vec::is_empty")]
+    pub duplicates: Vec<Machine>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -337,7 +344,7 @@ impl Space {
 }
 
 /// A node known to the sender.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Known {
     #[serde(rename = "i")]
     pub id: NodeId,
@@ -347,4 +354,10 @@ pub struct Known {
     /// The greatest [`NodeInfo::progress`] received from the node.
     #[serde(rename = "p", default, skip_serializing_if = "is_default")]
     pub progress: u64,
+    /// In gossip only while the node is down, and not below level 4.
+    #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// Only in the file of peers: this node has kept a quorum, and has refused a recovery of that one.
+    #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forked: bool,
 }

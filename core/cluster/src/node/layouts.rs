@@ -284,30 +284,33 @@ impl Layouts {
         is_match.then_some(&self.working)
     }
 
-    /// Merges a peer's history. Returns whether anything changed.
-    pub(super) fn merge(&mut self, bytes: &[u8], from: NodeId) -> Result<bool, ClusterMismatch> {
+    /// The history in a peer's gossip, if there is a valid one.
+    pub(super) fn decode_history(&self, bytes: &[u8], from: NodeId) -> Option<History> {
         if bytes.is_empty() {
-            return Ok(false);
+            return None;
         }
-        let theirs = match History::decode_delta(bytes, |hash| self.find_history(hash)) {
-            Ok(Some(theirs)) => theirs,
-            // The layouts here have changed since the peer learned of them. It will get the new ones, and send its own.
-            Ok(None) => return Ok(false),
-            Err(reason) => {
-                log::warn!("ignoring an invalid layout history of node {from}: {reason}");
-                return Ok(false);
-            }
-        };
+        // `None` if the layouts here have changed since the peer learned of them. It will get the new ones, and send
+        // its own.
+        History::decode_delta(bytes, |hash| self.find_history(hash)).unwrap_or_else(|reason| {
+            log::warn!("ignoring an invalid layout history of node {from}: {reason}");
+            None
+        })
+    }
+
+    /// Merges a peer's history.
+    pub(super) fn merge(&mut self, theirs: &History, from: NodeId) -> Result<(), ClusterMismatch> {
         let mut both = self.working.clone();
-        let merged = both.merge(&theirs)?;
+        let merged = both.merge(theirs)?;
         if let Err(reason) = both.check() {
             log::error!(
                 "ignoring the layouts of node {from}, which contradict those of this node: {reason}"
             );
-            return Ok(false);
+            return Ok(());
         }
         let claimed = theirs.trackers().get(Step::Ack, self.me);
-        let forgotten = claimed > self.working.trackers().get(Step::Ack, self.me);
+        // At the end of a fork, the operator acknowledges for the nodes that yield.
+        let forgotten = claimed > self.working.trackers().get(Step::Ack, self.me)
+            && !theirs.is_left_out(self.me);
         self.working = both;
         if forgotten {
             self.handle_forgotten_claim(claimed);
@@ -319,7 +322,16 @@ impl Layouts {
             self.handle_conflict(version);
         }
         self.dirty |= merged.has_changes();
-        Ok(merged.has_changes())
+        Ok(())
+    }
+
+    /// Gives up the own history for that of the other side of a fork. Only the claims that this has are still true.
+    pub(super) fn switch_to(&mut self, mut chosen: History) {
+        chosen.raise_required_level(self.working.required_level());
+        chosen.raise_level(self.working.level());
+        self.handle_conflict(chosen.trackers().get(Step::Sync, self.me) + 1);
+        self.offloaded_version = 0;
+        self.replace(chosen);
     }
 
     /// Handles a claim of this node that others know, but this node does not. Every claim is on disk before it is sent,
@@ -397,6 +409,7 @@ impl Layouts {
         joined > self.saved.read_version()
             && self.complete_version < joined
             && (self.saved.retired().any(|layout| holds(&layout))
+                || self.saved.lost_since(self.me).is_some()
                 || (1..oldest).contains(&self.complete_version))
     }
 

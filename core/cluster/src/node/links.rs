@@ -23,6 +23,8 @@ pub(super) struct Link {
     pub(super) since: Instant,
     /// The boot number of the peer's process, once received.
     pub(super) boot: Option<u64>,
+    /// The process at the other end, once it has sent its number.
+    process: Option<Process>,
     /// When the dialling end last showed that it uses this connection: when it was established, or at the peer's latest
     /// request.
     used_at: Instant,
@@ -30,7 +32,24 @@ pub(super) struct Link {
     answered_at: Option<Instant>,
 }
 
+/// A process of a peer.
+#[derive(Clone, Debug)]
+pub(super) struct Process {
+    /// See [`Gossip::process`](super::gossip::Gossip::process).
+    pub(super) number: u64,
+    pub(super) hostname: String,
+    /// When its first message came through the connection.
+    pub(super) heard_at: Instant,
+}
+
 impl Link {
+    /// Whether the process at the other end was running after another one had started.
+    fn has_outlived_start_of(&self, other: &Self) -> bool {
+        self.process.as_ref().zip(other.process.as_ref()).is_some_and(|(own, other)| {
+            own.number != other.number && self.answered_at > Some(other.heard_at)
+        })
+    }
+
     /// A connection that is established now.
     pub(super) fn new(
         peer: NodeId,
@@ -47,6 +66,7 @@ impl Link {
             address,
             since: now,
             boot: None,
+            process: None,
             used_at: now,
             answered_at: None,
         }
@@ -121,13 +141,13 @@ impl Links {
     }
 
     /// Records the boot number of the peer behind `id`. Connections to its earlier processes are dead, whatever TCP
-    /// says. They are removed and returned.
+    /// says. They are removed and returned. A newer connection may lead to another machine, so it stays to be probed.
     pub(super) fn record_boot(&mut self, id: LinkId, boot: u64) -> Vec<LinkId> {
         let Some(link) = self.by_id.get_mut(&id) else { return Vec::new() };
         link.boot = Some(boot);
         let (peer, since) = (link.peer, link.since);
         let earlier = |link: &Link| match link.boot {
-            Some(other) => other < boot,
+            Some(other) => other < boot && (link.process.is_none() || link.since <= since),
             None => link.since < since,
         };
         let dead: Vec<LinkId> = self
@@ -137,6 +157,36 @@ impl Links {
             .collect();
         dead.iter().for_each(|link| drop(self.remove(*link)));
         dead
+    }
+
+    pub(super) fn record_process(&mut self, id: LinkId, process: Process) {
+        if let Some(link) = self.by_id.get_mut(&id) {
+            link.process.get_or_insert(process);
+        }
+    }
+
+    /// The connections of all peers whose connections lead to different processes.
+    pub(super) fn list_contested(&self) -> Vec<LinkId> {
+        let is_contested = |ids: &&Vec<LinkId>| {
+            let mut numbers =
+                ids.iter().filter_map(|id| Some(self.get(*id)?.process.as_ref()?.number));
+            numbers.next().is_some_and(|first| numbers.any(|other| other != first))
+        };
+        self.by_peer.values().filter(is_contested).flatten().copied().collect()
+    }
+
+    /// The processes of a peer that are proven to run at the same time, each with one of its connections.
+    pub(super) fn list_concurrent(&self, peer: NodeId) -> Vec<(&Link, &Process)> {
+        let links = || self.of_peer(peer).map(|(_, link)| link);
+        let concurrent = links().filter(|link| {
+            links()
+                .any(|other| link.has_outlived_start_of(other) && other.has_outlived_start_of(link))
+        });
+        let mut found: Vec<_> =
+            concurrent.filter_map(|link| Some((link, link.process.as_ref()?))).collect();
+        found.sort_by_key(|(link, process)| (process.number, link.relay.is_some()));
+        found.dedup_by_key(|(_, process)| process.number);
+        found
     }
 
     /// Records a request that came through `id`. If the peer has dialled this connection, it uses it, and so does this

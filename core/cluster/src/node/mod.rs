@@ -7,6 +7,7 @@ mod connections;
 pub mod control;
 pub mod copies;
 mod effects;
+mod fork;
 pub mod gossip;
 mod jobs;
 mod lag;
@@ -318,7 +319,7 @@ impl Node {
     }
 
     fn merge_gossip(&mut self, now: Now, received: ReceivedGossip) {
-        if let Err(other) = self.layouts.merge(&received.history, received.peer) {
+        if let Err(other) = self.receive_history(now, received.peer, &received.history) {
             log::error!("node {}: {other}", received.peer);
             return;
         }
@@ -465,6 +466,9 @@ impl Node {
 
     /// Notifies the node that time has passed. Spurious calls are harmless. Then drain [`Node::poll_effect`].
     pub fn handle_timeout(&mut self, now: Now) {
+        if self.membership.is_round_due(now) {
+            self.membership.record_outlasted(self.layouts.working(), now);
+        }
         self.membership.handle_timeout(now, self.layouts.summary(), &mut self.effects);
         self.metrics_history.handle_timeout(now, &self.view.metrics);
         self.reconcile(now);
@@ -504,6 +508,7 @@ impl Node {
     fn use_saved_history(&mut self, now: Now) {
         let required = self.layouts.saved().required_level();
         self.membership.require_level(required, now, &mut self.effects);
+        self.membership.has_recovery = self.layouts.saved().has_recovery();
         self.publish_view(now);
         self.try_raise_level(now);
     }

@@ -11,7 +11,11 @@ use mews_base::{
 
 use mews_wire::Rates;
 
-use super::gossip::{HistoryDigest, NodeInfo};
+use super::{
+    gossip::{HistoryDigest, NodeInfo},
+    membership::{PeerSide, Separation},
+    status::Machine,
+};
 use crate::{
     effect::EffectId,
     view::{PeerClock, SlowRates},
@@ -108,8 +112,14 @@ pub(super) struct PeerState {
     pub(super) info: Option<NodeInfo>,
     /// Its level at its latest connection, or this node's if that is lower.
     pub(super) level: Option<Level>,
-    /// It is connected, and known to have the required level. Until then, only gossip passes.
+    /// Its latest known host name, which outlasts a restart of this node.
+    pub(super) hostname: Option<String>,
+    /// It is connected, has the required level, and is on this side of any fork. Otherwise, only gossip passes.
     pub(super) is_admitted: bool,
+    pub(super) side: PeerSide,
+    pub(super) separation: Separation,
+    /// The machines that it has found running with the ID of this node.
+    pub(super) own_duplicates: Vec<Machine>,
     /// The greatest [`NodeInfo::progress`] ever received from it.
     pub(super) progress: u64,
     /// How far its clock is ahead of this node's, in milliseconds.
@@ -163,6 +173,10 @@ impl PeerState {
 
     pub(super) fn holds_rows_back(&self) -> bool {
         self.info.as_ref().is_some_and(|info| info.unconfirmed > 0)
+    }
+
+    pub(super) fn is_on_other_side(&self) -> bool {
+        matches!(self.side, PeerSide::Other { .. })
     }
 
     /// A peer of which this node has just heard.

@@ -111,6 +111,8 @@ impl Node {
         let cluster = self.layouts.saved().cluster();
         let view = View {
             cluster,
+            is_left_out: self.layouts.saved().is_left_out(me),
+            keeps_copies: self.layouts.saved().lacks_copies_without(me),
             ring,
             peers,
             recovering,

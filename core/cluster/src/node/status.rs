@@ -12,6 +12,7 @@ use mews_base::{
     release::Build,
     time::{Instant, Now, Timestamp},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{
     Contact, Node, UpgradeObstacle,
@@ -21,7 +22,10 @@ use super::{
 };
 use crate::{
     job::Job,
-    placement::{history::History, layout::Parameters},
+    placement::{
+        history::{Fork, History},
+        layout::Parameters,
+    },
     problem::{Problem, ProblemKey, Severity},
     view::Consistency,
 };
@@ -41,6 +45,8 @@ pub struct Status {
     pub last_save: u64,
     /// All known nodes, including this one, in order of id.
     pub nodes: Vec<NodeStatus>,
+    /// The sides of a fork, while the queried node is connected to another one than its own.
+    pub fork: Option<Fork>,
     /// The nodes that keep the level of the cluster below that of the queried node.
     pub obstacles: Vec<UpgradeObstacle>,
     /// The addresses at which the queried node looks for others.
@@ -149,6 +155,20 @@ impl Status {
         storage.filter(|node| !current.storage.contains(node)).collect()
     }
 
+    /// Whether a node that was lost has handed over its rows, and keeps them because objects have fewer copies than
+    /// before.
+    pub fn keeps_spare_copies(&self, node: &NodeStatus) -> bool {
+        node.up
+            && node.handed_over >= self.history.lost_since(node.id)
+            && self.history.lacks_copies_without(node.id)
+    }
+
+    /// Whether a node is connected, but refused because it is on another side of a fork, or runs twice.
+    pub fn is_kept_apart(&self, node: &NodeStatus) -> bool {
+        let mut others = self.fork.iter().flat_map(|fork| fork.sides.iter().skip(1));
+        !node.up && (!node.duplicates.is_empty() || others.any(|it| it.nodes.contains(&node.id)))
+    }
+
     /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off
     /// may have the only copies, which it hands over first.
     pub fn is_drained(&self, node: &NodeStatus) -> bool {
@@ -161,6 +181,7 @@ impl Status {
                 .nodes
                 .iter()
                 .any(|it| it.is_catching_up() && self.history.role(it.id).is_some())
+            && !self.history.lacks_copies_without(node.id)
             && node.unconfirmed_rows == 0
             && self.list_unshared_keys(node).is_empty()
             && node.handed_over.is_some_and(|version| version > left)
@@ -204,6 +225,8 @@ pub struct NodeStatus {
     pub level: Option<Level>,
     /// Why it is refused as a peer, and what to do.
     pub refusal: Option<String>,
+    /// The machines that run with its ID, if there are several. All are refused.
+    pub duplicates: Vec<Machine>,
     /// When the connection to it ended; `None` while it is up, or if there never was one.
     pub last_seen: Option<Timestamp>,
     /// The round-trip time.
@@ -275,6 +298,16 @@ impl NodeStatus {
     }
 }
 
+/// A machine on which a node runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    #[serde(rename = "h")]
+    pub hostname: String,
+    /// `None` behind a relay.
+    #[serde(rename = "a")]
+    pub address: Option<String>,
+}
+
 /// A node in a message: its host name if that is known, and the beginning of its ID, which commands accept.
 pub(super) fn format_node_name(id: NodeId, hostname: Option<&str>) -> String {
     let id = id.to_string();
@@ -335,6 +368,7 @@ impl Node {
             up: true,
             address: info.address.as_ref().or(self.membership.listen_address.as_ref()).cloned(),
             level: Some(self.upgrade.own_level),
+            duplicates: self.membership.list_duplicates(self.view.node),
             network: Network { lines: self.membership.list_lines(), ..info.network.clone() },
             ..NodeStatus::from_info(info, None)
         };
@@ -345,7 +379,9 @@ impl Node {
                 id: *id,
                 up,
                 address: peer.addresses.first().cloned(),
+                hostname: peer.hostname.clone(),
                 level: peer.level,
+                duplicates: self.membership.list_duplicates(*id),
                 refusal: self.membership.explain_refusal(*id),
                 last_seen: (!up && info.is_some()).then_some(peer.last_seen),
                 rtt: peer.rtt.filter(|_| up),
@@ -370,6 +406,7 @@ impl Node {
             pending_save,
             last_save,
             nodes,
+            fork: self.find_fork(),
             obstacles: Vec::new(),
             contacts: self.membership.list_contacts().collect(),
             jobs: self.schedule.list_statuses().collect(),

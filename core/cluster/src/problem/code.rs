@@ -58,6 +58,11 @@ codes! {
     NODE_DRAINING = "node-draining" Warning "A removed node may still have the only copies of some data.";
     NODE_REFUSED = "node-refused" Warning "A node is refused because of its release.";
 
+    // Forks.
+    FORK = "fork" Critical "Nodes that `mews layout recover` has removed are running, and serve other data.";
+    DUPLICATE_NODE = "duplicate-node" Error "Two running machines have the same node ID.";
+    SPARE_COPIES = "spare-copies" Warning "A lost node is back without a role, and objects have fewer copies than before.";
+
     // Settings.
     MISSING_KEY = "missing-key" Critical "A node lacks an encryption key that stored objects need.";
     DIFFERENT_KEYS = "different-keys" Warning "A node lacks the key with which another one encrypts.";

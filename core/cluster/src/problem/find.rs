@@ -30,6 +30,7 @@ impl Status {
                 ..problem.on(node.id)
             }));
         }
+        problems.extend(super::fork::find_problems(self));
         for problem in &mut problems {
             let first_seen = || self.first_seen.get(&problem.key()).copied();
             let since = problem.since.or_else(first_seen).unwrap_or(self.now.wall);

@@ -22,6 +22,7 @@
 
 pub mod code;
 mod find;
+mod fork;
 
 use mews_base::{id::NodeId, time::Timestamp};
 use serde::{Deserialize, Serialize};

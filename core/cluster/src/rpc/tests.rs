@@ -54,11 +54,17 @@ fn sample_gossip() -> Gossip {
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),
-        peers: vec![Known { id: NODE, addresses: vec!["10.0.0.1:3901".to_owned()], progress: 0 }],
+        peers: vec![Known {
+            id: NODE,
+            addresses: vec!["10.0.0.1:3901".to_owned()],
+            ..Known::default()
+        }],
         missed_write: true,
         history_digest: Some(HistoryDigest([9; 16])),
         layouts_hash: None,
         receiver_progress: 0,
+        process: None,
+        duplicates: Vec::new(),
     }
 }
 

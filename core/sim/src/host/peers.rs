@@ -9,7 +9,7 @@ use mews_core::{
         LinkId, NodeEvent, PeerResponse, StateFile, Ticket,
         control::{Command, Report},
     },
-    placement::history::History,
+    placement::{history::History, trackers::Step},
     rpc::{self, ExpectedReply, Origin},
     wire::{Message, Rates},
 };
@@ -126,6 +126,7 @@ impl Host {
         message: Message,
     ) {
         self.check_level(world, |level| level_check::check_request(&message, level));
+        let message = self.forge_gossip(message);
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
         match process.node.serve_peer(now, link, message) {
@@ -137,6 +138,18 @@ impl Host {
             }
         }
         self.drain_node(world);
+    }
+
+    /// With [`PlantedFault::AdoptedRecovery`], each recovery that calls this node lost looks like the operator's choice.
+    fn forge_gossip(&self, mut message: Message) -> Message {
+        if self.options.fault == Some(PlantedFault::AdoptedRecovery)
+            && let Ok(mut history) = History::decode(&message.payload)
+            && let Some(since) = history.lost_since(self.node)
+        {
+            history.record_step(Step::Ack, self.node, since);
+            message.payload = history.encode().into();
+        }
+        message
     }
 
     /// Handles the cancellation of a peer's request.
@@ -164,6 +177,7 @@ impl Host {
         if let Ok(message) = &result {
             self.check_level(world, |level| level_check::check_reply(message, level));
         }
+        let result = result.map(|message| self.forge_gossip(message));
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
         match (caller, expect) {

@@ -185,6 +185,17 @@ pub struct ClusterLayoutSkipDeadNodesResponse {
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+pub struct ContinueClusterLayoutResponse {
+    pub message: Vec<String>,
+    pub version: u64,
+    pub continuing_nodes: Vec<String>,
+    /// The nodes that lose their roles, and hand over their writes.
+    pub yielding_nodes: Vec<String>,
+    pub applied: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct RecoverClusterLayoutResponse {
     pub message: Vec<String>,
     pub version: u64,

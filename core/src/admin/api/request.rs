@@ -107,6 +107,16 @@ pub struct RecoverRequest {
     pub version: Option<u64>,
 }
 
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[schemars(rename = "ContinueClusterLayoutRequest")]
+pub struct ContinueRequest {
+    /// A node of the side that continues.
+    pub node: String,
+    /// The layout version to create. Without it, the call is a dry run.
+    pub version: Option<u64>,
+}
+
 /// The body of CreateAdminToken and UpdateAdminToken.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

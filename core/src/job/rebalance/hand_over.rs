@@ -182,6 +182,7 @@ impl HandOver<'_> {
         let range = (first.max(progress.after.clone()), until.clone());
         let mut pager = Pager::local(self.cx, self.view, table, range);
         while let Some(rows) = pager.next_page().await? {
+            let rows = super::left_out::forget_drops(self.cx, self.view, table, rows).await?;
             for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
             {
                 self.hand_over_rows(table, &sets, chunk, progress).await?;

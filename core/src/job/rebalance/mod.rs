@@ -1,5 +1,6 @@
 //! Moves rows and blocks to their new holders after a change of the layout.
 
 pub(super) mod hand_over;
+mod left_out;
 pub mod offload;
 pub(super) mod row_origin;

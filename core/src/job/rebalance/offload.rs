@@ -4,6 +4,8 @@
 //! removes its own. It removes a reference only when every present holder of the block has answered, and each of them
 //! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
 //! for holders that still have to fetch it.
+//!
+//! A node that a recovery has called lost removes nothing while the cluster has fewer copies than before.
 
 use std::collections::BTreeMap;
 
@@ -99,6 +101,10 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if clean && row.ended.is_some() && settled == (row.clean_version == version) {
         return Ok(JobOutcome::Done);
     }
+    // These rows are handed over, and stay only as spare copies. A later comparison would find deleted ones in doubt.
+    if view.keeps_copies && !clean && row.ended.is_some() {
+        return Ok(JobOutcome::Done);
+    }
     let held = held_rows::count_rows(cx, view).await?;
     if held == 0 && row.hand_over.held > 0 {
         row.hand_over = HandOverProgress::default();
@@ -114,7 +120,7 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         }
         return verdict;
     }
-    if verdict == Ok(JobOutcome::Done) && !clean {
+    if verdict == Ok(JobOutcome::Done) && !clean && !view.keeps_copies {
         let released: Vec<RowRange> = released.into_iter().map(key::partition_range).collect();
         verdict = remove_released_rows(cx, view, slice, &released, &mut row).await;
     }

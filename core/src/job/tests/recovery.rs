@@ -8,6 +8,7 @@ use crate::{
     },
     table::{
         self,
+        block::BlockRefRow,
         object::{Content, Meta, ObjectRow},
     },
 };
@@ -34,6 +35,8 @@ fn adopt_history(host: &mut Host, history: &History) {
     view.ring =
         ring.without_lost(&|node, version| history.is_lost(node, version), &history.members());
     view.complete_version = view.ring.read_version();
+    (view.is_left_out, view.keeps_copies) =
+        (history.is_left_out(me), history.lacks_copies_without(me));
 }
 
 /// Three nodes with a copy of everything, which go on without those that are lost.
@@ -74,6 +77,61 @@ fn an_acknowledged_write_is_read_after_one_of_its_nodes_was_lost() {
     assert!(read(&mut cluster).expect("it is read").into_object().is_some());
     assert_eq!(cluster.run(1, Job::Sync), JobOutcome::Synced { version: 2 });
     assert_eq!(cluster.hosts[1].count(Table::Object), 1);
+}
+
+/// Nodes 0 and 2 are back after node 1 has continued alone.
+fn cluster_after_return() -> Cluster {
+    let (mut cluster, mut history) = cluster_without(&[0, 2]);
+    for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
+        history.record_step(step, node_id(1), 2);
+    }
+    assert!(history.retire_versions());
+    cluster.hosts.iter_mut().for_each(|host| adopt_history(host, &history));
+    cluster.set_down(&[]);
+    cluster
+}
+
+#[test]
+fn a_lost_node_hands_over_but_erases_nothing_while_copies_are_missing() {
+    let mut cluster = cluster_after_return();
+    let version = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+    let row = ObjectRow::new(version, Content::Inline(Meta { size: 1, ..Meta::default() }));
+    let (key, value) = (key::object(BucketId([7; 16]), 0, b"key"), table::encode(&row));
+    let inline = Some(b"x".to_vec().into());
+    cluster.hosts[0].apply_ops(vec![Op::Merge { table: Table::Object, key, value, inline }]);
+    for (keeps_copies, rows) in [(true, 1), (true, 1), (false, 0)] {
+        assert!(cluster.hosts[0].view.keeps_copies);
+        cluster.hosts[0].view_mut().keeps_copies = keeps_copies;
+        let JobResult { outcome, offloaded, .. } = cluster.run_to_end(0, Job::Offload);
+        assert_eq!((outcome, offloaded.map(|it| it.handed_over)), (JobOutcome::Done, Some(2)));
+        assert_eq!([0, 1].map(|index| cluster.hosts[index].count(Table::Object)), [rows, 1]);
+    }
+}
+
+/// The other side of a fork had missed the object that names the data, and took it for that of a failed upload.
+#[test]
+fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
+    let mut cluster = cluster_after_return();
+    let data = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+    let (position, block) = (Position(7), test_block(7));
+    cluster.hosts[1]
+        .apply_ops(vec![ref_row(data, &block), block_list_op(position, data, 0, &block)]);
+    let (key, value) = (key::block_ref(block.hash(), data), table::encode(&BlockRefRow::Dropped));
+    let reference = Op::Merge { table: Table::BlockRef, key, value, inline: None };
+    cluster.hosts[0].apply_ops(vec![reference, intent_op(position, data, IntentRow::Dropped)]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    let count = |index: usize, tables: [Table; 2]| tables.map(|it| cluster.hosts[index].count(it));
+    assert_eq!(
+        count(0, [Table::Intent, Table::BlockRef]),
+        [0, 0],
+        "a later role would spread them"
+    );
+    assert_eq!(count(1, [Table::Intent, Table::BlockList]), [0, 1]);
+    let mut references = cluster.hosts[1].store.rows(Table::BlockRef);
+    assert!(
+        references
+            .all(|(_, row)| table::decode(Table::BlockRef, row).is_ok_and(BlockRefRow::is_live))
+    );
 }
 
 #[test]

@@ -75,11 +75,8 @@ fn one_of_concurrent_conditional_writes_succeeds() {
     assert_eq!(ask(nodes[0], "DELETE", &[("if-match", "*")]), 204);
 }
 
-/// Two of three nodes are permanently lost. The third has all data, and continues alone.
-#[test]
-#[ignore = "runs a cluster"]
-fn the_last_node_recovers_from_the_loss_of_two() {
-    let (mut cluster, mut written) = start_with_objects();
+/// Kills nodes 1 and 2, and continues with the first.
+fn lose_two_nodes(cluster: &mut Cluster) {
     cluster.kill(1);
     cluster.kill(2);
     cluster.wait_until(|| {
@@ -90,11 +87,42 @@ fn the_last_node_recovers_from_the_loss_of_two() {
     });
     cluster.run_cli(0, &["layout", "recover", &cluster.id(1), &cluster.id(2), "--yes"]);
     cluster.wait_for_layout(3);
+}
+
+/// Two of three nodes are permanently lost. The third has all data, and continues alone.
+#[test]
+#[ignore = "runs a cluster"]
+fn the_last_node_recovers_from_the_loss_of_two() {
+    let (mut cluster, mut written) = start_with_objects();
+    lose_two_nodes(&mut cluster);
     written.check(&cluster, &[0]);
     written.write(&cluster, "alone", &[0]);
     cluster.start_again(1);
     cluster.wait_for_peers(&[0, 1]);
     written.check(&cluster, &[0]);
+}
+
+/// Two lost nodes come back with a quorum, after the third has taken writes alone.
+#[test]
+#[ignore = "runs a cluster"]
+fn a_fork_is_reported_and_ends_with_the_writes_of_both_sides() {
+    let (mut cluster, mut written) = start_with_objects();
+    let wait_for_status = |cluster: &Cluster, node: usize, text: &str| {
+        cluster.wait_until(|| {
+            let status = cluster.call_admin(node, "GetClusterStatus").to_string();
+            status.contains(text).then_some(()).ok_or(status)
+        });
+    };
+    lose_two_nodes(&mut cluster);
+    written.write(&cluster, "alone", &[0]);
+    cluster.start_again(1);
+    cluster.start_again(2);
+    (0..3).for_each(|node| wait_for_status(&cluster, node, "The cluster has forked"));
+    cluster.run_cli(1, &["layout", "continue", &cluster.id(2), "--yes"]);
+    wait_for_status(&cluster, 1, "has handed over its writes");
+    written.write(&cluster, "after", &[1, 2]);
+    cluster.wait_until_healed(1);
+    written.check(&cluster, &[1, 2]);
 }
 
 /// Every node that a request has reached logs it with the id that the client got.

@@ -82,6 +82,7 @@ fn layout_changes_are_staged_and_applied(binary: &Path) {
         1,
         "is up, so it cannot be removed as lost",
     );
+    cli.expect_err(&["layout", "continue", node, "--yes"], 1, "sees no fork");
     cli.expect_err(&["layout", "config"], 2, "nothing to change");
 }
 

@@ -1,10 +1,10 @@
-//! Admits peers that have the required level, and refuses the others.
+//! Admits peers that have the required level, are on this side of any fork, and run on one machine.
 //!
 //! The handshake tells the level of a peer from release 0.3.0 on. For earlier ones, the first gossip does.
 
 use mews_base::{id::NodeId, level::Level, time::Now};
 
-use super::Membership;
+use super::{Membership, PeerSide, Separation};
 use crate::node::{
     effects::Effects,
     links::Link,
@@ -28,15 +28,32 @@ impl Membership {
         }
     }
 
-    /// Records the level of a connected peer, and admits it if that is enough.
-    pub(super) fn record_level(&mut self, id: NodeId, level: Level) {
-        let peer = self.peers.entry(id).or_default();
-        let is_admitted = level >= self.required_level;
+    /// Records the level of a connected peer, and admits it if nothing else is missing.
+    pub(super) fn record_level(&mut self, id: NodeId, level: Level, now: Now) {
+        self.peers.entry(id).or_default().level = Some(level);
+        self.update_admission(id, now);
+    }
+
+    /// Admits a connected peer, or ends its admission.
+    pub(super) fn update_admission(&mut self, id: NodeId, now: Now) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        let is_on_this_side = match peer.side {
+            PeerSide::Same => true,
+            PeerSide::Other { .. } => false,
+            PeerSide::Unknown | PeerSide::Lagging { .. } => {
+                peer.is_admitted || !(self.has_recovery || peer.separation == Separation::Forked)
+            }
+        };
+        let is_admitted = is_on_this_side
+            && peer.level.is_some_and(|level| level >= self.required_level)
+            && self.links.list_concurrent(id).is_empty();
         if is_admitted && !peer.is_admitted {
             log::info!("node {id} is up");
             self.needs_sync = true;
+        } else if peer.is_admitted && !is_admitted {
+            (peer.last_seen, peer.down_since) = (now.wall, now.mono);
         }
-        (peer.level, peer.is_admitted) = (Some(level), is_admitted);
+        peer.is_admitted = is_admitted;
     }
 
     /// Refuses peers below this level from now on.
@@ -55,7 +72,7 @@ impl Membership {
     /// Why a peer is refused, and what to do; `None` if it is not refused.
     pub(in crate::node) fn explain_refusal(&self, id: NodeId) -> Option<String> {
         let peer = self.peers.get(&id).filter(|peer| self.is_below_level(peer))?;
-        let name = format_node_name(id, peer.info.as_ref().map(|info| info.hostname.as_str()));
+        let name = format_node_name(id, peer.hostname.as_deref());
         let (level, required) = (peer.level?, self.required_level);
         let advice = if level < Level::OLDEST_PEER {
             "which cannot share a cluster with later releases; stop all nodes, upgrade them, then start them".to_owned()

@@ -29,7 +29,8 @@ impl Membership {
     pub(in crate::node) fn add_contact(&mut self, contact: Contact, now: Now) {
         let Contact { id: expected, address } = contact;
         if let Some(id) = expected {
-            self.merge_peer(&Known { id, addresses: vec![address.clone()], progress: 0 }, now);
+            let addresses = vec![address.clone()];
+            self.merge_peer(&Known { id, addresses, ..Known::default() }, now);
             self.peers.entry(id).and_modify(|peer| peer.try_next(&canonicalize_address(&address)));
         }
         let same =

@@ -12,7 +12,7 @@ use mews_wire::{Message, Priority};
 
 use super::{
     GOSSIP_ADDRESSES_MAX, GossipExchange, HistorySummary, Membership, TRACKER_GOSSIP_DELAY,
-    URGENT_FANOUT, URGENT_INTERVAL, news::CLOCK_JUMP_MIN,
+    URGENT_FANOUT, URGENT_INTERVAL, duplicates::MACHINES_MAX, news::CLOCK_JUMP_MIN,
 };
 use crate::{
     effect::{EffectId, PeerError},
@@ -62,7 +62,7 @@ impl Membership {
 
     /// Sends a new history to all peers that do not have it: at once if some lack a layout, otherwise soon.
     pub(in crate::node) fn broadcast_history(&mut self, now: Now, summary: &HistorySummary) {
-        let behind = self.up_peers().filter(|(_, peer)| peer.digest != Some(summary.digest));
+        let behind = self.gossip_peers().filter(|(_, peer)| peer.digest != Some(summary.digest));
         let (behind, lacks): (BTreeSet<NodeId>, Vec<bool>) =
             behind.map(|(id, peer)| (id, peer.layouts_hash != summary.layouts_hash)).unzip();
         if lacks.contains(&true) {
@@ -135,6 +135,17 @@ impl Membership {
             // One exchange per peer at a time. Its reply starts the next one, if needed.
             return;
         }
+        self.send_gossip_through(link, now, summary, effects);
+    }
+
+    pub(super) fn send_gossip_through(
+        &mut self,
+        link: LinkId,
+        now: Now,
+        summary: &HistorySummary,
+        effects: &mut Effects,
+    ) {
+        let Some(id) = self.peer_of(link) else { return };
         let (gossip, payload) = self.build_gossip(id, now, summary);
         let (reported_missed, progress) = (gossip.missed_write, gossip.info.progress);
         let message = rpc::encode_request(&Request::Gossip(Box::new(gossip)), payload);
@@ -168,11 +179,6 @@ impl Membership {
         let candidates: Vec<NodeId> = candidates.map(|(id, _)| *id).collect();
         let named =
             if introduced { self.sample_peers(candidates, GOSSIP_PEERS_MAX) } else { candidates };
-        let known = |id: NodeId| {
-            let peer = self.peers.get(&id)?;
-            let addresses = peer.addresses.iter().take(GOSSIP_ADDRESSES_MAX).cloned().collect();
-            Some(Known { id, addresses, progress: peer.progress })
-        };
         // Not the recorded level: the peer may have gone back to the release before.
         let protocol = self.links.of_peer(to).map(|(_, link)| link.protocol).min();
         let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
@@ -183,7 +189,19 @@ impl Membership {
         if level < (Item::Field { of: "NodeInfo", name: "n" }).level() {
             (info.notices, info.network) = (Notices::default(), Network::default());
         }
+        let sends = |of, name| level >= Item::Field { of, name }.level();
+        let known = |id: NodeId| {
+            let peer = self.peers.get(&id)?;
+            let addresses = peer.addresses.iter().take(GOSSIP_ADDRESSES_MAX).cloned().collect();
+            // A node that is up tells its name itself.
+            let hostname =
+                peer.hostname.as_ref().filter(|_| !peer.is_admitted && sends("Known", "h"));
+            let hostname = hostname.cloned();
+            Some(Known { id, addresses, progress: peer.progress, hostname, is_forked: false })
+        };
         let gossip = Gossip {
+            process: sends("Gossip", "r").then_some(self.process),
+            duplicates: if sends("Gossip", "d") { self.list_duplicates(to) } else { Vec::new() },
             info,
             clock: now.wall,
             cluster: summary.cluster,
@@ -223,6 +241,10 @@ impl Membership {
             self.reject_foreign_peer(peer, ours, theirs, now);
             return None;
         }
+        self.record_process(link, &gossip, now);
+        if self.refuse_if_duplicate(peer, now) {
+            return None;
+        }
         for dead in self.links.record_boot(link, gossip.info.boot) {
             effects.push(NodeEffect::Close { link: dead });
         }
@@ -233,10 +255,16 @@ impl Membership {
         let local = gossip.info.network.local_addresses.iter().cloned();
         let advertised =
             gossip.info.address.clone().into_iter().chain(guess).chain(local).collect();
+        let progress = gossip.info.progress;
         self.merge_peer(
-            &Known { id: peer, addresses: advertised, progress: gossip.info.progress },
+            &Known { id: peer, addresses: advertised, progress, ..Known::default() },
             now,
         );
+        let hostname = Some(gossip.info.hostname.clone());
+        if std::mem::replace(&mut self.peers.get_mut(&peer)?.hostname, hostname.clone()) != hostname
+        {
+            self.save_by(now.mono);
+        }
         let level = Level::of_protocol(protocol).unwrap_or(gossip.info.level_of_protocol_1());
         let (boot, is_recovering) = (gossip.info.boot, gossip.info.recovering);
         let is_comparing = gossip.info.network.is_comparing;
@@ -244,8 +272,8 @@ impl Membership {
         // Syncs have skipped it while it was recovering, or during a restart that no connection has shown.
         self.needs_sync |=
             before.is_some_and(|info| info.boot != boot || info.recovering && !is_recovering);
-        self.record_level(peer, level);
-        if !self.is_up(peer) {
+        self.record_level(peer, level, now);
+        if level < self.required_level {
             self.refuse_peer(peer, now, effects);
             return None;
         }
@@ -264,6 +292,7 @@ impl Membership {
         }
         (entry.foreign_cluster, entry.digest) = (None, Some(gossip.history_digest));
         entry.layouts_hash = gossip.layouts_hash;
+        entry.own_duplicates = gossip.duplicates.into_iter().take(MACHINES_MAX).collect();
         let has_lost_rows = self.progress.handle_peer_report(gossip.receiver_progress);
         Some(ReceivedGossip { peer, history, has_lost_rows })
     }

@@ -7,12 +7,14 @@
 mod admission;
 mod bootstrap;
 mod dial;
+mod duplicates;
 mod exchange;
 mod lines;
 mod news;
 mod peers_file;
 mod progress;
 mod relay;
+mod sides;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,6 +30,7 @@ use news::Announcement;
 use progress::ProgressCounter;
 use relay::Relays;
 pub use relay::{Meeting, RelayLeg, Ticket};
+pub(super) use sides::{PeerSide, Separation};
 
 use super::{
     Contact, NodeEffect,
@@ -48,6 +51,9 @@ use mews_wire::WireError;
 /// The maximum number of nodes to remember. Clusters have a hundred at most; the limit bounds the memory that a faulty
 /// peer can use.
 pub(super) const PEERS_MAX: usize = 512;
+
+/// The maximum length of a host name to remember (RFC 1035 §2.3.4).
+const HOSTNAME_LEN_MAX: usize = 253;
 
 /// The minimum time between log lines about refused connections.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -125,6 +131,10 @@ pub(super) struct Membership {
     pub(super) peers: BTreeMap<NodeId, PeerState>,
     /// Peers below this level are refused.
     required_level: Level,
+    /// The layouts have a recovery. So a peer may be on another side of a fork, and is admitted only after its gossip.
+    pub(super) has_recovery: bool,
+    /// See [`Gossip::process`](super::gossip::Gossip::process).
+    process: u64,
     bootstrap: Vec<Bootstrap>,
     attempts: BTreeMap<LinkId, DialAttempt>,
     exchanges: BTreeMap<EffectId, GossipExchange>,
@@ -161,6 +171,8 @@ impl Membership {
             announcement: Announcement::default(),
             peers: BTreeMap::new(),
             required_level: Level::OLDEST_PEER,
+            has_recovery: false,
+            process: seed.clone().child().below(u64::MAX),
             bootstrap: Vec::new(),
             attempts: BTreeMap::new(),
             exchanges: BTreeMap::new(),
@@ -179,6 +191,8 @@ impl Membership {
                 let own = known.iter().find(|known| known.id == me);
                 this.progress.restore_count(own.map_or(0, |own| own.progress));
                 known.iter().for_each(|known| this.merge_peer(known, now));
+                let forked = known.iter().filter(|known| known.is_forked);
+                this.record_forked(&forked.map(|known| known.id).collect(), now);
             }
             Err(reason) => log::warn!(
                 "cannot read the peer list: {reason}. Starting with bootstrap_peers only"
@@ -211,10 +225,16 @@ impl Membership {
         for address in known.addresses.iter().take(GOSSIP_ADDRESSES_MAX) {
             has_new_address |= peer.add_address(address);
         }
+        let mut has_news = has_new_address;
+        // What a peer has said itself is newer than what others remember.
+        if peer.hostname.is_none() {
+            peer.hostname = known.hostname.clone().filter(|name| name.len() <= HOSTNAME_LEN_MAX);
+            has_news |= peer.hostname.is_some();
+        }
         if has_new_address && had_no_address {
             // Behind NAT, this peer may be the only way back into the cluster after a restart.
             self.save_by(now.mono);
-        } else if has_new_address {
+        } else if has_news {
             self.save_soon(now);
         }
         self.remember_progress(known.id, known.progress, now);
@@ -229,6 +249,14 @@ impl Membership {
         up.map(|(id, peer)| (*id, peer))
     }
 
+    /// The peers that get gossip: the admitted ones, and those that may be admitted after it.
+    fn gossip_peers(&self) -> impl Iterator<Item = (NodeId, &PeerState)> {
+        let connected = self.peers.iter().filter(|(id, peer)| {
+            peer.foreign_cluster.is_none() && (peer.is_admitted || self.links.is_up(**id))
+        });
+        connected.map(|(id, peer)| (*id, peer))
+    }
+
     /// Whether a peer is connected and admitted.
     pub(super) fn is_up(&self, peer: NodeId) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.is_admitted)
@@ -238,7 +266,8 @@ impl Membership {
     pub(super) fn is_unreachable(&self, peer: NodeId) -> bool {
         let failed =
             |peer: &PeerState| peer.backoff.failures as usize >= peer.addresses.len().max(1);
-        self.peers.get(&peer).is_some_and(failed) || self.explain_refusal(peer).is_some()
+        self.peers.get(&peer).is_some_and(|peer| failed(peer) || peer.is_on_other_side())
+            || self.explain_refusal(peer).is_some()
     }
 
     pub(super) fn link_to(&self, peer: NodeId) -> Option<LinkId> {
@@ -294,7 +323,7 @@ impl Membership {
             (entry.digest, entry.sent_digest, entry.has_peer_list) = (None, None, false);
         }
         if let Some(level) = Level::of_protocol(protocol) {
-            self.record_level(peer, level);
+            self.record_level(peer, level, now);
         }
         self.urgent_peers.insert(peer);
     }
@@ -328,6 +357,7 @@ impl Membership {
             }
             (entry.rtt, entry.clock_skew, entry.clock, entry.pending_gossip) =
                 (None, None, None, None);
+            (entry.side, entry.own_duplicates) = (PeerSide::Unknown, Vec::new());
         }
         if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
             let (lifetime, seed) = (now.mono.since(since), &mut self.seed);
@@ -383,12 +413,13 @@ impl Membership {
             self.handle_link_down(now, link, "timed out");
         }
         self.start_due_dials(now, effects);
-        if self.next_round_at <= now.mono {
+        if self.is_round_due(now) {
             self.next_round_at = now.mono.after(GOSSIP_INTERVAL);
             self.prune_links_and_peers(now, summary, effects);
             self.increment_progress(now);
             self.classify_lines(now.mono);
             self.search_relays(now, summary, effects);
+            self.probe_processes(now, summary, effects);
             let due = self.list_outdated_peers(now, summary);
             for peer in self.sample_peers(due, GOSSIP_FANOUT) {
                 self.send_gossip_to(peer, now, summary, effects);
@@ -400,6 +431,11 @@ impl Membership {
         if self.save_at.is_some_and(|at| at <= now.mono) {
             self.save_peers(effects);
         }
+    }
+
+    /// Whether [`Membership::handle_timeout`] begins a round of gossip now.
+    pub(super) fn is_round_due(&self, now: Now) -> bool {
+        self.next_round_at <= now.mono
     }
 
     /// When [`Membership::handle_timeout`] has something to do.

@@ -19,6 +19,9 @@ use crate::{
 /// Without news, a peer gets the exact figures this often, and its clock is compared.
 const IDLE_GOSSIP_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The interval for peers on another side of a fork. Their histories always differ, so each exchange carries both.
+const FORK_GOSSIP_INTERVAL: Duration = Duration::from_secs(10);
+
 /// A smaller jump of a clock causes no gossip.
 pub(super) const CLOCK_JUMP_MIN: Duration = Duration::from_secs(2);
 
@@ -65,13 +68,19 @@ impl Membership {
             (self.announcement.changed_at, self.announcement.changed_at.after(GOSSIP_TIMEOUT));
         let wanted = if now.mono >= repeat_at { repeat_at } else { changed };
         let is_outdated = |peer: &PeerState| {
+            if peer.is_on_other_side() {
+                return peer
+                    .gossiped_at
+                    .is_none_or(|at| now.mono >= at.after(FORK_GOSSIP_INTERVAL));
+            }
             peer.missed_write
+                || !peer.is_admitted
                 || peer.digest != Some(summary.digest)
                 || peer
                     .gossiped_at
                     .is_none_or(|at| at < wanted || now.mono >= at.after(IDLE_GOSSIP_INTERVAL))
         };
-        self.up_peers().filter(|(_, peer)| is_outdated(peer)).map(|(id, _)| id).collect()
+        self.gossip_peers().filter(|(_, peer)| is_outdated(peer)).map(|(id, _)| id).collect()
     }
 }
 

@@ -1,10 +1,10 @@
-//! The file of peers: their addresses and counters of progress.
+//! The file of peers: their addresses, host names and counters of progress.
 
 use std::time::Duration;
 
 use mews_base::time::{Instant, Now};
 
-use super::Membership;
+use super::{Membership, Separation};
 use crate::{cbor, effect::EffectId, node::gossip::Known};
 
 /// The delay before changed addresses are saved, to save several at once.
@@ -40,13 +40,18 @@ impl Membership {
     }
 
     pub(super) fn encode_peers(&self) -> Vec<u8> {
-        let known = self.peers.iter().filter(|(_, peer)| !peer.addresses.is_empty());
+        let known = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| !peer.addresses.is_empty() || peer.hostname.is_some());
         let known = known.map(|(id, peer)| Known {
             id: *id,
             addresses: peer.addresses.clone(),
             progress: peer.progress,
+            hostname: peer.hostname.clone(),
+            is_forked: peer.separation == Separation::Forked,
         });
-        let me = Known { id: self.me, addresses: Vec::new(), progress: self.progress.count() };
+        let me = Known { id: self.me, progress: self.progress.count(), ..Known::default() };
         let me = Some(me).filter(|me| me.progress > 0);
         cbor::append_encoded(vec![FORMAT], &known.chain(me).collect::<Vec<_>>())
     }

@@ -347,7 +347,11 @@ fn a_dead_node_is_waited_for_until_it_is_skipped() {
 }
 
 /// Applies a layout without these permanently lost hosts.
-fn recover_without(net: &mut Net, at: usize, lost: &[usize]) -> Result<u64, CommandError> {
+pub(super) fn recover_without(
+    net: &mut Net,
+    at: usize,
+    lost: &[usize],
+) -> Result<u64, CommandError> {
     let lost = lost.iter().map(|host| host_id(*host)).collect();
     net.with_node(at, |node, now| {
         let draft = node.history().draft_without(lost).unwrap();
@@ -382,11 +386,10 @@ fn last_of_three_nodes_recovers_without_the_lost_ones() {
         net.with_node(0, |node, now| node.admit(Api::S3, now, request_head()).name()),
         "request"
     );
-    // The others come back after all. They learn that they have no role any more, and serve nobody.
-    net.start(1);
-    net.start(2);
-    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 4));
+    // The others come back after all, one by one. They learn that they have no role any more, and serve nobody.
     for host in [1, 2] {
+        net.start(host);
+        net.run_until(SECOND * 90, |net| use_only_version(net, &[0, host], 4));
         assert_eq!(
             net.with_node(host, |node, now| node.admit(Api::S3, now, request_head()).name()),
             "refusal"

@@ -2,6 +2,8 @@
 #![allow(clippy::wildcard_enum_match_arm)]
 
 mod first_layout;
+mod forks;
+mod identity;
 mod layouts;
 mod levels;
 mod mesh;

@@ -8,6 +8,7 @@
 //! older versions retire. Garage has similar layout trackers; here, a version is readable when all its storage nodes
 //! are synced.
 
+mod fork;
 mod stage;
 mod stored;
 
@@ -16,6 +17,7 @@ use std::{
     sync::Arc,
 };
 
+pub use fork::{Fork, ForkError, Relation, Resolution, Side};
 pub use stage::{ApplyError, Draft, StageError};
 
 use super::{
@@ -357,7 +359,7 @@ impl History {
         versions.copied().max().unwrap_or(0).max(self.oldest_active)
     }
 
-    /// Merges the state of another node.
+    /// Merges the state of another node. [Compare](Self::compare) the two first: the sides of a fork must stay apart.
     pub fn merge(&mut self, other: &Self) -> Result<MergeChanges, ClusterMismatch> {
         match (self.cluster, other.cluster) {
             (Some(ours), Some(theirs)) if ours != theirs => {

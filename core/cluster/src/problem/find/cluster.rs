@@ -45,6 +45,10 @@ fn find_no_quorum(status: &Status, availability: Availability) -> Option<Problem
             let advice = "See `mews worker info sync --node '*'` for the progress.";
             return code::NO_QUORUM.report(Subject::Cluster, seen, advice);
         }
+        if status.fork.is_some() {
+            let seen = format!("This side of the fork has too few nodes to serve {percent} % of the data.");
+            return code::NO_QUORUM.report(Subject::Cluster, seen, "Start its other nodes, or end the fork.");
+        }
         let down = format_ids(&down);
         code::NO_QUORUM.report(
             Subject::Cluster,

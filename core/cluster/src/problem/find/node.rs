@@ -55,7 +55,7 @@ impl CheckedNode<'_> {
 
     fn find_absence(&self) -> Option<Problem> {
         let Self { status, node, name, .. } = self;
-        (self.is_storage && !node.up).then(|| {
+        (self.is_storage && !node.up && !status.is_kept_apart(node)).then(|| {
             let away = node.last_seen.map_or(0, |seen| status.now.wall.0.saturating_sub(seen.0));
             let days = away / 1000 / DAY_SECONDS;
             let seen = match days {
@@ -137,8 +137,10 @@ impl CheckedNode<'_> {
                 "Start it, unless it is permanently lost.",
             ),
         };
-        // Held rows wait for the operator, and have their own problem.
-        (node.unconfirmed_rows == 0)
+        let has_other_problem = node.unconfirmed_rows > 0
+            || status.keeps_spare_copies(node)
+            || status.is_kept_apart(node);
+        (!has_other_problem)
             .then(|| code::NODE_DRAINING.report(Subject::Node, format!("{name} {seen}."), advice))
     }
 

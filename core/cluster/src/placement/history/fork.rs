@@ -1,0 +1,236 @@
+//! Forks: histories that must not be merged, because one has a recovery that the other lacks.
+//!
+//! A recovery calls nodes lost. If they were only cut off, there are two clusters now. [`History::compare`] detects that
+//! before a merge. [`Fork::resolve`] makes the history that ends it: that of one side, with a further recovery that calls
+//! the other side lost. This recovery is *confirmed*: the operator acknowledges it for the lost nodes, as for skipped
+//! ones. So a decision needs no field of its own, and a cluster of any level can store it.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use mews_base::id::NodeId;
+
+use super::{ApplyError, History};
+use crate::placement::{layout::Layout, trackers::Step};
+
+/// How another history stands to this one, by their recoveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// Both have the same recoveries.
+    Same,
+    /// It lacks a recovery of this one.
+    Behind,
+    /// It continues this one with a recovery.
+    Ahead,
+    /// It has a recovery that this one lacks, and lacks a layout or a recovery of this one.
+    Diverged,
+    /// The operator has chosen it, at a later version than this one has.
+    Chosen,
+}
+
+/// Connected nodes that have the same recoveries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Side {
+    /// The newest of their histories.
+    pub history: Arc<History>,
+    pub nodes: BTreeSet<NodeId>,
+}
+
+/// The sides that a node is connected to, its own first. There are at least two.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fork {
+    pub sides: Vec<Side>,
+}
+
+/// The end of a fork, computed but not applied yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Resolution {
+    /// The history of the side that continues, with a new version.
+    pub history: History,
+    /// The nodes that lose their roles, and hand over their rows.
+    pub yielding: BTreeSet<NodeId>,
+}
+
+/// The reason for which a side cannot continue.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ForkError {
+    #[error(
+        "node {0} is down, or has no role on any side; name a running node with a role on the side that continues"
+    )]
+    NoSide(NodeId),
+    #[error("too few nodes would be left on that side: {0}")]
+    Layout(ApplyError),
+    #[error(
+        "the other side is at layout version {0}, too far ahead; apply further layouts on the side that continues, then retry"
+    )]
+    FarAhead(u64),
+}
+
+impl History {
+    /// Whether nodes are lost in a version that is still kept.
+    pub fn has_recovery(&self) -> bool {
+        !self.lost_nodes.is_empty()
+    }
+
+    /// The version of the last recovery that has called `node` lost, even if it has a role again.
+    pub fn lost_since(&self, node: NodeId) -> Option<u64> {
+        self.lost_nodes.get(&node).copied()
+    }
+
+    /// Whether a recovery has called `node` lost, and it has had no role since.
+    pub fn is_left_out(&self, node: NodeId) -> bool {
+        self.lost_since(node).is_some_and(|since| {
+            self.layouts.range(since..).all(|(_, layout)| !layout.roles.contains_key(&node))
+        })
+    }
+
+    /// Whether `node` is [left out](Self::is_left_out), and objects have fewer copies than when it last stored some.
+    pub fn lacks_copies_without(&self, node: NodeId) -> bool {
+        let Some(since) = self.lost_since(node).filter(|_| self.is_left_out(node)) else {
+            return false;
+        };
+        let copies = |layout: &Arc<Layout>| layout.parameters.replication;
+        let earlier = self.layouts.range(..since).map(|(_, layout)| layout);
+        // A node that has joined the other side of a fork is in none of them.
+        let stored = earlier.clone().rfind(|layout| layout.storage.contains(&node));
+        let before = stored.map(copies).or_else(|| earlier.map(copies).max());
+        self.active().map(copies).min() < before
+    }
+
+    /// Whether these nodes can acknowledge writes without the others. A single node does not count, not even with one
+    /// copy of each object.
+    pub fn has_quorum_among(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let stores = |node: &NodeId| self.active().any(|layout| layout.storage.contains(node));
+        let storage: Vec<NodeId> = nodes.iter().copied().filter(stores).collect();
+        storage.len() > 1 && self.is_write_quorum(&storage)
+    }
+
+    /// The nodes that recoveries call lost of which `other` does not know, each with the version of the recovery.
+    pub fn list_losses_unknown_to<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (NodeId, u64)> + 'a {
+        // Of a recovery that is pruned, only the forced version remains.
+        let pruned = other.oldest_kept.min(other.forced_version);
+        let losses = self.lost_nodes.iter().map(|(node, since)| (*node, *since));
+        losses
+            .filter(move |(node, since)| *since > pruned.max(other.lost_since(*node).unwrap_or(0)))
+    }
+
+    /// Whether this history has a recovery or a layout that `other` lacks.
+    pub fn has_diverged_from(&self, other: &Self) -> bool {
+        let is_known = |(version, layout): (&u64, &Arc<Layout>)| {
+            other.layout(*version) == Some(layout) || other.conflicts.contains(version)
+        };
+        self.list_losses_unknown_to(other).next().is_some()
+            || !self.layouts.range(other.oldest_kept..).all(is_known)
+    }
+
+    /// How `theirs` stands to this history, which is that of node `me`.
+    pub fn compare(&self, theirs: &Self, me: NodeId) -> Relation {
+        // A node without a layout is on no side, and a merge refuses another cluster.
+        if self.cluster.is_none() || self.cluster != theirs.cluster {
+            return Relation::Same;
+        }
+        let losses: Vec<(NodeId, u64)> = theirs.list_losses_unknown_to(self).collect();
+        let is_confirmed = |(node, since): &(NodeId, u64)| {
+            *since > self.version() && theirs.trackers.get(Step::Ack, *node) >= *since
+        };
+        // A lost node that has got a role again has also acknowledged the recovery, but only for itself.
+        let is_chosen = match losses.iter().find(|(node, _)| *node == me) {
+            Some(own) => is_confirmed(own),
+            None => losses.iter().any(is_confirmed),
+        };
+        if is_chosen {
+            Relation::Chosen
+        } else if !losses.is_empty() {
+            if self.has_diverged_from(theirs) { Relation::Diverged } else { Relation::Ahead }
+        } else if self.list_losses_unknown_to(theirs).next().is_some() {
+            Relation::Behind
+        } else {
+            Relation::Same
+        }
+    }
+
+    /// Adds a confirmed recovery without these nodes as `version`. The versions before it repeat the newest layout.
+    fn confirm_loss(&mut self, lost: &BTreeSet<NodeId>, version: u64) -> Result<(), ApplyError> {
+        let base = self.current().cloned().ok_or(ApplyError::NothingStaged)?;
+        let layout = if lost.iter().any(|node| base.roles.contains_key(node)) {
+            self.draft_without(lost.iter().copied().collect())?.layout
+        } else {
+            Layout::clone(&base)
+        };
+        for version in base.version + 1..version {
+            self.layouts.insert(version, Arc::new(Layout { version, ..Layout::clone(&base) }));
+        }
+        self.layouts.insert(version, Arc::new(Layout { version, ..layout }));
+        self.forced_version = version;
+        for node in lost {
+            self.lost_nodes.insert(*node, version);
+            self.record_step(Step::Ack, *node, version);
+        }
+        Ok(())
+    }
+}
+
+impl Fork {
+    /// Adds a connected node with this history to its side. The first side is complete already.
+    pub fn add_node(&mut self, node: NodeId, history: &Arc<History>) {
+        let mut others = self.sides.iter_mut().skip(1);
+        match others.find(|side| side.history.compare(history, node) == Relation::Same) {
+            Some(side) => {
+                side.nodes.insert(node);
+                if history.version() > side.history.version() {
+                    side.history = Arc::clone(history);
+                }
+            }
+            None => {
+                let (history, nodes) = (Arc::clone(history), BTreeSet::from([node]));
+                self.sides.push(Side { history, nodes });
+            }
+        }
+    }
+
+    /// Computes the history with which the side of `node` continues. Takes seconds with many nodes and partitions.
+    pub fn resolve(&self, node: NodeId) -> Result<Resolution, ForkError> {
+        let is_connected = |node: &NodeId| self.sides.iter().any(|side| side.nodes.contains(node));
+        // If both sides have yielded at the same moment, each has the history in which the other one has roles.
+        let with_role = self.sides.iter().filter(|side| side.history.role(node).is_some());
+        let chosen = with_role.min_by_key(|side| !side.nodes.contains(&node));
+        let chosen = chosen.filter(|_| is_connected(&node)).ok_or(ForkError::NoSide(node))?;
+        let mut history = History::clone(&chosen.history);
+        let staying = history.members();
+        let mut yielding = BTreeSet::new();
+        for side in self.sides.iter().filter(|side| *side != chosen) {
+            let members = side.history.members();
+            let losses = side.history.list_losses_unknown_to(&chosen.history);
+            let recovery = losses.map(|(_, since)| since).min().unwrap_or(u64::MAX);
+            let is_on_side = |node: &NodeId| {
+                let has_followed = side.history.trackers.get(Step::Ack, *node) >= recovery;
+                side.nodes.contains(node) || (has_followed && !is_connected(node))
+            };
+            yielding.extend(members.union(&side.nodes).filter(|node| {
+                !staying.contains(node) || (members.contains(node) && is_on_side(node))
+            }));
+            // The other side may have stored rows of a higher level.
+            history.raise_required_level(side.history.required_level);
+            history.raise_level(side.history.level);
+        }
+        // Gateways have no objects to hand over, so they keep their roles. But a recovery needs a lost node.
+        let is_gateway =
+            |node: &NodeId| history.role(*node).is_some_and(|it| it.capacity.is_none());
+        if !yielding.iter().all(is_gateway) {
+            yielding.retain(|node| !is_gateway(node));
+        }
+        // No node may go back to a lower version: its database records what it has done for each.
+        let newest = self.sides.iter().map(|side| side.history.version()).max().unwrap_or(0);
+        if newest - history.version() > REPEATED_LAYOUTS_MAX {
+            return Err(ForkError::FarAhead(newest));
+        }
+        history.confirm_loss(&yielding, newest + 1).map_err(ForkError::Layout)?;
+        history.check().map_err(|_| ForkError::FarAhead(newest))?;
+        Ok(Resolution { history, yielding })
+    }
+}
+
+/// The maximum number of versions that only close the gap to the other side. A history must fit into a message.
+const REPEATED_LAYOUTS_MAX: u64 = 20;
