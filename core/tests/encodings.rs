@@ -501,10 +501,13 @@ fn check_block_rows(samples: &mut EncodingSamples) {
     let owned = BlockRefRow::Live { owner: Some(Position(0x1234)) };
     check_row(samples, Table::BlockRef, "block_ref.live.owner", &owned);
     check_row(samples, Table::BlockRef, "block_ref.dropped", &BlockRefRow::Dropped);
-    let counted = BlockCountRow { refs: 3, unreferenced_at: None };
+    let counted = BlockCountRow { refs: 3, ..BlockCountRow::default() };
     check_row(samples, Table::BlockCount, "block_count", &counted);
-    let dropped = BlockCountRow { refs: 0, unreferenced_at: Some(Timestamp(1_700_000_000_000)) };
+    let dropped =
+        BlockCountRow { refs: 0, unreferenced_at: Some(Timestamp(1_700_000_000_000)), ..counted };
     check_row(samples, Table::BlockCount, "block_count.dropped", &dropped);
+    let held = BlockCountRow { first_epoch: Some(2), last_epoch: Some(4), ..dropped };
+    check_row(samples, Table::BlockCount, "block_count.epochs", &held);
     check_row(samples, Table::Fetch, "fetch", &FetchRow { queued_at: Timestamp(5), writer: None });
     let error = BlockErrorRow {
         errors: 3,

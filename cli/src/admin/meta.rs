@@ -4,11 +4,11 @@ use argh::{ArgsInfo, FromArgs};
 use mews_core::admin::{api::LocalCreateMetadataSnapshotResponse, call::Call};
 
 use super::{Client, Failure, Output, find};
-use crate::page::Page;
+use crate::{page::Page, terminal};
 
 /// Manage the metadata database.
 #[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "meta", example = "  {command_name} snapshot --node '*'")]
+#[argh(subcommand, name = "meta", example = "  {command_name} snapshot --all")]
 pub struct MetaArgs {
     #[argh(subcommand)]
     command: MetaCommand,
@@ -20,20 +20,35 @@ enum MetaCommand {
     Snapshot(MetaSnapshot),
 }
 
-/// Create a snapshot of the metadata database.
+/// Create a snapshot of the metadata database. For three days, it can also undo deletions; in a cluster, that needs one on each node.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "snapshot")]
 struct MetaSnapshot {
-    /// node: a host name, an ID prefix, self, or * for all nodes
-    #[argh(option, default = "String::from(\"self\")")]
-    node: String,
+    /// node: a host name, an ID prefix, self (default), or * for all nodes
+    #[argh(option)]
+    node: Option<String>,
+    /// on all nodes, like --node '*'
+    #[argh(switch)]
+    all: bool,
 }
 
 /// `mews meta`.
 pub fn run_meta(client: &Client, args: MetaArgs) -> Result<Output, Failure> {
     let MetaCommand::Snapshot(args) = args.command;
-    let node = find::node_selector(client, &args.node)?;
+    let node = match (args.node.as_deref(), args.all) {
+        (Some(_), true) => return Err(Failure::usage("use either --all or --node")),
+        (None, true) => "*",
+        (named, false) => named.unwrap_or("self"),
+    };
+    let node = find::node_selector(client, node)?;
     let json = client.post_empty(Call::CreateMetadataSnapshot, &[("node", &node)])?;
+    // The token may lack the status.
+    let is_cluster = || find::fetch_status(client).is_ok_and(|status| status.nodes.len() > 1);
+    if args.node.is_none() && !args.all && is_cluster() {
+        terminal::print_message(
+            "mews: warning: this snapshot covers one node. To undo a deletion, each node needs one: add --all",
+        );
+    }
     Output::per_node(json, |made: LocalCreateMetadataSnapshotResponse| {
         match made.snapshot.as_str() {
             "" => Page::new().line("Created a snapshot."),

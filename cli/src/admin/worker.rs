@@ -3,13 +3,18 @@
 use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
-    api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
-    call::Call,
+use mews_core::{
+    admin::{
+        api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
+        call::Call,
+    },
+    job::variables::Variable,
 };
 
 use super::{
-    Client, Failure, Output, find,
+    Client, Failure, Output,
+    confirm::confirm_or_warn,
+    find,
     value::{format_duration, labelled_row, or_dash, parse_answer},
 };
 use crate::page::{Page, to_row};
@@ -87,6 +92,9 @@ struct WorkerSet {
     /// node: a host name, an ID prefix, self, or * for all nodes
     #[argh(option, default = "String::from(\"self\")")]
     node: String,
+    /// do not ask before snapshots are removed
+    #[argh(switch)]
+    yes: bool,
 }
 
 /// `mews worker`.
@@ -114,13 +122,37 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
             Output::per_node(json, show_variables)
         }
         WorkerCommand::Set(args) => {
+            confirm_removal(client, &args)?;
             let body = api::SetVariableRequest { variable: args.variable, value: args.value };
             let json = find::call_nodes(client, Call::SetWorkerVariable, &args.node, &body)?;
             Output::per_node(json, |set: LocalSetWorkerVariableResponse| {
-                Page::new().line(format!("Set {} to {}.", set.variable, set.value))
+                let page = Page::new().line(format!("Set {} to {}.", set.variable, set.value));
+                let removed = set.removed_snapshots.iter();
+                removed.fold(page, |page, name| page.line(format!("Removed snapshot {name}.")))
             })
         }
     }
+}
+
+/// Asks before a lower number of snapshots removes some. They may be the only way to undo a deletion.
+fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
+    let is_count = args.variable == Variable::SnapshotsKept.name();
+    let Some(kept) = args.value.parse::<u32>().ok().filter(|_| is_count && !args.yes) else {
+        return Ok(());
+    };
+    let body = api::GetVariableRequest { variable: Some(args.variable.clone()) };
+    // A token that may only set variables cannot tell, so it is asked in any case.
+    if let Ok(json) = find::call_nodes(client, Call::GetWorkerVariable, &args.node, &body) {
+        let present: PerNode<BTreeMap<String, String>> = parse_answer(&json)?;
+        let mut values = present.success.values().flat_map(BTreeMap::values);
+        if values.all(|value| value.parse().is_ok_and(|before: u32| before <= kept)) {
+            return Ok(());
+        }
+    }
+    confirm_or_warn(&match kept {
+        0 => "this removes the snapshots of the metadata, also the daily one".to_owned(),
+        _ => format!("this removes all snapshots of the metadata but the newest {kept}"),
+    })
 }
 
 pub(super) type WorkersByNode = PerNode<Vec<WorkerInfoResp>>;

@@ -150,6 +150,17 @@ pub const ADDED: &[(Item<'static>, Level)] = &[
     (Item::Field { of: "Machine", name: "h" }, Level(4)),
     // A fork keeps the level from rising, so its end must work at each. It stores only items of level 2.
     (Item::Call("ContinueClusterLayout"), Level(2)),
+    // Snapshots, in local rows of format 4.
+    (Item::Field { of: "BlockCountRow", name: "f" }, Level(4)),
+    (Item::Field { of: "BlockCountRow", name: "l" }, Level(4)),
+    (Item::Field { of: "HoldRow", name: "f" }, Level(4)),
+    (Item::Field { of: "HoldRow", name: "l" }, Level(4)),
+    (Item::Field { of: "HoldRow", name: "s" }, Level(4)),
+    (Item::Field { of: "OwnSnapshot", name: "c" }, Level(4)),
+    (Item::Field { of: "OwnSnapshot", name: "d" }, Level(4)),
+    (Item::Field { of: "OwnSnapshot", name: "t" }, Level(4)),
+    // The objects that a purge would delete.
+    (Item::Call("PreviewPurgeBlocks"), Level(4)),
     // Local rows of format 3.
     (Item::Field { of: "ClockRow", name: "b" }, Level(3)),
     (Item::Field { of: "ClockRow", name: "d" }, Level(3)),

@@ -30,6 +30,9 @@ impl Instant {
 #[serde(transparent)]
 pub struct Timestamp(pub u64);
 
+/// A stored time may be this far ahead of a clock without being wrong: clocks differ, and are corrected in small steps.
+const CLOCK_SLACK: Duration = Duration::from_secs(15 * 60);
+
 impl Timestamp {
     /// The timestamp `wait` later; saturates.
     pub fn after(self, wait: Duration) -> Self {
@@ -39,6 +42,17 @@ impl Timestamp {
     /// The timestamp `wait` earlier; stops at the epoch.
     pub fn before(self, wait: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)))
+    }
+
+    /// Whether this stored time of a past event is from a clock that was ahead.
+    pub fn is_ahead_of(self, now: Self) -> bool {
+        self > now.after(CLOCK_SLACK)
+    }
+
+    /// Whether to keep waiting for this stored time, which was at most `wait_max` away when it was stored. A time that is
+    /// further away is from a wrong clock, and counts as reached.
+    pub fn is_pending(self, now: Self, wait_max: Duration) -> bool {
+        now < self && !self.is_ahead_of(now.after(wait_max))
     }
 
     pub fn seconds(self) -> u64 {

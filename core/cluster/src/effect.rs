@@ -168,20 +168,40 @@ impl PeerEffect {
     }
 }
 
-/// An operation on snapshots of the metadata. The name of a snapshot is the time at which it was made.
+/// The name of a snapshot of the metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SnapshotId {
+    /// When it was made, by a clock that may have been wrong.
+    pub at: Timestamp,
+    /// Daily snapshots hold no blocks, and have a place and a rotation of their own.
+    pub is_daily: bool,
+}
+
+/// An operation on the snapshots of one kind: the daily ones, or the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotCommand {
-    List,
+    List {
+        is_daily: bool,
+    },
     /// Make a snapshot of the rows as they are now or a little later.
     Take {
-        at: Timestamp,
+        id: SnapshotId,
         /// The pause after each piece, as a multiple of the time that the piece took.
         rest: u32,
     },
     /// Remove a snapshot. Idempotent.
     Remove {
-        at: Timestamp,
+        id: SnapshotId,
     },
+}
+
+impl SnapshotCommand {
+    pub fn is_daily(self) -> bool {
+        match self {
+            Self::List { is_daily } => is_daily,
+            Self::Take { id, .. } | Self::Remove { id } => id.is_daily,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -204,8 +224,8 @@ pub enum Completion {
     /// Answers [`PeerEffect::Holds`], for each block in turn.
     Held(Result<Vec<bool>, PeerError>),
     Chore(Result<ChoreReport, PeerError>),
-    /// The snapshots after the operation, oldest first.
-    Snapshots(Result<Vec<Timestamp>, PeerError>),
+    /// The snapshots of the operation's kind after it.
+    Snapshots(Result<Vec<SnapshotId>, PeerError>),
     Acme(Result<AcmeReport, AcmeError>),
     Control(Result<Report, CommandError>),
     /// JSON, of the answer or of the error.

@@ -23,7 +23,7 @@ use mews_base::{
     id::{Hash, NodeId, RequestId, VersionId},
     metrics::Metrics,
     seed::Seed,
-    time::{Instant, Now, Stamp, Timestamp},
+    time::{Instant, Now, Stamp},
 };
 use mews_http::{
     ResponseHead,
@@ -41,7 +41,7 @@ use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
     effect::{
         ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
-        PulledChunk, ResponseBody, SnapshotCommand,
+        PulledChunk, ResponseBody, SnapshotCommand, SnapshotId,
     },
     node::{
         control::{Command, CommandError, Report},
@@ -218,7 +218,7 @@ impl Cx {
     }
 
     /// See [`LocalEffect::Snapshot`].
-    pub fn snapshot(self, command: SnapshotCommand) -> Wait<Result<Vec<Timestamp>, PeerError>> {
+    pub fn snapshot(self, command: SnapshotCommand) -> Wait<Result<Vec<SnapshotId>, PeerError>> {
         self.issue(Effect::Local(LocalEffect::Snapshot(command)))
     }
 

@@ -413,6 +413,8 @@ fn random_config(rng: &mut Rng) -> Config {
         part_min: 1,
         index_shards: rng.pick(&[1, 4, 16]),
         resharding: None,
+        // The hosts have no place for snapshots.
+        tuning: mews_core::view::Tuning { daily_snapshot: false, ..Default::default() },
         compression: rng.pick(&[None, None, Some(1)]),
         // Longer than a slow client takes for an object.
         block_delay: Duration::from_secs(rng.pick(&[30, 60])),

@@ -12,7 +12,7 @@ use super::{
     value::format_duration,
 };
 use crate::{
-    daemon::plan,
+    daemon::snapshots,
     effect::PeerError,
     job::{
         FetchProgress, Job,
@@ -270,12 +270,15 @@ pub(super) async fn set_variable(
             SetError::Value(reason) => AdminError::invalid(reason),
             SetError::Failed(reason) => AdminError::internal(reason),
         })?;
-    if variable == Variable::SnapshotsKept {
-        snapshot::remove_oldest(cx, view, tuning.snapshots_kept).await?;
+    let removed = snapshot::apply_settings(cx, view, tuning).await?;
+    if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
+        // The job ends its problem, or makes the first daily snapshot.
+        cx.control(Command::Start(Job::Snapshot)).await?;
     }
     Ok(api::LocalSetWorkerVariableResponse {
         variable: variable.name().to_owned(),
         value: request.value,
+        removed_snapshots: removed.into_iter().map(snapshots::format_name).collect(),
     })
 }
 
@@ -287,9 +290,9 @@ pub(super) async fn take_snapshot(
         let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; increase it first";
         return Err(AdminError::invalid(message));
     }
-    match snapshot::take(cx, view).await {
-        Ok(at) => {
-            Ok(api::LocalCreateMetadataSnapshotResponse { snapshot: plan::snapshot_name(at) })
+    match snapshot::take(cx, view, false).await {
+        Ok(id) => {
+            Ok(api::LocalCreateMetadataSnapshotResponse { snapshot: snapshots::format_name(id) })
         }
         Err(PeerError::Busy) => {
             Err(AdminError::conflict("Busy", "another snapshot is in progress"))

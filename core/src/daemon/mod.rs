@@ -15,6 +15,7 @@ pub mod owner;
 pub mod plan;
 pub mod quickstart;
 pub mod setup;
+pub mod snapshots;
 pub mod start;
 pub mod startup;
 pub mod unproven;

@@ -36,7 +36,9 @@ pub enum Variable {
     ScrubInterval,
     /// Damaged and missing blocks that the scrub has found in this pass. Read-only.
     ScrubCorruptions,
-    /// The number of metadata snapshots to keep.
+    /// Whether to keep a daily snapshot of the metadata.
+    DailySnapshot,
+    /// The number of other snapshots to keep.
     SnapshotsKept,
     /// How long after a snapshot the blocks of deleted data are kept, so that the snapshot can be restored completely.
     SnapshotHold,
@@ -49,10 +51,11 @@ pub enum Variable {
 }
 
 impl Variable {
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Pace,
         Self::ScrubInterval,
         Self::ScrubCorruptions,
+        Self::DailySnapshot,
         Self::SnapshotsKept,
         Self::SnapshotHold,
         Self::OrphansMax,
@@ -65,6 +68,7 @@ impl Variable {
             Self::Pace => "pace",
             Self::ScrubInterval => "scrub-interval",
             Self::ScrubCorruptions => "scrub-corruptions_detected",
+            Self::DailySnapshot => "metadata-daily-snapshot",
             Self::SnapshotsKept => "metadata-snapshots-kept",
             Self::SnapshotHold => "metadata-snapshot-hold",
             Self::OrphansMax => "orphans-max-percent",
@@ -89,6 +93,7 @@ impl Variable {
             Self::Pace => tuning.pace.name().to_owned(),
             Self::ScrubInterval => span::format_duration(tuning.scrub_interval),
             Self::ScrubCorruptions => scrub::read_status(cx, view).await?.bad_blocks.to_string(),
+            Self::DailySnapshot => if tuning.daily_snapshot { "on" } else { "off" }.to_owned(),
             Self::SnapshotsKept => tuning.snapshots_kept.to_string(),
             Self::SnapshotHold => span::format_duration(tuning.snapshot_hold),
             Self::OrphansMax => tuning.orphans_max.to_string(),
@@ -119,6 +124,10 @@ impl Variable {
             }
             Self::ScrubInterval => tuning.scrub_interval = time(DAY, 366 * DAY)?,
             Self::ScrubCorruptions => return Err(format!("{name} is read-only")),
+            Self::DailySnapshot if matches!(value, "on" | "off") => {
+                tuning.daily_snapshot = value == "on";
+            }
+            Self::DailySnapshot => return Err(format!("{name} must be on or off")),
             Self::SnapshotsKept => {
                 let kept = value.parse().ok().filter(|kept| *kept <= Self::SNAPSHOTS_KEPT_MAX);
                 let most = Self::SNAPSHOTS_KEPT_MAX;
@@ -251,6 +260,7 @@ mod tests {
             (Variable::Pace, "quick", "idle, normal, fast"),
             (Variable::ScrubInterval, "5min", "from 1d to 366d"),
             (Variable::ScrubInterval, "soon", "such as 30d"),
+            (Variable::DailySnapshot, "false", "on or off"),
             (Variable::SnapshotsKept, "-1", "0 to 1000"),
             (Variable::BackgroundRate, "5", "such as 5Mbit"),
             (Variable::BackgroundRate, "0Mbit", "at least 100kbit"),

@@ -49,6 +49,9 @@ pub const KEY_ID: &str = "MKtest";
 pub const SECRET: &str = "a secret for tests";
 pub const HOST: &str = "s3.example.org";
 
+/// How far a wrong clock is off in tests.
+pub const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
 /// The initial wall time: 2023-11-14T22:13:20Z.
 pub const START: Timestamp = Timestamp(1_700_000_000_000);
 
@@ -61,8 +64,8 @@ pub struct Host {
     /// The disk, and the block store on it.
     pub disk: Arc<MemDisk>,
     pub files: Arc<BlockStore>,
-    /// When the snapshots of the database were made.
-    pub snapshots: Vec<Timestamp>,
+    /// The snapshots of the database, oldest first.
+    pub snapshots: Vec<crate::effect::SnapshotId>,
     pub webhook_events: Vec<String>,
     /// Both clocks; a millisecond passes with every effect.
     pub now: Now,
@@ -88,6 +91,8 @@ pub struct Faults {
     pub load: Option<(usize, PeerError)>,
     /// Why no webhook can be reached, if so.
     pub webhook: Option<String>,
+    /// Why no snapshot can be made, if so.
+    pub snapshot: Option<PeerError>,
     /// There is no memory to read ahead.
     pub no_spare_memory: bool,
 }
@@ -204,6 +209,11 @@ impl Host {
     /// Advances both clocks.
     pub fn elapse(&mut self, time: Duration) {
         self.set_clock(Now { mono: self.now.mono.after(time), wall: self.now.wall.after(time) });
+    }
+
+    /// Sets the wall clock, and leaves the monotonic one.
+    pub fn set_date(&mut self, wall: Timestamp) {
+        self.set_clock(Now { wall, ..self.now });
     }
 
     fn set_clock(&mut self, now: Now) {

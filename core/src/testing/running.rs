@@ -210,13 +210,19 @@ impl RunningTask {
                 Completion::Held(host.files.holds_blocks(&blocks, &is_accepted))
             }
             Effect::Local(LocalEffect::Chore(chore)) => Completion::Chore(host.run_chore(&chore)),
+            Effect::Local(LocalEffect::Snapshot(SnapshotCommand::Take { .. }))
+                if host.faults.snapshot.is_some() =>
+            {
+                Completion::Snapshots(host.faults.snapshot.clone().map_or(Ok(Vec::new()), Err))
+            }
             Effect::Local(LocalEffect::Snapshot(shot)) => {
                 match shot {
-                    SnapshotCommand::List => {}
-                    SnapshotCommand::Take { at, .. } => host.snapshots.push(at),
-                    SnapshotCommand::Remove { at } => host.snapshots.retain(|other| *other != at),
+                    SnapshotCommand::List { .. } => {}
+                    SnapshotCommand::Take { id, .. } => host.snapshots.push(id),
+                    SnapshotCommand::Remove { id } => host.snapshots.retain(|other| *other != id),
                 }
-                Completion::Snapshots(Ok(host.snapshots.clone()))
+                let listed = host.snapshots.iter().filter(|id| id.is_daily == shot.is_daily());
+                Completion::Snapshots(Ok(listed.copied().collect()))
             }
             Effect::Local(LocalEffect::Acme(command)) => {
                 Completion::Acme(host.handle_acme(*command))

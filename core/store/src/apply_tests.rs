@@ -367,7 +367,7 @@ fn invalid_batches_are_errors() {
         merge(
             Table::BlockCount,
             &[0; 32],
-            encode(&BlockCountRow { refs: 1, unreferenced_at: None }),
+            encode(&BlockCountRow { refs: 1, ..BlockCountRow::default() }),
         ),
         merge(Table::Counter, &BUCKET.0, encode(&CounterRow::default())),
         merge(Table::Meta, crate::FORMAT_KEY, b"mine".to_vec()),

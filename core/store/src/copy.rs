@@ -11,6 +11,8 @@ use super::{
         Db, DbSnapshot, FollowedState, Format, OpenError, catch_redb_panic, engine_error,
         table_definition,
     },
+    snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
+    table,
 };
 
 /// Bytes of rows in a commit. It bounds the dirty pages in memory, and the copy pauses after each commit.
@@ -80,6 +82,7 @@ fn mark_as_copy(database: &Database, format: Format) -> Result<(), ::redb::Error
     transaction.set_quick_repair(true);
     format.put_meta(&transaction, COPY_MARKER_KEY, b"1")?;
     format.put_meta(&transaction, JOURNAL_KEY, &NO_JOURNAL)?;
+    format.put_meta(&transaction, OWN_SNAPSHOTS_KEY, &table::encode(&Vec::<OwnSnapshot>::new()))?;
     transaction.commit()?;
     Ok(())
 }

@@ -10,6 +10,7 @@ use super::{
     digest::SHARDED_TABLES,
     is_damaged, kept,
     read::{parse_position, read_count, read_payload, read_sound},
+    snapshots::read_epoch,
     versions::{
         is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
         queue_promotion, version_row_of_loser, version_row_of_replaced,
@@ -461,13 +462,17 @@ pub(super) fn change_refcount(
     let key = key::block_count(block);
     let stored = read_count::<BlockCountRow>(applier.writer, Table::BlockCount, &key)?;
     // A damaged count is unknown until the repair of counters: the block is kept.
-    let Some(counted) = stored.map(|row| row.refs) else { return Ok(u64::MAX) };
+    let Some(stored) = stored else { return Ok(u64::MAX) };
+    let counted = stored.refs;
     let refs = counted.checked_add_signed(delta).ok_or_else(|| StoreError::Damaged {
         table: Table::BlockCount,
         reason: format!("block {block}: {counted} references cannot change by {delta}"),
     })?;
     let unreferenced_at = (refs == 0).then_some(applier.at);
-    let row = BlockCountRow { refs, unreferenced_at };
+    let is_new = stored == BlockCountRow::default();
+    let first_epoch = if is_new { read_epoch(&*applier.writer)? } else { stored.first_epoch };
+    let last_epoch = if refs == 0 { read_epoch(&*applier.writer)? } else { None };
+    let row = BlockCountRow { refs, unreferenced_at, first_epoch, last_epoch };
     applier.writer.put(Table::BlockCount, &key, &table::encode(&row))?;
     if refs == 0 {
         let due = applier.at.after(applier.delays.block);

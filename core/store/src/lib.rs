@@ -33,6 +33,7 @@ pub mod replaced;
 pub mod reserve;
 mod reshard;
 mod serial;
+pub mod snapshots;
 pub mod table;
 mod versions;
 

@@ -73,8 +73,8 @@ const JOB_TIMINGS: [JobTiming; 16] = [
     timing(Job::Offload, MINUTE, MINUTE, MINUTE..seconds(300)),
     // An operator may be waiting for it. An empty run costs two reads.
     timing(Job::Repair, seconds(5), seconds(5), MINUTE..HOUR),
-    // An empty run costs a read.
-    timing(Job::Snapshot, MINUTE, MINUTE, MINUTE..HOUR),
+    // An empty run costs a read. The cluster is degraded until a retry succeeds.
+    timing(Job::Snapshot, MINUTE, MINUTE, MINUTE..seconds(600)),
     // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
     // that has just started is connected to the others.
     timing(Job::Certificates, seconds(5), seconds(10), seconds(5)..MINUTE),
@@ -139,8 +139,7 @@ impl Schedule {
             stall: None,
         };
         let is_needed = |timing: &&JobTiming| {
-            (snapshots.is_some() || timing.job != Job::Snapshot)
-                && (resharding.is_some() || timing.job != Job::Reshard)
+            (resharding.is_some() || timing.job != Job::Reshard)
                 && (config.acme.is_some() || timing.job != Job::Certificates)
         };
         let plans = JOB_TIMINGS.iter().filter(is_needed);

@@ -43,6 +43,9 @@ codes! {
     DISK_UNWRITABLE = "disk-unwritable" Error "A disk is read-only or failing.";
     NO_INODES = "no-inodes" Error "A disk has no free inodes.";
 
+    // Snapshots.
+    SNAPSHOT_FAILING = "snapshot-failing" Error "A node cannot make its daily or configured snapshot of the metadata.";
+
     // Clocks.
     CLOCK_SKEW = "clock-skew" Warning "The clocks of two nodes differ by more than three seconds.";
     CLOCK_JUMP = "clock-jump" Error "The clock of the only storage node has jumped ahead.";

@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use mews_base::time::Timestamp;
 use mews_http::decode::BodyError;
 use mews_store::{
     Answer, Outcome,
@@ -18,7 +17,7 @@ use mews_store::{
 use super::{try_with_context, with_context};
 use crate::{
     acme::{AcmeError, AcmeReport},
-    effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk},
+    effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotId},
     node::control::{CommandError, Report},
 };
 
@@ -47,7 +46,7 @@ completes!(
     Loaded => Result<Payload, PeerError>,
     Held => Result<Vec<bool>, PeerError>,
     Chore => Result<ChoreReport, PeerError>,
-    Snapshots => Result<Vec<Timestamp>, PeerError>,
+    Snapshots => Result<Vec<SnapshotId>, PeerError>,
     Acme => Result<AcmeReport, AcmeError>,
     Control => Result<Report, CommandError>,
     Asked => Result<Result<String, String>, PeerError>,

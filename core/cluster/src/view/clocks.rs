@@ -72,6 +72,25 @@ impl View {
         times[times.len() / 2].max(now.wall)
     }
 
+    /// The present time for a date that begins a delay before a deletion. If this node's clock is behind, that is the time
+    /// of most nodes, or its own last known time: the delay would otherwise end with the correction of the clock.
+    pub fn corrected_time(&self, now: Now) -> Timestamp {
+        let trusted = self.trusted_clock.map(|clock| clock.time_at(now.mono));
+        self.median_time(now).max(trusted.unwrap_or_default())
+    }
+
+    /// Whether to keep waiting for a time in a shared row: [`Timestamp::is_pending`], by [`Self::latest_time`].
+    pub fn is_pending(&self, time: Timestamp, now: Now, wait_max: Duration) -> bool {
+        now.wall < time && !time.is_ahead_of(self.latest_time(now).after(wait_max))
+    }
+
+    /// The time of the fastest clock among the nodes that are up. A date in a shared row that is ahead of it is from a
+    /// clock that was corrected since. Nodes must not overrule any other date, or two of them would do so in turn.
+    pub fn latest_time(&self, now: Now) -> Timestamp {
+        let others = self.peers.keys().filter_map(|node| self.read_clock(*node, now));
+        others.fold(now.wall, Timestamp::max)
+    }
+
     /// Whether the clocks of half of the nodes that are up are still unknown, a moment after a start.
     pub fn lacks_clocks(&self) -> bool {
         let up = || self.peers.values().filter(|peer| peer.up);

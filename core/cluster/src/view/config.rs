@@ -13,7 +13,9 @@ pub struct Tuning {
     pub pace: Pace,
     /// The period in which the scrub checks every block once.
     pub scrub_interval: Duration,
-    /// The number of snapshots of the metadata to keep.
+    /// Whether to keep a daily snapshot of the metadata.
+    pub daily_snapshot: bool,
+    /// The number of other snapshots to keep. With 0, there is no daily one either.
     pub snapshots_kept: u32,
     /// How long after a snapshot the blocks of deleted data stay on disk.
     pub snapshot_hold: Duration,
@@ -32,6 +34,7 @@ impl Default for Tuning {
         Self {
             pace: Pace::Normal,
             scrub_interval: 30 * DAY,
+            daily_snapshot: true,
             snapshots_kept: 2,
             snapshot_hold: 3 * DAY,
             orphans_max: 50,
@@ -134,7 +137,7 @@ pub struct Config {
     pub tombstone_delay: Duration,
     pub consistency: Consistency,
     pub tuning: Tuning,
-    /// The interval between snapshots of the metadata; `None` disables them.
+    /// The interval between automatic snapshots that hold blocks; `None` disables them.
     pub snapshot_interval: Option<Duration>,
     /// The replication factor of a cluster's first layout. Later, each layout has its own.
     pub replication_factor: u16,

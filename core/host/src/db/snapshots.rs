@@ -3,73 +3,139 @@
 use std::{
     fs::{self, File, OpenOptions},
     io,
-    os::unix::fs::OpenOptionsExt,
+    os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    sync::{Mutex, TryLockError},
+    sync::{Mutex, PoisonError, TryLockError},
     thread,
     time::{Duration, Instant},
 };
 
 use mews_core::{
-    block::disk::Disk,
-    daemon::{plan, startup::StartupError},
-    effect::{PeerError, SnapshotCommand},
+    daemon::{
+        plan,
+        setup::Setup,
+        snapshots::{self, DAILY_DIR, Place},
+        startup::StartupError,
+    },
+    effect::{PeerError, SnapshotCommand, SnapshotId},
     store::{
         copy,
         redb::{Db, OpenError},
     },
-    time::Timestamp,
 };
 use redb::backends::FileBackend;
 
 use crate::{
-    disk::{self, StdDisk, if_found},
+    disk::{self, if_found},
     start::store_dir::startup_error,
 };
 
 /// The longest pause between two pieces of a copy.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
+/// The directories of a node's snapshots. None of them need exist.
 #[derive(Debug)]
 pub struct Snapshots {
+    /// For all but the daily ones.
     dir: PathBuf,
+    /// The choices for the daily one.
+    daily_dirs: Vec<PathBuf>,
+    /// Earlier places of the daily one, such as read-only data directories. Only a restore looks there.
+    former_dirs: Vec<PathBuf>,
     database: PathBuf,
-    creation_lock: Mutex<()>,
+    /// Held while a snapshot is made or waits: one for each kind, so that the daily one makes no command fail.
+    request_locks: [Mutex<()>; 2],
+    /// The database records its changes for one copy at a time.
+    copy_lock: Mutex<()>,
 }
 
 impl Snapshots {
-    /// `dir` need not exist.
-    pub fn new(dir: PathBuf, database: PathBuf) -> Self {
-        Self { dir, database, creation_lock: Mutex::new(()) }
+    pub fn new(setup: &Setup) -> Self {
+        let meta = Path::new(&setup.metadata_dir);
+        let configured = setup.snapshots_dir.as_ref().map(PathBuf::from);
+        let in_data_dirs = |is_unused: bool| -> Vec<PathBuf> {
+            let dirs = setup.data_dirs.iter();
+            let dirs = dirs.filter(|dir| (dir.read_only || configured.is_some()) == is_unused);
+            dirs.map(|dir| Path::new(&dir.path).join(DAILY_DIR)).collect()
+        };
+        let (mut daily_dirs, former_dirs) = (in_data_dirs(false), in_data_dirs(true));
+        let dir = configured.unwrap_or_else(|| meta.join(plan::SNAPSHOTS_DIR));
+        if daily_dirs.is_empty() {
+            daily_dirs.push(dir.clone());
+        }
+        Self {
+            dir,
+            daily_dirs,
+            former_dirs,
+            database: meta.join(plan::DATABASE),
+            request_locks: Default::default(),
+            copy_lock: Mutex::new(()),
+        }
     }
 
-    /// Performs a [`LocalEffect::Snapshot`](mews_core::effect::LocalEffect::Snapshot), and returns all snapshots after it.
-    /// Blocks for as long as a copy takes. [`PeerError::Busy`] if a snapshot is being made already.
-    pub fn perform(&self, db: &Db, command: SnapshotCommand) -> Result<Vec<Timestamp>, PeerError> {
+    /// Performs a [`LocalEffect::Snapshot`](mews_core::effect::LocalEffect::Snapshot). Blocks for as long as a copy
+    /// takes. [`PeerError::Busy`] if a snapshot of that kind is being made already.
+    pub fn perform(&self, db: &Db, command: SnapshotCommand) -> Result<Vec<SnapshotId>, PeerError> {
+        let is_daily = command.is_daily();
         match command {
-            SnapshotCommand::List => {}
-            SnapshotCommand::Take { at, rest } => {
-                let _making = match self.creation_lock.try_lock() {
-                    Ok(making) => making,
+            SnapshotCommand::List { .. } => {}
+            SnapshotCommand::Take { id, rest } => {
+                let _requested = match self.request_locks[usize::from(is_daily)].try_lock() {
+                    Ok(requested) => requested,
                     Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
                     Err(TryLockError::WouldBlock) => return Err(PeerError::Busy),
                 };
-                self.take_snapshot(db, &plan::snapshot_name(at), rest)?;
+                let _copying = self.copy_lock.lock().unwrap_or_else(PoisonError::into_inner);
+                self.take_snapshot(db, &snapshots::format_name(id), rest)?;
             }
-            SnapshotCommand::Remove { at } => {
-                let path = self.dir.join(plan::snapshot_name(at));
-                remove_dir_if_exists(&path).map_err(|error| disk_error(&path, &error))?;
+            SnapshotCommand::Remove { id } => {
+                for dir in self.select_dirs(is_daily) {
+                    let path = dir.join(snapshots::format_name(id));
+                    if path.exists() {
+                        remove_dir_if_exists(&path).map_err(|error| disk_error(&path, &error))?;
+                        log::info!("removed metadata snapshot {}", path.display());
+                    }
+                }
             }
         }
-        self.list().map_err(|error| disk_error(&self.dir, &error))
+        let paths = list_paths(self.select_dirs(is_daily));
+        let ids = paths.iter().filter_map(|path| snapshots::parse_name(to_file_name(path)));
+        Ok(ids.filter(|id| id.is_daily == is_daily).collect())
     }
 
-    fn list(&self) -> io::Result<Vec<Timestamp>> {
-        let names = list_names(&self.dir)?;
-        let mut found: Vec<_> =
-            names.iter().filter_map(|name| plan::parse_snapshot_name(name)).collect();
-        found.sort_unstable();
-        Ok(found)
+    fn select_dirs(&self, is_daily: bool) -> &[PathBuf] {
+        if is_daily { &self.daily_dirs } else { std::slice::from_ref(&self.dir) }
+    }
+
+    /// Creates a directory of snapshots, and removes the remains of a crash from it.
+    fn prepare_place(&self, dir: &Path) -> io::Result<Place> {
+        disk::create_dirs(dir)?;
+        remove_dir_if_exists(&dir.join(plan::SNAPSHOT_PARTIAL))?;
+        Ok(Place {
+            dir: dir.display().to_string(),
+            is_other_device: fs::metadata(dir)?.dev() != fs::metadata(&self.database)?.dev(),
+            space: disk::read_space(dir)?.0,
+        })
+    }
+
+    /// The directory for the next snapshot. One that fails is skipped, if there are others.
+    fn choose_dir(&self, is_daily: bool) -> Result<PathBuf, PeerError> {
+        let (mut places, mut failure) = (Vec::new(), None);
+        for dir in self.select_dirs(is_daily) {
+            match self.prepare_place(dir) {
+                Ok(place) => places.push(place),
+                Err(error) => {
+                    log::warn!("cannot use {} for a snapshot: {error}", dir.display());
+                    failure = Some(disk_error(dir, &error));
+                }
+            }
+        }
+        if let Some(error) = failure.filter(|_| places.is_empty()) {
+            return Err(error);
+        }
+        let len = fs::metadata(&self.database).map_err(|e| disk_error(&self.database, &e))?.len();
+        let place = snapshots::choose_place(&places, len, is_daily).map_err(PeerError::Disk)?;
+        Ok(PathBuf::from(&place.dir))
     }
 
     /// Copies the database. After each piece, it pauses `pause_factor` times as long as the piece took.
@@ -79,30 +145,18 @@ impl Snapshots {
         name: &str,
         pause_factor: u32,
     ) -> Result<(), PeerError> {
-        let dir = |error: io::Error| disk_error(&self.dir, &error);
-        disk::create_dirs(&self.dir).map_err(dir)?;
-        let path = self.dir.join(name);
+        let is_daily = snapshots::parse_name(name).is_some_and(|id| id.is_daily);
+        let dir = self.choose_dir(is_daily)?;
         // Not a valid name of a snapshot, so that the remains of a crash are never taken for one.
-        let partial = self.dir.join(plan::SNAPSHOT_PARTIAL);
-        remove_dir_if_exists(&partial).map_err(|error| disk_error(&partial, &error))?;
-        let needed =
-            fs::metadata(&self.database).map_err(|e| disk_error(&self.database, &e))?.len();
-        let space = StdDisk::new(Path::new(".")).space(&self.dir.display().to_string());
-        let space = space.map_err(|error| PeerError::Disk(error.to_string()))?;
-        let spare = space.usable_bytes(None);
-        if spare < needed {
-            let reason = format!(
-                "not enough space for a snapshot in {}: {needed} bytes needed, {spare} available",
-                self.dir.display()
-            );
-            return Err(PeerError::Disk(reason));
-        }
+        let (partial, path) = (dir.join(plan::SNAPSHOT_PARTIAL), dir.join(name));
         disk::create_dirs(&partial).map_err(|error| disk_error(&partial, &error))?;
         let file = partial.join(plan::DATABASE);
-        let made = self.copy_database(db, &file, pause_factor).and_then(|rows| {
+        let private = if is_daily { check_private(&partial) } else { Ok(()) };
+        let copied = private.and_then(|()| self.copy_database(db, &file, pause_factor));
+        let made = copied.and_then(|rows| {
             sync_all(&[&file, &partial]).map_err(|error| disk_error(&file, &error))?;
             fs::rename(&partial, &path).map_err(|error| disk_error(&path, &error))?;
-            sync_all(&[&self.dir]).map_err(dir)?;
+            sync_all(&[&dir]).map_err(|error| disk_error(&dir, &error))?;
             Ok(rows)
         });
         if made.is_err()
@@ -113,6 +167,54 @@ impl Snapshots {
         let rows = made?;
         log::info!("created metadata snapshot {} with {rows} rows", path.display());
         Ok(())
+    }
+
+    /// All databases that can be restored, by name: the snapshots, and those that a restore has set aside.
+    fn list_restorable(&self) -> Vec<PathBuf> {
+        let meta = disk::parent_dir(&self.database).to_owned();
+        let dirs = [&[self.dir.clone(), meta][..], &self.daily_dirs, &self.former_dirs].concat();
+        let mut paths = list_paths(&dirs);
+        paths.retain(|path| {
+            let name = to_file_name(path);
+            snapshots::parse_name(name).is_some()
+                || plan::is_upgrade_snapshot(name)
+                || plan::is_database_backup(name)
+        });
+        paths.sort_by(|a, b| (a.file_name(), a).cmp(&(b.file_name(), b)));
+        paths.dedup();
+        paths
+    }
+
+    /// The database file that an operator has named: the file or the snapshot's directory, by its path or by its name.
+    /// The error lists the names.
+    pub(crate) fn find_database_file(&self, from: &str) -> Result<PathBuf, StartupError> {
+        let known = self.list_restorable();
+        let meta = disk::parent_dir(&self.database);
+        let named = known.iter().filter(|path| to_file_name(path) == from).cloned();
+        let paths = [PathBuf::from(from), self.dir.join(from), meta.join(from)];
+        let mut files =
+            paths.into_iter().chain(named).flat_map(|path| [path.join(plan::DATABASE), path]);
+        files.find(|path| path.is_file()).ok_or_else(|| {
+            let names = self.list_names();
+            let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            let reason = format!("unknown snapshot; available: {names}");
+            StartupError::Snapshot { from: from.to_owned(), reason }
+        })
+    }
+
+    /// The names that a restore accepts, sorted.
+    pub(crate) fn list_names(&self) -> Vec<String> {
+        self.list_restorable().iter().map(|path| to_file_name(path).to_owned()).collect()
+    }
+
+    /// Adds the names of the snapshots to the error of a database that does not open.
+    pub(crate) fn name_in_refusal(&self, error: StartupError) -> StartupError {
+        let is_damaged = matches!(error, StartupError::Database { .. });
+        let names = if is_damaged { self.list_names() } else { Vec::new() };
+        if names.is_empty() {
+            return error;
+        }
+        StartupError::explained(format!("{error} These snapshots exist: {}", names.join(", ")))
     }
 
     fn copy_database(&self, db: &Db, to: &Path, pause_factor: u32) -> Result<u64, PeerError> {
@@ -142,33 +244,32 @@ fn disk_error(path: &Path, error: &io::Error) -> PeerError {
     PeerError::Disk(format!("{}: {error}", path.display()))
 }
 
-/// The names of all databases that can be restored: the snapshots in `dir`, and those that a restore has kept beside
-/// `database`.
-pub(crate) fn list_restorable(dir: &Path, database: &Path) -> io::Result<Vec<String>> {
-    let mut names = list_names(dir)?;
-    names.retain(|name| {
-        plan::parse_snapshot_name(name).is_some() || plan::is_upgrade_snapshot(name)
+/// Fails if the file system has ignored the mode of a new directory, as exFAT and some network shares do.
+fn check_private(dir: &Path) -> Result<(), PeerError> {
+    let mode = fs::metadata(dir).map_err(|error| disk_error(dir, &error))?.mode();
+    if mode & 0o007 == 0 {
+        return Ok(());
+    }
+    Err(PeerError::Disk(format!(
+        "all users can read {}, and a snapshot contains the secrets of access keys",
+        disk::parent_dir(dir).display()
+    )))
+}
+
+/// The entries of directories, which need not exist. One that fails must not hide the snapshots in the others.
+fn list_paths(dirs: &[PathBuf]) -> Vec<PathBuf> {
+    let list = |dir: &PathBuf| -> io::Result<Vec<PathBuf>> {
+        if_found(fs::read_dir(dir))?.into_iter().flatten().map(|entry| Ok(entry?.path())).collect()
+    };
+    let listed = dirs.iter().filter_map(|dir| {
+        list(dir).inspect_err(|error| log::warn!("cannot list {}: {error}", dir.display())).ok()
     });
-    let beside = list_names(disk::parent_dir(database))?;
-    names.extend(beside.into_iter().filter(|name| plan::is_database_backup(name)));
-    Ok(names)
+    listed.flatten().collect()
 }
 
-/// The sorted names in a directory, which need not exist.
-fn list_names(dir: &Path) -> io::Result<Vec<String>> {
-    let entries = if_found(fs::read_dir(dir))?.into_iter().flatten();
-    let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
-    let mut names = names.collect::<io::Result<Vec<String>>>()?;
-    names.sort_unstable();
-    Ok(names)
-}
-
-/// The database file that an operator has named: the file or the snapshot's directory, by its path or by its
-/// [name](list_restorable).
-pub(crate) fn find_database_file(from: &str, dir: &Path, database: &Path) -> Option<PathBuf> {
-    let candidates = [PathBuf::from(from), dir.join(from), disk::parent_dir(database).join(from)];
-    let files = candidates.into_iter().flat_map(|path| [path.join(plan::DATABASE), path]);
-    files.into_iter().find(|path| path.is_file())
+/// Empty if it is not UTF-8, which no name of a snapshot is.
+fn to_file_name(path: &Path) -> &str {
+    path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
 /// Copies the database in `from` to a file beside the one that it will replace. Repairs the copy if it was not closed

@@ -20,6 +20,7 @@ use mews_core::release::Build;
 
 use crate::{
     clock::Clock,
+    db::snapshots::Snapshots,
     start::{
         config::{self, ConfigError},
         logger, machine,
@@ -94,7 +95,8 @@ fn run_command(
         Invocation::UsageError(text) => return Err(Exit::Usage(text)),
     };
     setup.config.commit = commit;
-    run(&setup, &machine::measure_bounds()).map_err(failed)?;
+    let ended = run(&setup, &machine::measure_bounds());
+    ended.map_err(|error| failed(Snapshots::new(&setup).name_in_refusal(error)))?;
     Ok(String::new())
 }
 

@@ -1,10 +1,6 @@
 //! Gathers the facts for the [start](mews_core::daemon::start), and performs its steps. All decisions are in the core.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{fs, path::PathBuf, sync::Arc};
 
 use mews_core::{
     block::{
@@ -30,12 +26,12 @@ use mews_core::{
 };
 
 use crate::{
-    db::{file::DatabaseFile, journal, snapshots},
+    db::{file::DatabaseFile, journal, snapshots::Snapshots},
     disk::{self, if_found, state_files::StateFiles},
     start::{
         data_dirs,
         machine::random_bytes,
-        store_dir::{StoreDir, open_private_file, snapshots_dir, startup_error, working_dir_disk},
+        store_dir::{StoreDir, open_private_file, startup_error, working_dir_disk},
     },
     system,
 };
@@ -131,7 +127,7 @@ impl<'a> Starter<'a> {
             data_dirs: dirs
                 .map(|dir| data_dirs::inspect_data_dir(&dir.path, !has_database))
                 .collect(),
-            snapshots: if has_database { Vec::new() } else { list_snapshots(setup, &database) },
+            snapshots: if has_database { Vec::new() } else { Snapshots::new(setup).list_names() },
         })
     }
 
@@ -189,7 +185,7 @@ impl<'a> Starter<'a> {
                 self.db().compact(len, space.available).map_err(StartupError::explained)?;
             }
             Step::TakeSnapshot(name) => {
-                dir.snapshots(setup).take_snapshot(self.db(), &name, 0).map_err(|error| {
+                Snapshots::new(setup).take_snapshot(self.db(), &name, 0).map_err(|error| {
                     StartupError::explained(messages::no_upgrade_snapshot(&error.to_string()))
                 })?;
             }
@@ -249,13 +245,4 @@ impl<'a> Starter<'a> {
             | OpenError::Disk(_) => StartupError::explained(error),
         })
     }
-}
-
-/// The names are only for messages, so an unreadable directory must not prevent a start.
-fn list_snapshots(setup: &Setup, database: &Path) -> Vec<String> {
-    let dir = snapshots_dir(setup);
-    snapshots::list_restorable(&dir, database).unwrap_or_else(|error| {
-        log::warn!("cannot list the snapshots in {}: {error}", dir.display());
-        Vec::new()
-    })
 }

@@ -204,7 +204,7 @@ impl StoreDir {
         db.set_block_store(Arc::clone(&files));
         let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
         journal::spawn_syncer(&db)?;
-        let snapshots = Arc::new(self.snapshots(setup));
+        let snapshots = Arc::new(Snapshots::new(setup));
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
     }
 
@@ -213,26 +213,12 @@ impl StoreDir {
         StartupError::Database { path, reason: reason.to_string() }
     }
 
-    pub(super) fn snapshots(&self, setup: &Setup) -> Snapshots {
-        Snapshots::new(snapshots_dir(setup), self.meta.join(plan::DATABASE))
-    }
-
     /// Replaces the database by a snapshot, or by a database that an earlier restore has kept. Keeps the current one
     /// beside it. The next start knows that an older database was restored. Creates missing directories, and returns a
     /// report. If there is no sound database of that name, nothing changes.
     pub fn restore(setup: &Setup, from: &str, now: Timestamp) -> Result<String, StartupError> {
-        let (dir, database) =
-            (snapshots_dir(setup), Path::new(&setup.metadata_dir).join(plan::DATABASE));
-        let Some(file) = snapshots::find_database_file(from, &dir, &database) else {
-            let names = snapshots::list_restorable(&dir, &database).map_err(startup_error(&dir))?;
-            let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-            let reason = format!(
-                "unknown snapshot; available in {} and {}: {known}",
-                dir.display(),
-                setup.metadata_dir
-            );
-            return Err(StartupError::Snapshot { from: from.to_owned(), reason });
-        };
+        let database = Path::new(&setup.metadata_dir).join(plan::DATABASE);
+        let file = Snapshots::new(setup).find_database_file(from)?;
         let store_dir = Self::open(setup)?;
         let recovered = Starter::new(&store_dir, setup, RESTORE_CACHE_BYTES)
             .and_then(|mut starter| starter.run(Purpose::Restore, now));
@@ -287,11 +273,6 @@ impl StoreDir {
         }
         Ok(())
     }
-}
-
-pub(super) fn snapshots_dir(setup: &Setup) -> PathBuf {
-    let default = || Path::new(&setup.metadata_dir).join(plan::SNAPSHOTS_DIR);
-    setup.snapshots_dir.as_ref().map_or_else(default, PathBuf::from)
 }
 
 /// Refuses a home directory with foreign contents.

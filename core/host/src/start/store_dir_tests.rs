@@ -11,7 +11,7 @@ use mews_core::{
         plan,
         setup::Setup,
     },
-    effect::SnapshotCommand,
+    effect::{SnapshotCommand, SnapshotId},
     id::{ClusterId, Hash, NodeId},
     node::{Api, StateFile, layouts},
     placement::{history::History, layout::Parameters, trackers::Step},
@@ -188,8 +188,9 @@ fn manually_restored_snapshot_starts_recovery() {
     let member = home.open_ok();
     assert!(!is_recovering(&member), "nothing is wrong");
     let (boot, at) = (member.node.view().boot, Timestamp(1));
-    let taken = member.snapshots.perform(&member.db, SnapshotCommand::Take { at, rest: 0 });
-    assert_eq!(taken, Ok(vec![at]));
+    let id = SnapshotId { at, is_daily: false };
+    let taken = member.snapshots.perform(&member.db, SnapshotCommand::Take { id, rest: 0 });
+    assert_eq!(taken, Ok(vec![id]));
     drop(member);
     let snapshot =
         home.meta(plan::SNAPSHOTS_DIR).join(plan::snapshot_name(at)).join(plan::DATABASE);
@@ -358,6 +359,30 @@ fn restore_keeps_a_journal_that_it_cannot_apply() {
     StoreDir::restore(&home.setup(), "copy", Timestamp(1000)).expect("it is sound");
     home.open_ok();
     assert!(fs::read(home.meta(plan::FOREIGN_JOURNAL)).expect("it is kept") == journal);
+}
+
+#[test]
+fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory() {
+    use std::os::unix::fs::PermissionsExt;
+    let home = TestHome::new("daily");
+    let first = home.open_ok();
+    store_a_block(&first);
+    let id = SnapshotId { at: Timestamp(1), is_daily: true };
+    let taken = first.snapshots.perform(&first.db, SnapshotCommand::Take { id, rest: 0 });
+    assert_eq!(taken, Ok(vec![id]));
+    drop(first);
+    let name = "1970-01-01T00-00-00.001Z-daily";
+    let folder = home.0.join("data/metadata-snapshots").join(name);
+    let mode = |path: &PathBuf| fs::metadata(path).expect("it exists").permissions().mode() & 0o777;
+    assert_eq!((mode(&folder), mode(&folder.join(plan::DATABASE))), (0o700, 0o600));
+    home.open_ok();
+
+    fs::remove_dir_all(home.meta("")).expect("removed");
+    let refusal = home.open().err().expect("the database is lost");
+    assert!(refusal.contains(name), "{refusal}");
+    let report = StoreDir::restore(&home.setup(), name, Timestamp(2)).expect("it is found");
+    assert!(report.contains("A daily snapshot keeps no blocks"), "{report}");
+    home.open_with_data_of(&home, true).expect("it starts as a new node");
 }
 
 /// Without its key, a node gets a new id, and receives no rows before it has a role.

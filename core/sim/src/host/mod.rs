@@ -82,6 +82,8 @@ impl Default for HostOptions {
             part_min: 1,
             index_shards: 4,
             resharding: None,
+            // The hosts have no place for snapshots.
+            tuning: mews_core::view::Tuning { daily_snapshot: false, ..Default::default() },
             // Longer than a slow client takes for an object.
             block_delay: Duration::from_secs(20),
             tombstone_delay: Duration::from_secs(6),

@@ -179,9 +179,14 @@ fn heal_a_node(stress: &mut Stress) -> Result<(), String> {
         let background_rate =
             stress.plan.network.uplink_rate.filter(|_| share > 1).map(|rate| rate / share);
         for host in [0, 1] {
-            stress
-                .cluster
-                .control(host, Command::Tune(Tuning { background_rate, ..Tuning::default() }))?;
+            stress.cluster.control(
+                host,
+                Command::Tune(Tuning {
+                    background_rate,
+                    daily_snapshot: false,
+                    ..Tuning::default()
+                }),
+            )?;
         }
         stress.boot(2)?;
         time_until(stress, "the lag is not shown", |stress| {

@@ -157,6 +157,14 @@ pub struct LocalPurgeBlocksResponse {
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct LocalPreviewPurgeBlocksResponse {
+    // Objects, versions and uploads, as text for operators.
+    pub names: Vec<String>,
+    // Whether the purge would delete others, too.
+    pub more: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LocalConfirmNodeWarningResponse {
     pub message: String,
 }
@@ -203,7 +211,11 @@ pub struct LocalCreateMetadataSnapshotResponse {
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct LocalSetWorkerVariableResponse {
     pub variable: String,
     pub value: String,
+    // Not in Garage's API: the snapshots that the new value has removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_snapshots: Vec<String>,
 }

@@ -130,15 +130,17 @@ pub(super) const TOP_LEVEL: Section = Section {
         ),
         key(
             "metadata_auto_snapshot_interval",
-            Described("no automatic snapshots, only `mews meta snapshot`"),
+            Described("only the daily snapshot, and `mews meta snapshot`"),
             "\"6h\"",
-            "Interval of automatic snapshots of the metadata database, from 10s to 366d. The newest two are kept; to change that, use `mews worker set metadata-snapshots-kept N`.",
+            "Interval of automatic snapshots of the metadata database that keep their blocks for three days, from 10s to 366d. Together with `metadata_snapshots_dir`, they replace the daily snapshot. The newest two are kept; to change that, use `mews worker set metadata-snapshots-kept N`.",
         ),
         key(
             "metadata_snapshots_dir",
-            Described("`snapshots` in `metadata_dir`"),
+            Described(
+                "`snapshots` in `metadata_dir`; for the daily one, `metadata-snapshots` in a data directory",
+            ),
             "\"/mnt/other-disk/mews-snapshots\"",
-            "Directory of the snapshots. Each is as large as the database. Created if missing.",
+            "Directory of all snapshots. Each is as large as the database. Created if missing.",
         ),
         key(
             "data_fsync",

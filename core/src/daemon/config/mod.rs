@@ -187,12 +187,16 @@ fn read_setup(
     list_address_conflicts(&all).for_each(|text| reader.error(text));
     let webhooks = webhooks::read_webhooks(reader, top, &secrets);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
+    let snapshots_dir = read_path(reader, top, "metadata_snapshots_dir");
+    let mut config = read_node_config(reader, top, s3_api, s3_web);
+    // With both options, the operator has chosen the time and the place of automatic snapshots.
+    config.tuning.daily_snapshot = config.snapshot_interval.is_none() || snapshots_dir.is_none();
     Some(Setup {
         quickstart_dir: None,
         metadata_dir: meta.unwrap_or_default(),
         data_dirs: data,
         adopt_data: false,
-        snapshots_dir: read_path(reader, top, "metadata_snapshots_dir"),
+        snapshots_dir,
         data_fsync,
         s3,
         web,
@@ -211,7 +215,7 @@ fn read_setup(
             acme,
             webhooks: names,
             console: console.unwrap_or(true),
-            ..read_node_config(reader, top, s3_api, s3_web)
+            ..config
         },
         quickstart: None,
     })

@@ -14,7 +14,7 @@ use crate::{
     id::{Hash, Position, VersionId},
     job::{
         JobOutcome, commit_local, get_value, parse_position, remove_op, scan_meta,
-        snapshot::SnapshotHold,
+        snapshot::hold::SnapshotHold,
     },
     node::pace::WorkKind,
     quorum::{self, ClaimQuorum},
@@ -158,6 +158,9 @@ async fn check_claim(
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
 /// after a short outage, and a long outage costs few retries.
 pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, longest: Duration) -> Duration {
+    if since.is_ahead_of(now) {
+        return longest;
+    }
     let waited = Duration::from_millis(now.0.saturating_sub(since.0));
     (waited / 2).clamp(BACKOFF_MIN, longest)
 }
@@ -256,8 +259,7 @@ async fn postpone_snapshot_blocks(
     for ((row_key, block), count) in entries.into_iter().zip(counts) {
         let count = count.map(|value| table::decode::<BlockCountRow>(Table::BlockCount, &value));
         // The transaction refuses a row that does not decode.
-        let dropped = count.and_then(Result::ok).and_then(|row| row.unreferenced_at);
-        match hold.held_until(dropped) {
+        match count.and_then(Result::ok).and_then(|count| hold.held_until(&count)) {
             Some(due) => {
                 ops.push(remove_op(Table::Queue, row_key));
                 ops.push(Op::Enqueue { due, job: QueueItem::Reap { block } });

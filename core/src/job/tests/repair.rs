@@ -245,7 +245,7 @@ fn repairs_correct_wrong_counters_and_fingerprints() {
     host.apply_ops(bucket_rows(bucket));
     host.apply_ops(upload_rows(bucket));
     let right = host.store.clone();
-    let count = |refs| table::encode(&BlockCountRow { refs, unreferenced_at: None });
+    let count = |refs| table::encode(&BlockCountRow { refs, ..BlockCountRow::default() });
     for (block, refs) in [(3, 9), (50, 0)] {
         let key = key::block_count(blocks[block].hash());
         host.store.put(Table::BlockCount, &key, &count(refs)).unwrap();

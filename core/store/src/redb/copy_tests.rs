@@ -72,3 +72,17 @@ fn writes_during_a_copy_reuse_the_pages_of_the_database() {
         "{before} pages, {most} after {commits} commits"
     );
 }
+
+#[test]
+fn copy_owns_no_snapshots() {
+    use crate::{
+        snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
+        table,
+    };
+    let (db, copied) = (fill_database(1), TestDisk::default());
+    let own = [OwnSnapshot { at: Timestamp(1), is_daily: true, is_complete: true }];
+    db.set_meta(OWN_SNAPSHOTS_KEY, &table::encode(&own.to_vec())).unwrap();
+    copy_database(&db, copied.clone(), &mut || {}).expect("copied");
+    let value = open_db(&copied).snapshot().unwrap().get(Table::Meta, OWN_SNAPSHOTS_KEY).unwrap();
+    assert_eq!(table::decode::<Vec<OwnSnapshot>>(Table::Meta, &value.unwrap()), Ok(Vec::new()));
+}

@@ -22,6 +22,7 @@ use crate::{
     digest::Fingerprint,
     read::parse_position,
     recount,
+    snapshots::{self, HoldRow},
     table::{
         self, CounterRow,
         access::{AccessKeyRow, AliasRow, BucketRow, SettingRow},
@@ -206,13 +207,15 @@ impl Db {
     ///
     /// After an error, the database cannot be used. Opening it again continues the migration, if that has begun.
     pub fn migrate(&mut self, snapshot: Timestamp) -> Result<(), OpenError> {
+        let epoch = snapshots::read_epoch(&self.snapshot()?)?.unwrap_or(0);
         let transaction = self.begin_durable()?;
         let earlier = std::mem::replace(&mut self.format, Format::CURRENT);
         self.format.write_marker(&transaction)?;
-        let row_key = key::upgrade_snapshot(snapshot);
-        self.format.put_meta(&transaction, &row_key, &table::encode(&()))?;
         // Its rows may be of any cluster: the file may be a restored snapshot.
         self.format.put_meta(&transaction, ORIGIN_KEY, &table::encode(&OriginRow::default()))?;
+        let (row_key, hold) = (key::upgrade_snapshot(snapshot), HoldRow::new(epoch, snapshot));
+        self.format.put_meta(&transaction, &row_key, &table::encode(&hold))?;
+        self.format.put_meta(&transaction, snapshots::EPOCH_KEY, &table::encode(&(epoch + 1)))?;
         if earlier >= Format::WITH_CHECKSUMS {
             transaction.commit()?;
             self.drop_shared_snapshot();

@@ -77,6 +77,12 @@ pub struct BlockCountRow {
     /// When the count reached zero. Missing in rows from before metadata snapshots existed.
     #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
     pub unreferenced_at: Option<Timestamp>,
+    /// The [epoch](crate::snapshots) of the first reference. Missing for epoch 0.
+    #[serde(rename = "f", default, skip_serializing_if = "Option::is_none")]
+    pub first_epoch: Option<u64>,
+    /// The epoch in which the count reached zero. Missing for epoch 0, and while there are references.
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    pub last_epoch: Option<u64>,
 }
 
 /// The value of a row in [`Table::Fetch`](crate::Table::Fetch), keyed by block. Local. Rewritten each time a block is

@@ -61,6 +61,8 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
 
     let database = daemon.dir().join("meta/db.redb");
     fs::write(&database, "not what it was").expect("it can be written");
+    let (is_started, refusal) = daemon.start_second_instance();
+    assert!(!is_started && refusal.contains(&name), "{refusal}");
     let restored = run_to_exit(binary, &restore);
     let text = String::from_utf8_lossy(&restored.stdout).into_owned();
     assert!(restored.status.success() && text.contains("db.redb.before-"), "{restored:?}");

@@ -100,6 +100,8 @@ fn workers_and_repairs_are_controlled(binary: &Path) {
     cli.expect(&["worker", "get", "pace"], "fast");
     cli.expect_err(&["worker", "set", "pace", "breakneck"], 1, "idle, normal, fast");
     cli.expect(&["meta", "snapshot"], "snapshot");
+    cli.expect(&["meta", "snapshot", "--all"], "Created snapshot");
+    cli.expect(&["worker", "set", "metadata-snapshots-kept", "1"], "Removed snapshot 2");
     // Before there is other work that it would wait for.
     cli.expect(&["repair", "uploads", "--node", "*", "--wait"], "Repair complete.");
     for what in ["tables", "blocks", "versions", "block-refs", "counters", "rebalance"] {

@@ -1,0 +1,61 @@
+//! The rows in [`Table::Meta`] about snapshots of the database.
+//!
+//! No clock decides which blocks a snapshot can refer to. The *epoch* is a counter that rises before and after each
+//! snapshot. A block's count has the epochs of its first reference and of the drop of its last one.
+
+use mews_base::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{Snapshot, StoreError, Table, read::read_sound, table::block::BlockCountRow};
+
+/// The key of the epoch, a `u64`. It is missing until the first snapshot that holds blocks.
+pub const EPOCH_KEY: &[u8] = b"snapshot-epoch";
+
+/// The key of the snapshots that this database has made, as a list of [`OwnSnapshot`], oldest first. It may remove only
+/// these. The list of a [copy](crate::copy) is empty: once that is restored, the snapshots on disk are those of a lost
+/// database.
+pub const OWN_SNAPSHOTS_KEY: &[u8] = b"own-snapshots";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnSnapshot {
+    /// The time in its name.
+    #[serde(rename = "t")]
+    pub at: Timestamp,
+    #[serde(rename = "d")]
+    pub is_daily: bool,
+    /// False while it is being made, and after a crash during that.
+    #[serde(rename = "c")]
+    pub is_complete: bool,
+}
+
+/// The value of the row at [`key::snapshot`](crate::table::key::snapshot): a snapshot's hold on blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HoldRow {
+    /// The epoch in which the copy began.
+    #[serde(rename = "f")]
+    pub first_epoch: u64,
+    /// The epoch in which it ended. It is the same, unless another snapshot was requested meanwhile.
+    #[serde(rename = "l")]
+    pub last_epoch: u64,
+    /// The start of the hold. Unlike the name of the snapshot, it is corrected if the clock was wrong.
+    #[serde(rename = "s")]
+    pub since: Timestamp,
+}
+
+impl HoldRow {
+    pub fn new(epoch: u64, since: Timestamp) -> Self {
+        Self { first_epoch: epoch, last_epoch: epoch, since }
+    }
+
+    /// Whether the block may have had a reference while the snapshot was made, and has none now.
+    pub fn covers(self, count: &BlockCountRow) -> bool {
+        count.unreferenced_at.is_some()
+            && count.first_epoch.unwrap_or(0) <= self.last_epoch
+            && self.first_epoch <= count.last_epoch.unwrap_or(0)
+    }
+}
+
+/// `None` for epoch 0, and if the row is damaged.
+pub(crate) fn read_epoch(rows: &dyn Snapshot) -> Result<Option<u64>, StoreError> {
+    read_sound(rows, Table::Meta, EPOCH_KEY)
+}
