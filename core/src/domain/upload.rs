@@ -218,7 +218,9 @@ pub(crate) async fn abort_older(
     while let Some(begin) = from {
         let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
         from = next;
-        for upload in uploads.iter().filter(|upload| upload.id.stamp().wall() <= before) {
+        // An age of zero also covers uploads that a wrong clock has dated in the future.
+        let is_old = |upload: &&Upload| age.is_zero() || upload.id.stamp().wall() <= before;
+        for upload in uploads.iter().filter(is_old) {
             aborted += u64::from(upload.close(cx, view).await?);
         }
     }

@@ -36,7 +36,7 @@ use crate::{
     store::Table,
     table::access::SettingRow,
     task::{Cx, Reason},
-    time::Timestamp,
+    time::{Now, Timestamp},
     view::View,
     web::site,
 };
@@ -156,13 +156,16 @@ struct OrderBudget<'a> {
 impl<'a> OrderBudget<'a> {
     fn new(inventory: &'a Inventory<'_>, now: Timestamp) -> Self {
         let (mut this_hour, mut this_week) = (0, BTreeMap::new());
+        let is_recent = |at: Timestamp, span: Duration| {
+            at.after(span) > now && !at.is_ahead_of(inventory.latest_time)
+        };
         for (name, state) in
             inventory.domains.iter().filter(|(name, _)| !inventory.is_configured(name))
         {
-            this_hour += usize::from(state.order.began.after(HOUR) > now);
+            this_hour += usize::from(is_recent(state.order.began, HOUR));
             let own = state.certificate.as_ref().filter(|found| !inventory.is_foreign(found));
             let issuance = own.and_then(|found| found.issuance.as_ref());
-            if issuance.is_some_and(|issuance| issuance.first_obtained.after(WEEK) > now) {
+            if issuance.is_some_and(|issuance| is_recent(issuance.first_obtained, WEEK)) {
                 *this_week.entry(find_base_domain(name)).or_default() += 1;
             }
         }
@@ -200,7 +203,8 @@ async fn list_due_domains<'a>(
     let now = cx.now().wall;
     let is_due = |(_, state): &(&String, &DomainState)| {
         now >= inventory.renewal_time(state)
-            && (now >= inventory.next_attempt(&state.order) || is_claimed(view, &state.order, now))
+            && (now >= inventory.next_attempt(&state.order)
+                || is_claimed(view, &state.order, cx.now()))
     };
     let (mut due, others): (Vec<_>, Vec<_>) = inventory
         .domains
@@ -360,9 +364,10 @@ fn record_failure(
 }
 
 /// Whether another node that is up has claimed the order.
-fn is_claimed(view: &View, state: &OrderState, now: Timestamp) -> bool {
+fn is_claimed(view: &View, state: &OrderState, now: Now) -> bool {
     let mut up = view.peers.iter().filter(|(_, peer)| peer.up);
-    up.any(|(node, _)| state.is_claimed_by(*node, now))
+    !state.began.is_ahead_of(view.latest_time(now))
+        && up.any(|(node, _)| state.is_claimed_by(*node, now.wall))
 }
 
 /// Claims the order of a certificate. `None` if another node that is up has claimed it, or has just failed.
@@ -377,7 +382,7 @@ async fn claim_order(
     let (order, now) = (row_key(ACME_ORDER_KEY_PREFIX, name), cx.now().wall);
     let row = edit_setting(cx, view, &order, |row| {
         let state = parse_row::<OrderState>(row)?.unwrap_or_default();
-        if !is_claimed(view, &state, now) && now >= inventory.next_attempt(&state) {
+        if !is_claimed(view, &state, cx.now()) && now >= inventory.next_attempt(&state) {
             let state =
                 if inventory.is_order_superseded(&state) { OrderState::default() } else { state };
             let failures = state.failures.saturating_add(1);
@@ -413,7 +418,7 @@ async fn wait_for_peer_order(cx: Cx, view: &View, name: &str) -> Result<(), Peer
             get_value(cx, view, Table::Setting, &row_key(ACME_ORDER_KEY_PREFIX, name)).await?;
         let state = decode_value::<OrderState>(value.as_deref())?.unwrap_or_default();
         let now = cx.now();
-        if !is_claimed(view, &state, now.wall) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
+        if !is_claimed(view, &state, now) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
             return Ok(());
         }
         cx.sleep(CLAIM_RACE_WAIT, Reason("another node orders the certificate")).await;

@@ -207,7 +207,7 @@ impl WebhookQueue<'_> {
         let Self { cx, view, webhook, slice } = self;
         let (queue, mut state) = read_state(cx, view, webhook).await?;
         let now = cx.now().wall;
-        if now < state.next_attempt && state.next_attempt < now.after(RETRY_DELAY_MAX * 2) {
+        if state.next_attempt.is_pending(now, RETRY_DELAY_MAX) {
             return Ok(());
         }
         if queue.dropped > state.logged_drops {
@@ -267,7 +267,7 @@ impl WebhookQueue<'_> {
             };
             let position = parse_position(Table::Event, &event.row_key)?;
             let arrived = event.arrived_at.unwrap_or_default();
-            let age = Duration::from_millis(cx.now().wall.0.saturating_sub(arrived.0));
+            let age = measure_age(arrived, cx.now().wall);
             if age > EVENT_AGE_MAX && view.has_reached(arrived.after(EVENT_AGE_MAX), cx.now()) {
                 expired += 1;
                 ops.push(remove_op(Table::Event, row_key));
@@ -414,6 +414,14 @@ async fn is_on_quorum(cx: Cx, view: &View, event: &EventRow) -> bool {
             false
         }
     }
+}
+
+/// The age of an event. If a wrong clock has dated it in the future, its distance counts instead: with an age of zero, the
+/// first replica's turn would never end.
+fn measure_age(arrived: Timestamp, now: Timestamp) -> Duration {
+    let since =
+        if arrived.is_ahead_of(now) { arrived.0 - now.0 } else { now.0.saturating_sub(arrived.0) };
+    Duration::from_millis(since)
 }
 
 /// Whether it is this node's turn to deliver an event. If so, returns whether it was another one's before.

@@ -232,3 +232,20 @@ fn node_that_missed_notification_rules_writes_no_object_without_event() {
     found.extend(deliver_events(&mut cluster));
     assert!(found.contains(&"k".to_owned()), "{found:?}");
 }
+
+#[test]
+fn replicas_take_turns_for_events_from_a_clock_that_was_ahead() {
+    let mut cluster = cluster_with_webhook();
+    // Only the last node can deliver.
+    cluster.hosts[..2].iter_mut().for_each(|host| host.view_mut().config.webhooks.clear());
+    let right = cluster.now.wall;
+    cluster.elapse(crate::testing::YEAR);
+    (0..10).for_each(|number| put_object(&mut cluster, 2, &format!("k{number}"), "x"));
+    cluster.now.wall = right;
+    let mut delivered = 0;
+    for _ in 0..9 {
+        cluster.elapse(MINUTE / 2);
+        delivered += deliver_events(&mut cluster).len();
+    }
+    assert_eq!(delivered, 10);
+}

@@ -430,3 +430,19 @@ fn reshard_keeps_current_version_consistent_beside_a_run_with_another_quorum() {
         assert_newest_version_is_current(&mut cluster);
     }
 }
+
+#[test]
+fn reshard_finishes_after_a_clock_was_ahead() {
+    let mut cluster = filled_cluster();
+    let right = cluster.now.wall;
+    let (mut job, _) = run_move_until(&mut cluster, in_transit("a"));
+    cluster.elapse(crate::testing::YEAR);
+    job.run(&mut cluster);
+    run_everywhere(&mut cluster);
+    let reshard = bucket_row(&cluster, 0).reshard.expect("a move");
+    assert!(reshard.expiring.1.is_ahead_of(right), "old rows wait for their deletion");
+    cluster.now.wall = right;
+    cluster.elapse(HOUR);
+    cluster.gossip_clocks();
+    finish_move(&mut cluster);
+}

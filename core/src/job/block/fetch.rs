@@ -177,11 +177,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
             let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
             let has_holder_returned =
                 sources::list_unreached(view, block, &row.reason).iter().any(is_up);
-            // A date beyond the maximum delay is from a wrong clock.
-            if row.next_attempt > now
-                && row.next_attempt <= now.after(RETRY_DELAY_MAX)
-                && !has_holder_returned
-            {
+            if row.next_attempt.is_pending(now, RETRY_DELAY_MAX) && !has_holder_returned {
                 continue;
             }
             if has_holder_returned {

@@ -154,8 +154,17 @@ struct ScrubControl {
 
 impl ScrubControl {
     fn is_paused(self, now: Timestamp) -> bool {
-        // A date beyond the longest pause is from a wrong clock.
-        self.paused_until.is_some_and(|until| now < until && until <= now.after(PAUSE_MAX))
+        self.paused_until.is_some_and(|until| until.is_pending(now, PAUSE_MAX))
+    }
+
+    /// Without the commands that a wrong clock has dated in the future. They would restart or cancel each pass until
+    /// then.
+    fn without_misdated(self, now: Timestamp) -> Self {
+        Self {
+            start: self.start.filter(|at| *at <= now),
+            cancel: self.cancel.filter(|at| *at <= now),
+            paused_until: self.paused_until.filter(|at| !at.is_ahead_of(now.after(PAUSE_MAX))),
+        }
     }
 
     /// Whether this pass was cancelled.
@@ -222,7 +231,13 @@ fn time_left(
 }
 
 async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
-    Ok(get_row(cx, view, Table::Meta, CONTROL_KEY).await?.unwrap_or_default())
+    let stored: ScrubControl =
+        get_row(cx, view, Table::Meta, CONTROL_KEY).await?.unwrap_or_default();
+    let control = stored.without_misdated(cx.now().wall);
+    if control != stored {
+        save_meta(cx, view, CONTROL_KEY, &control).await?;
+    }
+    Ok(control)
 }
 
 /// Checks the blocks that are due, for one time slice.

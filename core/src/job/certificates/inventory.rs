@@ -63,6 +63,8 @@ pub struct Inventory<'a> {
     has_other_accounts: bool,
     /// When this node has read its configuration: the origin of its monotonic clock.
     started: Timestamp,
+    /// See [`View::latest_time`].
+    pub latest_time: Timestamp,
 }
 
 impl<'a> Inventory<'a> {
@@ -90,7 +92,8 @@ impl<'a> Inventory<'a> {
         let has_level =
             view.check_level(Item::Field { of: "Certificate", name: "issuance" }).is_ok();
         let started = cx.now().wall.before(cx.now().mono.since(Instant::default()));
-        Ok(Self { authority, domains, has_level, has_other_accounts, started })
+        let latest_time = view.latest_time(cx.now());
+        Ok(Self { authority, domains, has_level, has_other_accounts, started, latest_time })
     }
 
     pub fn is_configured(&self, name: &str) -> bool {
@@ -108,7 +111,9 @@ impl<'a> Inventory<'a> {
     /// Whether a certificate is foreign, and older than this node's configuration. If nodes also replaced newer ones,
     /// those with different authorities would order in turn, for ever.
     pub fn is_superseded(&self, certificate: &CertificateSummary) -> bool {
-        let is_older = |issuance: &Issuance| issuance.obtained < self.started;
+        let is_older = |issuance: &Issuance| {
+            issuance.obtained < self.started || issuance.obtained.is_ahead_of(self.latest_time)
+        };
         self.is_foreign(certificate) && certificate.issuance.as_ref().is_none_or(is_older)
     }
 
@@ -124,10 +129,13 @@ impl<'a> Inventory<'a> {
     }
 
     /// Whether the failures and the delay of an order are those of an earlier authority, by the rule of
-    /// [`Self::is_superseded`].
+    /// [`Self::is_superseded`], or of a clock that was ahead.
     pub fn is_order_superseded(&self, order: &OrderState) -> bool {
-        order.directory.as_ref().is_some_and(|directory| *directory != self.authority.directory)
-            && order.began < self.started
+        let is_foreign = order
+            .directory
+            .as_ref()
+            .is_some_and(|directory| *directory != self.authority.directory);
+        (is_foreign && order.began < self.started) || order.began.is_ahead_of(self.latest_time)
     }
 
     /// The earliest time of the next order for a domain.

@@ -36,7 +36,7 @@ pub(super) async fn check_renewal_info(
         inventory.has_level
             && state.certificate.as_ref().is_some_and(|found| !inventory.is_foreign(found))
             && now < inventory.renewal_time(state)
-            && state.current_plan().is_none_or(|plan| now >= plan.next_check)
+            && state.current_plan().is_none_or(|plan| needs_check(cx, view, plan))
     };
     for (name, _) in inventory.domains.iter().filter(is_due).take(CHECKS_PER_RUN) {
         let Some(certificate) = read_certificate(cx, view, name).await? else { continue };
@@ -65,7 +65,7 @@ pub(super) async fn check_renewal_info(
         }
         let next_check = now.after(wait.clamp(MINUTE, DAY));
         let plan = RenewalPlan { certificate: summary.id, renew_at, next_check };
-        update_plan(cx, view, name, &plan, now).await?;
+        update_plan(cx, view, name, &plan).await?;
         // Each further check could wait for its timeout.
         if answer.is_err() {
             break;
@@ -74,18 +74,17 @@ pub(super) async fn check_renewal_info(
     Ok(())
 }
 
+/// Whether to ask the authority again. An operator's plan stays until its certificate is replaced.
+fn needs_check(cx: Cx, view: &View, plan: &RenewalPlan) -> bool {
+    plan.renew_at != Some(Timestamp(0)) && !view.is_pending(plan.next_check, cx.now(), DAY)
+}
+
 /// Stores the result of a check. A plan that an operator or another node has stored meanwhile stays.
-async fn update_plan(
-    cx: Cx,
-    view: &View,
-    name: &str,
-    plan: &RenewalPlan,
-    now: Timestamp,
-) -> Result<(), PeerError> {
+async fn update_plan(cx: Cx, view: &View, name: &str, plan: &RenewalPlan) -> Result<(), PeerError> {
     let key = row_key(RENEWAL_PREFIX, name);
     let updated = edit_setting(cx, view, &key, |row| {
         let old = parse_row::<RenewalPlan>(row)?.filter(|old| old.certificate == plan.certificate);
-        if old.as_ref().is_none_or(|old| now >= old.next_check) {
+        if old.as_ref().is_none_or(|old| needs_check(cx, view, old)) {
             let renew_at = plan.renew_at.or(old.and_then(|old| old.renew_at));
             row.document.set(to_json(&RenewalPlan { renew_at, ..plan.clone() }), cx.now().wall);
         }
@@ -99,7 +98,10 @@ fn choose_renewal_time(certificate: &CertificateSummary, info: &RenewalInfo) -> 
     let random = u64::from_str_radix(&certificate.id, 16).unwrap_or_default();
     let offset = random.checked_rem(info.end.0.saturating_sub(info.start.0)).unwrap_or_default();
     // A wrong window must neither let the certificate expire, nor cause one order after the other.
-    let earliest = certificate.issuance.as_ref().map_or(Timestamp(0), |it| it.obtained.after(HOUR));
+    let obtained = certificate.issuance.as_ref().map(|issuance| issuance.obtained);
+    // A date after the certificate's life is from a wrong clock.
+    let obtained = obtained.filter(|at| *at < certificate.valid.until);
+    let earliest = obtained.map_or(Timestamp(0), |at| at.after(HOUR));
     Timestamp(info.start.0 + offset).max(earliest).min(certificate.valid.latest_renewal_time())
 }
 
@@ -113,7 +115,7 @@ pub async fn request_renewal(
     let key = row_key(ACME_ORDER_KEY_PREFIX, name);
     let reset = edit_setting(cx, view, &key, |row| {
         let state = parse_row::<OrderState>(row)?.unwrap_or_default();
-        if !is_claimed(view, &state, now) && !state.is_claimed_by(view.node, now) {
+        if !is_claimed(view, &state, cx.now()) && !state.is_claimed_by(view.node, now) {
             let reset = OrderState { began: state.began, ..OrderState::default() };
             row.document.set(to_json(&reset), now);
         }

@@ -19,7 +19,7 @@ use crate::{
     store::Table,
     table::key,
     task::Cx,
-    view::View,
+    view::{CLOCK_JUMP_MAX, View},
 };
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
@@ -50,6 +50,11 @@ pub(crate) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     if repair::read_damage_count(cx, view).await?.is_some() {
         log::warn!("orphans: skipped, because damaged rows may refer to them");
+        return Ok(JobOutcome::Done);
+    }
+    if view.corrected_time(cx.now()) > cx.now().wall.after(CLOCK_JUMP_MAX) {
+        // The date of a file begins its quarantine, which would end with the correction of the clock.
+        log::warn!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }
     let OrphanScan { blocks, orphans, found, expired } = scan_files(cx, view).await?;

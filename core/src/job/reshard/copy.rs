@@ -412,8 +412,8 @@ async fn read_list_page(
 }
 
 /// Whether a slice has been frozen for long, and all its replicas can be asked.
-fn is_stuck(BucketMove { cx, view, reshard, .. }: &BucketMove<'_>) -> bool {
-    let is_old = reshard.frozen_at.after(STALL_TIMEOUT) < cx.now().wall;
+fn is_stuck(mover @ BucketMove { view, reshard, .. }: &BucketMove<'_>) -> bool {
+    let is_old = mover.has_passed(STALL_TIMEOUT, reshard.frozen_at);
     reshard.frozen > reshard.moved && is_old && is_cluster_stable(view)
 }
 

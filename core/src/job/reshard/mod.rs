@@ -71,7 +71,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         // Buckets move one after the other, unless one makes no progress.
         let active =
             row.active_reshard().map(|reshard| reshard.frozen_at.max(reshard.since.wall()));
-        is_moving |= active.is_some_and(|at| cx.now().wall < at.after(STALL_TIMEOUT));
+        is_moving |= active
+            .is_some_and(|at| view.is_pending(at.after(STALL_TIMEOUT), cx.now(), STALL_TIMEOUT));
         let Some(reshard) = row.reshard.clone() else { continue };
         let mut mover = BucketMove { cx, view, config, id, row, reshard: *reshard };
         // One bucket that cannot move does not hold up the others.
@@ -180,7 +181,7 @@ impl BucketMove<'_> {
         let Some(rank) = self.rank() else { return Ok(()) };
         let takeover_delay =
             self.config.interval * 2 * u32::try_from(rank).expect("a few deputies");
-        let is_overdue = self.reshard.frozen_at.after(takeover_delay) <= self.cx.now().wall;
+        let is_overdue = self.has_passed(takeover_delay, self.reshard.frozen_at);
         if self.reshard.frozen > self.reshard.moved && (rank == 0 || is_overdue) {
             self.refresh_from_majority().await?;
             self.transfer_slice(self.reshard.frozen.clone(), self.create_copiers()).await?;
@@ -198,6 +199,11 @@ impl BucketMove<'_> {
             yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
         }
         Ok(())
+    }
+
+    /// Whether `wait` has passed since a time in the bucket's row.
+    fn has_passed(&self, wait: Duration, since: Timestamp) -> bool {
+        !self.view.is_pending(since.after(wait), self.cx.now(), wait)
     }
 
     /// The place of this node among the storage nodes that are up, in an order of the bucket's own. `None` if it is
@@ -378,7 +384,7 @@ impl BucketMove<'_> {
             return self.publish_progress().await.map(|()| false);
         }
         // An absent replica may have rows that the others lack.
-        let is_due = since.after(self.view.config.block_delay * OLD_ROW_DELAY_FACTOR) <= now;
+        let is_due = self.has_passed(self.view.config.block_delay * OLD_ROW_DELAY_FACTOR, since);
         if expiring <= cleaned || !is_due || !is_cluster_stable(self.view) {
             return Ok(false);
         }

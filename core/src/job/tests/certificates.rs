@@ -12,7 +12,7 @@ use crate::{
     http::RequestHead,
     service::Service,
     table::access::{Lww, Website},
-    testing::Req,
+    testing::{Req, START, YEAR},
 };
 
 const DOMAIN: &str = "s3.example.org";
@@ -387,4 +387,42 @@ fn every_node_serves_only_pending_acme_challenges() {
         let (status, text) = ask(path, host);
         assert!(status == 404 && text.contains("NoSuchBucket"), "{status} {text}");
     }
+}
+
+#[test]
+fn order_that_failed_under_a_clock_that_was_ahead_is_repeated_after_its_correction() {
+    let mut host = acme_host();
+    host.authority.order_error = Some(AcmeError::new(AcmeErrorKind::Refused, "expired"));
+    host.set_date(START.after(YEAR));
+    host.run(Job::Certificates);
+    host.authority.order_error = None;
+    host.set_date(START);
+    host.run(Job::Certificates);
+    assert!(stored_chain(&host, DOMAIN).is_some());
+}
+
+#[test]
+fn renewal_checks_continue_after_a_clock_was_ahead() {
+    let mut host = acme_host();
+    host.run(Job::Certificates);
+    host.set_date(START.after(30 * DAY));
+    host.run(Job::Certificates);
+    let checks = host.authority.renewal_checks;
+    host.set_date(START.after(DAY));
+    (0..2).for_each(|_| assert_eq!(host.run(Job::Certificates), JobOutcome::Done));
+    assert_eq!(host.authority.renewal_checks, checks + 1);
+}
+
+#[test]
+fn nodes_with_different_clocks_do_not_repeat_a_failed_order_in_turn() {
+    let mut cluster = acme_cluster();
+    for host in &mut cluster.hosts {
+        host.authority.order_error = Some(AcmeError::new(AcmeErrorKind::Refused, "expired"));
+    }
+    cluster.skew[0] = YEAR.as_millis() as u64;
+    cluster.gossip_clocks();
+    for at in [0, 1, 0, 2, 0] {
+        cluster.run(at, Job::Certificates);
+    }
+    assert_eq!(cluster.hosts.iter().map(count_orders).sum::<usize>(), 1);
 }

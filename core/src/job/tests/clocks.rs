@@ -1,7 +1,10 @@
 //! Jobs that delete by age go by the clocks of a majority.
 
 use super::*;
-use crate::{problem::code, testing::Req};
+use crate::{
+    problem::code,
+    testing::{Req, START, YEAR},
+};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const STALLED: JobOutcome = JobOutcome::Stalled(NO_AGREED_TIME);
@@ -142,4 +145,48 @@ fn clock_confirmation_survives_concurrent_clock_check() {
     host.run_flow(|cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
     while check.step(host) {}
     assert_eq!(read_clock_problem(&mut cluster), None);
+}
+
+#[test]
+fn quarantine_of_orphans_is_not_dated_by_a_clock_that_is_behind() {
+    let mut host = bare_host(1);
+    host.view_mut().trusted_clock = Some(crate::view::PeerClock::new(START, host.now.mono));
+    host.put_data(POSITION, test_id(1), &[test_block(1), test_block(2)]);
+    assert_eq!(host.files.store(&[test_block(3)]), [Ok(())]);
+    let files = host.disk.list_files().len();
+    for date in [START.before(YEAR), START.after(DAY / 2)] {
+        host.set_date(date);
+        assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
+    }
+    assert_eq!(host.disk.list_files().len(), files, "it is set aside for a week");
+}
+
+#[test]
+fn monthly_repairs_continue_after_a_wrong_clock() {
+    for wrong in [START.after(YEAR), START.before(YEAR)] {
+        let mut host = bare_host(2);
+        for date in [wrong, START, START.after(DAY * 31)] {
+            host.set_date(date);
+            assert_eq!(host.run(Job::Repair), JobOutcome::Done);
+        }
+        let value = host.store.get(Table::Meta, b"repaired/tables").unwrap().unwrap();
+        let ended: Timestamp = table::decode(Table::Meta, &value).unwrap();
+        assert!((START.after(DAY * 31)..START.after(DAY * 32)).contains(&ended), "{wrong:?}");
+    }
+}
+
+#[test]
+fn wait_that_began_under_a_clock_that_was_ahead_backs_off() {
+    assert_eq!(gc::queue::backoff_since(START, START.after(YEAR), DAY), DAY);
+}
+
+#[test]
+fn upload_from_a_clock_that_was_ahead_can_be_aborted() {
+    let mut host = Host::new();
+    host.set_date(START.after(YEAR));
+    assert_eq!(host.send(Req::new("POST", "/bucket/open?uploads")).outcome(), "200");
+    host.set_date(START);
+    let id = host.admin("GetBucketInfo?search=bucket", &serde_json::Value::Null).ok()["id"].take();
+    let all = serde_json::json!({ "bucketId": id, "olderThanSecs": 0 });
+    assert_eq!(host.admin("CleanupIncompleteUploads", &all).ok()["uploadsDeleted"], 1);
 }

@@ -127,3 +127,20 @@ fn scrub_can_be_started_paused_resumed_and_cancelled() {
     host.run(Job::Scrub);
     assert!(read_scrub_row(&host).checked > before, "a pause ends by itself");
 }
+
+#[test]
+fn scrub_commands_from_a_clock_that_was_ahead_affect_no_later_pass() {
+    use crate::testing::{START, YEAR};
+    for command in scrub::ScrubRequest::ALL {
+        let mut host = bare_host(6);
+        host.put_data(POSITION, test_id(1), &(0..10).map(test_block).collect::<Vec<_>>());
+        host.set_date(START.after(YEAR));
+        host.run(Job::Scrub);
+        send_command(&mut host, command);
+        host.set_date(START);
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done, "{command:?}");
+        host.elapse(DEFAULT_INTERVAL);
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done, "{command:?}");
+        assert_eq!(read_scrub_row(&host).checked, 10, "{command:?}");
+    }
+}
