@@ -356,9 +356,10 @@ step("settings of a bucket");
 await change("Empty the bucket");
 await dialog.getByRole("textbox").fill(name);
 await button("Empty").click();
-await dialog.getByText("4 versions could not be deleted").waitFor();
+await dialog.getByText("5 versions could not be deleted").waitFor();
 const left = (await request("GET", { versions: "" })).body;
-equal([left.match(/(?<=<Key>)\w+/g), left.includes("<DeleteMarker>")], [["draft", "new", "report", "report"], false]);
+equal(left.match(/(?<=<Key>)\w+/g), ["draft", "draft", "new", "report", "report"]);
+check(/<DeleteMarker><Key>draft</.test(left), "the locked version of a deleted object does not become current");
 await button("Cancel").click();
 step("empty the bucket, except for locked versions");
 

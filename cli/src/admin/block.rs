@@ -10,9 +10,12 @@ use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
     find,
-    value::{format_duration, labelled_row},
+    value::{format_duration, labelled_row, parse_answer},
 };
-use crate::page::{Page, to_row};
+use crate::{
+    page::{Page, to_row},
+    terminal,
+};
 
 /// Manage blocks: list errors, retry, purge.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -67,7 +70,7 @@ pub struct BlockRetry {
     pub node: String,
 }
 
-/// Delete all objects and uploads that refer to lost blocks.
+/// Delete all objects and uploads that refer to lost blocks. Refused if a node may still have one.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "purge")]
 pub struct BlockPurge {
@@ -108,19 +111,42 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
             if args.hashes.is_empty() {
                 return Err(Failure::Usage("missing block hashes".to_owned()));
             }
-            require_confirmation(
-                args.yes,
-                "this deletes every object that refers to one of these blocks",
-            )?;
-            let json = find::call_nodes(
-                client,
-                Call::PurgeBlocks,
-                "self",
-                &api::PurgeRequest(args.hashes),
-            )?;
+            let body = api::PurgeRequest(args.hashes);
+            require_confirmation(args.yes, &describe_purge(client, &body)?)?;
+            let json = find::call_nodes(client, Call::PurgeBlocks, "self", &body)?;
             Output::per_node(json, show_purge_result)
         }
     }
+}
+
+/// Prints the objects that a purge would delete, and returns its effect for the question.
+fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, Failure> {
+    let revival = "In a bucket with versioning, the previous version of such an object becomes the current one";
+    let json = match find::call_nodes(client, Call::PreviewPurgeBlocks, "self", body) {
+        Ok(json) => json,
+        Err(Failure::Failed(reason)) if reason.contains("Nothing was deleted") => {
+            return Err(Failure::Failed(reason));
+        }
+        // The token or the cluster's release may lack this call.
+        Err(Failure::Failed(reason) | Failure::Usage(reason) | Failure::Unconfirmed(reason)) => {
+            terminal::print_message(&format!("mews: warning: cannot list the objects: {reason}"));
+            return Ok(format!(
+                "this deletes every object that refers to one of these blocks. {revival}"
+            ));
+        }
+    };
+    let previews: api::PerNode<api::LocalPreviewPurgeBlocksResponse> = parse_answer(&json)?;
+    let (mut count, mut more) = (0, "");
+    for preview in previews.success.values() {
+        preview.names.iter().for_each(|name| terminal::print_message(&terminal::escape(name)));
+        count += preview.names.len();
+        if preview.more {
+            more = ", and all others that refer to one of these blocks";
+        }
+    }
+    Ok(format!(
+        "this deletes the objects and uploads that are listed above ({count}){more}. {revival}"
+    ))
 }
 
 fn show_block_errors(errors: Vec<BlockErrorResp>) -> Page {

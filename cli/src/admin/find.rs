@@ -86,12 +86,21 @@ pub fn by_full_name<'a>(
 /// A shorter prefix of an ID may be the beginning of a name, or a mistyped one.
 const ID_PREFIX_MIN: usize = 8;
 
-/// As [`by_prefix`], for commands that grant access. An abbreviation needs a confirmation.
+/// The ID of [`by_confirmed_prefix`].
 pub fn resolve_for_grant(
     kind: ItemKind,
     all: &[NamedItem],
     wanted: &str,
 ) -> Result<String, Failure> {
+    Ok(by_confirmed_prefix(kind, all, wanted)?.id.clone())
+}
+
+/// As [`by_prefix`], for commands that grant access or abort uploads. An abbreviation needs a confirmation.
+pub fn by_confirmed_prefix<'a>(
+    kind: ItemKind,
+    all: &'a [NamedItem],
+    wanted: &str,
+) -> Result<&'a NamedItem, Failure> {
     let found = by_prefix(kind, all, wanted)?;
     let is_id =
         found.id == wanted || (wanted.len() >= ID_PREFIX_MIN && has_id_prefix(&found.id, wanted));
@@ -102,7 +111,7 @@ pub fn resolve_for_grant(
             kind.singular
         ))?;
     }
-    Ok(found.id.clone())
+    Ok(found)
 }
 
 pub fn bucket_id_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {

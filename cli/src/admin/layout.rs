@@ -270,10 +270,14 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
     // The operator needs to know before the question whether these nodes may have the only copies.
     let critical = status.problems.iter().filter(|it| it.severity.0 == Severity::Critical.name());
     terminal::print_to_stderr(&critical.fold(Page::new(), |page, it| page.warning(it.text())));
+    let loss = match args.allow_missing_data {
+        true => ", and gives up all objects and changes that only these nodes have",
+        false => "",
+    };
     require_confirmation(
         args.yes,
         &format!(
-            "this stops waiting for {}. If one of these nodes returns, its unfinished writes may be lost. Keep their disks until `mews lost` finds nothing",
+            "this stops waiting for {}{loss}. If one of these nodes returns, its unfinished writes may be lost. Keep their disks until `mews lost` finds nothing",
             client.name_nodes(&down.join(", "))
         ),
     )?;

@@ -118,6 +118,9 @@ impl Preview {
             };
             self.add_work(name, format!("copy {objects}, {bytes}{keys}"));
         }
+        if tally.overwritten.count > 0 {
+            self.add_work(name, format!("replace newer contents of {}", tally.overwritten));
+        }
         if tally.updated.count > 0 {
             self.add_work(name, format!("update tags, locks or ACLs of {}", tally.updated));
         }

@@ -125,6 +125,9 @@ impl KeySyncer<'_> {
             self.record_finding(|tally| tally.newer.add(key));
             return Ok(());
         }
+        if plan.is_newer_in_target && plan.first_missing < source.len() {
+            self.record_finding(|tally| tally.overwritten.add(key));
+        }
         self.count_extra_versions(key, &plan, &target, source.len());
         let current = target.last().filter(|it| !it.listed.is_marker);
         let mut replaced = current.map(|it| it.listed.etag.clone());

@@ -48,6 +48,8 @@ pub struct Tally {
     pub updated: KeySample,
     /// Objects that a client has written in the cluster, later than those of the source.
     pub newer: KeySample,
+    /// Those that `--overwrite` replaces, or would replace.
+    pub overwritten: KeySample,
     /// Objects that a client has written in the cluster during their copy.
     pub written_meanwhile: u64,
     /// Objects that only the cluster has, because a client has written them.

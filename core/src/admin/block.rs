@@ -1,12 +1,17 @@
 //! Calls about blocks: their state, failed fetches, retries, purges.
 
+use std::collections::BTreeSet;
+
 use super::{
     api::{self, BlockRequest, PurgeRequest, RetryRequest},
     error::AdminError,
 };
 use crate::{
     id::Hash,
-    job::block::{inspect, purge},
+    job::block::{
+        inspect,
+        purge::{self, Survival},
+    },
     table::block::BlockErrorRow,
     task::Cx,
     view::View,
@@ -105,15 +110,60 @@ pub(super) async fn retry_fetches(
 /// Blocks per call. For each block, all rows of the shards that refer to it are read.
 pub(super) const PURGE_MAX: usize = 100;
 
-pub(super) async fn purge_blocks(
+/// Bounds the response of a preview: a key has up to 1 KiB.
+const PREVIEW_NAMES_MAX: usize = 500;
+
+/// The blocks of the request. Fails unless all of them are lost for certain.
+async fn check_lost(
     cx: Cx,
     view: &View,
     PurgeRequest(hashes): PurgeRequest,
-) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
+) -> Result<Vec<Hash>, AdminError> {
     if hashes.is_empty() || hashes.len() > PURGE_MAX {
         return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
     }
     let blocks: Vec<Hash> = hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
+    for block in &blocks {
+        let message = match purge::find_survival(cx, view, *block).await {
+            None => continue,
+            Some(Survival::Sound(node)) => format!(
+                "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To fetch it, run `mews block retry-now --all --node '*'`",
+                node.to_string()
+            ),
+            Some(Survival::Unknown(node, error)) => format!(
+                "node {:.16} may have block {block}, and cannot be asked: {error}. Nothing was deleted. Start that node, or replace it if it is gone for good",
+                node.to_string()
+            ),
+        };
+        return Err(AdminError::conflict("BlockNotLost", message));
+    }
+    Ok(blocks)
+}
+
+pub(super) async fn preview_purge(
+    cx: Cx,
+    view: &View,
+    request: PurgeRequest,
+) -> Result<api::LocalPreviewPurgeBlocksResponse, AdminError> {
+    let (mut names, mut more) = (BTreeSet::new(), false);
+    for block in check_lost(cx, view, request).await? {
+        let (counts, found) = purge::preview_purge(cx, view, block).await?;
+        more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
+        names.extend(found.iter().map(ToString::to_string));
+        if names.len() > PREVIEW_NAMES_MAX {
+            more = true;
+            names = names.into_iter().take(PREVIEW_NAMES_MAX).collect();
+        }
+    }
+    Ok(api::LocalPreviewPurgeBlocksResponse { names: names.into_iter().collect(), more })
+}
+
+pub(super) async fn purge_blocks(
+    cx: Cx,
+    view: &View,
+    request: PurgeRequest,
+) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
+    let blocks = check_lost(cx, view, request).await?;
     let (mut objects, mut uploads, mut unknown, mut more) = (0, 0, 0, false);
     for block in &blocks {
         let purged = purge::purge_block(cx, view, *block).await?;

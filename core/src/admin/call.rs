@@ -181,7 +181,9 @@ calls! {
     GetBlockInfo(BlockRequest) -> LocalGetBlockInfoResponse: "Block", Post ("node");
     /// Retry fetching blocks now.
     RetryBlockResync(RetryRequest) -> LocalRetryBlockResyncResponse: "Block", Post ("node");
-    /// Delete all objects and uploads that refer to these blocks.
+    /// List the objects and uploads that `PurgeBlocks` would delete. Not in Garage.
+    PreviewPurgeBlocks(PurgeRequest) -> LocalPreviewPurgeBlocksResponse: "Block", Post ("node");
+    /// Delete all objects and uploads that refer to these blocks, if no node has them.
     PurgeBlocks(PurgeRequest) -> LocalPurgeBlocksResponse: "Block", Post ("node");
     /// List the access keys.
     ListKeys() -> Vec<ListKeysResponseItem>: "Access key", Get ("offset", "limit");

@@ -121,6 +121,7 @@ pub(super) async fn run_locally(
         Call::ListBlockErrors => json!(block::list_errors(cx, view).await?),
         Call::GetBlockInfo => json!(block::get_info(cx, view, parse_body(body)?).await?),
         Call::RetryBlockResync => json!(block::retry_fetches(cx, view, parse_body(body)?).await?),
+        Call::PreviewPurgeBlocks => json!(block::preview_purge(cx, view, parse_body(body)?).await?),
         Call::PurgeBlocks => json!(block::purge_blocks(cx, view, parse_body(body)?).await?),
         _ => return Err(AdminError::internal("this call applies to the whole cluster")),
     })

@@ -181,6 +181,7 @@ async function lifecycle(context, bucket) {
     title: "Add a lifecycle rule",
     action: "Add",
     body: [
+      h("p", {}, "The rule also deletes existing objects and versions that are old enough, within a day. This cannot be undone."),
       field("Prefix", input("prefix"), "Empty: all objects."),
       field("Delete objects after days", input("days", "", whole)),
       field("Delete old versions after days", input("versions", "", whole)),
@@ -219,7 +220,7 @@ function uploads(context, bucket) {
   const open = bucket.unfinishedUploads;
   const clean = () => confirm({
     title: "Abort unfinished uploads",
-    text: "Uploads without activity for a day are aborted, and their parts deleted.",
+    text: "Uploads that began more than a day ago are aborted, even if they still run. Their parts are deleted.",
     action: "Abort uploads",
     submit: async () => {
       const { uploadsDeleted } = await post("CleanupIncompleteUploads", { bucketId: bucket.id, olderThanSecs: 86400 });
@@ -239,7 +240,7 @@ function emptySetting(context, bucket) {
     await post("CleanupIncompleteUploads", { bucketId: bucket.id, olderThanSecs: 0 });
     toast(`The bucket is empty: ${count(await deleteAllVersions(bucket.id, progress), "version")} deleted.`);
   };
-  const text = `All objects are deleted with all their versions, and unfinished uploads are aborted. ${bucket.objectLock ? "Locked versions stay. " : ""}This cannot be undone.`;
+  const text = `All objects are deleted with all their versions, and unfinished uploads are aborted. ${bucket.objectLock ? "Locked versions stay, and so does the current version of their objects. " : ""}This cannot be undone.`;
   const ask = () => confirmWork({ title: `Empty the bucket ${name}`, text, action: "Empty", name, work }).then(() => hasBegun && context.refresh());
   return setting("Empty the bucket", "Deletes all objects, old versions and unfinished uploads.", "Empty", ask);
 }

@@ -47,7 +47,9 @@ function versionTable(bucket, key, all, mayWrite, changed) {
       await s3("DELETE", bucket.id, { key, versionId: version.versionId });
       changed();
     };
-    return confirm({ title: "Delete this version?", text: "This cannot be undone.", action: "Delete", submit });
+    const next = version.isLatest && all[1];
+    const revival = next && !next.isDeleted ? `Clients then get the version of ${time(next.modified)}. ` : "";
+    return confirm({ title: "Delete this version?", text: `${revival}This cannot be undone.`, action: "Delete", submit });
   };
   const small = (label, version, action) => button(label, () => action(version), { class: "small", "aria-label": `${label} the version of ${time(version.modified)}` });
   const save = ({ versionId }) => download(bucket.id, key, { versionId });

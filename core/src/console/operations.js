@@ -57,7 +57,7 @@ async function* expandFolders(bucket, entries, signal) {
   }
 }
 
-/** Deletes objects, or versions if they have a `versionId`. Returns the messages of those that stay. */
+/** Deletes objects, or versions if they have a `versionId`. Returns the keys of those that stay, with the reasons. */
 async function deleteObjects(bucket, objects, signal) {
   // XML cannot represent all control characters.
   const isPlain = ({ key }) => [...key].every((each) => each >= " " && each !== "\ufffe" && each !== "\uffff");
@@ -65,7 +65,7 @@ async function deleteObjects(bucket, objects, signal) {
   for (const { key, versionId } of objects.filter((object) => !isPlain(object))) {
     await s3("DELETE", bucket, { key, versionId }, { signal }).catch((error) => {
       if (error.status !== 403) throw error;
-      problems.push(`${key}: ${error.message}`);
+      problems.push({ key, reason: error.message });
     });
   }
   const plain = objects.filter(isPlain);
@@ -73,22 +73,25 @@ async function deleteObjects(bucket, objects, signal) {
   for (let at = 0; at < plain.length; at += DELETE_MAX) {
     const request = xml("Delete", [...plain.slice(at, at + DELETE_MAX).map(toElement), xml("Quiet", "true")]);
     const { responseXML } = await sendXml("POST", bucket, { delete: "" }, request, { signal });
-    problems.push(...elements(responseXML, "Error").map((error) => `${text(error, "Key")}: ${text(error, "Message")}`));
+    problems.push(...elements(responseXML, "Error").map((error) => ({ key: text(error, "Key"), reason: text(error, "Message") })));
   }
   return problems;
 }
 
-/** Deletes pages of objects, and returns their number. Goes on after a refusal, and fails at the end. */
+/** Deletes pages of objects, and returns their number. Goes on after a refusal, and fails at the end. A key with a refused version keeps its current one. */
 async function deletePages(bucket, pages, noun, { signal, report }) {
   let [deleted, refused, first] = [0, 0, null];
-  for await (const objects of pages) {
+  const refusedKeys = new Set();
+  for await (const listed of pages) {
+    const objects = listed.filter(({ key, isLatest }) => !isLatest || !refusedKeys.has(key));
     const problems = await deleteObjects(bucket, objects, signal);
+    for (const { key } of problems) refusedKeys.add(key);
     deleted += objects.length - problems.length;
-    refused += problems.length;
+    refused += listed.length - objects.length + problems.length;
     first ??= problems[0];
     report(`${count(deleted, noun)} deleted`);
   }
-  if (refused > 0) throw new Error(`${count(refused, noun)} could not be deleted. ${first}`);
+  if (refused > 0) throw new Error(`${count(refused, noun)} could not be deleted. ${first.key}: ${first.reason}`);
   return deleted;
 }
 
@@ -100,17 +103,19 @@ export function deleteEntries(bucket, entries, progress) {
   return deletePages(bucket, listKeys(), "object", progress);
 }
 
+/** The current version of a key is deleted after all its others, so that no refusal or interruption makes an older one current. */
 export function deleteAllVersions(bucket, progress) {
-  async function* listAhead() {
-    // The next page begins at a version of this one, so it is read first.
-    let before = [];
-    for await (const { entries } of listPages(bucket, { versions: true, signal: progress.signal })) {
-      yield before;
-      before = entries;
+  async function* listInOrder() {
+    let waiting = [];
+    for await (const { entries, hasMore } of listPages(bucket, { versions: true, signal: progress.signal })) {
+      const current = [...waiting, ...entries.filter(({ isLatest }) => isLatest)];
+      // The versions of the last key may continue on the next page.
+      waiting = hasMore ? current.splice(-1) : [];
+      yield entries.filter(({ isLatest }) => !isLatest);
+      yield current;
     }
-    yield before;
   }
-  return deletePages(bucket, listAhead(), "version", progress);
+  return deletePages(bucket, listInOrder(), "version", progress);
 }
 
 /** Restores deleted objects, also those in folders, and returns their number. It removes their delete markers, and copies nothing. */
@@ -123,7 +128,7 @@ export async function restoreEntries(bucket, entries, { signal, report }) {
       return newest < 0 ? [] : versions.slice(0, newest);
     });
     const [problem] = await deleteObjects(bucket, markers, signal);
-    if (problem) throw new Error(problem);
+    if (problem) throw new Error(`${problem.key}: ${problem.reason}`);
     restored += markers.filter(({ isLatest }) => isLatest).length;
     report(`${count(restored, "object")} restored`);
   }

@@ -70,7 +70,7 @@ pub struct BucketDelete {
     /// full bucket name, or bucket ID or a unique prefix of it
     #[argh(positional)]
     pub bucket: String,
-    /// first delete all its objects and their versions; object lock still protects them
+    /// first delete all its objects and their versions; refused if object lock protects one
     #[argh(switch)]
     pub force: bool,
     /// skip the confirmation

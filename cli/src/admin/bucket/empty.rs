@@ -1,9 +1,12 @@
 //! Deletes the contents of a bucket, for `mews bucket delete --force`. The admin token authorizes the requests, as those of
 //! the console.
 
+use std::time::SystemTime;
+
 use http_types::Method;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
+use time::{UtcDateTime, format_description::well_known::Rfc3339};
 
 use crate::{
     admin::{Client, Failure, wait::ProgressPrinter},
@@ -31,35 +34,111 @@ struct VersionXml {
     /// URL-encoded.
     key: String,
     version_id: String,
+    is_latest: bool,
 }
 
-/// Deletes all versions and delete markers. Stops at the first page with one that cannot be deleted.
-pub fn delete_contents(client: &Client, bucket_id: &str) -> Result<(), Failure> {
-    let result = delete_pages(client, bucket_id);
+impl VersionXml {
+    fn to_query(&self) -> String {
+        let key = uri_encode(&decode_key(&self.key), false);
+        format!("key={key}&versionId={}", uri_encode(&self.version_id, false))
+    }
+}
+
+/// Deletes all versions and delete markers. With object lock, it first checks that none is locked.
+pub fn delete_contents(
+    client: &Client,
+    bucket_id: &str,
+    has_object_lock: bool,
+) -> Result<(), Failure> {
+    let unlocked = if has_object_lock { check_unlocked(client, bucket_id) } else { Ok(()) };
+    let result = unlocked.and_then(|()| delete_pages(client, bucket_id));
     terminal::clear_status_line();
     result.map_err(|failure| {
         failure.map_reason(|reason| format!("cannot empty the bucket: {reason}"))
     })
 }
 
-fn delete_pages(client: &Client, bucket_id: &str) -> Result<(), Failure> {
-    let (mut markers, mut deleted, mut progress) = (String::new(), 0, ProgressPrinter::new());
-    loop {
-        let query = format!("versions=&encoding-type=url{markers}");
+fn for_each_page(
+    client: &Client,
+    bucket_id: &str,
+    mut visit: impl FnMut(VersionPageXml) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let mut markers = Some(String::new());
+    while let Some(after) = markers {
+        let query = format!("versions=&encoding-type=url{after}");
         let page: VersionPageXml =
             parse_xml(&send_request(client, Method::Get, bucket_id, &query, "")?)?;
-        deleted += page.version.len() + page.delete_marker.len();
-        delete_versions(client, bucket_id, page.version.iter().chain(&page.delete_marker))?;
-        if !page.is_truncated {
-            return Ok(());
-        }
-        progress.print(&format!("Deleted {deleted} objects and versions."));
-        markers = format!(
-            "&key-marker={}&version-id-marker={}",
-            uri_encode(&decode_key(&page.next_key_marker), false),
-            uri_encode(&page.next_version_id_marker, false)
-        );
+        markers = page.is_truncated.then(|| {
+            format!(
+                "&key-marker={}&version-id-marker={}",
+                uri_encode(&decode_key(&page.next_key_marker), false),
+                uri_encode(&page.next_version_id_marker, false)
+            )
+        });
+        visit(page)?;
     }
+    Ok(())
+}
+
+/// Fails at the first locked version. If a lock cannot be read, or is set later, the deletion itself is refused.
+fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
+    let (mut checked, mut progress) = (0, ProgressPrinter::new());
+    for_each_page(client, bucket_id, |page| {
+        for version in &page.version {
+            let read = |setting: &str, element: &str| {
+                let query = format!("{setting}=&{}", version.to_query());
+                let response = client.send_to_bucket(Method::Get, bucket_id, &query, "")?;
+                Ok::<_, Failure>(response.element(element).filter(|_| response.is_success()))
+            };
+            let is_ahead = |date: &String| {
+                UtcDateTime::parse(date, &Rfc3339).is_ok_and(|date| date > SystemTime::now())
+            };
+            let lock = if read("legal-hold", "Status")?.as_deref() == Some("ON") {
+                "a legal hold".to_owned()
+            } else if let Some(date) = read("retention", "RetainUntilDate")?.filter(is_ahead) {
+                format!("a retention until {date}")
+            } else {
+                checked += 1;
+                if checked % 100 == 0 {
+                    progress.print(&format!("Checked the locks of {checked} versions."));
+                }
+                continue;
+            };
+            let (key, id) = (terminal::escape(&decode_key(&version.key)), &version.version_id);
+            return Err(Failure::Failed(format!(
+                "{key}: its version {id} has {lock}. Nothing was deleted"
+            )));
+        }
+        Ok(())
+    })
+}
+
+/// Stops at the first request with a version that cannot be deleted.
+fn delete_pages(client: &Client, bucket_id: &str) -> Result<(), Failure> {
+    let (mut current, mut deleted, mut progress) = (Vec::new(), 0, ProgressPrinter::new());
+    for_each_page(client, bucket_id, |page| {
+        let has_more = page.is_truncated;
+        for versions in order_deletions(page, &mut current) {
+            delete_versions(client, bucket_id, versions.iter())?;
+            deleted += versions.len();
+        }
+        if has_more {
+            progress.print(&format!("Deleted {deleted} objects and versions."));
+        }
+        Ok(())
+    })
+}
+
+/// The two requests for a page. The current version of a key is deleted after all its others, so that no interruption
+/// makes an older one current. `waiting` has the current version of a key that continues on the next page.
+fn order_deletions(page: VersionPageXml, waiting: &mut Vec<VersionXml>) -> [Vec<VersionXml>; 2] {
+    let listed = page.version.into_iter().chain(page.delete_marker);
+    let (mut current, older): (Vec<_>, _) = listed.partition(|version| version.is_latest);
+    current.append(waiting);
+    let continues =
+        |version: &mut VersionXml| page.is_truncated && version.key == page.next_key_marker;
+    waiting.extend(current.extract_if(.., continues));
+    [older, current]
 }
 
 fn delete_versions<'a>(
@@ -68,16 +147,11 @@ fn delete_versions<'a>(
     versions: impl Iterator<Item = &'a VersionXml>,
 ) -> Result<(), Failure> {
     let mut objects = String::new();
-    for VersionXml { key, version_id } in versions {
+    for version @ VersionXml { key, version_id, .. } in versions {
         let key = decode_key(key);
         if key.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}')) {
             // XML cannot carry all of these characters.
-            let query = format!(
-                "key={}&versionId={}",
-                uri_encode(&key, false),
-                uri_encode(version_id, false)
-            );
-            send_request(client, Method::Delete, bucket_id, &query, "")?;
+            send_request(client, Method::Delete, bucket_id, &version.to_query(), "")?;
         } else {
             let key = quick_xml::escape::escape(&key);
             objects +=
@@ -136,4 +210,43 @@ fn parse_xml<T: DeserializeOwned>(response: &HttpResponse) -> Result<T, Failure>
 
 fn decode_key(encoded: &str) -> String {
     percent_decode_str(&encoded.replace('+', " ")).decode_utf8_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each version is its key and a number. Number 9 is the current one.
+    fn build_page(versions: &[&str], next_key: &str) -> VersionPageXml {
+        let to_version = |name: &&str| VersionXml {
+            key: name[..1].to_owned(),
+            version_id: (*name).to_owned(),
+            is_latest: name.ends_with('9'),
+        };
+        VersionPageXml {
+            version: versions.iter().map(to_version).collect(),
+            delete_marker: Vec::new(),
+            is_truncated: !next_key.is_empty(),
+            next_key_marker: next_key.to_owned(),
+            next_version_id_marker: String::new(),
+        }
+    }
+
+    #[test]
+    fn current_version_is_deleted_after_all_older_ones_of_its_key() {
+        let pages = [
+            build_page(&["a9", "a1", "b9", "b3"], "b"),
+            build_page(&["b2"], "b"),
+            build_page(&["b1", "c9"], ""),
+        ];
+        let mut waiting = Vec::new();
+        let requests = pages.into_iter().flat_map(|page| order_deletions(page, &mut waiting));
+        let names = |versions: Vec<VersionXml>| {
+            versions.into_iter().map(|version| version.version_id).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(
+            requests.map(names).collect::<Vec<_>>(),
+            ["a1 b3", "a9", "b2", "", "b1", "c9 b9"]
+        );
+    }
 }

@@ -154,7 +154,8 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         [] => bucket.id.clone(),
         names => names.join(", aliases: "),
     };
-    let mut effect = format!("this permanently deletes the bucket {shown}");
+    let (mut effect, mut has_object_lock) =
+        (format!("this permanently deletes the bucket {shown}"), false);
     if args.force {
         // A mistyped name such as `cafe` may be the beginning of another bucket's ID.
         if !bucket.names.contains(&args.bucket) && args.bucket.len() < shorten_id(&bucket.id).len()
@@ -164,19 +165,25 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
                 args.bucket
             )));
         }
-        let usage = show::format_usage(&fetch_bucket(client, &bucket.id)?);
-        effect = format!("{effect} with all its contents ({usage})");
+        let info = fetch_bucket(client, &bucket.id)?;
+        effect = format!("{effect} with all its contents ({})", show::format_usage(&info));
+        has_object_lock = info.object_lock;
     }
     require_confirmation(args.yes, &effect)?;
-    if args.force {
-        empty::delete_contents(client, &bucket.id)?;
-    }
-    let json = client.post_empty(Call::DeleteBucket, &[("id", &bucket.id)]).map_err(|failure| {
-        failure.map_reason(|reason| match reason.contains("not empty") && !args.force {
-            true => format!("{reason}. To delete them with the bucket, add --force"),
-            false => reason.to_owned(),
-        })
-    })?;
+    let delete = || client.post_empty(Call::DeleteBucket, &[("id", &bucket.id)]);
+    // The first attempt shows every other reason for a refusal, before any object is deleted.
+    let json = match delete() {
+        Err(Failure::Failed(reason)) if reason.contains("not empty") && args.force => {
+            empty::delete_contents(client, &bucket.id, has_object_lock)?;
+            delete()?
+        }
+        Err(Failure::Failed(reason)) if reason.contains("not empty") => {
+            return Err(Failure::Failed(format!(
+                "{reason}. To delete them with the bucket, add --force"
+            )));
+        }
+        other => other?,
+    };
     Ok(Output::with_page(json, Page::new().line(format!("Deleted bucket {shown}."))))
 }
 
@@ -377,7 +384,7 @@ fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Fa
         return Err(Failure::Usage("missing bucket".to_owned()));
     }
     let all = find::list_buckets(client)?;
-    let named = |wanted: &String| find::by_prefix(find::BUCKETS, &all, wanted);
+    let named = |wanted: &String| find::by_confirmed_prefix(find::BUCKETS, &all, wanted);
     let buckets = args.bucket.iter().map(named).collect::<Result<Vec<_>, _>>()?;
     let (mut page, mut answers) = (Page::new(), Map::new());
     for bucket in buckets {

@@ -16,6 +16,8 @@ pub struct LayoutPlan {
     pub version: u64,
     /// The replication factor.
     pub replication: u16,
+    /// Whether that is lower than before.
+    pub has_fewer_copies: bool,
     /// The number of zones over which each partition is spread.
     pub zones: usize,
     pub primary_zone: Option<String>,
@@ -153,6 +155,12 @@ impl std::fmt::Display for LayoutPlan {
                 )?,
             }
         }
+        if self.has_fewer_copies {
+            writeln!(
+                f,
+                "The surplus copies are deleted, and can then no longer replace a damaged one. To check all copies first: mews repair scrub --node '*'"
+            )?;
+        }
         if let Some(zone) = &self.primary_zone {
             writeln!(
                 f,
@@ -279,6 +287,8 @@ pub fn compare_layouts(old: Option<&Layout>, new: &Layout) -> LayoutPlan {
     LayoutPlan {
         version: new.version,
         replication: new.parameters.replication,
+        has_fewer_copies: old
+            .is_some_and(|old| old.parameters.replication > new.parameters.replication),
         zones: solve::zone_redundancy(&new.parameters, zones.len()),
         primary_zone: new.parameters.primary_zone.clone(),
         partitions: new.partitions() as u64,

@@ -3,7 +3,10 @@
 use serde_json::{Value, json};
 
 use super::buckets::get_bucket_id;
-use crate::testing::{Host, KEY_ID, Req, cluster::Cluster};
+use crate::{
+    admin::{call::Call, per_node::run_locally},
+    testing::{Host, KEY_ID, Req, cluster::Cluster},
+};
 
 #[test]
 fn deleting_a_non_empty_bucket_fails_with_its_object_count() {
@@ -80,4 +83,28 @@ fn internal_deletion_alias_is_invisible_to_clients() {
     assert_eq!(info["globalAliases"], json!([]));
     let get = Req::get(&format!("/id%3A{id}/k"));
     assert!(cluster.send(1, get).outcome().starts_with('4'));
+}
+
+#[test]
+fn purge_is_refused_while_a_node_may_have_the_block_and_names_its_objects() {
+    let mut cluster = Cluster::replicated(3);
+    assert_eq!(cluster.send(0, Req::put("/bucket/k", "x".repeat(500))).status, 200);
+    let block = *cluster.hosts[0].blocks().first().expect("a block");
+    let call = |cluster: &mut Cluster, call: Call| {
+        cluster.run_flow(0, move |cx, view| async move {
+            let body = json!([block.to_string()]).to_string();
+            run_locally(cx, &view, call, body.as_bytes()).await.map_err(|error| error.message)
+        })
+    };
+    cluster.hosts[..2].iter().for_each(|host| host.lose_block(block));
+    for (down, reason) in [(&[][..], "has a sound copy"), (&[2], "cannot be asked")] {
+        cluster.set_down(down);
+        let refusal = call(&mut cluster, Call::PurgeBlocks).expect_err(reason);
+        assert!(refusal.contains(reason), "{refusal}");
+    }
+    cluster.set_down(&[]);
+    cluster.hosts[2].damage_block(block);
+    let preview = call(&mut cluster, Call::PreviewPurgeBlocks);
+    assert_eq!(preview, Ok(json!({ "names": ["\"bucket/k\""], "more": false })));
+    assert_eq!(call(&mut cluster, Call::PurgeBlocks).expect("it is lost")["objectsDeleted"], 1);
 }

@@ -10,10 +10,11 @@ use crate::{
         version,
     },
     effect::PeerError,
-    id::{Hash, Position, VersionId},
+    id::{Hash, NodeId, Position, VersionId},
     job::{
         gc::reference_check::{self, IdKind},
         malformed_key, page_limit, parse_block_ref,
+        repair::encryption_keys::{VersionName, name_version},
     },
     quorum,
     store::{Batch, Guard, Op, Outcome, Table},
@@ -43,14 +44,64 @@ pub struct PurgeCounts {
     pub more: bool,
 }
 
+/// The objects and uploads that a preview names. It counts all.
+const NAMES_MAX: usize = 1000;
+
+/// A purge, or its preview.
+#[derive(Default)]
+struct Purge {
+    counts: PurgeCounts,
+    /// `Some` in a preview, which changes nothing.
+    names: Option<Vec<VersionName>>,
+}
+
+/// Why a block does not count as lost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Survival {
+    /// This node has a sound copy.
+    Sound(NodeId),
+    /// This node may have one, and has answered with this error.
+    Unknown(NodeId, PeerError),
+}
+
+/// Asks each node that may have the block for it. `None` if all of them say that they have no sound copy.
+pub async fn find_survival(cx: Cx, view: &View, block: Hash) -> Option<Survival> {
+    let mut unknown = None;
+    for node in view.ring.sources(Position::of_block(block)) {
+        match cx.load_block(node, block).await {
+            Ok(_) => return Some(Survival::Sound(node)),
+            Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) => {}
+            // A former holder without a role may be gone for good.
+            Err(_) if !view.ring.members().contains(&node) => {}
+            Err(error) => unknown = unknown.or(Some(Survival::Unknown(node, error))),
+        }
+    }
+    unknown
+}
+
+/// What [`purge_block`] would delete, with the names of the first objects and uploads.
+pub async fn preview_purge(
+    cx: Cx,
+    view: &View,
+    block: Hash,
+) -> Result<(PurgeCounts, Vec<VersionName>), PeerError> {
+    let preview = Purge { names: Some(Vec::new()), ..Purge::default() };
+    let Purge { counts, names } = run_purge(cx, view, block, preview).await?;
+    Ok((counts, names.unwrap_or_default()))
+}
+
 /// Deletes every object that contains this block, and aborts every open upload that does. Reads all index rows of the
 /// shards that these are in. After an error, what was purged stays purged, and the purge may be repeated.
 pub async fn purge_block(cx: Cx, view: &View, block: Hash) -> Result<PurgeCounts, PeerError> {
+    Ok(run_purge(cx, view, block, Purge::default()).await?.counts)
+}
+
+async fn run_purge(cx: Cx, view: &View, block: Hash, mut purge: Purge) -> Result<Purge, PeerError> {
     let view = &view.for_deletion();
     let references = key::prefix_range(key::block_count(block));
     let pager = Pager::quorum(cx, view, Position::of_block(block), Table::BlockRef, references);
     let rows = pager.limit(REFS_MAX).first_page().await?.rows;
-    let mut purged = PurgeCounts { more: rows.len() >= REFS_MAX, ..PurgeCounts::default() };
+    purge.counts.more = rows.len() >= REFS_MAX;
     let mut by_owner: BTreeMap<Position, BTreeSet<VersionId>> = BTreeMap::new();
     for (row_key, value) in rows {
         let (_, data) = parse_block_ref(&row_key)?;
@@ -58,14 +109,14 @@ pub async fn purge_block(cx: Cx, view: &View, block: Hash) -> Result<PurgeCounts
             BlockRefRow::Live { owner: Some(owner) } => {
                 by_owner.entry(owner).or_default().insert(data);
             }
-            BlockRefRow::Live { owner: None } => purged.unknown += 1,
+            BlockRefRow::Live { owner: None } => purge.counts.unknown += 1,
             BlockRefRow::Dropped => {}
         }
     }
     for (position, data) in by_owner {
-        purge_position(cx, view, position, &data, &mut purged).await?;
+        purge_position(cx, view, position, &data, &mut purge).await?;
     }
-    Ok(purged)
+    Ok(purge)
 }
 
 async fn purge_position(
@@ -73,7 +124,7 @@ async fn purge_position(
     view: &View,
     position: Position,
     data: &BTreeSet<VersionId>,
-    purged: &mut PurgeCounts,
+    Purge { counts: purged, names }: &mut Purge,
 ) -> Result<(), PeerError> {
     let scan = |table| {
         Pager::quorum(cx, view, position, table, key::position_range(position))
@@ -102,7 +153,15 @@ async fn purge_position(
                 Content::Parts(_, parts) => uploads.contains(&parts.upload),
                 Content::Deleted | Content::Marker | Content::Inline(_) => false,
             };
-            if is_affected {
+            if !is_affected || !may_delete(cx, &row_key, &row) {
+                continue;
+            }
+            if let Some(names) = names {
+                purged.objects += 1;
+                if names.len() < NAMES_MAX {
+                    names.extend(name_version(cx, view, Table::Object, &row_key).await?);
+                }
+            } else {
                 let deleted = delete_version(cx, view, position, row_key, value, &row).await?;
                 purged.objects += u64::from(deleted);
             }
@@ -114,7 +173,15 @@ async fn purge_position(
             let row: UploadRow = table::decode(Table::Upload, &value)?;
             let parts = key::parse_key_and_id(&row_key);
             let (_, upload) = parts.ok_or_else(|| malformed_key(Table::Upload, &row_key))?;
-            if row.is_open() && uploads.contains(&upload) {
+            if !row.is_open() || !uploads.contains(&upload) {
+                continue;
+            }
+            if let Some(names) = names {
+                purged.uploads += 1;
+                if names.len() < NAMES_MAX {
+                    names.extend(name_version(cx, view, Table::Upload, &row_key).await?);
+                }
+            } else {
                 let closed = table::encode(&UploadRow::Closed { etag: None });
                 let changed =
                     replace_if_unchanged(cx, view, position, Table::Upload, row_key, value, closed);
@@ -125,7 +192,19 @@ async fn purge_position(
     Ok(())
 }
 
-/// Deletes the version in this row, unless it is locked or has changed. Returns whether it did.
+fn may_delete(cx: Cx, row_key: &[u8], row: &ObjectRow) -> bool {
+    if !key::is_version(row_key) && row.slot.is_some() {
+        // The row that keeps this version follows. Once it is deleted, an older version may become current again.
+        return false;
+    }
+    let is_locked = row.lock.is_some_and(|lock| lock.forbids_deletion(cx.now().wall, false));
+    if is_locked {
+        log::warn!("a version with lost data stays, because it is protected by object lock");
+    }
+    !is_locked
+}
+
+/// Deletes the version in this row, unless it was locked or has changed meanwhile. Returns whether it did.
 async fn delete_version(
     cx: Cx,
     view: &View,
@@ -136,14 +215,6 @@ async fn delete_version(
 ) -> Result<bool, PeerError> {
     let version_of =
         if key::is_version(&row_key) { key::current_of_version(&row_key) } else { None };
-    if version_of.is_none() && row.slot.is_some() {
-        // The row that keeps this version follows. Once it is deleted, an older version may become current again.
-        return Ok(false);
-    }
-    if row.lock.is_some_and(|lock| lock.forbids_deletion(cx.now().wall, false)) {
-        log::warn!("a version with lost data stays, because it is protected by object lock");
-        return Ok(false);
-    }
     let is_deleted = if let (Some(current), Some(_)) = (&version_of, row.lock) {
         let target = Target::from_row_key(current.clone());
         let target = target.ok_or_else(|| malformed_key(Table::Object, &row_key))?;

@@ -154,7 +154,13 @@ fn a_single_node_deletes_versions_under_object_lock_right_after_a_restart(binary
 
     let checksum = ("x-amz-checksum-crc32", "AAAAAA==");
     cli.send_ok("PUT", "held", &[("x-amz-object-lock-legal-hold", "ON"), checksum], b"");
+    for key in ["held", "unlocked", "unlocked"] {
+        cli.send_ok("PUT", key, &[], b"new");
+    }
+    let list_versions = || signed::send(&cli.daemon, "GET", "?versions=", b"").body;
+    let before = list_versions();
     let force = ["bucket", "delete", crate::daemon::BUCKET, "--force", "--yes"];
     cli.expect_err(&force, 1, "cannot empty the bucket: held: ");
-    assert_eq!(signed::get(&cli.daemon, "held").status, 200);
+    assert_eq!(signed::get(&cli.daemon, "held").body, b"new");
+    assert!(list_versions() == before, "a refused command deletes nothing");
 }
