@@ -207,10 +207,11 @@ impl Snapshots {
         self.list_restorable().iter().map(|path| to_file_name(path).to_owned()).collect()
     }
 
-    /// Adds the names of the snapshots to the error of a database that does not open.
+    /// Adds the names of the snapshots to the error of a database that is missing, or does not open.
     pub(crate) fn name_in_refusal(&self, error: StartupError) -> StartupError {
-        let is_damaged = matches!(error, StartupError::Database { .. });
-        let names = if is_damaged { self.list_names() } else { Vec::new() };
+        let is_lost =
+            matches!(error, StartupError::NoDatabase { .. } | StartupError::Database { .. });
+        let names = if is_lost { self.list_names() } else { Vec::new() };
         if names.is_empty() {
             return error;
         }

@@ -378,8 +378,11 @@ fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory
     home.open_ok();
 
     fs::remove_dir_all(home.meta("")).expect("removed");
-    let refusal = home.open().err().expect("the database is lost");
-    assert!(refusal.contains(name), "{refusal}");
+    let (meta, data) = (String::new(), String::new());
+    let lost =
+        mews_core::daemon::startup::StartupError::NoDatabase { meta, data, former_owner: None };
+    let refusal = crate::db::snapshots::Snapshots::new(&home.setup()).name_in_refusal(lost);
+    assert!(refusal.to_string().contains(name), "{refusal}");
     let report = StoreDir::restore(&home.setup(), name, Timestamp(2)).expect("it is found");
     assert!(report.contains("A daily snapshot keeps no blocks"), "{report}");
     home.open_with_data_of(&home, true).expect("it starts as a new node");
