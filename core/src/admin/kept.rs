@@ -11,7 +11,6 @@ use crate::{
         inventory::{self, KeptObjects},
     },
     placement::explain::BinarySize,
-    problem::format_id,
     quorum,
     s3::date,
     store::Table,
@@ -109,10 +108,15 @@ fn list_survivors(view: &View, lost: &[NodeId]) -> Vec<NodeId> {
 }
 
 /// The lines of a recovery's plan about the objects that it can bring back.
-pub(crate) async fn describe_kept(cx: Cx, view: &View, lost: &[NodeId]) -> Vec<String> {
+pub(crate) async fn describe_kept(
+    cx: Cx,
+    view: &View,
+    lost: &[NodeId],
+    name_node: impl Fn(NodeId) -> String,
+) -> Vec<String> {
     let (mut lines, mut overwritten, mut deleted) = (Vec::new(), 0, 0);
     for node in list_survivors(view, lost) {
-        let name = format_id(node);
+        let name = name_node(node);
         match inventory::count_objects(cx, view, node).await {
             Ok(kept) if kept.overwritten + kept.deleted == 0 => {}
             Ok(kept) => {

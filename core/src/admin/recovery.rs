@@ -48,7 +48,7 @@ pub(super) async fn recover_layout(
     let survivors = count_survivors(&status, &draft.lost);
     let mut message = describe_recovery(&status, &draft, &survivors);
     let lost: Vec<NodeId> = draft.lost.iter().copied().collect();
-    message.extend(kept::describe_kept(cx, view, &lost).await);
+    message.extend(kept::describe_kept(cx, view, &lost, |node| format_node(&status, node)).await);
     let answer = api::RecoverClusterLayoutResponse {
         message,
         version: draft.layout.version,

@@ -449,7 +449,9 @@ fn kept_objects_are_listed_and_named_in_the_plan_of_a_recovery() {
     listed.sort();
     assert_eq!(listed, [r#"["bucket","a",15000,false]"#, r#"["bucket","b",5000,true]"#]);
     let plan = cluster.run_flow(SITE[0], |cx, view| async move {
-        crate::admin::kept::describe_kept(cx, &view, &PRIMARY.map(node_id)).await.join("\n")
+        crate::admin::kept::describe_kept(cx, &view, &PRIMARY.map(node_id), |node| node.to_string())
+            .await
+            .join("\n")
     });
     for part in ["1 overwritten", "1 deleted", "`mews kept restore`"] {
         assert!(plan.contains(part), "{plan}");
