@@ -34,7 +34,6 @@ pub(crate) const LOST_PRIMARY_ZONE: Script = Script {
         ("gateways", "0"),
         ("spare", "0"),
         ("events", "no"),
-        ("upgrade", "no"),
     ],
     run: lose_the_primary_zone,
 };
