@@ -170,8 +170,8 @@ impl DatabaseDisk {
                 let read = || Ok(Some(self.disk_image.journal()).filter(|bytes| !bytes.is_empty()));
                 let replayed = start::replay_journal(&db, "journal", read, "");
                 let (journal, blocks) = replayed.map_err(|error| error.to_string())?;
-                let is_whole = matches!(journal, JournalState::Ended | JournalState::Complete);
-                if !is_whole && !self.has_lost_journal {
+                let is_lost = matches!(journal, JournalState::Incomplete | JournalState::Newer);
+                if is_lost && !self.has_lost_journal {
                     return Err(format!("the journal was not replayed: {journal:?}"));
                 }
                 Ok((Database::Redb(Box::new(db)), journal, blocks))
