@@ -232,7 +232,7 @@ fn restore_objects(
     let readable = format_count((wanted.len() - left.len()) as u64, "object", "objects");
     let failure = (!left.is_empty()).then(|| {
         let left = summarize_buckets(&left);
-        format!("cannot restore {left}: no kept version is complete; see `mews kept list`")
+        format!("did not restore {left}: no kept version is complete, or another zone has newer contents; see `mews kept list`")
     });
     Ok(Output::with_page(json!(left), format!("{readable} can be read now.\n"))
         .with_failure(failure))

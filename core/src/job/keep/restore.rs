@@ -64,7 +64,7 @@ impl Restoration {
 enum Outcome {
     WasComplete,
     Restored,
-    /// The object is deleted, or has no complete version.
+    /// The object is deleted, has no complete version, or is complete only with another zone.
     Left,
 }
 
@@ -182,6 +182,7 @@ impl Keeper<'_> {
             None if !may_undelete => None,
             None => self.find_last_complete(reader, row_key, true).await?,
             Some(row) => match reader.check_version(target.position, &row.content).await? {
+                Completeness::Complete if self.lacks_blocks(&target, row).await? => None,
                 Completeness::Complete => return Ok(Outcome::WasComplete),
                 Completeness::Dropped => {
                     Some(Source { position: target.position, row: row.clone(), inline: None })
@@ -199,6 +200,13 @@ impl Keeper<'_> {
         let name = format!("{bucket}/{}", String::from_utf8_lossy(&name));
         log::warn!("keep: restored {name:?} to its contents of {modified}");
         Ok(Outcome::Restored)
+    }
+
+    /// Whether this site lacks a part of a version that a zone ahead of it has.
+    async fn lacks_blocks(&self, target: &Target, row: &ObjectRow) -> Result<bool, PeerError> {
+        let reader = Reader { cx: self.cx, view: self.view, nodes: &self.site.nodes };
+        Ok(self.site.may_lag
+            && reader.check_version(target.position, &row.content).await? < Completeness::Complete)
     }
 
     /// Whether lost nodes are back with the missing blocks of this version. They will hand them over.

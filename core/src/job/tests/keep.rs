@@ -431,6 +431,19 @@ fn the_newer_contents_win_again_if_the_primary_zone_returns() {
 }
 
 #[test]
+fn a_restoration_while_the_primary_zone_works_changes_and_releases_nothing() {
+    let mut cluster = two_sites();
+    cluster.put_at_primary("a", blocks(1));
+    cluster.block_line();
+    cluster.put_at_primary("a", blocks(2));
+    cluster.ask_site(KeepRequest::Restore(None));
+    cluster.work_for(&ALL, 8);
+    assert_eq!(cluster.expect_ok(0, Req::get("/bucket/a")).body, blocks(2));
+    cluster.lose_primary();
+    assert_eq!(cluster.read_at_site("a"), Some(blocks(1)));
+}
+
+#[test]
 fn kept_objects_are_listed_and_named_in_the_plan_of_a_recovery() {
     let mut cluster = two_sites();
     ["a", "b"].iter().zip(1..).for_each(|(key, old)| cluster.put_at_primary(key, blocks(old)));
