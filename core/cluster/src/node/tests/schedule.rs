@@ -107,7 +107,8 @@ impl JobTrace {
 const UNTRACED_JOBS: [&str; 3] = ["queue", "scrub", "sync"];
 
 /// Jobs that poll every few seconds or minutes. No trace shows them.
-const FREQUENT_JOBS: [&str; 6] = ["events", "fetch", "keep", "offload", "repair", "watch"];
+const FREQUENT_JOBS: [&str; 7] =
+    ["events", "fetch", "keep", "offload", "repair", "snapshot", "watch"];
 
 #[test]
 fn hourly_and_daily_jobs_run_on_schedule() {
@@ -164,7 +165,11 @@ fn nothing_is_deleted_before_the_first_sync() {
     let mut trace = JobTrace::new(true);
     let counts = trace.run(Duration::from_secs(3 * 24 * 3600), &[]);
     let names: Vec<&str> = counts.into_keys().collect();
-    assert_eq!(names, ["events", "fetch", "keep", "scrub", "sync", "watch"], "every sync fails");
+    assert_eq!(
+        names,
+        ["events", "fetch", "keep", "scrub", "snapshot", "sync", "watch"],
+        "every sync fails"
+    );
     trace.fails = false;
     let counts = trace.run(Duration::from_secs(24 * 3600), &[]);
     for name in ["queue", "intents", "uploads", "orphans", "offload", "repair"] {
@@ -223,7 +228,7 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
         ["queue", "intents", "watch"]
     );
     let own: Vec<_> = begin(&mut node, 1000).iter().map(|(_, name)| *name).collect();
-    assert_eq!(own, ["fetch", "keep", "sync"], "each has a slot of its own");
+    assert_eq!(own, ["fetch", "keep", "sync", "snapshot"], "each has a slot of its own");
     let next = |node: &Node| node.poll_timeout().map(|(_, reason)| reason);
     assert_eq!(next(&node), Some(Reason("peers")), "all slots are taken");
     assert!(begin(&mut node, 1000).is_empty());
