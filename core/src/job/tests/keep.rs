@@ -324,9 +324,12 @@ fn old_data_is_released_although_the_queue_of_blocks_never_becomes_empty() {
         SITE.iter().any(|at| cluster.hosts[*at].is_block_intact(first_block(&blocks(1))))
     };
     for number in 10..60 {
-        cluster.put_at_primary(&format!("new-{number}"), contents(number, 7_000));
         cluster.work_for(&ALL, 1);
-        assert!(SITE.iter().any(|at| cluster.hosts[*at].count(Table::Fetch) > 0));
+        let queued: usize = SITE.iter().map(|at| cluster.hosts[*at].count(Table::Fetch)).sum();
+        assert!(queued > 0);
+        // The lag stays the same.
+        let len = 1000 * 14_usize.saturating_sub(queued);
+        cluster.put_at_primary(&format!("new-{number}"), contents(number, len));
         if !has_old(&cluster) {
             assert_eq!(cluster.count_kept(&SITE, kept::OBJECT_PREFIX), 0);
             cluster.lose_primary();
