@@ -10,13 +10,7 @@ use super::{SCRIPT_TIMEOUT, SECOND, Script, content_of_blocks, is_block_fetch, r
 use crate::{client::ClientRequest, host::Crash, stress::Stress};
 
 pub(crate) const EARLY_DEATH: Script = Script {
-    lines: &[
-        ("replication", "1"),
-        ("hosts", "1"),
-        ("gateways", "0"),
-        ("spare", "2"),
-        ("upgrade", "no"),
-    ],
+    lines: &[("replication", "1"), ("hosts", "1"), ("gateways", "0"), ("spare", "2")],
     run: lose_the_first_of_three,
 };
 
