@@ -53,7 +53,7 @@ fn find_no_quorum(status: &Status, availability: Availability) -> Option<Problem
         code::NO_QUORUM.report(
             Subject::Cluster,
             format!("This node reaches too few nodes to serve {percent} % of the data."),
-            format!("First look at {down}: if `mews status` works there, only the network is cut, so repair that. Start nodes that are off. Use `mews layout recover` only for machines that you know to be destroyed."),
+            format!("First look at {down}: start nodes that are off. If they are running, only the network is cut, so repair that. Use `mews layout recover` only for machines that you know to be destroyed."),
         )
     })
 }

@@ -150,7 +150,7 @@ impl CheckedNode<'_> {
     }
 
     fn find_missing_blocks(&self) -> Option<Problem> {
-        let missing = self.node.missing.filter(|it| it.blocks() > 0 && self.is_fetching())?;
+        let missing = self.node.missing.filter(|it| it.queued > 0 && self.is_fetching())?;
         let (name, blocks, size) = (&self.name, missing.blocks(), BinarySize(missing.bytes));
         let seconds = self.node.network.fetch_seconds.filter(|seconds| *seconds > 0);
         let estimate = seconds.map(|seconds| {
@@ -163,7 +163,7 @@ impl CheckedNode<'_> {
                 "{name} is fetching {blocks} missing blocks (about {size}) from other nodes.{}",
                 estimate.unwrap_or_default()
             ),
-            "Keep them running.",
+            "Keep those nodes running.",
         ))
     }
 
