@@ -323,7 +323,8 @@ fn continue_layout(client: &Client, args: &LayoutContinue) -> Result<Output, Fai
     let plan: api::ContinueClusterLayoutResponse =
         parse_answer(&client.post(Call::ContinueClusterLayout, &body)?)?;
     terminal::print_to_stderr(&show_lines(plan.message));
-    let yielding = client.name_nodes(&plan.yielding_nodes.join(", "));
+    let yielding: Vec<String> = plan.yielding_nodes.iter().map(|id| shorten_id(id)).collect();
+    let yielding = client.name_nodes(&yielding.join(", "));
     require_confirmation(
         args.yes,
         &format!("this ends the fork, and removes {yielding} from the layout"),
