@@ -60,9 +60,10 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
     assert!(text.contains("unknown snapshot") && text.contains(&name), "{text}");
 
     let database = daemon.dir().join("meta/db.redb");
-    fs::write(&database, "not what it was").expect("it can be written");
+    fs::remove_file(&database).expect("it exists");
     let (is_started, refusal) = daemon.start_second_instance();
     assert!(!is_started && refusal.contains(&name), "{refusal}");
+    fs::write(&database, "not what it was").expect("it can be written");
     let restored = run_to_exit(binary, &restore);
     let text = String::from_utf8_lossy(&restored.stdout).into_owned();
     assert!(restored.status.success() && text.contains("db.redb.before-"), "{restored:?}");
