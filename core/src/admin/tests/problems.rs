@@ -22,7 +22,7 @@ fn three_nodes() -> Status {
             history.record_step(step, id, 1);
         }
     }
-    status.history = history.into();
+    (status.history, status.parameters) = (history.into(), Parameters::default());
     let node = |(id, name): (NodeId, &str)| NodeStatus {
         id,
         up: true,

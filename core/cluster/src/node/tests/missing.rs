@@ -38,9 +38,13 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
     for (handed_over, is_drained) in [(0, false), (version - 1, false), (version, true)] {
         net.with_node(3, |node, _| node.membership.info.handed_over = Some(handed_over));
         net.run_for(SECOND * 5);
-        let status = net.with_node(0, |node, now| node.status(now));
+        let mut status = net.with_node(0, |node, now| node.status(now));
         let left = status.nodes.iter().find(|node| node.id == host_id(3)).expect("it is up");
-        assert_eq!(status.is_drained(left), is_drained, "{handed_over}");
+        let left = left.clone();
+        // No fetch has ended in this network, so its nodes are still catching up.
+        assert!(!status.is_drained(&left));
+        status.nodes.iter_mut().for_each(|node| node.network.is_comparing = false);
+        assert_eq!(status.is_drained(&left), is_drained, "{handed_over}");
     }
     net.stop(2);
     net.run_for(SECOND * 20);
