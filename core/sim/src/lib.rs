@@ -26,6 +26,7 @@ mod level_check;
 pub mod linearizability;
 mod nemesis;
 pub mod net;
+pub mod operator;
 pub mod planted;
 pub mod race;
 mod rebalance;

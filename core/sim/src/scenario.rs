@@ -11,6 +11,7 @@ use mews_core::{level::Level, view::Consistency};
 use crate::{
     disaster::Disaster,
     fault::PlantedFault,
+    operator::Move,
     scripts::{forks, lines, seams, sites},
     stress,
     swarm::{Disruption, RunPlan},
@@ -184,6 +185,11 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| sites::find_script(value));
             let script = script.or_else(|| forks::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
+        }
+        "operator" if value == "yes" => plan.enable_operator(seed),
+        "moves" => {
+            let find = |name| Move::from_name(name).ok_or_else(|| format!("no move `{name}`"));
+            plan.moves = value.split(',').map(str::trim).map(find).collect::<Result<_, _>>()?;
         }
         "events" => plan.workload.events = value == "yes",
         "all_operations" => plan.workload.all_operations = value == "yes",

@@ -25,7 +25,7 @@ use crate::{
     database::Engine,
     disaster::Disaster,
     host::{ClientEvent, Crash, HttpResponse},
-    rebalance,
+    operator, rebalance,
     rng::Rng,
     sim::access_key,
     swarm::RunPlan,
@@ -100,6 +100,7 @@ pub fn run(seed: u64, plan: &RunPlan) -> RunReport {
     let done = match plan.script {
         Some(play) => stress.create_cluster().and_then(|()| play(&mut stress)),
         None if plan.fill_blocks > 0 => rebalance::run(&mut stress),
+        None if !plan.moves.is_empty() => operator::run(&mut stress),
         None => stress.run_all_phases(),
     };
     if let Err(error) = done {
@@ -211,11 +212,12 @@ impl Stress {
         Ok(())
     }
 
-    /// Suspends the machines for a while if all are idle. Only in runs with disasters, which wait for hours: faults
+    /// Suspends the machines for a while if all are idle. Only in runs with disasters or an operator, which wait for hours: faults
     /// that other runs find need the timing of running machines.
     fn suspend_if_idle(&mut self, until: Instant) {
         let now = self.cluster.world.now;
-        let waits = !self.plan.disasters.is_empty() && self.pending_count() == 0;
+        let is_long = !self.plan.disasters.is_empty() || !self.plan.moves.is_empty();
+        let waits = is_long && self.pending_count() == 0;
         if waits && now >= self.suspend_at && self.cluster.is_idle() {
             self.cluster.skip_time(SUSPEND_TIME.min(until.since(now)));
             self.suspend_at = self.cluster.world.now.after(AWAKE_TIME);

@@ -10,7 +10,7 @@ use mews_core::{
 
 use crate::{
     clients::Workload, database::Engine, disaster::Disaster, fault::PlantedFault,
-    host::HostOptions, net::NetConditions, rng::Rng, scripts::ScriptFn,
+    host::HostOptions, net::NetConditions, operator::Move, rng::Rng, scripts::ScriptFn,
 };
 
 #[derive(Clone, Debug)]
@@ -57,6 +57,8 @@ pub struct RunPlan {
     pub fill_blocks: usize,
     /// Whether the run ends with a month of downtime and a full check. These cost as much as some hundred requests.
     pub ends_with_downtime: bool,
+    /// If not empty, an [operator](crate::operator) makes these moves, in place of the clients and faults.
+    pub moves: Vec<Move>,
     /// Replaces the clients and faults.
     pub(crate) script: Option<ScriptFn>,
 }
@@ -247,6 +249,20 @@ impl RunPlan {
         }
     }
 
+    /// Gives an operator three to five hosts, of which one, three or all have a role.
+    pub fn enable_operator(&mut self, seed: u64) {
+        let mut rng = Rng::new(seed ^ 0x6f70_6572_6174);
+        *self = Self { options: self.options.clone(), ..Self::base_plan(seed, 0) };
+        let (members, spare) = rng.pick(&[(3, 0), (3, 0), (3, 1), (3, 2), (4, 0), (5, 0), (1, 2)]);
+        let zones = rng.pick(&[2, 3, 3]);
+        self.zones = (0..members).map(|host| host % zones).collect();
+        (self.spare_hosts, self.gateways) = (spare, 0);
+        self.replication = if members == 1 { 1 } else { rng.pick(&[3, 3, 3, 3, 2]) };
+        (self.options.engine, self.options.level) = (Engine::Map, Level::CURRENT);
+        self.options.config.resharding = None;
+        (self.disasters, self.moves) = (Vec::new(), Move::choose_moves(&mut rng));
+    }
+
     /// Lets clients enable and suspend versioning.
     pub fn toggle_versioning(&mut self) {
         (self.workload.versions, self.workload.null_versions, self.workload.legal_holds) =
@@ -376,6 +392,7 @@ impl RunPlan {
             down_hosts_max: (least - 1).div_ceil(2).max(1) + rng.index(2),
             fill_blocks: 0,
             ends_with_downtime: rng.one_in(4),
+            moves: Vec::new(),
             script: None,
         }
     }

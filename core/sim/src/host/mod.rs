@@ -21,6 +21,7 @@ use std::{
 use bytes::Bytes;
 pub use disks::{DatabaseSnapshot, HostSnapshot};
 use mews_core::{
+    admin::auth::Tokens,
     block::{
         Payload,
         deferred::DeferredBlock,
@@ -55,6 +56,9 @@ use crate::{
 
 /// The id of a single node.
 pub const SINGLE_NODE_ID: NodeId = NodeId([0xa1; 32]);
+
+/// The token of the Admin API on every host.
+pub const ADMIN_TOKEN: &str = "operator";
 
 /// The setup of a simulated machine.
 #[derive(Clone, Debug)]
@@ -347,7 +351,8 @@ impl Host {
             (saved.synced_version, saved.has_lost_rows) = (*highest, false);
         }
         let setup = self.build_setup(boot, saved);
-        let node = Node::new(setup, Arc::new(Service::default()), self.now(world))
+        let service = Service::new(Tokens::new(Some(ADMIN_TOKEN), None));
+        let node = Node::new(setup, Arc::new(service), self.now(world))
             .map_err(|error| error.to_string())?;
         self.process = Some(Process {
             db,

@@ -31,7 +31,8 @@ impl Host {
             now.mono,
             format_args!("host {} request {request}: {method} {target}", self.number),
         );
-        let task = process.node.admit(Api::S3, now, sent.head.clone());
+        let api = if target.starts_with("/v2/") { Api::Admin } else { Api::S3 };
+        let task = process.node.admit(api, now, sent.head.clone());
         let body = IncomingBody::new(sent.pieces, sent.is_broken);
         let is_read = ["GET", "HEAD"].contains(&&*sent.head.method);
         self.spawn_task(world, task, TaskKind::Request(request), Some(body), is_read);

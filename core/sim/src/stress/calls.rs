@@ -1,9 +1,14 @@
 //! Single requests of a run, and their answers.
 
+use std::fmt::Debug;
+
+use mews_core::{admin::call::Call, http::RequestHead};
+use serde_json::Value;
+
 use super::{NEMESIS_WAKE, RECOVERY_TIME, Stress};
 use crate::{
     client::ClientRequest,
-    host::{ClientEvent, HttpResponse},
+    host::{ADMIN_TOKEN, ClientEvent, HttpResponse, SentRequest},
 };
 
 impl Stress {
@@ -14,6 +19,36 @@ impl Stress {
     ) -> Result<HttpResponse, String> {
         let request = self.send(host, s3_op);
         self.wait_for_response(host, request, s3_op)
+    }
+
+    /// Makes a call of the Admin API. Returns its answer, or the text of its refusal.
+    pub(crate) fn call_admin(
+        &mut self,
+        host: usize,
+        call: Call,
+        query: &str,
+        body: &Value,
+    ) -> Result<Value, String> {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let head = RequestHead {
+            method: call.method().name().to_owned(),
+            target: format!("/v2/{}?{query}", call.name()).into_bytes(),
+            headers: vec![("authorization".to_owned(), format!("Bearer {ADMIN_TOKEN}").into())],
+            body_len: Some(body.len() as u64),
+            peer: "operator".to_owned(),
+            is_secure: false,
+        };
+        let request = self.next_request;
+        self.next_request += 1;
+        self.cluster.send(
+            host,
+            request,
+            SentRequest { head, pieces: vec![body.into()], is_broken: false },
+        );
+        let response = self.wait_for_response(host, request, &call)?;
+        let answer: Value =
+            serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
+        if response.head.status == 200 { Ok(answer) } else { Err(answer["message"].to_string()) }
     }
 
     /// Sends a request that the model of the clients does not know, and demands this status.
@@ -38,7 +73,7 @@ impl Stress {
         &mut self,
         host: usize,
         request: u64,
-        s3_op: &ClientRequest,
+        s3_op: &impl Debug,
     ) -> Result<HttpResponse, String> {
         let end = self.cluster.world.now.after(RECOVERY_TIME);
         while self.cluster.world.now < end {

@@ -65,6 +65,7 @@ test_scenarios! {
     named_on_a_lost_disk_alone,
     names_of_a_saved_bucket,
     only_host_away,
+    operator,
     orphans_without_a_role,
     overwritten_while_read,
     proposed_before_a_collected_tombstone,

@@ -1,0 +1,236 @@
+//! The operator's commands, as `mews` sends them. A refusal is no error: the operator goes on with something else.
+
+use mews_core::{
+    admin::{
+        api::{
+            GetClusterHealthResponse, GetClusterStatusResponse, LocalListHeldObjectsResponse,
+            NodeResp, PerNode,
+        },
+        call::Call,
+    },
+    placement::layout::CAPACITY_MIN,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Operator;
+
+/// The copies that the operator wants.
+const COPIES: usize = 3;
+
+fn list_ids(
+    status: &GetClusterStatusResponse,
+    is_wanted: impl Fn(&NodeResp) -> bool,
+) -> Vec<String> {
+    status.nodes.iter().filter(|node| is_wanted(node)).map(|node| node.id.clone()).collect()
+}
+
+impl Operator<'_> {
+    /// Makes a call with this query at a host. `None` if it is refused.
+    fn call<T: DeserializeOwned>(
+        &mut self,
+        host: usize,
+        call: Call,
+        query: &str,
+        body: &Value,
+    ) -> Option<T> {
+        let answer = self.stress.call_admin(host, call, query, body);
+        if !body.is_null() {
+            let outcome = answer.as_ref().map_or_else(|refusal| refusal.as_str(), |_| "done");
+            self.record(&format!("calls {} at host {host} with {body}: {outcome}", call.name()));
+        }
+        Some(serde_json::from_value(answer.ok()?).expect("an answer has the type of its call"))
+    }
+
+    fn command(&mut self, host: usize, call: Call, body: &Value) -> bool {
+        self.call::<Value>(host, call, "", body).is_some()
+    }
+
+    fn read_status(&mut self, host: usize) -> Option<GetClusterStatusResponse> {
+        self.call(host, Call::GetClusterStatus, "", &Value::Null)
+    }
+
+    fn find_host(&self, id: &str) -> usize {
+        let hosts = &self.stress.cluster.hosts;
+        hosts.iter().position(|host| host.node.to_string() == id).expect("each node has a host")
+    }
+
+    /// Stages roles and parameters, and applies them. Returns whether that was done.
+    fn change_layout(
+        &mut self,
+        host: usize,
+        status: &GetClusterStatusResponse,
+        change: &Value,
+    ) -> bool {
+        let version = json!({ "version": status.layout_version + 1 });
+        let is_applied = self.command(host, Call::UpdateClusterLayout, change)
+            && self.command(host, Call::ApplyClusterLayout, &version);
+        if is_applied {
+            self.stress.cluster.world.stats.layouts += 1;
+        } else {
+            self.command(host, Call::RevertClusterLayout, &Value::Null);
+        }
+        is_applied
+    }
+
+    fn describe_role(&self, id: &str) -> Value {
+        let zone = format!("zone-{}", self.stress.cluster.net.zone(self.find_host(id)));
+        json!({ "id": id, "zone": zone, "capacity": CAPACITY_MIN })
+    }
+
+    /// Gives a role to each connected node without one. Returns whether a layout was applied.
+    pub(super) fn assign_all(&mut self, host: usize) -> bool {
+        let Some(status) = self.read_status(host) else { return false };
+        let new = list_ids(&status, |node| node.is_up && node.role.is_none());
+        let copies = COPIES.min(new.len() + list_ids(&status, |node| node.role.is_some()).len());
+        let roles: Vec<Value> = new.iter().map(|id| self.describe_role(id)).collect();
+        let parameters = json!({ "replicationFactor": copies, "zoneRedundancy": "maximum" });
+        !roles.is_empty()
+            && self.change_layout(
+                host,
+                &status,
+                &json!({ "roles": roles, "parameters": parameters }),
+            )
+    }
+
+    pub(super) fn choose_primary_zone(&mut self, host: usize) {
+        let Some(status) = self.read_status(host) else { return };
+        self.change_layout(host, &status, &json!({ "parameters": { "primaryZone": "zone-0" } }));
+    }
+
+    /// Removes the nodes that are down, or else any one. Connected nodes without a role take their place.
+    pub(super) fn replace_node(&mut self, host: usize) {
+        let Some(status) = self.read_status(host) else { return };
+        let members = list_ids(&status, |node| node.role.is_some());
+        let mut old = list_ids(&status, |node| node.role.is_some() && !node.is_up);
+        if old.is_empty() && !members.is_empty() {
+            old.push(members[self.rng.index(members.len())].clone());
+        }
+        let new = list_ids(&status, |node| node.is_up && node.role.is_none());
+        let copies = COPIES.min(members.len() + new.len() - old.len());
+        let removals = old.iter().map(|id| json!({ "id": id, "remove": true }));
+        let roles: Vec<Value> =
+            removals.chain(new.iter().map(|id| self.describe_role(id))).collect();
+        let parameters = json!({ "replicationFactor": copies, "primaryZone": null });
+        self.change_layout(host, &status, &json!({ "roles": roles, "parameters": parameters }));
+    }
+
+    pub(super) fn recover_layout(&mut self, host: usize) {
+        let Some(status) = self.read_status(host) else { return };
+        let lost = list_ids(&status, |node| !node.is_up && (node.role.is_some() || node.draining));
+        let request = json!({ "lostNodes": lost, "version": status.layout_version + 1 });
+        if self.command(host, Call::RecoverClusterLayout, &request) {
+            self.stress.cluster.world.stats.layouts += 1;
+        }
+    }
+
+    pub(super) fn skip_dead_nodes(&mut self, host: usize) {
+        let Some(status) = self.read_status(host) else { return };
+        let nodes = list_ids(&status, |node| !node.is_up && (node.role.is_some() || node.draining));
+        let request = json!({
+            "version": status.layout_version,
+            "nodes": nodes,
+            "allowMissingData": self.rng.one_in(2),
+        });
+        self.command(host, Call::ClusterLayoutSkipDeadNodes, &request);
+    }
+
+    /// No key is excused: the status has promised that the other nodes have everything.
+    pub(super) fn wipe_drained(&mut self, host: usize) -> Result<(), String> {
+        let Some(status) = self.read_status(host) else { return Ok(()) };
+        for id in list_ids(&status, |node| node.is_up && node.may_be_switched_off == Some(true)) {
+            let drained = self.find_host(&id);
+            self.stop(drained);
+            self.stress.cluster.hosts[drained].wipe(&mut self.stress.cluster.world);
+            (self.snapshots[drained], self.images[drained]) = (None, None);
+            self.start(drained)?;
+        }
+        Ok(())
+    }
+
+    /// Excuses only keys that the command has named, or any if it has announced the deletion of blocks.
+    pub(super) fn discard_held_rows(&mut self, host: usize) -> Result<(), String> {
+        let listed: Option<PerNode<LocalListHeldObjectsResponse>> =
+            self.call(host, Call::ListHeldObjects, "node=self", &Value::Null);
+        let Some(held) = listed.and_then(|listed| listed.success.into_values().next()) else {
+            return Ok(());
+        };
+        let deletion = json!({ "warning": "deletion" });
+        if held.rows == 0 || !self.command(host, Call::ConfirmNodeWarning, &deletion) {
+            return Ok(());
+        }
+        let is_named = |key: &String| {
+            held.rows > held.objects.len() as u64 || held.objects.iter().any(|it| it.key == *key)
+        };
+        match self.excuse_lost()?.into_iter().find(|key| !is_named(key)) {
+            Some(key) => Err(format!("the deletion has destroyed {key}, which it has not named")),
+            None => Ok(()),
+        }
+    }
+
+    /// The sentences of the status and of the health at a host.
+    fn read_advice(&mut self, host: usize) -> String {
+        let health: Option<GetClusterHealthResponse> =
+            self.call(host, Call::GetClusterHealth, "", &Value::Null);
+        let advice = self.read_status(host).into_iter().flat_map(|status| status.advice);
+        let texts = advice.map(|advice| advice.text).chain(health.map(|health| health.message));
+        texts.collect::<Vec<_>>().join("\n")
+    }
+
+    /// Runs the commands that the status of a host names, without regard to their conditions.
+    pub(super) fn follow_advice(&mut self, host: usize) {
+        let advice = self.read_advice(host);
+        let names = |command: &str| advice.contains(&format!("`mews {command}"));
+        if names("layout continue") {
+            self.choose_side(host);
+        } else if names("layout recover") {
+            self.recover_layout(host);
+        } else if names("layout skip-dead-nodes") {
+            self.skip_dead_nodes(host);
+        }
+        if names("repair hand-over") {
+            let repair = json!({ "repairType": "handOver" });
+            self.call::<Value>(host, Call::LaunchRepairOperation, "node=*", &repair);
+        }
+        if names("node confirm loss") {
+            self.call::<Value>(
+                host,
+                Call::ConfirmNodeWarning,
+                "node=*",
+                &json!({ "warning": "loss" }),
+            );
+        }
+    }
+
+    /// Lets any side of a fork continue.
+    fn choose_side(&mut self, host: usize) {
+        let Some(chosen) = self.pick_running() else { return };
+        let node = self.stress.cluster.hosts[chosen].node.to_string();
+        let plan =
+            self.call::<Value>(host, Call::ContinueClusterLayout, "", &json!({ "node": node }));
+        if let Some(plan) = plan {
+            let request = json!({ "node": node, "version": plan["version"] });
+            self.command(host, Call::ContinueClusterLayout, &request);
+        }
+    }
+
+    /// The reason why the cluster has not settled, if there is one.
+    pub(super) fn find_obstacle(&mut self) -> Result<Option<String>, String> {
+        let mut versions = Vec::new();
+        for host in self.list_hosts() {
+            let status = self.read_status(host).ok_or(format!("host {host} has no status"))?;
+            versions.push(status.layout_version);
+            let is_busy = |node: &NodeResp| {
+                !node.is_up || node.recovering || node.may_lack_writes || node.unconfirmed_rows > 0
+            };
+            if !status.waiting_for.is_empty()
+                || status.nodes.iter().any(is_busy)
+                || status.copying.blocks > status.copying.failed
+                || versions[0] != status.layout_version
+            {
+                return Ok(Some(format!("host {host} says: {}", self.read_advice(host))));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,124 @@
+//! The writes of the operator's clients, and the check that the last acknowledged one of each key has survived.
+
+use std::collections::BTreeMap;
+
+use super::{Operator, SECOND, remains::Remains};
+use crate::{
+    client::{ClientRequest, TestContent, xml_texts},
+    host::HttpResponse,
+};
+
+/// Few enough that keys are written on both sides of a cut.
+const KEYS: u64 = 16;
+
+struct Write {
+    /// `None` for a deletion. No two writes of a key have the same length.
+    content: Option<TestContent>,
+    is_acknowledged: bool,
+    /// Its last copy went with a disk, or with a confirmed deletion.
+    is_excused: bool,
+}
+
+/// The writes of each key, oldest first.
+#[derive(Default)]
+pub(super) struct Ledger(BTreeMap<String, Vec<Write>>);
+
+/// The last acknowledged write and the later ones, if the key must still have the contents of one of them.
+fn find_owed(writes: &[Write]) -> Option<&[Write]> {
+    let owed = &writes[writes.iter().rposition(|write| write.is_acknowledged)?..];
+    // Published rows may bring a deleted object back. That destroys nothing.
+    (owed[0].content.is_some() && owed.iter().all(|write| !write.is_excused)).then_some(owed)
+}
+
+impl Ledger {
+    /// Excuses the owed writes of which the disks have no complete copy. Returns the keys of the acknowledged ones.
+    pub(super) fn excuse_lost(&mut self, remains: &Remains) -> Vec<String> {
+        let mut excused = Vec::new();
+        for (key, writes) in &mut self.0 {
+            let first = writes.len() - find_owed(writes).map_or(0, <[Write]>::len);
+            for write in &mut writes[first..] {
+                let Some(content) = write.content else { continue };
+                let is_complete = remains.is_complete(key, content.len);
+                // The row of an unacknowledged write may replace the acknowledged one, and then needs its data.
+                write.is_excused = is_complete.map_or(write.is_acknowledged, |it| !it);
+                excused.extend((write.is_excused && write.is_acknowledged).then(|| key.clone()));
+            }
+        }
+        excused
+    }
+}
+
+impl Operator<'_> {
+    /// Writes or deletes some keys at any running hosts.
+    pub(super) fn write_objects(&mut self, count: u64) -> Result<(), String> {
+        for _ in 0..count {
+            let Some(host) = self.pick_running() else { break };
+            let key = format!("k{}", self.rng.below(KEYS));
+            let earlier = self.ledger.0.get(&key).map_or(0, Vec::len);
+            let block = self.stress.plan.options.config.block_size as usize;
+            let (kind, number) = (self.rng.below(6), self.rng.next_u64() << 1);
+            let len = if kind < 2 { 1 + earlier } else { 2 * block + 1 + earlier };
+            let content = (kind > 0).then_some(TestContent { number, len });
+            let response = match content {
+                None => self.try_request(host, &ClientRequest::Delete(key.clone())),
+                Some(content) if kind == 2 => self.upload_in_parts(host, &key, content),
+                Some(content) => self.try_request(host, &ClientRequest::Put(key.clone(), content)),
+            };
+            let is_acknowledged = response.is_some();
+            self.record(&format!(
+                "writes {content:?} to {key} at host {host}; acknowledged: {is_acknowledged}"
+            ));
+            let write = Write { content, is_acknowledged, is_excused: false };
+            self.ledger.0.entry(key).or_default().push(write);
+            // Later writes get later times, also on the other side of a cut.
+            self.wait(SECOND / 100)?;
+        }
+        Ok(())
+    }
+
+    /// The response, if it reports success.
+    fn try_request(&mut self, host: usize, request: &ClientRequest) -> Option<HttpResponse> {
+        let response = self.stress.call(host, request).ok()?;
+        let is_error = response.body.windows(7).any(|bytes| bytes == b"<Error>");
+        (response.head.status / 100 == 2 && !is_error).then_some(response)
+    }
+
+    fn upload_in_parts(
+        &mut self,
+        host: usize,
+        key: &str,
+        content: TestContent,
+    ) -> Option<HttpResponse> {
+        let created = self.try_request(host, &ClientRequest::CreateUpload(key.to_owned()))?;
+        let created = String::from_utf8_lossy(&created.body).into_owned();
+        let upload = (*xml_texts(&created, "UploadId").first()?).to_owned();
+        let part = ClientRequest::UploadPart(key.to_owned(), upload.clone(), 1, content);
+        let etag = self.try_request(host, &part)?.header("etag")?;
+        self.try_request(host, &ClientRequest::Complete(key.to_owned(), upload, vec![etag]))
+    }
+
+    /// Reads each key at any host.
+    pub(super) fn check_objects(&mut self) -> Result<(), String> {
+        let owed = self.ledger.0.iter().filter_map(|(key, writes)| {
+            Some((
+                key.clone(),
+                find_owed(writes)?.iter().map(|write| write.content).collect::<Vec<_>>(),
+            ))
+        });
+        for (key, allowed) in owed.collect::<Vec<_>>() {
+            let host = self.pick_running().ok_or("no host is up")?;
+            let response = self.stress.call(host, &ClientRequest::Get(key.clone()))?;
+            let (status, len) = (response.head.status, response.body.len());
+            let is_served = |content: &Option<TestContent>| match content {
+                Some(content) => status == 200 && response.body == content.bytes(),
+                None => status == 404,
+            };
+            if !allowed.iter().any(is_served) {
+                return Err(format!(
+                    "acknowledged data is destroyed: host {host} answers a GET of {key} with {status} and {len} bytes, instead of {allowed:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

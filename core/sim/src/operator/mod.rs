@@ -1,0 +1,136 @@
+//! An operator who uses every remedy at the wrong moment, on the wrong side of a cut and in the wrong order, and follows
+//! whatever the status advises. All commands go through the Admin API.
+//!
+//! **The property:** no command destroys the last copy of acknowledged data, unless it has named that data. So at the
+//! end, when the operator has brought all machines back and has done what the status asks for, each key must have its last
+//! acknowledged contents. Only a loss of disks and a confirmed deletion excuse a key, and only if no copy was left then.
+
+mod commands;
+mod ledger;
+mod moves;
+mod remains;
+
+use std::time::Duration;
+
+use ledger::Ledger;
+use mews_core::placement::layout::CAPACITY_MIN;
+pub use moves::Move;
+
+use crate::{
+    host::{DatabaseSnapshot, HostSnapshot},
+    rng::Rng,
+    stress::{SYNC_TIME, Stress},
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// After this time, the monthly repairs drop all data that they take for orphaned.
+const MONTH: Duration = Duration::from_secs(32 * 24 * 3600);
+
+/// How often the operator looks at the status at the end, before the cluster must have settled.
+const ROUNDS_MAX: usize = 20;
+
+struct Operator<'a> {
+    stress: &'a mut Stress,
+    rng: Rng,
+    ledger: Ledger,
+    /// The last snapshot of each host's database.
+    snapshots: Vec<Option<DatabaseSnapshot>>,
+    /// The last backup of all disks of each host.
+    images: Vec<Option<HostSnapshot>>,
+}
+
+/// Makes the moves of the plan, with requests of clients and random waits between them. Then checks the property.
+pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
+    stress.create_empty_cluster(|_| CAPACITY_MIN)?;
+    // Both sides of a fork drop data by their own rows.
+    stress.cluster.world.is_split_brain = true;
+    let (rng, hosts, moves) =
+        (stress.rng.child(), stress.cluster.hosts.len(), stress.plan.moves.clone());
+    let snapshots = vec![None; hosts];
+    let images = (0..hosts).map(|_| None).collect();
+    let mut operator = Operator { stress, rng, ledger: Ledger::default(), snapshots, images };
+    operator.write_objects(8)?;
+    operator.wait(MINUTE)?;
+    for next in moves {
+        operator.record(next.name());
+        operator.make_move(next).map_err(|error| format!("{}: {error}", next.name()))?;
+        operator.wait_at_random()?;
+        let count = operator.rng.below(4);
+        operator.write_objects(count)?;
+    }
+    operator.record("sets everything right");
+    operator.set_everything_right()?;
+    operator.check_objects()?;
+    operator.wait(MONTH)?;
+    operator.check_objects().map_err(|error| format!("a month later, {error}"))
+}
+
+impl Operator<'_> {
+    fn record(&mut self, what: &str) {
+        let world = &mut self.stress.cluster.world;
+        world.trace.record(world.now, format_args!("operator: {what}"));
+    }
+
+    /// Lets time pass. The machines sleep through most of a long wait, and run all their jobs before and after it.
+    fn wait(&mut self, time: Duration) -> Result<(), String> {
+        let run_for =
+            |stress: &mut Stress, time| stress.run_until(stress.cluster.world.now.after(time));
+        if time < DAY {
+            return run_for(self.stress, time);
+        }
+        run_for(self.stress, SYNC_TIME)?;
+        self.stress.cluster.skip_time(time);
+        run_for(self.stress, SYNC_TIME)
+    }
+
+    fn wait_at_random(&mut self) -> Result<(), String> {
+        let waits = [
+            SECOND / 10,
+            2 * SECOND,
+            20 * SECOND,
+            20 * SECOND,
+            2 * MINUTE,
+            2 * MINUTE,
+            SYNC_TIME,
+            2 * DAY,
+        ];
+        let time = if self.rng.one_in(30) { MONTH } else { self.rng.pick(&waits) };
+        self.wait(time)
+    }
+
+    fn list_hosts(&self) -> Vec<usize> {
+        (0..self.stress.cluster.hosts.len()).collect()
+    }
+
+    fn list_running(&self) -> Vec<usize> {
+        let hosts = self.stress.cluster.hosts.iter();
+        hosts.filter(|host| host.is_up()).map(|host| host.number).collect()
+    }
+
+    fn pick_running(&mut self) -> Option<usize> {
+        let running = self.list_running();
+        (!running.is_empty()).then(|| self.rng.pick(&running))
+    }
+
+    /// Brings all machines back, and does what their status asks for. Then gives each a role.
+    fn set_everything_right(&mut self) -> Result<(), String> {
+        self.stress.cluster.net.heal(&mut self.stress.cluster.world);
+        self.start_all()?;
+        let mut obstacle = String::new();
+        for _ in 0..ROUNDS_MAX {
+            self.wait(3 * MINUTE)?;
+            for host in self.list_hosts() {
+                self.follow_advice(host);
+            }
+            match self.find_obstacle()? {
+                Some(found) => obstacle = found,
+                None if self.assign_all(0) => {}
+                None => return Ok(()),
+            }
+        }
+        Err(format!("the advice of the status does not settle the cluster: {obstacle}"))
+    }
+}

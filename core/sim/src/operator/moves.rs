@@ -1,0 +1,248 @@
+//! The things that happen to the operator's cluster, and that the operator does.
+
+use super::{MINUTE, Operator, SECOND, remains::Remains};
+use crate::{host::Crash, rng::Rng};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Move {
+    /// The lines between two groups of hosts fail.
+    Cut,
+    Mend,
+    /// Some hosts lose power.
+    Stop,
+    /// One stopped host starts, or all of them.
+    Start,
+    /// `mews layout recover` at any host, for the nodes that it cannot reach.
+    Recover,
+    /// `mews layout skip-dead-nodes` at any host.
+    Skip,
+    /// Replaces a node or removes it, whether it is up or not.
+    Replace,
+    /// Gives a role to every node that a host can reach, and raises the number of copies.
+    Grow,
+    /// Makes the zone of two hosts the primary one.
+    ChoosePrimary,
+    /// Runs the commands that the status of any host names.
+    FollowAdvice,
+    /// Wipes the nodes that the status calls drained.
+    WipeDrained,
+    /// `mews node confirm deletion` at any host.
+    Discard,
+    /// Takes a snapshot of each database, and a backup of each whole host.
+    BackUp,
+    /// `mewsd restore` on one host, or on all.
+    RestoreSnapshot,
+    /// Puts the backup of a whole host back.
+    RestoreHost,
+    /// A host loses its database, and starts with `--adopt-data`.
+    AdoptData,
+    /// All hosts lose their metadata directories. Some get their snapshots, before or after a new first layout.
+    LoseAllMetadata,
+}
+
+const NAMES: [(Move, &str); 17] = [
+    (Move::Cut, "cut"),
+    (Move::Mend, "mend"),
+    (Move::Stop, "stop"),
+    (Move::Start, "start"),
+    (Move::Recover, "recover"),
+    (Move::Skip, "skip"),
+    (Move::Replace, "replace"),
+    (Move::Grow, "grow"),
+    (Move::ChoosePrimary, "choose-primary"),
+    (Move::FollowAdvice, "follow-advice"),
+    (Move::WipeDrained, "wipe-drained"),
+    (Move::Discard, "discard"),
+    (Move::BackUp, "back-up"),
+    (Move::RestoreSnapshot, "restore-snapshot"),
+    (Move::RestoreHost, "restore-host"),
+    (Move::AdoptData, "adopt-data"),
+    (Move::LoseAllMetadata, "lose-all-metadata"),
+];
+
+/// Orders of moves that operators are likely to make. Single random moves rarely get that far.
+const STORIES: [&[Move]; 8] = {
+    use Move::*;
+    [
+        &[Cut, Recover, Mend, FollowAdvice],
+        &[Cut, FollowAdvice, FollowAdvice, Mend, WipeDrained],
+        &[Stop, Recover, Start, WipeDrained, Grow],
+        &[Cut, Replace, Skip, Mend, WipeDrained],
+        &[Stop, Replace, FollowAdvice, Start, Grow],
+        &[Grow, Stop, FollowAdvice, Start],
+        &[BackUp, Replace, RestoreSnapshot, FollowAdvice],
+        &[BackUp, LoseAllMetadata],
+    ]
+};
+
+impl Move {
+    /// The name in scenarios.
+    pub fn name(self) -> &'static str {
+        NAMES.iter().find(|(each, _)| *each == self).map_or("", |(_, name)| name)
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        NAMES.into_iter().find(|(_, each)| *each == name).map(|(found, _)| found)
+    }
+
+    /// One or two stories, with other moves anywhere among theirs.
+    pub fn choose_moves(rng: &mut Rng) -> Vec<Self> {
+        let mut moves = vec![Self::BackUp];
+        for _ in 0..rng.range(1, 2) {
+            moves.extend(rng.pick(&STORIES));
+        }
+        for _ in 0..rng.range(1, 5) {
+            moves.insert(1 + rng.index(moves.len()), rng.pick(&NAMES).0);
+        }
+        moves
+    }
+}
+
+impl Operator<'_> {
+    pub(super) fn make_move(&mut self, next: Move) -> Result<(), String> {
+        let Some(host) = self.pick_running() else { return self.start_all() };
+        match next {
+            Move::Cut => self.cut_lines()?,
+            Move::Mend => self.stress.cluster.net.heal(&mut self.stress.cluster.world),
+            Move::Stop => self.pick_group().into_iter().for_each(|host| self.stop(host)),
+            Move::Start if self.rng.one_in(3) => {
+                let stopped = self.stress.cluster.hosts.iter().position(|host| !host.is_up());
+                stopped.map_or(Ok(()), |host| self.start(host))?;
+            }
+            Move::Start => self.start_all()?,
+            Move::Recover => self.recover_layout(host),
+            Move::Skip => self.skip_dead_nodes(host),
+            Move::Replace => self.replace_node(host),
+            Move::Grow => _ = self.assign_all(host),
+            Move::ChoosePrimary => self.choose_primary_zone(host),
+            Move::FollowAdvice => self.follow_advice(host),
+            Move::WipeDrained => self.wipe_drained(host)?,
+            Move::Discard => self.discard_held_rows(host)?,
+            Move::BackUp => self.back_up()?,
+            Move::RestoreSnapshot => {
+                let hosts = if self.rng.one_in(3) { self.list_hosts() } else { vec![host] };
+                self.restore_snapshots(&hosts)?;
+            }
+            Move::RestoreHost => self.restore_host(host)?,
+            Move::AdoptData => {
+                self.stop(host);
+                self.stress.cluster.hosts[host].lose_database(&mut self.stress.cluster.world);
+                self.excuse_lost()?;
+                self.start(host)?;
+            }
+            Move::LoseAllMetadata => self.lose_all_metadata()?,
+        }
+        Ok(())
+    }
+
+    /// Some hosts, but not all of them.
+    fn pick_group(&mut self) -> Vec<usize> {
+        let mut hosts = self.list_hosts();
+        for _ in 0..self.rng.range(1, hosts.len() as u64 - 1) {
+            hosts.remove(self.rng.index(hosts.len()));
+        }
+        hosts
+    }
+
+    fn cut_lines(&mut self) -> Result<(), String> {
+        let (side, mut rest) = (self.pick_group(), self.list_hosts());
+        rest.retain(|host| !side.contains(host));
+        self.record(&format!("hosts {side:?} are cut off from {rest:?}"));
+        let cluster = &mut self.stress.cluster;
+        cluster.net.cut(&mut cluster.world, &side, &rest);
+        cluster.net.cut(&mut cluster.world, &rest, &side);
+        cluster.world.stats.partitions += 1;
+        // Until the connections have timed out, commands refuse to do anything about it.
+        self.wait(20 * SECOND)
+    }
+
+    pub(super) fn stop(&mut self, host: usize) {
+        if self.stress.cluster.hosts[host].is_up() {
+            self.stress.cluster.crash(host, Crash::Power);
+        }
+    }
+
+    /// Starts a host, with `--adopt-data` if its refusal names that.
+    pub(super) fn start(&mut self, host: usize) -> Result<(), String> {
+        self.stress.boot(host).or_else(|refusal| {
+            if !refusal.contains("--adopt-data") {
+                return Err(refusal);
+            }
+            self.stress.cluster.hosts[host].adopt_data_once();
+            self.stress.boot(host)
+        })
+    }
+
+    pub(super) fn start_all(&mut self) -> Result<(), String> {
+        let (mut stopped, running) = (self.list_hosts(), self.list_running());
+        stopped.retain(|host| !running.contains(host));
+        stopped.into_iter().try_for_each(|host| self.start(host))
+    }
+
+    /// Excuses the keys of which the disks have no copy any more, and returns them.
+    pub(super) fn excuse_lost(&mut self) -> Result<Vec<String>, String> {
+        let lost = self.ledger.excuse_lost(&Remains::inspect(&self.stress.cluster.hosts)?);
+        self.record(&format!("has no copy left of {lost:?}"));
+        Ok(lost)
+    }
+
+    fn back_up(&mut self) -> Result<(), String> {
+        for host in self.list_running() {
+            let machine = &self.stress.cluster.hosts[host];
+            self.snapshots[host] = Some(machine.take_snapshot()?);
+            self.images[host] = Some(machine.snapshot_disks());
+        }
+        // A host does not notice a restore to a state of the same process that is younger than 30 s.
+        self.wait(MINUTE)
+    }
+
+    /// The replaced databases stay beside the restored ones, but this operator never goes back to them.
+    fn restore_snapshots(&mut self, hosts: &[usize]) -> Result<(), String> {
+        self.record(&format!("restores the snapshots of hosts {hosts:?}"));
+        hosts.iter().for_each(|host| self.stop(*host));
+        hosts.iter().try_for_each(|host| self.restore_snapshot(*host))?;
+        self.excuse_lost()?;
+        hosts.iter().try_for_each(|host| self.start(*host))
+    }
+
+    fn restore_snapshot(&mut self, host: usize) -> Result<(), String> {
+        let Some(snapshot) = &self.snapshots[host] else { return Ok(()) };
+        let cluster = &mut self.stress.cluster;
+        cluster.hosts[host].restore_snapshot(&mut cluster.world, snapshot).map(drop)
+    }
+
+    fn restore_host(&mut self, host: usize) -> Result<(), String> {
+        let Some(image) = self.images[host].take() else { return Ok(()) };
+        self.stop(host);
+        self.stress.cluster.hosts[host].roll_back(&mut self.stress.cluster.world, image);
+        self.excuse_lost()?;
+        self.start(host)
+    }
+
+    fn lose_all_metadata(&mut self) -> Result<(), String> {
+        let restored = if self.rng.one_in(3) { self.list_hosts() } else { self.pick_group() };
+        let (is_restored_first, keeps_keys) = (self.rng.one_in(3), self.rng.one_in(2));
+        self.stress.cluster.net.heal(&mut self.stress.cluster.world);
+        for host in self.list_hosts() {
+            self.stop(host);
+            self.stress.cluster.hosts[host]
+                .lose_metadata(&mut self.stress.cluster.world, keeps_keys);
+            // Its layout would make it a node of the lost cluster, which the others refuse.
+            self.images[host] = None;
+        }
+        if is_restored_first {
+            restored.iter().try_for_each(|host| self.restore_snapshot(*host))?;
+            self.excuse_lost()?;
+        }
+        self.start_all()?;
+        self.wait(MINUTE)?;
+        if !self.assign_all(0) {
+            return Err("the new cluster gets no layout".to_owned());
+        }
+        if !is_restored_first {
+            self.wait(MINUTE)?;
+            self.restore_snapshots(&restored)?;
+        }
+        Ok(())
+    }
+}
