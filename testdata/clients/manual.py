@@ -4,11 +4,8 @@ Each block that is marked `sh` on these pages must be taken by a step here.
 """
 
 import shutil
-import sys
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
-from manual_machine import Network, Page, wait_until
+from manual_machine import Network, Page, follow_all, wait_until
 
 # Too large for the metadata, so it is stored in a block.
 PHOTO = "a cat\n" * 5000
@@ -202,17 +199,4 @@ def follow_cluster(folder, programs):
     page.assert_all_taken()
 
 
-def main():
-    mewsd, mews, work = (Path(argument).resolve() for argument in sys.argv[1:])
-    programs = work / "bin"
-    programs.mkdir()
-    (programs / "mewsd").symlink_to(mewsd)
-    (programs / "mews").symlink_to(mews)
-    parts = (follow_single_node_pages, follow_operations, follow_tutorial, follow_cluster)
-    with ThreadPoolExecutor() as pool:
-        runs = [pool.submit(follow, work / follow.__name__, programs) for follow in parts]
-    if failures := [run.exception() for run in runs if run.exception()]:
-        raise ExceptionGroup("the manual is wrong", failures)
-
-
-main()
+follow_all(follow_single_node_pages, follow_operations, follow_tutorial, follow_cluster)

@@ -9,8 +9,10 @@ import random
 import re
 import socket
 import subprocess
+import sys
 import textwrap
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 DOCS = Path(__file__).resolve().parents[2] / "core/docs"
@@ -25,6 +27,19 @@ def wait_until(what, condition):
     while not condition():
         assert time.monotonic() < deadline, f"timed out: {what}"
         time.sleep(0.2)
+
+
+def follow_all(*parts):
+    """Runs the parts concurrently, each with a folder and the programs. The arguments are MEWSD MEWS EMPTY_FOLDER."""
+    mewsd, mews, work = (Path(argument).resolve() for argument in sys.argv[1:])
+    programs = work / "bin"
+    programs.mkdir()
+    (programs / "mewsd").symlink_to(mewsd)
+    (programs / "mews").symlink_to(mews)
+    with ThreadPoolExecutor() as pool:
+        runs = [pool.submit(follow, work / follow.__name__, programs) for follow in parts]
+    if failures := [run.exception() for run in runs if run.exception()]:
+        raise ExceptionGroup("the manual is wrong", failures)
 
 
 class Page:

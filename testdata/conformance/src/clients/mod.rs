@@ -101,12 +101,22 @@ fn the_console_works_in_a_browser(binary: &Path) {
     run_on_single_node(binary, ClientScript::Browser("console_client.mjs"));
 }
 
-/// The script starts its own daemons, as the pages say.
 #[test]
 #[ignore = "needs Python, Debian's packages, curl and openssl"]
 fn the_commands_of_the_manual_work() {
+    follow_manual("manual.py");
+}
+
+#[test]
+#[ignore = "needs Python, Debian's packages and openssl"]
+fn the_steps_for_disasters_bring_the_objects_back() {
+    follow_manual("manual_disasters.py");
+}
+
+/// The script starts its own daemons, as the pages say.
+fn follow_manual(script: &'static str) {
     let work = TempDir::with_prefix("mews-manual-").expect("a temporary directory");
-    let mut command = ClientScript::Debian("manual.py").command(work.path());
+    let mut command = ClientScript::Debian(script).command(work.path());
     command.args([&programs::mewsd(), &programs::mews()]).arg(work.path());
     command.env("PYTHONDONTWRITEBYTECODE", "1");
     let output = command.stdin(Stdio::null()).output().expect("Python runs");

@@ -1,0 +1,203 @@
+"""Causes each disaster of the manual's page, and follows its steps: manual_disasters.py MEWSD MEWS EMPTY_FOLDER."""
+
+import re
+import shutil
+
+from manual_machine import Network, Page, follow_all, wait_until
+
+# Too large for the metadata, so it is stored in a block.
+PHOTO = "a cat\n" * 5000
+HOMES = ["home", "parents", "office"]
+SERVE = "mewsd serve --config /etc/mews/mews.toml"
+AWS = "aws --endpoint-url http://127.0.0.1:3900 s3"
+PAGE = Page("disasters.md")
+
+
+def take_steps(*parts):
+    """Takes the blocks before any thread runs, and in the order of the page."""
+    return [PAGE.take(part) for part in parts]
+
+
+UNDELETE = take_steps("ls -d", "s3://photos rescued", "db.redb.before-TIME", "rescued s3://photos")
+REBUILD = take_steps("--adopt-data", "layout assign", "node held", "mews lost")
+RECOVER = take_steps("recover parents office", "mews lost", "layout continue")
+RECOVER_SITE = take_steps("recover home cellar", "kept list", "mews lost")
+DRILL = take_steps("restore --dir drill", "--dir drill lost")
+PAGE.assert_all_taken()
+
+
+def wait_for_health(machine):
+    wait_until("the cluster is healthy", lambda: machine.query("GetClusterHealth")["status"] == "healthy")
+
+
+def create_cluster(machines, roles, bucket="photos"):
+    """The tutorial's cluster with these roles, and a photo in a bucket. Each machine has the key in its terminal."""
+    home, tutorial = machines[0], Page("tutorial.md")
+    folders, secrets, config = tutorial.take("mkdir"), tutorial.take("openssl rand"), tutorial.take("metadata_dir", "toml")
+    config = re.sub(r"bootstrap_peers = .*", 'bootstrap_peers = ["home.example.org:3901", "office.example.org:3901"]', config)
+    home.run(folders + secrets)
+    for machine in machines:
+        if machine is not home:
+            machine.run(folders)
+            for name in ("rpc_secret", "encryption_key"):
+                shutil.copy(home.folder / "etc/mews" / name, machine.folder / "etc/mews")
+        machine.configure(config.replace('rpc_public_addr = "home.', f'rpc_public_addr = "{machine.name}.'))
+        machine.start(SERVE)
+    home.wait_for_nodes(len(machines))
+    home.run(roles)
+    home.run(f"mews bucket create {bucket}; mews key create laptop --env > laptop.env; mews bucket allow {bucket} --key laptop --read --write")
+    for machine in machines:
+        use_key(machine, home)
+    home.run(f"{AWS} cp cat.jpg s3://{bucket}/")
+    wait_for_health(home)
+
+
+def use_key(machine, home):
+    machine.write("laptop.env", home.read("laptop.env"))
+    machine.write("cat.jpg", PHOTO)
+    machine.run(". ./laptop.env; export AWS_DEFAULT_REGION=mews")
+
+
+def wait_for_photo(machine, name="photos/cat.jpg"):
+    wait_until(f"{machine.name} serves {name}", lambda: machine.attempt(f"{AWS} cp s3://{name} -").stdout == PHOTO)
+
+
+def restart_after(machines, restore):
+    for machine in machines:
+        machine.stop()
+    for machine in machines:
+        restore(machine)
+    for machine in machines:
+        machine.start(SERVE)
+    machines[0].wait_for_nodes(len(machines))
+
+
+def wait_for_daily_snapshot(machine):
+    """The first one that has the photo. A later one replaces it only after a day."""
+    for value in ("off", "on"):
+        machine.run(f"mews worker set metadata-daily-snapshot {value}")
+    folder = machine.folder / "var/lib/mews/data/metadata-snapshots"
+    wait_until("a daily snapshot exists", lambda: list(folder.glob("*-daily/db.redb")))
+    return next(folder.glob("*-daily")).name
+
+
+def undelete_bucket(folder, programs):
+    restore, copy_out, return_to_present, upload = UNDELETE
+    with Network(folder, programs, HOMES) as machines:
+        home = machines[0]
+        create_cluster(machines, REBUILD[1])
+        home.run("mews meta snapshot --all")
+        home.run("mews bucket delete photos --force --yes")
+        home.run(f"mews bucket create later; mews bucket allow later --key laptop --read --write; {AWS} cp cat.jpg s3://later/")
+        present = {}
+
+        def go_back(machine):
+            (snapshot,) = (machine.folder / "var/lib/mews/meta/snapshots").iterdir()
+            said = machine.run(restore.replace("SNAPSHOT", snapshot.name), expect=snapshot.name)
+            present[machine] = re.search(r"db\.redb\.before-[\w.-]*\w", said)[0]
+
+        restart_after(machines, go_back)
+        wait_for_photo(home)
+        home.run(copy_out)
+        restart_after(machines, lambda machine: machine.run(return_to_present.replace("db.redb.before-TIME", present[machine])))
+        wait_for_photo(home, "later/cat.jpg")
+        wait_until("all nodes have their rows", lambda: home.attempt("mews lost").returncode == 0)
+        home.run(upload)
+        wait_for_photo(machines[2])
+        wait_for_health(home)
+
+
+def rebuild_metadata(folder, programs):
+    restore, roles, publish, list_lost = REBUILD
+    *restore, adopt = restore.splitlines()
+    with Network(folder, programs, HOMES) as machines:
+        home = machines[0]
+        create_cluster(machines, roles)
+        snapshot = wait_for_daily_snapshot(home)
+        restore = "\n".join(restore).replace("SNAPSHOT", snapshot)
+        for is_restored_late in (False, True):
+            for machine in machines:
+                machine.stop()
+            for machine in machines:
+                shutil.rmtree(machine.folder / "var/lib/mews/meta")
+            home.run_refused(SERVE, snapshot)
+            if not is_restored_late:
+                home.run(restore)
+            for machine in machines:
+                machine.start(adopt)
+            home.wait_for_nodes(3)
+            home.run(roles)
+            if is_restored_late:
+                wait_for_health(home)
+                home.stop()
+                home.run(restore)
+                home.start(adopt)
+                wait_until("the photo is held back", lambda: "mews repair hand-over" in home.run("mews status"))
+                home.run_refused("mews node confirm deletion", "photos/cat.jpg")
+                home.run(publish, expect="cat.jpg")
+            wait_for_photo(machines[2])
+            wait_for_health(home)
+            home.run(list_lost)
+
+
+def recover_from_two_lost_homes(folder, programs):
+    recover, list_lost, choose_side = RECOVER
+    with Network(folder, programs, HOMES) as machines:
+        home, parents, office = machines
+        create_cluster(machines, REBUILD[1])
+        parents.stop()
+        office.stop()
+        home.wait_for_nodes(1)
+        home.run(f"{recover.strip()} --yes")
+        wait_for_photo(home)
+        home.run(list_lost)
+        home.run(f"{AWS} cp cat.jpg s3://photos/alone.jpg")
+        home.stop()
+        for machine in (parents, office, home):
+            machine.start(SERVE)
+        wait_until("the fork is reported", lambda: "mews layout continue" in parents.run("mews status"))
+        parents.run(f"{choose_side.strip()} --yes")
+        wait_for_photo(office, "photos/alone.jpg")
+
+
+def recover_from_lost_primary_zone(folder, programs):
+    recover, restore_kept, list_lost = RECOVER_SITE
+    roles = """
+        mews layout assign home --zone home --capacity 1T
+        mews layout assign cellar --zone home --capacity 1T
+        mews layout assign office --zone office --capacity 1T
+        mews layout config --primary-zone home
+        mews layout apply --wait
+    """
+    with Network(folder, programs, ["home", "cellar", "office"]) as machines:
+        home, cellar, office = machines
+        create_cluster(machines, roles, "backups")
+        home.stop()
+        cellar.stop()
+        office.wait_for_nodes(1)
+        office.run(f"{recover.strip()} --yes")
+        wait_for_photo(office, "backups/cat.jpg")
+        office.run(restore_kept.replace("restore backups", "restore backups --yes"))
+        office.run(list_lost)
+
+
+def drill_on_spare_machine(folder, programs):
+    *restore, start = DRILL[0].splitlines()
+    with Network(folder, programs, [*HOMES, "spare"]) as (*machines, spare):
+        home = machines[0]
+        create_cluster(machines, REBUILD[1])
+        home.run(f"{AWS} cp --sse AES256 cat.jpg s3://photos/secret.jpg")
+        wait_for_health(home)
+        snapshot = wait_for_daily_snapshot(home)
+        shutil.copytree(home.folder / "var/lib/mews/data", spare.folder / "drill/data")
+        (spare.folder / "drill/meta").mkdir()
+        shutil.copy(home.folder / "etc/mews/encryption_key", spare.folder / "drill/meta")
+        spare.run("\n".join(restore).replace("SNAPSHOT", snapshot))
+        spare.start(start)
+        use_key(spare, home)
+        spare.run(DRILL[1])
+        assert [spare.read(f"checked/{name}") for name in ("cat.jpg", "secret.jpg")] == [PHOTO, PHOTO]
+        assert len(home.query("GetClusterStatus")["nodes"]) == 3, "the cluster has not met the spare machine"
+
+
+follow_all(undelete_bucket, rebuild_metadata, recover_from_two_lost_homes, recover_from_lost_primary_zone, drill_on_spare_machine)
