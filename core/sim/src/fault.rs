@@ -97,6 +97,8 @@ pub enum PlantedFault {
     NoKeptData,
     /// Nodes that have kept a quorum adopt a recovery that calls them lost.
     AdoptedRecovery,
+    /// A restored database counts as one of this cluster, wherever it comes from.
+    ForgedOrigin,
     /// A copy assumes that all replicas have the files of its blocks.
     BlindBlockCopy,
     /// Values are returned without a check of their checksums.
@@ -139,7 +141,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 35] = [
+    pub const CLUSTER: [Self; 36] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -166,6 +168,7 @@ impl PlantedFault {
         Self::BlindIntentDrop,
         Self::LocalProofsOnly,
         Self::NoHandOver,
+        Self::ForgedOrigin,
         Self::AdoptedRecovery,
         Self::BlindBlockCopy,
         Self::NoKeptData,
@@ -224,6 +227,7 @@ impl PlantedFault {
             Self::BlindIntentDrop => "old-intents",
             Self::LocalProofsOnly => "proofs",
             Self::NoHandOver => "hand-over",
+            Self::ForgedOrigin => "origin",
             Self::AdoptedRecovery => "fork",
             Self::BlindBlockCopy => "copied-blocks",
             Self::NoKeptData => "kept",

@@ -17,6 +17,7 @@ use mews_core::{
         key,
         lock::Lock,
         object::{Content, ObjectRow},
+        origin::{ORIGIN_KEY, OriginRow},
         upload::IntentRow,
     },
     time::{Stamp, Timestamp},
@@ -53,6 +54,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         PlantedFault::NoKeptData => batch.ops.retain(|op| {
             !matches!(op, Op::Merge { table: Table::Meta, key, .. } if key == kept::SWITCH_KEY)
         }),
+        PlantedFault::ForgedOrigin => batch.ops.iter_mut().for_each(hide_foreign_rows),
         PlantedFault::NoReshardFreeze => batch.ops.iter_mut().for_each(unfreeze_keys),
         PlantedFault::RevivedRows => disable_guards(batch, is_tombstone_gc_guard),
         PlantedFault::NoDatabaseSync
@@ -90,6 +92,15 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::ForgedLevel
         | PlantedFault::AssumedCopies
         | PlantedFault::AlwaysHealthy => {}
+    }
+}
+
+fn hide_foreign_rows(op: &mut Op) {
+    if let Op::Merge { table: Table::Meta, key, value, .. } = op
+        && key == ORIGIN_KEY
+        && let Ok(origin) = table::decode::<OriginRow>(Table::Meta, value)
+    {
+        *value = table::encode(&OriginRow { foreign_since: None, ..origin });
     }
 }
 

@@ -15,6 +15,7 @@
 //! | a node of the previous release gets no newer encoding | `level_check` | levels |
 //! | a healthy cluster has all copies | `copies::check_copies` | health |
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
+//! | no command destroys the last copy | `operator` | origin |
 //! | one bucket per name; its deletion loses no object | `bucket_history::find_order` | promises, seal |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
@@ -35,6 +36,7 @@
 //! | a replaced data disk stayed empty | fetch, and `losses-one-after-another.txt` |
 //! | a copy was acknowledged while only one replica had its blocks | copied-blocks |
 //! | the loss of the primary zone also lost old data | kept |
+//! | a snapshot that was restored into a new cluster lost its objects | origin |
 //! | a file system ignored the sync of block files | file-sync, directory-sync |
 //! | a flipped bit in a small object was served | checksums |
 //! | a restored database served reads although it lacked rows | starts, recovering |
@@ -105,7 +107,7 @@ const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 56] = [
+pub const ALL: [FaultCase; 57] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -246,6 +248,10 @@ pub const ALL: [FaultCase; 56] = [
     ),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
     in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
+    in_cluster(
+        PlantedFault::ForgedOrigin,
+        &[("operator", "yes"), ("moves", "back-up, lose-all-metadata")],
+    ),
     in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
     in_script(PlantedFault::NoKeptData, scripts::sites::LOST_PRIMARY_ZONE),
     in_disaster(PlantedFault::IgnoredChecksums, Disaster::RowRot, &[("small_only", "yes")]),
