@@ -118,7 +118,7 @@ fn a_fork_is_reported_and_ends_with_the_writes_of_both_sides() {
     cluster.start_again(1);
     cluster.start_again(2);
     (0..3).for_each(|node| wait_for_status(&cluster, node, "The sides of this fork"));
-    cluster.run_cli(1, &["layout", "continue", &cluster.id(2), "--yes"]);
+    cluster.run_cli(1, &["layout", "continue", &cluster.id(1), "--yes"]);
     wait_for_status(&cluster, 1, "has handed over its writes");
     written.write(&cluster, "after", &[1, 2]);
     cluster.wait_until_healed(1);
