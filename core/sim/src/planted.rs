@@ -250,7 +250,7 @@ pub const ALL: [FaultCase; 57] = [
     in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
     in_cluster(
         PlantedFault::ForgedOrigin,
-        &[("operator", "yes"), ("moves", "back-up, lose-all-metadata")],
+        &[("operator", "yes"), ("moves", "back-up, wait, lose-all-metadata")],
     ),
     in_script(PlantedFault::BlindBlockCopy, scripts::COPY_WITH_ONE_REPLICA),
     in_script(PlantedFault::NoKeptData, scripts::sites::LOST_PRIMARY_ZONE),

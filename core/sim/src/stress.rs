@@ -79,7 +79,7 @@ pub struct Stress {
     pub(crate) members: Vec<usize>,
     /// Clients without a request.
     idle_clients: Vec<u64>,
-    sent: u64,
+    pub(crate) sent: u64,
     next_request: u64,
     /// Whether no more faults may happen.
     pub(crate) faults_stopped: bool,

@@ -26,8 +26,8 @@ pub(super) struct Ledger(BTreeMap<String, Vec<Write>>);
 /// The last acknowledged write and the later ones, if the key must still have the contents of one of them.
 fn find_owed(writes: &[Write]) -> Option<&[Write]> {
     let owed = &writes[writes.iter().rposition(|write| write.is_acknowledged)?..];
-    // Published rows may bring a deleted object back. That destroys nothing.
-    (owed[0].content.is_some() && owed.iter().all(|write| !write.is_excused)).then_some(owed)
+    // Even an unacknowledged deletion may take effect. If published rows bring its object back, that destroys nothing.
+    owed.iter().all(|write| write.content.is_some() && !write.is_excused).then_some(owed)
 }
 
 impl Ledger {
@@ -49,10 +49,18 @@ impl Ledger {
 }
 
 impl Operator<'_> {
-    /// Writes or deletes some keys at any running hosts.
+    /// Writes or deletes some keys at any running hosts that have a role.
     pub(super) fn write_objects(&mut self, count: u64) -> Result<(), String> {
         for _ in 0..count {
-            let Some(host) = self.pick_running() else { break };
+            let mut hosts = self.list_running();
+            hosts.retain(|host| {
+                self.stress.cluster.hosts[*host].view().is_some_and(|it| it.has_role())
+            });
+            if hosts.is_empty() {
+                break;
+            }
+            let host = self.rng.pick(&hosts);
+            self.stress.sent += 1;
             let key = format!("k{}", self.rng.below(KEYS));
             let earlier = self.ledger.0.get(&key).map_or(0, Vec::len);
             let block = self.stress.plan.options.config.block_size as usize;
@@ -102,17 +110,15 @@ impl Operator<'_> {
         let owed = self.ledger.0.iter().filter_map(|(key, writes)| {
             Some((
                 key.clone(),
-                find_owed(writes)?.iter().map(|write| write.content).collect::<Vec<_>>(),
+                find_owed(writes)?.iter().filter_map(|write| write.content).collect::<Vec<_>>(),
             ))
         });
         for (key, allowed) in owed.collect::<Vec<_>>() {
             let host = self.pick_running().ok_or("no host is up")?;
             let response = self.stress.call(host, &ClientRequest::Get(key.clone()))?;
             let (status, len) = (response.head.status, response.body.len());
-            let is_served = |content: &Option<TestContent>| match content {
-                Some(content) => status == 200 && response.body == content.bytes(),
-                None => status == 404,
-            };
+            let is_served =
+                |content: &TestContent| status == 200 && response.body == content.bytes();
             if !allowed.iter().any(is_served) {
                 return Err(format!(
                     "acknowledged data is destroyed: host {host} answers a GET of {key} with {status} and {len} bytes, instead of {allowed:?}"

@@ -1,6 +1,6 @@
 //! The things that happen to the operator's cluster, and that the operator does.
 
-use super::{MINUTE, Operator, SECOND, remains::Remains};
+use super::{DAY, MINUTE, Operator, SECOND, remains::Remains};
 use crate::{host::Crash, rng::Rng};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,6 +8,8 @@ pub enum Move {
     /// The lines between two groups of hosts fail.
     Cut,
     Mend,
+    /// Nobody looks for days, so all rows are older than the life of a tombstone.
+    Wait,
     /// Some hosts lose power.
     Stop,
     /// One stopped host starts, or all of them.
@@ -40,9 +42,10 @@ pub enum Move {
     LoseAllMetadata,
 }
 
-const NAMES: [(Move, &str); 17] = [
+const NAMES: [(Move, &str); 18] = [
     (Move::Cut, "cut"),
     (Move::Mend, "mend"),
+    (Move::Wait, "wait"),
     (Move::Stop, "stop"),
     (Move::Start, "start"),
     (Move::Recover, "recover"),
@@ -71,7 +74,7 @@ const STORIES: [&[Move]; 8] = {
         &[Stop, Replace, FollowAdvice, Start, Grow],
         &[Grow, Stop, FollowAdvice, Start],
         &[BackUp, Replace, RestoreSnapshot, FollowAdvice],
-        &[BackUp, LoseAllMetadata],
+        &[BackUp, Wait, LoseAllMetadata],
     ]
 };
 
@@ -104,6 +107,7 @@ impl Operator<'_> {
         match next {
             Move::Cut => self.cut_lines()?,
             Move::Mend => self.stress.cluster.net.heal(&mut self.stress.cluster.world),
+            Move::Wait => self.wait(2 * DAY)?,
             Move::Stop => self.pick_group().into_iter().for_each(|host| self.stop(host)),
             Move::Start if self.rng.one_in(3) => {
                 let stopped = self.stress.cluster.hosts.iter().position(|host| !host.is_up());
