@@ -14,6 +14,7 @@ use crate::signed;
 
 test_both_daemons! {
     status_reports_data_loss_until_it_is_confirmed,
+    a_single_node_keeps_no_old_data,
     data_dir_with_the_only_copies_cannot_be_removed_before_rebalance,
     an_old_encryption_key_is_needed_until_its_objects_are_rewritten,
     a_single_node_deletes_versions_under_object_lock_right_after_a_restart,
@@ -65,9 +66,22 @@ fn status_reports_data_loss_until_it_is_confirmed(binary: &Path) {
     cli.expect(&["node", "confirm", "loss"], "no longer reports the loss");
     assert_eq!(cli.json(&["health"])["status"], "healthy");
     cli.expect(&["node", "confirm", "clock"], "trusts its clock");
+    cli.expect(&["node", "held"], "No node that has answered holds anything back.");
     cli.expect_err(&["node", "confirm", "deletion"], 2, "add --yes to confirm");
     cli.expect(&["node", "confirm", "deletion", "--yes"], "deleted now: 0.");
     cli.expect_err(&["node", "confirm", "all"], 2, "available: clock, loss, deletion");
+}
+
+fn a_single_node_keeps_no_old_data(binary: &Path) {
+    let cli = CliRunner::start(binary);
+    for body in [&BODY[..], &BODY[1..]] {
+        assert_eq!(signed::put(&cli.daemon, "k", body).status, 200);
+    }
+    cli.expect(&["kept", "list"], "No object is kept.");
+    cli.expect(&["kept", "restore"], "No object is left to restore.");
+    cli.expect_err(&["kept", "discard"], 2, "add --yes to confirm");
+    cli.run_ok(&["kept", "discard", "--yes"]);
+    assert_eq!(signed::get(&cli.daemon, "k").body, BODY[1..]);
 }
 
 fn data_dir_with_the_only_copies_cannot_be_removed_before_rebalance(binary: &Path) {
