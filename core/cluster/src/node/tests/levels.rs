@@ -18,6 +18,7 @@ use crate::{
         PeerResponse,
         control::{Command, CommandError},
         gossip::MissingBlocks,
+        lag::CatchUpState,
     },
     rpc::{self, Request},
 };
@@ -192,6 +193,12 @@ fn removed_node_blocks_the_level_upgrade_until_drained() {
     net.run_for(10 * SECOND);
     assert!(read_refusal(&net, 0).contains(&name_host(2)));
     net.with_node(2, |node, _| node.membership.info.handed_over = Some(2));
+    // This network runs no sync.
+    for host in [0, 1] {
+        net.with_node(host, |node, _| {
+            (node.membership.needs_sync, node.catch_up) = (false, CatchUpState::CaughtUp);
+        });
+    }
     net.run_for(10 * SECOND);
     assert_eq!(list_levels(&net, &[0, 1]), [NEW_LEVEL; 2]);
 }
