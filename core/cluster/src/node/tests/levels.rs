@@ -193,13 +193,13 @@ fn removed_node_blocks_the_level_upgrade_until_drained() {
     net.run_for(10 * SECOND);
     assert!(read_refusal(&net, 0).contains(&name_host(2)));
     net.with_node(2, |node, _| node.membership.info.handed_over = Some(2));
-    // This network runs no sync.
-    for host in [0, 1] {
+    // Every sync of this network fails, and so begins the catching up again.
+    for host in [0, 1].repeat(100) {
         net.with_node(host, |node, _| {
             (node.membership.needs_sync, node.catch_up) = (false, CatchUpState::CaughtUp);
         });
+        net.run_for(SECOND / 20);
     }
-    net.run_for(10 * SECOND);
     assert_eq!(list_levels(&net, &[0, 1]), [NEW_LEVEL; 2]);
 }
 
