@@ -367,7 +367,8 @@ fn the_only_copy_stays_if_its_node_is_replaced_again() {
         cluster.down.clear();
         assert_eq!(cluster.run(2, Job::Offload), JobOutcome::Done);
         let left = (cluster.hosts[2].count(Table::Object), cluster.count_held(2));
-        assert_eq!(left, (0, u64::from(!have_fetched)), "{have_fetched}");
+        // The object, and the references to its two blocks.
+        assert_eq!(left, (0, 3 * u64::from(!have_fetched)), "{have_fetched}");
     }
 }
 
