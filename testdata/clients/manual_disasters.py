@@ -62,6 +62,11 @@ def wait_for_photo(machine, name="photos/cat.jpg"):
     wait_until(f"{machine.name} serves {name}", lambda: machine.attempt(f"{AWS} cp s3://{name} -").stdout == PHOTO)
 
 
+def assert_none_listed(machine, commands):
+    """After a loss, `mews lost` also fails if it can name no object."""
+    wait_until("no lost object is listed", lambda: re.search(r"[Nn]one of \d+ object", machine.attempt(commands).stdout))
+
+
 def restart_after(machines, restore):
     for machine in machines:
         machine.stop()
@@ -101,10 +106,11 @@ def undelete_bucket(folder, programs):
         home.run(copy_out)
         restart_after(machines, lambda machine: machine.run(return_to_present.replace("db.redb.before-TIME", present[machine])))
         wait_for_photo(home, "later/cat.jpg")
-        wait_until("all nodes have their rows", lambda: home.attempt("mews lost").returncode == 0)
+        wait_until("all nodes have their rows", lambda: not any(node["recovering"] for node in home.query("GetClusterStatus")["nodes"]))
         home.run(upload)
         wait_for_photo(machines[2])
         wait_for_health(home)
+        home.run("mews lost")
 
 
 def rebuild_metadata(folder, programs):
@@ -150,7 +156,7 @@ def recover_from_two_lost_homes(folder, programs):
         home.wait_for_nodes(1)
         home.run(f"{recover.strip()} --yes")
         wait_for_photo(home)
-        home.run(list_lost)
+        assert_none_listed(home, list_lost)
         home.run(f"{AWS} cp cat.jpg s3://photos/alone.jpg")
         home.stop()
         for machine in (parents, office, home):
@@ -178,7 +184,7 @@ def recover_from_lost_primary_zone(folder, programs):
         office.run(f"{recover.strip()} --yes")
         wait_for_photo(office, "backups/cat.jpg")
         office.run(restore_kept.replace("restore backups", "restore backups --yes"))
-        office.run(list_lost)
+        assert_none_listed(office, list_lost)
 
 
 def drill_on_spare_machine(folder, programs):
@@ -195,7 +201,9 @@ def drill_on_spare_machine(folder, programs):
         spare.run("\n".join(restore).replace("SNAPSHOT", snapshot))
         spare.start(start)
         use_key(spare, home)
-        spare.run(DRILL[1])
+        list_lost, download = DRILL[1].splitlines()
+        assert_none_listed(spare, list_lost)
+        spare.run(download)
         assert [spare.read(f"checked/{name}") for name in ("cat.jpg", "secret.jpg")] == [PHOTO, PHOTO]
         assert len(home.query("GetClusterStatus")["nodes"]) == 3, "the cluster has not met the spare machine"
 
