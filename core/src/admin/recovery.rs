@@ -47,8 +47,9 @@ pub(super) async fn recover_layout(
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     let survivors = count_survivors(&status, &draft.lost);
     let mut message = describe_recovery(&status, &draft, &survivors);
-    let lost: Vec<NodeId> = draft.lost.iter().copied().collect();
-    message.extend(kept::describe_kept(cx, view, &lost, |node| format_node(&status, node)).await);
+    message.extend(
+        kept::describe_kept(cx, view, &draft.lost, |node| format_node(&status, node)).await,
+    );
     let answer = api::RecoverClusterLayoutResponse {
         message,
         version: draft.layout.version,
