@@ -117,5 +117,7 @@ pub fn describe_deletion(client: &Client, nodes: &str) -> String {
         return "This deletes the objects and uploads that the node holds back; at present, it has none".to_owned();
     }
     let all = client.name_nodes(&all.join("; "));
-    format!("This deletes {all}. They may be the last copies; `mews node held` lists all")
+    format!(
+        "This deletes {all}. They may be the last copies, also of blocks of objects that other nodes hold back; `mews node held` lists all"
+    )
 }

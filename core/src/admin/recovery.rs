@@ -45,11 +45,10 @@ pub(super) async fn recover_layout(
         None => history.draft_without(lost),
     };
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
-    let survivors = count_survivors(&status, &draft.lost);
+    let lost = draft.lost.clone();
+    let survivors = count_survivors(&status, &lost);
     let mut message = describe_recovery(&status, &draft, &survivors);
-    message.extend(
-        kept::describe_kept(cx, view, &draft.lost, |node| format_node(&status, node)).await,
-    );
+    message.extend(kept::describe_kept(cx, view, &lost, |node| format_node(&status, node)).await);
     let answer = api::RecoverClusterLayoutResponse {
         message,
         version: draft.layout.version,

@@ -16,7 +16,7 @@ use crate::{
     view::{PeerClock, View},
 };
 
-/// The result of [`Job::Watch`](crate::job::Job::Watch).
+/// The result of [`Job::Watch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WatchReport {
     /// Excludes the node's lag, which the job does not know.

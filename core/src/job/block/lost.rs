@@ -59,7 +59,7 @@ pub struct LostPage {
     pub next: Option<Vec<u8>>,
 }
 
-/// Checks the rows of objects from the key `from` on, for about [`CALL_TIME`].
+/// Checks the rows of objects from the key `from` on, for about `CALL_TIME`.
 pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPage, PeerError> {
     let (began, mut found) = (cx.now().mono, LostPage::default());
     let (by_quorum, by_nearest) = (view.for_deletion(), view.for_stale_reads());

@@ -7,7 +7,7 @@
 //!
 //! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all of them lack either
 //! never reached them, or was deleted. A young one never reached them, and is sent to them. An older one is not sent,
-//! because that might revive a deleted object. The [judge](crate::job::sync::judge) decides whether it goes, or is
+//! because that might revive a deleted object. The [judge] decides whether it goes, or is
 //! [held back](held_rows).
 //!
 //! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
@@ -25,7 +25,8 @@ use crate::{
     effect::PeerError,
     id::{NodeId, Position, VersionId},
     job::{
-        TimeSlice, commit_local, full_row_read, repair,
+        TimeSlice, commit_local, full_row_read,
+        repair::{self, refs},
         sync::{
             held_rows,
             judge::{self, Judge, Testimony, Verdict},
@@ -80,10 +81,14 @@ pub(crate) struct HandOverProgress {
 }
 
 impl HandOverProgress {
+    /// Whether each row is on its holders, deleted, or held back.
+    pub(crate) fn has_judged_all(&self) -> bool {
+        self.tables_done >= FULL_COPY_TABLES.len() + SHARDED_TABLES.len() && self.waiting == 0
+    }
+
     /// Whether the holders have all rows.
     pub(crate) fn is_complete(&self) -> bool {
-        self.tables_done >= FULL_COPY_TABLES.len() + SHARDED_TABLES.len()
-            && (self.waiting, self.held) == (0, 0)
+        self.has_judged_all() && self.held == 0
     }
 }
 
@@ -237,6 +242,9 @@ impl HandOver<'_> {
         let mut full_rows = self.load_full_rows(table, rows, progress).await?;
         mark_unreferenced(table, &mut full_rows, &answers);
         self.mark_dropped(sets, &mut full_rows).await;
+        if table == Table::BlockRef {
+            self.mark_listed(&mut full_rows, &answers).await?;
+        }
         let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
@@ -288,6 +296,24 @@ impl HandOver<'_> {
         row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
             self.judge.judge_missing_row(self.view, position, written, answers)
         })
+    }
+
+    /// Lets old references in doubt be sent if the holders list their data. Its object lives, and may lack just this block.
+    async fn mark_listed(
+        &self,
+        references: &mut [Option<PendingRow>],
+        answers: &BTreeMap<NodeId, Testimony>,
+    ) -> Result<(), PeerError> {
+        for (at, row) in references.iter_mut().enumerate() {
+            let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
+            if let Some(row) = row.as_mut().filter(|row| !row.is_young)
+                && answers.values().all(is_missing)
+                && self.judge_row(row, answers) == Verdict::InDoubt
+            {
+                row.is_young = refs::is_listed(self.cx, self.view, &row.key, &row.value).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Marks rows as incomplete if the holders have dropped their data.

@@ -206,6 +206,14 @@ pub(crate) async fn read_clean_version(cx: Cx, view: &View) -> Result<u64, PeerE
     Ok(load_progress(cx, view).await?.clean_version)
 }
 
+/// Whether a hand-over has yet to judge some rows, and so may hold back more.
+pub async fn has_unjudged_rows(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let row = load_progress(cx, view).await?;
+    let is_current = (row.version, row.oldest) == (view.ring.version(), view.ring.oldest());
+    let has_ended = is_current && (row.ended.is_some() || row.hand_over.has_judged_all());
+    Ok(!has_ended && !has_no_rows(cx, view, &list_released_ranges(view)).await?)
+}
+
 pub(in crate::job) fn forget_progress_op() -> Op {
     remove_op(Table::Meta, PROGRESS_KEY.to_vec())
 }

@@ -145,6 +145,20 @@ pub(in crate::job) async fn read_remains(
     Ok(DataRemains::Nothing)
 }
 
+/// Whether the holders list the data of a live reference.
+pub(in crate::job) async fn is_listed(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    value: &[u8],
+) -> Result<bool, PeerError> {
+    let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)? else {
+        return Ok(false);
+    };
+    let (_, data) = parse_block_ref(row_key)?;
+    Ok(read_remains(cx, view, &view.ring.holders(owner), owner, data).await? == DataRemains::List)
+}
+
 /// Checks the next page of block lists.
 async fn restore_missing_references(
     cx: Cx,

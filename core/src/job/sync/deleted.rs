@@ -5,7 +5,7 @@
 //! that were deleted long ago. Other nodes do not fetch rows of a recovering node. At the end of its recovery, it
 //! removes what was deleted.
 //!
-//! The [judge](super::judge) decides about each old row that none of its other holders has, nor a later one at its key.
+//! The [judge] decides about each old row that none of its other holders has, nor a later one at its key.
 //! Among [foreign](super::origin) rows, it also decides about the young ones.
 //!
 //! The others may have an earlier row at the key: that of the last acknowledged write, or its tombstone. This node had it

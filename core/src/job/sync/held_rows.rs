@@ -1,4 +1,4 @@
-//! Holds back rows that are [in doubt](super::judge): they were deleted elsewhere, or are the last copies.
+//! Holds back rows that are in doubt (`judge`): they were deleted elsewhere, or are the last copies.
 //!
 //! Such a row moves to [`Table::Meta`], where no client and no other node finds it. A reference to a block also stays in
 //! its table, where it keeps the file. All their data stays: the node erases nothing that it has handed over, and no node
@@ -13,7 +13,10 @@ use crate::{
     id::Position,
     job::{
         commit_local, get_value, malformed_key, parse_position, read_meta, remove_op,
-        repair::encryption_keys::{VersionName, name_version},
+        repair::{
+            encryption_keys::{VersionName, name_version},
+            refs,
+        },
         save_meta, set_meta_op,
     },
     node::control::Command,
@@ -169,12 +172,7 @@ pub(in crate::job) async fn publish_page(
         return Ok(false);
     }
     let ops = vec![progress, origin::mark_foreign_op(cx, view)];
-    let (_, is_last) = release_page(cx, view, ops, |table, key, value| {
-        let (value, inline): FullRow = table::decode(Table::Meta, value)?;
-        let (key, value) = (key.to_vec(), ByteBuf::into_vec(value));
-        Ok(Some(Op::Merge { table, key, value, inline: digest::to_inline_bytes(inline) }))
-    })
-    .await?;
+    let (_, is_last) = release_page(cx, view, ops, Decision::Publish).await?;
     if is_last {
         cx.control(Command::AskPeersToSync).await.expect("the node refuses no report");
     }
@@ -184,15 +182,9 @@ pub(in crate::job) async fn publish_page(
 /// Deletes the rows. The offload or the monthly repairs then drop their data. Returns their number.
 pub async fn discard_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
     commit_local(cx, view, vec![remove_op(Table::Meta, PUBLISH_KEY.to_vec())]).await?;
-    let forget_reference = |table, key: &[u8], _: &[u8]| {
-        // The next hand-over would hold it back again. A holder's reference has spread, and is the repairs' business.
-        let is_left =
-            table == Table::BlockRef && !view.ring.holds(view.node, parse_position(table, key)?);
-        Ok(is_left.then(|| Op::Forget { table, key: key.to_vec() }))
-    };
     let mut discarded = 0;
     loop {
-        let (rows, is_last) = release_page(cx, view, Vec::new(), forget_reference).await?;
+        let (rows, is_last) = release_page(cx, view, Vec::new(), Decision::Discard).await?;
         discarded += rows;
         if is_last {
             return Ok(discarded);
@@ -200,21 +192,52 @@ pub async fn discard_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
     }
 }
 
-/// Removes the first page of held rows, in one batch with `ops` and the change that `replace` makes of each row. Returns
-/// their number, and whether they were the last.
+/// What the operator has decided about the held rows.
+#[derive(Clone, Copy)]
+enum Decision {
+    Publish,
+    Discard,
+}
+
+/// What the decision changes in the table that a held row came from.
+async fn plan_release(
+    cx: Cx,
+    view: &View,
+    decision: Decision,
+    held_key: &[u8],
+    held_value: &[u8],
+) -> Result<Option<Op>, PeerError> {
+    let (table, row_key) = parse_key(held_key)?;
+    let key = row_key.to_vec();
+    if let Decision::Publish = decision {
+        let (value, inline): FullRow = table::decode(Table::Meta, held_value)?;
+        let (value, inline) = (ByteBuf::into_vec(value), digest::to_inline_bytes(inline));
+        return Ok(Some(Op::Merge { table, key, value, inline }));
+    }
+    // A holder's reference has spread, and is the repairs' business.
+    if table != Table::BlockRef || view.ring.holds(view.node, parse_position(table, row_key)?) {
+        return Ok(None);
+    }
+    // If another node has published its object meanwhile, the next hand-over sends it.
+    let (reference, _): FullRow = table::decode(Table::Meta, held_value)?;
+    let is_needed = refs::is_listed(cx, view, row_key, &reference).await?;
+    Ok((!is_needed).then_some(Op::Forget { table, key }))
+}
+
+/// Carries out the decision for the first page of held rows, in one batch with `ops`. Returns their number, and whether
+/// they were the last.
 async fn release_page(
     cx: Cx,
     view: &View,
     mut ops: Vec<Op>,
-    replace: impl Fn(Table, &[u8], &[u8]) -> Result<Option<Op>, PeerError>,
+    decision: Decision,
 ) -> Result<(u64, bool), PeerError> {
     let count = HeldCount::read(cx, view).await?;
     let pager = Pager::local(cx, view, Table::Meta, key::held_range(&[]));
     let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
     let (released, is_last) = (page.rows.len() as u64, page.next.is_none());
     for (held_key, value) in page.rows {
-        let (table, row_key) = parse_key(&held_key)?;
-        ops.extend(replace(table, row_key, &value)?);
+        ops.extend(plan_release(cx, view, decision, &held_key, &value).await?);
         ops.push(remove_op(Table::Meta, held_key));
     }
     ops.extend(is_last.then(|| remove_op(Table::Meta, PUBLISH_KEY.to_vec())));

@@ -263,6 +263,29 @@ fn discarding_held_rows_lets_a_removed_node_drain() {
     assert!(!cluster.hosts[0].is_block_intact(block));
 }
 
+/// The holders have the object, but all copies of its block were on the skipped nodes.
+#[test]
+fn an_old_reference_of_a_listed_object_is_handed_over() {
+    let mut cluster = Cluster::with_old_layout();
+    let (data, block) = (version_now(&cluster, 1), test_block(7));
+    assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
+    cluster.hosts[0].apply_ops(vec![ref_row(data, &block)]);
+    for index in [2, 3, 4] {
+        cluster.hosts[index].apply_ops(vec![block_list_op(POSITION, data, 0, &block)]);
+    }
+    cluster.elapse(DAY);
+    cluster.apply_forced_layout();
+    let has_unjudged = |cluster: &mut Cluster| {
+        cluster.run_flow(0, |cx, view| async move {
+            rebalance::offload::has_unjudged_rows(cx, &view).await
+        })
+    };
+    assert_eq!(has_unjudged(&mut cluster), Ok(true));
+    cluster.run_jobs_for_hours(3);
+    assert_eq!((has_unjudged(&mut cluster), cluster.count_held(0)), (Ok(false), 0));
+    assert!((2..5).all(|index| cluster.hosts[index].is_block_intact(block.hash())));
+}
+
 #[test]
 fn held_rows_do_not_delay_the_hand_over_of_young_ones() {
     let (mut cluster, _) = return_with_an_object_in_doubt();

@@ -84,7 +84,7 @@ impl CheckedNode<'_> {
         (rows > 0).then(|| code::HELD_ROWS.report(
             Subject::Node,
             format!("{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since."),
-            format!("`mews node held --node {name}` lists them. `mews repair hand-over --node {name}` publishes them; `mews node confirm deletion --node {name}` discards them."),
+            format!("`mews node held --node {name}` lists them. `mews repair hand-over --node {name}` publishes them; `mews node confirm deletion --node {name}` discards them. Keep it running until then."),
         ))
     }
 
