@@ -335,7 +335,7 @@ pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing
         DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
         DeleteOutcome::HasHeldObjects => Err(AdminError::conflict(
             "BucketNotEmpty",
-            "the bucket is not empty: a node holds objects of it back; see `mews node held`",
+            "a node holds objects of this bucket back; publish or discard them first, see `mews node held`",
         )),
         DeleteOutcome::NotEmpty => {
             let counted = quorum::read_usage(cx, view, bucket, &stored.all_shards()).await?.objects;

@@ -10,7 +10,10 @@ use crate::{
         self, KeepRequest,
         inventory::{self, KeptObjects},
     },
+    node::status::Status,
     placement::explain::BinarySize,
+    placement::layout::Layout,
+    problem::code,
     quorum,
     s3::date,
     store::Table,
@@ -153,5 +156,17 @@ pub(super) async fn wait_for_restoration(cx: Cx, view: &View, lost: &[NodeId], v
             }
             cx.sleep(Duration::from_millis(50), Reason("kept objects are being restored")).await;
         }
+    }
+}
+
+/// Refuses a layout that takes the storage role of a node with objects to restore. They do not move to other nodes.
+pub(super) fn check_offers_stay(status: &Status, layout: &Layout) -> Result<(), AdminError> {
+    let offers = status.list_problems().into_iter().filter(|it| it.is(code::RESTORABLE_OBJECTS));
+    let mut nodes = offers.filter_map(|problem| problem.node);
+    match nodes.find(|node| status.is_up(*node) && !layout.storage.contains(node)) {
+        None => Ok(()),
+        Some(node) => Err(AdminError::invalid(format!(
+            "node {node} keeps the last copies of deleted objects, which would go with its role; see `mews kept list`, then run `mews kept restore` or `mews kept discard` first"
+        ))),
     }
 }

@@ -9,6 +9,7 @@ use super::{
     },
     cluster::{self, describe_role, parse_node_id},
     error::AdminError,
+    kept,
     node_names::NodeNames,
     usage,
     value::SHORT_ID_LEN,
@@ -324,6 +325,7 @@ pub(super) async fn apply(
     let history = &status.history;
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
+    kept::check_offers_stay(&status, &draft.layout)?;
     let Report::Applied(mut plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
         return Err(AdminError::internal("unexpected answer of the node to a layout request"));
     };

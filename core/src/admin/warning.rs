@@ -5,7 +5,7 @@ use super::{
     error::AdminError,
 };
 use crate::{
-    job::{sync::held_rows, watch},
+    job::{rebalance::offload, sync::held_rows, watch},
     task::Cx,
     view::View,
 };
@@ -24,9 +24,10 @@ pub(super) async fn confirm_warning(
             "The node no longer reports the loss.".to_owned()
         }
         Warning::Loss => "The node knows of no loss.".to_owned(),
-        Warning::Deletion if view.recovering => {
+        // The operator has not seen the rows that are yet to be held back.
+        Warning::Deletion if view.recovering || offload::has_unjudged_rows(cx, view).await? => {
             return Err(AdminError::invalid(
-                "this node is still fetching rows, and may hold back more; retry when `mews status` shows it as up",
+                "this node is still comparing its rows, and may hold back more; retry when all nodes are up and the number in `mews status` stays the same",
             ));
         }
         Warning::Deletion => format!(

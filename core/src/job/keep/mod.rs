@@ -4,8 +4,8 @@
 //! long before it has the data that takes its place. [Hooks](crate::store::kept) keep the old data, and date it with the
 //! node's *generation*.
 //!
-//! The nodes of the site go through *rounds* together. In each, a node [catches up](catch_up), and then
-//! [releases](release) old data. It begins the next round, and the next generation, once all have finished this one.
+//! The nodes of the site go through *rounds* together. In each, a node catches up (`catch_up`), and then
+//! releases old data (`release`). It begins the next round, and the next generation, once all have finished this one.
 
 pub(super) mod catch_up;
 mod contents;
@@ -246,11 +246,16 @@ impl Keeper<'_> {
         }
     }
 
-    /// The other nodes of the site that keep data. Those of earlier releases keep none.
+    /// The other nodes of the site that keep data. Those of earlier releases keep none. A recovery may have split the
+    /// site, so after a loss, nodes outside it count too while they keep objects: they may pin blocks of this one.
     async fn read_peers(&self) -> Result<Vec<(NodeId, KeepState)>, PeerError> {
-        let mut peers = Vec::new();
-        for node in self.site.nodes.iter().filter(|node| **node != self.view.node) {
-            peers.extend(read_state(self.cx, self.view, *node).await?.map(|state| (*node, state)));
+        let (site, mut peers) = (&self.site.nodes, Vec::new());
+        let nodes =
+            if self.switch.losses > 0 { self.view.ring.list_storage_nodes() } else { site.clone() };
+        for node in nodes.into_iter().filter(|node| *node != self.view.node) {
+            let state = read_state(self.cx, self.view, node).await?;
+            let state = state.filter(|state| state.has_objects || site.contains(&node));
+            peers.extend(state.map(|state| (node, state)));
         }
         Ok(peers)
     }

@@ -119,9 +119,11 @@ impl Keeper<'_> {
     /// Keeps the last complete version of an object, and later ones that may yet become complete.
     async fn release_versions(&self, summary: &KeptSummary) -> Result<(), PeerError> {
         let (cx, view, newest) = (self.cx, self.view, &summary.newest);
-        let reader = Reader { cx, view, nodes: &self.site.nodes };
-        let position = parse_position(Table::Object, &newest.row_key)?;
         let is_offered = newest.losses < self.switch.losses;
+        // The blocks of an offered object are on the site as it was before the loss.
+        let nodes = if is_offered { &view.ring.list_storage_nodes() } else { &self.site.nodes };
+        let reader = Reader { cx, view, nodes };
+        let position = parse_position(Table::Object, &newest.row_key)?;
         let current = reader.read_object(&newest.row_key).await?;
         let mut is_replaced = match current.filter(|row| row.content.meta().is_some()) {
             Some(row) => {
