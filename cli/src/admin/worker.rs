@@ -13,7 +13,7 @@ use mews_core::{
 
 use super::{
     Client, Failure, Output,
-    confirm::confirm_or_warn,
+    confirm::{confirm_or_warn, require_confirmation},
     find,
     value::{format_duration, labelled_row, or_dash, parse_answer},
 };
@@ -136,6 +136,10 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
 
 /// Asks before a lower number of snapshots removes some. They may be the only way to undo a deletion.
 fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
+    if args.variable == Variable::DailySnapshot.name() && args.value == "off" {
+        let effect = "this removes the daily snapshot, which may be the only copy of the metadata";
+        return require_confirmation(args.yes, effect);
+    }
     let is_count = args.variable == Variable::SnapshotsKept.name();
     let Some(kept) = args.value.parse::<u32>().ok().filter(|_| is_count && !args.yes) else {
         return Ok(());

@@ -55,7 +55,7 @@ fn describe_failure(view: &View, is_daily: bool, error: &PeerError) -> Problem {
     if is_daily {
         let node = problem::format_id(view.node);
         advice += &format!(
-            " To do without it: `mews worker set metadata-daily-snapshot off --node {node}`."
+            " To do without it, and remove the last one: `mews worker set metadata-daily-snapshot off --node {node}`."
         );
     }
     let kind = if is_daily { "daily" } else { "configured" };
