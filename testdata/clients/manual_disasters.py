@@ -80,7 +80,7 @@ def restart_after(machines, restore):
 def wait_for_daily_snapshot(machine):
     """The first one that has the photo. A later one replaces it only after a day."""
     for value in ("off", "on"):
-        machine.run(f"mews worker set metadata-daily-snapshot {value}")
+        machine.run(f"mews worker set metadata-daily-snapshot {value} --yes")
     folder = machine.folder / "var/lib/mews/data/metadata-snapshots"
     wait_until("a daily snapshot exists", lambda: list(folder.glob("*-daily/db.redb")))
     return next(folder.glob("*-daily")).name
@@ -104,6 +104,9 @@ def undelete_bucket(folder, programs):
         restart_after(machines, go_back)
         wait_for_photo(home)
         home.run(copy_out)
+        for machine in machines:
+            # As the cleanup of the past does with blocks that only later objects use.
+            machine.run("find /var/lib/mews/data/blocks -type f -delete")
         restart_after(machines, lambda machine: machine.run(return_to_present.replace("db.redb.before-TIME", present[machine])))
         wait_for_photo(home, "later/cat.jpg")
         wait_until("all nodes have their rows", lambda: not any(node["recovering"] for node in home.query("GetClusterStatus")["nodes"]))
