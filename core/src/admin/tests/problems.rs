@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    admin::{health, metrics, recovery},
+    admin::{health, kept, metrics, recovery},
     placement::trackers::Step,
     problem::{Subject, code},
 };
@@ -45,6 +45,23 @@ fn list_codes(status: &Status) -> Vec<String> {
 
 fn join_advice(status: &Status) -> String {
     cluster::get_status(status).advice.into_iter().map(|advice| advice.text + "\n").collect()
+}
+
+#[test]
+fn a_node_with_restorable_objects_keeps_its_role() {
+    let mut status = three_nodes();
+    let roles = [(IDS[0], default_role(1 << 30))].into();
+    let parameters = single_node().1.parameters;
+    let alone = compute_layout(None, 2, roles, parameters).expect("a layout");
+    let offer = code::RESTORABLE_OBJECTS.report(Subject::Node, "Seen.", "Do.");
+    status.nodes[0].problems.push(offer.clone());
+    assert!(kept::check_offers_stay(&status, &alone).is_ok());
+    status.nodes[1].problems.push(offer);
+    let refusal = kept::check_offers_stay(&status, &alone).unwrap_err();
+    assert!(format!("{refusal:?}").contains("`mews kept restore`"), "{refusal:?}");
+    // A dead node can be replaced.
+    status.nodes[1].up = false;
+    assert!(kept::check_offers_stay(&status, &alone).is_ok());
 }
 
 #[test]
