@@ -17,8 +17,8 @@ use crate::{
 
 const MIB: usize = 1 << 20;
 
-/// The maximum memory of a daemon during sequential large transfers.
-const MEMORY_MAX: u64 = 64 << 20;
+/// The maximum memory of a daemon during sequential large transfers. The code of a debug build takes about 41 MiB of it.
+const MEMORY_MAX: u64 = 70 << 20;
 
 test_both_daemons! {
     large_objects_round_trip,
