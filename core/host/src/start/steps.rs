@@ -1,4 +1,4 @@
-//! Gathers the facts for the [start](mews_core::daemon::start), and performs its steps. All decisions are in the core.
+//! Gathers the facts for the [start], and performs its steps. All decisions are in the core.
 
 use std::{fs, path::PathBuf, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Gathers the facts for the [start](mews_core::daemon::start) from the simulated disks, and performs its steps.
+//! Gathers the facts for the [start] from the simulated disks, and performs its steps.
 
 use std::{sync::Arc, time::Duration};
 
