@@ -1,7 +1,7 @@
 import js from "@eslint/js";
 import globals from "globals";
 
-const CONSOLE = "core/src/console/**";
+const CONSOLE = "core/admin/console/**";
 
 export default [
   // Scripts without an extension.

@@ -187,26 +187,26 @@
 // Tests that match one variant mean all others, including future ones.
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
+pub use mews_admin as admin;
+pub use mews_admin_api as admin_api;
 pub use mews_cluster::{acme, effect, flow, node, placement, problem, quorum, rpc, task, view};
+pub use mews_daemon as daemon;
+pub use mews_domain as domain;
 pub use mews_http as http;
+pub use mews_job as job;
+pub use mews_s3 as s3;
+pub use mews_s3::web;
 pub use mews_store as store;
 pub use mews_store::{block, table};
 pub use mews_wire as wire;
 
 pub use mews_base::{
-    api, checksum, error, id, level, metrics, rate, release, seed, shell, size, span, spelling,
-    time,
+    api, checksum, date, error, id, level, metrics, rate, release, seed, shell, size, span,
+    spelling, time,
 };
 
-pub mod admin;
-pub mod daemon;
-pub mod domain;
-pub mod job;
-pub mod request_log;
-pub mod s3;
 pub mod service;
-#[cfg(test)]
-mod testing;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
-pub mod web;

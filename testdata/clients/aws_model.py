@@ -35,8 +35,8 @@ HARMLESS = {
        for kind in ("Analytics", "IntelligentTiering", "Inventory", "Metrics")},
 }
 
-# Members whose effect needs more than this script sets up, and the tests that use them, in core/src.
-TESTED_ELSEWHERE = {"BypassGovernanceRetention": "s3/tests/lock.rs", "SkipDestinationValidation": "tests/events.rs"}
+# Members whose effect needs more than this script sets up, and the tests that use them, in core.
+TESTED_ELSEWHERE = {"BypassGovernanceRetention": "s3/src/tests/lock.rs", "SkipDestinationValidation": "src/tests/events.rs"}
 
 # Operations that are not called, and why.
 SKIPPED = {

@@ -6,6 +6,7 @@
 
 pub mod api;
 pub mod checksum;
+pub mod date;
 pub mod error;
 pub mod id;
 pub mod level;

@@ -8,6 +8,9 @@ use std::{
     task::{Context, Poll},
 };
 
+/// A future that is compiled in the crate that returns it. An `async fn` is compiled in each crate that awaits it.
+pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 /// The outcome of [`either`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Either<A, B> {

@@ -80,3 +80,8 @@ impl ResponseHead {
         self
     }
 }
+
+/// Whether a header name may have this byte (RFC 9110, 5.6.2).
+pub fn is_token_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)
+}

@@ -7,11 +7,9 @@ use bytes::Bytes;
 use mews_core::{
     checksum::Algorithm,
     daemon::identity::KeyPair,
+    domain::digest,
     http::RequestHead,
-    s3::{
-        digest,
-        sign::{PayloadSigning, RequestSigner},
-    },
+    s3::sign::{PayloadSigning, RequestSigner},
     seed::Seed,
     time::Timestamp,
 };

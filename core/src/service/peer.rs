@@ -138,9 +138,7 @@ async fn handle_request(
             return Ok((Reply::Block(head), bytes));
         }
         Request::Holds { blocks, .. } => Reply::Held(cx.has_blocks(at, blocks).await?),
-        Request::Admin(call) => {
-            Reply::Admin(Box::pin(admin::handle_peer_call(cx, view, &call)).await)
-        }
+        Request::Admin(call) => Reply::Admin(admin::handle_peer_call(cx, view, &call).await),
         // The node's machine answers these without a task.
         Request::Gossip(_) | Request::Meet(_) => return Err(PeerError::Malformed),
     };

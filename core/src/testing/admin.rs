@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use super::{BodyReader, Host, Reply, RunningTask, cluster::Cluster};
 use crate::{
-    admin::{self, auth::Tokens, call::Call},
+    admin::{self, auth::Tokens},
+    admin_api::call::Call,
     http::RequestHead,
     rpc,
     task::Task,

@@ -4,6 +4,12 @@
 //! one effect at a time, so that a test can interleave requests, or stop. [`Host::trace`] records every effect.
 //! [`cluster`] has several nodes and the network between them.
 
+#![allow(
+    clippy::unwrap_used,
+    clippy::wildcard_enum_match_arm,
+    reason = "as in the tests themselves"
+)]
+
 mod acme;
 mod admin;
 mod body_reader;
@@ -16,33 +22,29 @@ mod trace;
 
 use std::{sync::Arc, time::Duration};
 
+pub use acme::TestAuthority;
+pub use admin::AdminResponse;
+use body_reader::BodyReader;
+pub use req::{Reply, Req};
+pub use running::RunningTask;
+
 use crate::{
     block::{disk::MemDisk, files::BlockStore},
     effect::PeerError,
     id::NodeId,
     node::{lookups::LookupLimiter, pace::Pacer},
-    s3::{
-        access, auth,
-        call::{self, ResolvedBucket, S3Call},
-        request, serve,
-    },
+    s3::serve,
     seed::Seed,
-    store::{Batch, Op, Outcome, Snapshot, Table, apply, map::MapStore},
+    store::{Batch, Op, Outcome, Table, apply, map::MapStore},
     table::{
         self,
-        access::{AccessKeyRow, AliasRow, BucketRow, Lww},
+        access::{AccessKeyRow, Lww},
     },
     task::{Cx, Task},
     time::{Instant, Now, Stamp, Timestamp},
     view::{Config, View},
     web,
 };
-
-pub use acme::TestAuthority;
-pub use admin::AdminResponse;
-use body_reader::BodyReader;
-pub use req::{Reply, Req};
-pub use running::RunningTask;
 
 /// The access key that signs requests by default.
 pub const KEY_ID: &str = "MKtest";
@@ -219,45 +221,6 @@ impl Host {
     fn set_clock(&mut self, now: Now) {
         self.now = now;
         self.disk.set_clock(now.wall.0);
-    }
-
-    /// A verified request on an existing bucket, for tests that call handlers directly.
-    pub fn build_call(&self, req: Req) -> S3Call {
-        let (head, ..) = req.into_head(self.now.wall);
-        let request = request::parse(head, &self.view.config).expect("a request");
-        let claim = auth::parse_claim(&request, self.now.wall, &self.view.config).expect("a claim");
-        let row = |table: Table, key: &[u8]| {
-            self.store.get(table, key).expect("a map").expect("a row of that key")
-        };
-        let key = row(Table::AccessKey, claim.key_id().as_bytes());
-        let key: AccessKeyRow = table::decode(Table::AccessKey, &key).expect("a key");
-        let verified = claim.verify(&key.secret, &request).expect("a good signature");
-        let name = request.bucket.clone().expect("a bucket");
-        let alias: AliasRow =
-            table::decode(Table::Alias, &row(Table::Alias, name.as_bytes())).expect("an alias");
-        let id = alias.bucket.value.expect("a bucket of that name");
-        let bucket = row(Table::Bucket, &id.0);
-        let permissions = key.buckets.get(&id).map(|each| each.value).unwrap_or_default();
-        let bucket: BucketRow = table::decode(Table::Bucket, &bucket).expect("a bucket");
-        S3Call {
-            view: self.view.clone(),
-            request,
-            allowed: access::AccessGrant::Everything,
-            signer: Some(call::Signer {
-                id: verified.key_id().to_owned(),
-                verified,
-                key: key.into(),
-            }),
-            bucket: Some(ResolvedBucket {
-                read_at: Default::default(),
-                name,
-                id,
-                row: bucket.into(),
-                permissions,
-                prefixes: Default::default(),
-                event_context: None,
-            }),
-        }
     }
 
     /// Provides the `Cx` that handlers take, without running a task.

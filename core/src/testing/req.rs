@@ -5,11 +5,9 @@ use bytes::Bytes;
 
 use super::{HOST, KEY_ID, SECRET};
 use crate::{
+    domain::digest,
     http::RequestHead,
-    s3::{
-        digest,
-        sign::{self, RequestSigner},
-    },
+    s3::sign::{self, RequestSigner},
     time::Timestamp,
 };
 
@@ -165,7 +163,7 @@ impl Req {
         self
     }
 
-    pub(crate) fn into_head(self, now: Timestamp) -> (RequestHead, Bytes, Option<usize>) {
+    pub fn into_head(self, now: Timestamp) -> (RequestHead, Bytes, Option<usize>) {
         let mut head = RequestHead {
             method: self.method,
             target: self.target.into_bytes(),

@@ -6,8 +6,8 @@ use super::{
     deletion_race::cluster_with_gateways, get_object, put_object, schedules::run_in_random_order,
 };
 use crate::{
+    date,
     job::block::purge::purge_block,
-    s3::date,
     testing::{Req, cluster::Cluster},
 };
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use mews_core::{
-    admin::call::Call,
+    admin_api::call::Call,
     level::{ADDED, Item},
     s3::request::{Operation, operations},
     store::Table,
@@ -12,7 +12,7 @@ use syn::{Attribute, Fields, LitStr};
 
 /// The folders with the types of messages and rows.
 const ENCODED_TYPE_FOLDERS: [&str; 5] =
-    ["base/src", "store/src", "cluster/src", "src/domain", "src/job"];
+    ["base/src", "store/src", "cluster/src", "domain/src", "job/src"];
 
 /// An item as in `level-2.txt`: its kind or its type, and its name.
 type ItemName = (String, String);

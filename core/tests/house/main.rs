@@ -29,10 +29,23 @@ fn list_sources(under: &Path) -> Vec<PathBuf> {
 }
 
 /// The sources of the pure crates, all but the simulator.
-fn pure_crate_dirs() -> [PathBuf; 6] {
+fn pure_crate_dirs() -> [PathBuf; 12] {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    ["base/src", "http/src", "wire/src", "store/src", "cluster/src", "src"]
-        .map(|folder| core.join(folder))
+    [
+        "base",
+        "http",
+        "wire",
+        "store",
+        "cluster",
+        "domain",
+        "s3",
+        "job",
+        "daemon",
+        "admin-api",
+        "admin",
+        ".",
+    ]
+    .map(|folder| core.join(folder).join("src"))
 }
 
 /// The code of a file: without its comments, and without the tests at its end.
@@ -71,32 +84,6 @@ fn core_uses_no_clock_thread_socket_or_file() {
         let code = read_code(&file);
         for name in banned {
             assert!(!code.contains(name), "{}: {name} belongs to a shell", file.display());
-        }
-    }
-}
-
-/// The folders of `mews-core` that a file uses: as `crate::folder`, or in a group of imports.
-fn list_used_modules(file: &Path) -> Vec<String> {
-    let code = read_code(file);
-    let mut names: Vec<&str> = code.split("crate::").skip(1).collect();
-    for group in code.split("use crate::{\n").skip(1) {
-        let group = group.split("\n};").next().unwrap_or_default();
-        names.extend(group.lines().filter_map(|line| line.strip_prefix("    ")));
-    }
-    let first = |text: &&str| text.split(|c: char| !c.is_alphanumeric()).next().map(str::to_owned);
-    names.iter().filter_map(first).collect()
-}
-
-#[test]
-fn modules_import_only_lower_layers() {
-    let order = ["domain", "s3", "web", "job", "daemon", "admin", "service"];
-    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    for (at, module) in order.iter().enumerate() {
-        let files = list_sources(&core.join(module));
-        for file in files.iter().filter(|file| !file.to_string_lossy().contains("tests")) {
-            let above = list_used_modules(file);
-            let above = above.iter().find(|name| order[at + 1..].contains(&name.as_str()));
-            assert_eq!(above, None, "{}: {module} is below", file.display());
         }
     }
 }

@@ -19,7 +19,7 @@ use mews_core::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate,
         Challenge, ExternalAccount, Method, Order, RenewalInfo,
     },
-    s3::date,
+    date,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::{

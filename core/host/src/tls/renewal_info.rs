@@ -1,7 +1,7 @@
 //! The formats of ACME Renewal Information (ARI, RFC 9773).
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use mews_core::{acme::RenewalInfo, s3::date};
+use mews_core::{acme::RenewalInfo, date};
 use serde_json::Value;
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
 use yasna::{Tag, models::TaggedDerValue, tags::TAG_INTEGER};

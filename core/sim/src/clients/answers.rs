@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_core::s3::digest;
+use mews_core::domain::digest;
 
 use super::{COPY_SOURCES, Clients, EXPIRING_PREFIX, OpenUpload, PendingRequest, PlannedPart};
 use crate::{

@@ -1,7 +1,7 @@
 //! The operator's commands, as `mews` sends them. A refusal is no error: the operator goes on with something else.
 
 use mews_core::{
-    admin::{
+    admin_api::{
         api::{
             GetClusterHealthResponse, GetClusterStatusResponse, LocalListHeldObjectsResponse,
             NodeResp, PerNode,

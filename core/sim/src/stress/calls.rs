@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use mews_core::{admin::call::Call, http::RequestHead};
+use mews_core::{admin_api::call::Call, http::RequestHead};
 use serde_json::Value;
 
 use super::{NEMESIS_WAKE, RECOVERY_TIME, Stress};

@@ -2,7 +2,7 @@
 
 use std::{path::Path, thread, time::Duration};
 
-use mews_core::{s3::date, time::Timestamp};
+use mews_core::{date, time::Timestamp};
 use serde_json::{Value, json};
 
 use super::{call_admin, call_ok, root_token};

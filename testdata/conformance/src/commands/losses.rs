@@ -143,7 +143,7 @@ fn an_old_encryption_key_is_needed_until_its_objects_are_rewritten(binary: &Path
 fn a_single_node_deletes_versions_under_object_lock_right_after_a_restart(binary: &Path) {
     let cli = &mut CliRunner::start(binary);
     let configure = |name: &str, document: &str| {
-        let digest = mews_core::s3::digest::compute_checksum(
+        let digest = mews_core::domain::digest::compute_checksum(
             mews_core::checksum::Algorithm::Crc32,
             document.as_bytes(),
         );

@@ -64,8 +64,9 @@ impl CliRunner {
 
     /// The daemon's node as texts name it.
     fn node_name(&self) -> String {
-        let status = mews_core::admin::api::read_answer(&self.json(&["status"])).expect("a status");
-        mews_core::admin::node_names::NodeNames::from_answer(&status).get(&status.node)
+        let status =
+            mews_core::admin_api::api::read_answer(&self.json(&["status"])).expect("a status");
+        mews_core::admin_api::node_names::NodeNames::from_answer(&status).get(&status.node)
     }
 
     /// The output with `--json`.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_core::s3::digest;
+use mews_core::domain::digest;
 
 use super::{ImportPair, assert_omitted, parse_incomplete};
 use crate::{

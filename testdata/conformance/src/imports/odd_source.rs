@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-use mews_core::s3::digest;
+use mews_core::domain::digest;
 
 use super::{assert_omitted, parse_incomplete, parse_summary};
 use crate::{

@@ -5,7 +5,7 @@
 use std::{net::SocketAddr, thread, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_core::{level::Level, s3::digest::md5};
+use mews_core::{domain::digest::md5, level::Level};
 
 use crate::{
     signed::{self, BucketAccess},

@@ -1,0 +1,28 @@
+//! Answers about the TLS certificates that the cluster gets by ACME.
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ListCertificatesResponseItem {
+    pub domain: String,
+    /// Changes with each renewal. Null without a certificate.
+    pub id: Option<String>,
+    /// The authority of the certificate. Null if release 0.2.0 has ordered it.
+    pub directory: Option<String>,
+    pub expiration: Option<String>,
+    /// Null if the next order waits for a client.
+    pub next_order_in_secs: Option<u64>,
+    pub is_ordering: bool,
+    /// Why the last order has failed.
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RenewCertificateResponse {
+    pub domain: String,
+    /// The ID of the present certificate. `ListCertificates` shows another one after the renewal.
+    pub replaces: Option<String>,
+}

@@ -1,0 +1,359 @@
+//! Answers about the cluster and its nodes.
+
+use serde::{Deserialize, Serialize};
+
+use super::LayoutWait;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct GetClusterStatusResponse {
+    pub layout_version: u64,
+    pub cluster_id: Option<String>,
+    pub node: String,
+    pub waiting_for: Vec<LayoutWait>,
+    pub consistency_mode: ConsistencyMode,
+    pub copying: CopyingResp,
+    pub level: ClusterLevel,
+    pub copies: Option<u64>,
+    /// The copies of each object that are known to be complete and reachable.
+    pub complete_copies: Option<u64>,
+    pub staged: Option<StagedLayout>,
+    pub zones: Vec<ZoneResp>,
+    pub lines: Vec<ZoneLineResp>,
+    pub relayed: Vec<RelayedPair>,
+    pub nodes: Vec<NodeResp>,
+    pub jobs: Vec<JobResp>,
+    pub advice: Vec<Advice>,
+    /// Everything that needs attention, the most severe first. `advice` has each as a warning.
+    pub problems: Vec<ProblemResp>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Problem"))]
+pub struct ProblemResp {
+    /// The kind of problem. Codes never change; later releases add more.
+    pub code: String,
+    pub severity: ProblemSeverity,
+    pub subject: ProblemSubject,
+    /// When it began, or when a running node first saw it.
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub since: String,
+    /// What was seen.
+    pub seen: String,
+    /// What to do.
+    pub advice: String,
+}
+
+impl ProblemResp {
+    /// What was seen, then what to do.
+    pub fn text(&self) -> String {
+        format!("{} {}", self.seen, self.advice).trim_end().to_owned()
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("enum" = ["warning", "error", "critical"])))]
+pub struct ProblemSeverity(pub String);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ProblemSubject {
+    #[cfg_attr(test, schemars(extend("enum" = ["cluster", "node", "disk", "bucket", "job"])))]
+    pub kind: String,
+    /// The ID of the node that has the problem, or has reported it.
+    pub node: Option<String>,
+    /// The name of the disk, the bucket or the job.
+    pub name: Option<String>,
+}
+
+/// Changes of the layout that are not applied yet.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StagedLayout {
+    /// The nodes whose roles change.
+    pub nodes: Vec<String>,
+    /// The replication factor, if parameters are staged.
+    pub copies: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneResp {
+    pub name: String,
+    pub is_primary: bool,
+    pub has_only_copies: bool,
+    pub bytes_only_here: u64,
+    pub without: WithoutZone,
+}
+
+/// The partitions and operations that remain available if a zone fails.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct WithoutZone {
+    pub partitions: usize,
+    pub partitions_readable: usize,
+    /// Partitions with a read quorum, of which no other node is known to have all blocks. They do not count as readable.
+    pub partitions_lacking_blocks: usize,
+    pub partitions_writable: usize,
+    pub can_change_buckets: bool,
+}
+
+/// The measurements from the nodes of one zone to those of another.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ZoneLine"))]
+#[serde(rename_all = "camelCase")]
+pub struct ZoneLineResp {
+    pub from: String,
+    pub to: String,
+    pub rtt_millis: Option<f64>,
+    pub bytes_per_second: Option<u64>,
+}
+
+/// Two nodes that talk through a third.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RelayedPair {
+    pub nodes: Vec<String>,
+    pub relay: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ClusterLevel {
+    pub current: u64,
+    pub supported: u64,
+    pub release: String,
+    pub waiting_for: Vec<LevelObstacle>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LevelObstacle {
+    pub node: String,
+    pub reason: String,
+}
+
+/// A sentence about the state of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Advice {
+    // Whether the operator has to act, or should at least know.
+    pub is_warning: bool,
+    pub text: String,
+}
+
+/// The copies that the nodes of the newest layout still lack.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Copying"))]
+pub struct CopyingResp {
+    pub complete: bool,
+    pub blocks: u64,
+    pub failed: u64,
+    pub bytes: u64,
+    pub unknown: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "MissingBlocks"))]
+pub struct MissingBlocksResp {
+    pub blocks: u64,
+    pub failed: u64,
+    pub bytes: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("enum" = ["consistent", "degraded", "dangerous"])))]
+pub struct ConsistencyMode(pub String);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct NodeResp {
+    pub id: String,
+    pub garage_version: Option<String>,
+    pub commit: Option<String>,
+    pub refusal: Option<String>,
+    pub addr: Option<String>,
+    pub hostname: Option<String>,
+    pub is_up: bool,
+    pub last_seen_secs_ago: Option<u64>,
+    pub role: Option<NodeAssignedRole>,
+    pub draining: bool,
+    pub data_partition: Option<FreeSpaceResp>,
+    pub metadata_partition: Option<FreeSpaceResp>,
+    pub rtt_millis: Option<f64>,
+    pub clock_skew_millis: Option<i64>,
+    pub recovering: bool,
+    pub unconfirmed_rows: u64,
+    pub damaged_rows: u64,
+    pub unwritable_directories: u64,
+    pub failed_requests: u64,
+    pub lacks_encryption_key: bool,
+    pub encryption_keys: NodeEncryptionKeys,
+    pub may_lack_writes: bool,
+    pub lag_bytes: u64,
+    pub catch_up_secs: Option<u64>,
+    pub problems: Vec<NodeProblem>,
+    pub certificate: Option<CertificateResp>,
+    pub missing_blocks: Option<MissingBlocksResp>,
+    pub may_be_switched_off: Option<bool>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct NodeEncryptionKeys {
+    pub configured: Vec<String>,
+    pub in_use: Vec<String>,
+    pub is_counted: bool,
+    pub missing: Vec<String>,
+    pub only_here: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeProblem {
+    pub kind: String,
+    pub text: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct CertificateResp {
+    pub name: String,
+    pub expires_in_secs: Option<u64>,
+    pub warning: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct NodeAssignedRole {
+    pub zone: String,
+    pub capacity: Option<u64>,
+    pub tags: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct FreeSpaceResp {
+    pub available: u64,
+    pub total: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct JobResp {
+    pub name: String,
+    pub running: bool,
+    pub due_in_secs: Option<u64>,
+    pub failures: u64,
+    pub stall: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct GetClusterHealthResponse {
+    pub status: HealthStatus,
+    pub message: String,
+    pub known_nodes: usize,
+    pub connected_nodes: usize,
+    pub storage_nodes: usize,
+    pub storage_nodes_up: usize,
+    // The former name of `storageNodesUp`.
+    pub storage_nodes_ok: usize,
+    // Nodes that are up and have a full disk, for data or metadata.
+    pub storage_nodes_full: usize,
+    pub unwritable_directories: u64,
+    pub failed_requests: u64,
+    // Nodes that are up and need their operator: they report a problem, or rows that only they have.
+    pub nodes_with_problems: usize,
+    pub nodes_with_unreadable_data: usize,
+    // Storage nodes that are up and may lack recent writes.
+    pub nodes_catching_up: usize,
+    pub partitions: usize,
+    // Partitions with the quorums that the consistency mode requires, in every layout version in force.
+    pub partitions_quorum: usize,
+    // Those that also have a quorum of nodes with free disk space.
+    pub partitions_writable: usize,
+    // Partitions whose nodes are all up.
+    pub partitions_all_ok: usize,
+    /// Partitions with a read quorum, of which no reachable node is known to have all blocks.
+    pub partitions_lacking_blocks: usize,
+    pub blocks_missing: u64,
+    pub blocks_failed: u64,
+    pub bytes_missing: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(test, schemars(extend("enum" = ["healthy", "degraded", "unavailable"])))]
+pub struct HealthStatus(pub String);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct GetClusterStatisticsResponse {
+    pub freeform: String,
+    pub data_avail: u64,
+    pub usable_capacity: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ConnectNodeResponse {
+    pub success: bool,
+    pub error: Option<String>,
+    pub node: Option<String>,
+}
+
+/// No object is lost if no page has an object or a doubt.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ListLostObjectsResponse {
+    pub objects: Vec<LostObject>,
+    /// The number of objects and versions that this call has checked.
+    pub checked: u64,
+    /// The IDs of nodes that may have data, and could not be asked.
+    pub unreachable_nodes: Vec<String>,
+    /// Reasons why objects may be lost that are not listed.
+    pub doubts: Vec<String>,
+    /// The progress of the whole check.
+    pub thousandths: u16,
+    /// Null on the last page.
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct LostObject {
+    pub bucket: String,
+    pub key: String,
+    pub version_id: Option<String>,
+    /// Some of its blocks, or the list of its blocks or parts.
+    #[cfg_attr(test, schemars(extend("enum" = ["blocks", "list"])))]
+    pub missing: String,
+}
+
+impl GetClusterHealthResponse {
+    /// Whether everything can be read, and written where disks have space.
+    pub fn is_available(&self) -> bool {
+        self.partitions > 0 && self.partitions_quorum == self.partitions
+    }
+
+    /// Whether everything can be written.
+    pub fn is_writable(&self) -> bool {
+        self.partitions > 0 && self.partitions_writable == self.partitions
+    }
+}

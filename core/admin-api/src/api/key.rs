@@ -1,0 +1,74 @@
+//! Answers about access keys and admin tokens.
+
+use serde::{Deserialize, Serialize};
+
+use super::{GetBucketInfoKeyPrefix, PermissionFlags};
+
+/// A token of the configuration has no `id` and no `created`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct GetAdminTokenInfoResponse {
+    pub id: Option<String>,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub created: Option<String>,
+    pub name: String,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub expiration: Option<String>,
+    pub expired: bool,
+    pub scope: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct CreateAdminTokenResponse {
+    #[serde(flatten)]
+    pub info: GetAdminTokenInfoResponse,
+    pub secret_token: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ListKeysResponseItem {
+    pub id: String,
+    pub name: String,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub created: String,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub expiration: Option<String>,
+    pub expired: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct GetKeyInfoResponse {
+    pub access_key_id: String,
+    pub secret_access_key: Option<String>,
+    pub name: String,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub created: String,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub expiration: Option<String>,
+    pub expired: bool,
+    pub permissions: KeyFlags,
+    pub buckets: Vec<KeyInfoBucketResponse>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct KeyInfoBucketResponse {
+    pub id: String,
+    pub global_aliases: Vec<String>,
+    pub local_aliases: Vec<String>,
+    pub permissions: PermissionFlags,
+    pub prefixes: Vec<GetBucketInfoKeyPrefix>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "KeyPerm"))]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct KeyFlags {
+    pub create_bucket: bool,
+}

@@ -1,0 +1,48 @@
+//! The requests and answers of the Admin API, for the server, its OpenAPI document and its clients.
+//!
+//! The doc comment of a field is its description in the document, so notes for developers are plain comments. Words
+//! such as [`HealthStatus`] are strings, because a later release may know more of them.
+
+mod bucket;
+mod certificate;
+mod cluster;
+mod kept;
+mod key;
+mod layout;
+mod lenient;
+mod node;
+mod request;
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::{
+    bucket::*, certificate::*, cluster::*, kept::*, key::*, layout::*, lenient::read_answer,
+    node::*, request::*,
+};
+
+/// The answer of a call about nodes, by their IDs.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PerNode<T> {
+    pub success: BTreeMap<String, T>,
+    pub error: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Error"))]
+pub struct ErrorResponse {
+    pub code: String,
+    pub message: String,
+    pub region: String,
+    pub path: String,
+}
+
+/// Serialized as `null`.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Nothing;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(extend("properties" = {})))]
+pub struct Done {}

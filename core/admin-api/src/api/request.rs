@@ -1,0 +1,476 @@
+//! The bodies of requests.
+//!
+//! A daemon refuses a field that it does not know, even if it is `null`. So clients omit the unset fields that an earlier
+//! release may lack.
+
+use mews_domain::{
+    cors::CorsRuleSpec,
+    limits::KEY_MAX,
+    website::{RedirectTarget, WebsiteRule},
+};
+use mews_store::table::access::Permissions;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{KeyFlags, NewQuotas, PermissionFlags, ZoneRedundancy};
+
+/// Blocks per call of `PurgeBlocks`. For each block, all rows of the shards that refer to it are read.
+pub const PURGE_MAX: usize = 100;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NodeChoice"))]
+#[serde(deny_unknown_fields)]
+pub struct NodeRequest {
+    pub node: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "UpdateClusterLayoutRequest"))]
+pub struct UpdateLayoutRequest {
+    pub roles: Vec<RoleChange>,
+    pub parameters: Option<ParametersChange>,
+    // Accepts roles of nodes that this node does not know. Not in Garage's API.
+    pub force: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "NodeRoleChange"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct RoleChange {
+    pub id: String,
+    #[serde(default)]
+    pub remove: bool,
+    pub zone: Option<String>,
+    pub capacity: Option<u64>,
+    #[serde(default)]
+    pub tags: Vec<String>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LayoutParametersChange"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ParametersChange {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone_redundancy: Option<ZoneRedundancy>,
+    // Not in Garage's API, because it cannot be changed there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<u16>,
+    // From 256 to 4096, and only before the first layout. Not in Garage's API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub partitions: Option<u16>,
+    // `null` removes it. Not in Garage's API.
+    #[serde(default, deserialize_with = "read_nullable")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub primary_zone: Option<Option<String>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ReplaceNodeRequest {
+    pub old: String,
+    pub new: String,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ApplyClusterLayoutRequest"))]
+#[serde(deny_unknown_fields)]
+pub struct ApplyLayoutRequest {
+    pub version: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "ClusterLayoutSkipDeadNodesRequest"))]
+pub struct SkipDeadRequest {
+    pub version: u64,
+    #[serde(default)]
+    pub allow_missing_data: bool,
+    // The permanently lost nodes; by default, all that have been down for a minute. Not in Garage's API.
+    #[serde(default)]
+    pub nodes: Vec<String>,
+}
+
+/// Distinguishes `null` from a missing field.
+fn read_nullable<'de, D: serde::Deserializer<'de>>(
+    field: D,
+) -> Result<Option<Option<String>>, D::Error> {
+    Option::deserialize(field).map(Some)
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "RecoverClusterLayoutRequest"))]
+pub struct RecoverRequest {
+    pub lost_nodes: Vec<String>,
+    // The layout version to create. Without it, the call is a dry run.
+    pub version: Option<u64>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "ContinueClusterLayoutRequest"))]
+pub struct ContinueRequest {
+    /// A node of the side that continues.
+    pub node: String,
+    /// The layout version to create. Without it, the call is a dry run.
+    pub version: Option<u64>,
+}
+
+/// The body of CreateAdminToken and UpdateAdminToken.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "UpdateAdminTokenRequestBody"))]
+pub struct TokenChange {
+    pub name: Option<String>,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub expiration: Option<String>,
+    pub never_expires: Option<bool>,
+    pub scope: Option<Vec<String>>,
+}
+
+/// The body of CreateKey and UpdateKey.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UpdateKeyRequestBody"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UpdateKeyRequest {
+    pub name: Option<String>,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub expiration: Option<String>,
+    #[serde(default)]
+    pub never_expires: bool,
+    pub allow: Option<KeyFlags>,
+    pub deny: Option<KeyFlags>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ImportKeyRequest {
+    pub access_key_id: String,
+    pub secret_access_key: String,
+    pub name: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct CreateBucketRequest {
+    pub global_alias: Option<String>,
+    pub local_alias: Option<LocalAliasRequest>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CreateBucketLocalAlias"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct LocalAliasRequest {
+    pub access_key_id: String,
+    pub alias: String,
+    pub allow: Option<PermissionFlags>,
+}
+
+/// The body of UpdateBucket. Omitted fields stay unchanged.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UpdateBucketRequestBody"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct UpdateBucketRequest {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub website_access: Option<WebsiteAccess>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quotas: Option<NewQuotas>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public_read: Option<NewPublicRead>,
+    #[cfg_attr(test, schemars(length(max = 100)))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cors_rules: Option<Vec<CorsRuleSpec>>,
+    #[cfg_attr(
+        test,
+        schemars(with = "Option<Vec<serde_json::Map<String, Value>>>", length(max = 0))
+    )]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lifecycle_rules: Option<Vec<Value>>,
+    #[cfg_attr(test, schemars(extend("enum" = ["Enabled", "Suspended", null])))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub versioning: Option<String>,
+    /// Remove the public prefixes, the public statements of the policy, the ACL and the website, and ignore the ACLs of objects.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub close_public_access: Option<bool>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UpdateBucketPublicRead"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct NewPublicRead {
+    pub enabled: bool,
+    #[cfg_attr(test, schemars(length(max = PREFIXES_MAX), inner(length(min = 1, max = KEY_MAX))))]
+    pub prefixes: Option<Vec<String>>,
+}
+
+/// Bounds the size of the bucket's row: every read of the row loads all prefixes.
+const PREFIXES_MAX: usize = 100;
+
+impl NewPublicRead {
+    pub fn check(&self) -> Result<(), String> {
+        let prefixes = self.prefixes.as_deref().unwrap_or_default();
+        let fits = |prefix: &String| (1..=KEY_MAX).contains(&prefix.len());
+        if !self.enabled && !prefixes.is_empty() {
+            return Err("`prefixes` requires `enabled: true`".to_owned());
+        }
+        if prefixes.len() > PREFIXES_MAX || !prefixes.iter().all(fits) {
+            return Err(format!(
+                "`prefixes` must be at most {PREFIXES_MAX} key prefixes of 1 to {KEY_MAX} bytes; if empty, all objects are public"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The field `websiteAccess` of UpdateBucket.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "UpdateBucketWebsiteAccess"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct WebsiteAccess {
+    pub enabled: bool,
+    pub index_document: Option<String>,
+    pub error_document: Option<String>,
+    #[cfg_attr(test, schemars(length(max = mews_domain::website::RULES_MAX)))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub routing_rules: Option<Vec<WebsiteRule>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirect_all_requests_to: Option<RedirectTarget>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "BucketKeyPermChangeRequest"))]
+pub struct PermissionChange {
+    pub bucket_id: String,
+    pub access_key_id: String,
+    pub permissions: PermissionFlags,
+    // Limits the permissions to the objects with this prefix.
+    #[cfg_attr(test, schemars(length(min = 1, max = KEY_MAX)))]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+}
+
+/// The body of AddBucketAlias and RemoveBucketAlias.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BucketAliasRequest"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct AliasRequest {
+    pub bucket_id: String,
+    pub global_alias: Option<String>,
+    pub local_alias: Option<String>,
+    pub access_key_id: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "CleanupIncompleteUploadsRequest"))]
+pub struct CleanupRequest {
+    pub bucket_id: String,
+    pub older_than_secs: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalLaunchRepairOperationRequest"))]
+pub struct RepairRequest {
+    pub repair_type: RepairType,
+    // Cancels the repair instead. Not in Garage's API.
+    #[serde(default)]
+    pub cancel: bool,
+    // The length of a pause of the scrub, by default a day. Not in Garage's API.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pause_secs: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = list_repair_names))]
+#[serde(rename_all = "camelCase")]
+pub enum RepairType {
+    Tables,
+    Blocks,
+    Versions,
+    #[serde(alias = "uploads")]
+    MultipartUploads,
+    BlockRefs,
+    #[serde(alias = "counters")]
+    BlockRc,
+    Rebalance,
+    // Not in Garage's API.
+    HandOver,
+    // Not in Garage's API.
+    Objects,
+    // Not in Garage's API.
+    Encryption,
+    Scrub(ScrubAction),
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScrubCommand"))]
+#[serde(rename_all = "camelCase")]
+pub enum ScrubAction {
+    Start,
+    Pause,
+    Resume,
+    Cancel,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LocalListWorkersRequest"))]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct WorkerFilter {
+    pub busy_only: bool,
+    pub error_only: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LocalGetWorkerInfoRequest"))]
+#[serde(deny_unknown_fields)]
+pub struct WorkerRequest {
+    pub id: u64,
+}
+
+/// The body of GetWorkerVariable. Without a name, the answer contains all variables.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalGetWorkerVariableRequest"))]
+pub struct GetVariableRequest {
+    pub variable: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalSetWorkerVariableRequest"))]
+pub struct SetVariableRequest {
+    pub variable: String,
+    pub value: String,
+}
+
+/// Derived schemas omit aliases.
+#[cfg(test)]
+fn list_repair_names(schema: &mut schemars::Schema) {
+    if let Some(serde_json::Value::Array(names)) = schema.pointer_mut("/oneOf/0/enum") {
+        for (name, alias) in [("multipartUploads", "uploads"), ("blockRc", "counters")] {
+            let at = names.iter().position(|known| known == name).map_or(0, |at| at + 1);
+            names.insert(at, alias.into());
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalConfirmNodeWarningRequest"))]
+pub struct Confirmation {
+    pub warning: Warning,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+#[serde(rename_all = "camelCase")]
+pub enum Warning {
+    // The clock is right.
+    Clock,
+    // The operator has acknowledged the data loss.
+    Loss,
+    // The rows that are held back were deleted.
+    Deletion,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalListHeldObjectsRequest"))]
+pub struct HeldListRequest {
+    // The value of `next` in the last answer.
+    pub after: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalListObjectsWithOldKeyRequest"))]
+pub struct OldKeyListRequest {
+    // The value of `next` in the last answer.
+    pub after: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ListLostObjectsRequest"))]
+#[serde(deny_unknown_fields)]
+pub struct LostListRequest {
+    /// The value of `next` in the last answer.
+    pub after: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LocalGetBlockInfoRequest"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct BlockRequest {
+    pub block_hash: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+#[cfg_attr(test, schemars(rename = "LocalRetryBlockResyncRequest"))]
+pub struct RetryRequest {
+    pub all: bool,
+    pub block_hashes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "LocalPurgeBlocksRequest"))]
+pub struct PurgeRequest(
+    #[cfg_attr(test, schemars(length(min = 1, max = PURGE_MAX)))] pub Vec<String>,
+);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct RenewCertificateRequest {
+    pub domain: String,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CreateShareLinkRequest"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ShareLinkRequest {
+    pub bucket_id: String,
+    pub key: String,
+    pub version_id: Option<String>,
+    // The key that signs the link. The link ends with it, or with its permission.
+    pub access_key_id: String,
+    // The URL of the S3 API as the recipient reaches it: `https://s3.example.org`.
+    pub endpoint: String,
+    #[cfg_attr(test, schemars(range(min = 1, max = mews_domain::limits::EXPIRES_MAX.as_secs())))]
+    pub expires_in_secs: u64,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "CreateObjectTicketRequest"))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TicketRequest {
+    pub bucket_id: String,
+    pub key: String,
+    pub version_id: Option<String>,
+}
+
+impl From<PermissionFlags> for Permissions {
+    fn from(PermissionFlags { read, write, owner }: PermissionFlags) -> Self {
+        Self { read, write, owner }
+    }
+}

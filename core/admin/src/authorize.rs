@@ -1,0 +1,221 @@
+//! Authorizes requests to the Admin API.
+//!
+//! The configuration's admin token permits every call, and its metrics token permits reading metrics. A token made by
+//! CreateAdminToken permits what its scope lists, until it expires. All other requests get 403, as in Garage.
+
+use mews_admin_api::call::Call;
+use mews_base::{date, time::Timestamp};
+use mews_cluster::{quorum, task::Cx, view::View};
+use mews_store::{
+    Table,
+    table::{
+        self,
+        token::{AdminTokenRow, Scope},
+    },
+};
+
+use crate::{
+    auth::{Tokens, constant_time_eq, hash_token, parse_bearer},
+    error::AdminError,
+};
+
+/// The name of `/metrics` in the scope of a token.
+pub(super) const METRICS_SCOPE: &str = "Metrics";
+
+/// Reading and listing objects by this API, in the scope of a token.
+pub(super) const READ_OBJECTS: &str = "ReadObjects";
+
+/// Writing and deleting objects by this API, in the scope of a token.
+pub(super) const WRITE_OBJECTS: &str = "WriteObjects";
+
+/// GetKeyInfo without `showSecretKey`, in the scope of a token.
+pub(super) const KEY_INFO_WITHOUT_SECRET: &str = "GetKeyInfoWithoutSecret";
+
+/// The token that has authorized a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum AdminPrincipal {
+    /// A token of the configuration. Or none, where metrics are public.
+    ConfigToken,
+    StoredToken(String, Box<AdminTokenRow>),
+}
+
+impl AdminPrincipal {
+    /// Whether the token permits `name`.
+    pub(super) fn covers(&self, name: &str) -> bool {
+        match self {
+            Self::ConfigToken => true,
+            Self::StoredToken(_, row) => row.scope.value.covers(name),
+        }
+    }
+
+    /// Fails unless the token also permits `name`.
+    pub(super) fn check_scope(&self, name: &str) -> Result<(), AdminError> {
+        let missing = || AdminError::denied(format!("this token has no access to {name}"));
+        self.covers(name).then_some(()).ok_or_else(missing)
+    }
+}
+
+/// Authorizes a request whose token covers `name`: a call, or [`METRICS_SCOPE`].
+pub(super) async fn authorize_request(
+    cx: Cx,
+    view: &View,
+    tokens: &Tokens,
+    authorization: Option<&[u8]>,
+    name: &str,
+) -> Result<AdminPrincipal, AdminError> {
+    let configured = if name == METRICS_SCOPE {
+        tokens.allows_metrics(authorization)
+    } else {
+        tokens.is_admin(authorization)
+    };
+    if configured {
+        return Ok(AdminPrincipal::ConfigToken);
+    }
+    let Some(token) = authorization.and_then(parse_bearer) else {
+        return Err(AdminError::denied(
+            "the Authorization header must have the form `Bearer TOKEN`",
+        ));
+    };
+    let Some(id) = parse_token_id(token) else { return Err(invalid_token()) };
+    let row =
+        verify_token(cx, view, id, name, |row| constant_time_eq(&row.hash, &hash_token(token)))
+            .await?;
+    Ok(AdminPrincipal::StoredToken(id.to_owned(), Box::new(row)))
+}
+
+/// Finds the token with this ID, if it covers `name` at this time. `is_proven` tells whether the request has proven that
+/// it knows the token.
+pub(super) async fn verify_token(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    name: &str,
+    is_proven: impl Fn(&AdminTokenRow) -> bool,
+) -> Result<AdminTokenRow, AdminError> {
+    if !is_token_id(id) {
+        return Err(invalid_token());
+    }
+    let now = cx.now().wall;
+    let keys = vec![(Table::AdminToken, id.as_bytes().to_vec())];
+    let own = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
+    let checked = check_token_row(own.as_deref(), &is_proven, name, now);
+    // This node's copy may be outdated: it may lack a new token, or, without a role, a deletion.
+    let is_trusted = checked.is_ok() && view.has_role();
+    if is_trusted || quorum::has_single_full_copy(view) || view.ring.version() == 0 {
+        return checked;
+    }
+    let others = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
+    check_token_row(others.as_deref(), &is_proven, name, now)
+}
+
+/// The id of a token: the text before the dot.
+fn parse_token_id(token: &[u8]) -> Option<&str> {
+    let (id, _) = std::str::from_utf8(token).ok()?.split_once('.')?;
+    is_token_id(id).then_some(id)
+}
+
+/// Whether a text has the form of the ids that [`crate::token`] makes.
+pub(super) fn is_token_id(text: &str) -> bool {
+    text.len() == 24 && text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
+}
+
+fn invalid_token() -> AdminError {
+    AdminError::denied("invalid token: it does not exist or was deleted")
+}
+
+/// The row of a token, if the request has proven that it knows it and the token covers `name` at this time.
+fn check_token_row(
+    value: Option<&[u8]>,
+    is_proven: &impl Fn(&AdminTokenRow) -> bool,
+    name: &str,
+    now: Timestamp,
+) -> Result<AdminTokenRow, AdminError> {
+    let row = value.map(|value| table::decode::<AdminTokenRow>(Table::AdminToken, value));
+    let row = row.transpose().map_err(|error| AdminError::internal(error.to_string()))?;
+    let row = row.filter(|row| is_proven(row) && !row.deleted);
+    let Some(row) = row else { return Err(invalid_token()) };
+    if let Some(at) = row.expires.value.filter(|_| row.is_expired(now)) {
+        return Err(AdminError::denied(format!(
+            "this token has expired at {}",
+            date::to_iso8601(at)
+        )));
+    }
+    match &row.scope.value {
+        scope if scope.covers(name) => Ok(row),
+        scope if name == Call::GetKeyInfo.name() && scope.covers(KEY_INFO_WITHOUT_SECRET) => {
+            Ok(row)
+        }
+        Scope::Calls(names) if names.is_empty() => Err(AdminError::denied(format!(
+            "this token has no access to {name}: its scope is empty"
+        ))),
+        Scope::Calls(names) => {
+            let names: Vec<&str> = names.iter().map(|name| &**name).collect();
+            let names = names.join(", ");
+            Err(AdminError::denied(format!(
+                "this token has no access to {name}: its scope is {names}"
+            )))
+        }
+        Scope::All => unreachable!("it covers every name"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_base::time::Stamp;
+    use mews_store::table::access::Lww;
+
+    use super::*;
+
+    const ID: &str = "0123456789abcdef01234567";
+
+    fn token_row(scope: Scope, expires: Option<u64>) -> AdminTokenRow {
+        let at = Stamp(1);
+        AdminTokenRow {
+            created: Timestamp(1),
+            hash: hash_token(format!("{ID}.secret").as_bytes()),
+            deleted: false,
+            name: Lww { at, value: String::new() },
+            expires: Lww { at, value: expires.map(Timestamp) },
+            scope: Lww { at, value: scope },
+        }
+    }
+
+    #[test]
+    fn token_permits_only_its_scope_until_it_expires() {
+        let check = |row: &AdminTokenRow, secret: &str, name: &str| {
+            let (value, token) = (table::encode(row), format!("{ID}.{secret}"));
+            let is_proven =
+                |row: &AdminTokenRow| constant_time_eq(&row.hash, &hash_token(token.as_bytes()));
+            let checked = check_token_row(Some(&value), &is_proven, name, Timestamp(100));
+            checked.map(drop).map_err(|error| (error.status, error.message))
+        };
+        let all = token_row(Scope::All, None);
+        assert_eq!(check(&all, "secret", "ListKeys"), Ok(()));
+        assert_eq!(check(&all, "secret", METRICS_SCOPE), Ok(()));
+        for (row, secret, says) in [
+            (all.clone(), "secreT", "invalid token"),
+            (all.clone(), "", "invalid token"),
+            (AdminTokenRow { deleted: true, ..all.clone() }, "secret", "invalid token"),
+            (token_row(Scope::All, Some(100)), "secret", "expired at 1970-01-01T00:00:00.100Z"),
+            (token_row(Scope::Calls([].into()), None), "secret", "scope is empty"),
+        ] {
+            let (status, message) = check(&row, secret, "ListKeys").expect_err(says);
+            assert!(status == 403 && message.contains(says), "{status} {message}");
+        }
+        assert_eq!(check(&token_row(Scope::All, Some(101)), "secret", "ListKeys"), Ok(()));
+        let narrow = Scope::Calls(["GetKeyInfo".to_owned(), "ListKeys".to_owned()].into());
+        let narrow = token_row(narrow, None);
+        assert_eq!(check(&narrow, "secret", "ListKeys"), Ok(()));
+        let (_, message) = check(&narrow, "secret", "ListBuckets").expect_err("not named");
+        assert!(message.contains("no access to ListBuckets: its scope is GetKeyInfo, ListKeys"));
+        assert!(check_token_row(None, &|_| true, "ListKeys", Timestamp(1)).is_err());
+    }
+
+    #[test]
+    fn token_id_is_the_text_before_the_dot() {
+        assert_eq!(parse_token_id(format!("{ID}.x").as_bytes()), Some(ID));
+        for token in ["", ".", ID, "0123.x", "0123456789ABCDEF01234567.x"] {
+            assert_eq!(parse_token_id(token.as_bytes()), None, "{token}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Calls about blocks: their state, failed fetches, retries, purges.
+
+use std::collections::BTreeSet;
+
+use mews_admin_api::api::{self, BlockRequest, PURGE_MAX, PurgeRequest, RetryRequest};
+use mews_base::id::Hash;
+use mews_cluster::{task::Cx, view::View};
+use mews_job::block::{
+    inspect,
+    purge::{self, Survival},
+};
+use mews_store::table::block::BlockErrorRow;
+
+use crate::error::AdminError;
+
+fn parse_hash(text: &str) -> Result<Hash, AdminError> {
+    let hash = Hash::from_hex(text);
+    hash.ok_or_else(|| {
+        AdminError::invalid(format!("invalid block hash `{text}`: expected 64 hexadecimal digits"))
+    })
+}
+
+pub(super) async fn list_errors(
+    cx: Cx,
+    view: &View,
+) -> Result<Vec<api::BlockErrorResp>, AdminError> {
+    let (mut all, mut after) = (Vec::new(), None);
+    // Bounds the memory of the response.
+    while all.len() < 10 * inspect::ERRORS_PER_PAGE {
+        let page = inspect::list_errors(cx, view, after).await?;
+        let Some((last, _)) = page.last() else { break };
+        after = Some(*last);
+        for (block, row) in page {
+            let refs = inspect::read_info(cx, view, block).await?.refs;
+            all.push(describe_error(cx, block, refs, &row));
+        }
+    }
+    Ok(all)
+}
+
+fn describe_error(
+    cx: Cx,
+    block: Hash,
+    refs: Option<u64>,
+    row: &BlockErrorRow,
+) -> api::BlockErrorResp {
+    let now = cx.now().wall;
+    api::BlockErrorResp {
+        block_hash: block.to_string(),
+        refcount: refs.unwrap_or(0),
+        error_count: row.errors.into(),
+        last_try_secs_ago: now.0.saturating_sub(row.last_failure.0) / 1000,
+        next_try_in_secs: row.next_attempt.0.saturating_sub(now.0) / 1000,
+        reason: row.reason.clone(),
+    }
+}
+
+pub(super) async fn get_info(
+    cx: Cx,
+    view: &View,
+    request: BlockRequest,
+) -> Result<api::LocalGetBlockInfoResponse, AdminError> {
+    let info = inspect::read_info(cx, view, parse_hash(&request.block_hash)?).await?;
+    if info.refs.is_none() && info.referrers.is_empty() && !info.has_file {
+        let message = format!("this node has no record of block {}", info.block);
+        return Err(AdminError::not_found("NoSuchBlock", message));
+    }
+    let versions = info.referrers.iter().map(|referrer| {
+        api::BlockVersion {
+            version_id: referrer.data.to_string(),
+            ref_deleted: !referrer.row.is_live(),
+            // A reference is dropped with its version, and its row is removed with it.
+            version_deleted: !referrer.row.is_live(),
+            garbage_collected: false,
+        }
+    });
+    Ok(api::LocalGetBlockInfoResponse {
+        block_hash: info.block.to_string(),
+        refcount: info.refs.unwrap_or(0),
+        held: info.has_file,
+        queued: info.queued,
+        error: info.error.as_ref().map(|row| describe_error(cx, info.block, info.refs, row)),
+        versions: versions.collect(),
+    })
+}
+
+pub(super) async fn retry_fetches(
+    cx: Cx,
+    view: &View,
+    request: RetryRequest,
+) -> Result<api::LocalRetryBlockResyncResponse, AdminError> {
+    if request.all != request.block_hashes.is_empty() {
+        return Err(AdminError::invalid("use either `all` or `blockHashes`"));
+    }
+    let count = if request.all {
+        inspect::retry_all(cx, view).await?
+    } else {
+        let hashes: Vec<Hash> =
+            request.block_hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
+        inspect::queue_retry(cx, view, &hashes).await?;
+        hashes.len() as u64
+    };
+    Ok(api::LocalRetryBlockResyncResponse { count })
+}
+
+/// Bounds the response of a preview: a key has up to 1 KiB.
+const PREVIEW_NAMES_MAX: usize = 500;
+
+/// The blocks of the request. Fails unless all of them are lost for certain.
+async fn check_lost(
+    cx: Cx,
+    view: &View,
+    PurgeRequest(hashes): PurgeRequest,
+) -> Result<Vec<Hash>, AdminError> {
+    if hashes.is_empty() || hashes.len() > PURGE_MAX {
+        return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
+    }
+    let blocks: Vec<Hash> = hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
+    for block in &blocks {
+        let message = match purge::find_survival(cx, view, *block).await {
+            None => continue,
+            Some(Survival::Sound(node)) => format!(
+                "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To fetch it, run `mews block retry-now --all --node '*'`",
+                node.to_string()
+            ),
+            Some(Survival::Unknown(node, error)) => format!(
+                "node {:.16} may have block {block}, and cannot be asked: {error}. Nothing was deleted. Start that node, or replace it if it is gone for good",
+                node.to_string()
+            ),
+        };
+        return Err(AdminError::conflict("BlockNotLost", message));
+    }
+    Ok(blocks)
+}
+
+pub(super) async fn preview_purge(
+    cx: Cx,
+    view: &View,
+    request: PurgeRequest,
+) -> Result<api::LocalPreviewPurgeBlocksResponse, AdminError> {
+    let (mut names, mut more) = (BTreeSet::new(), false);
+    for block in check_lost(cx, view, request).await? {
+        let (counts, found) = purge::preview_purge(cx, view, block).await?;
+        more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
+        names.extend(found.iter().map(ToString::to_string));
+        if names.len() > PREVIEW_NAMES_MAX {
+            more = true;
+            names = names.into_iter().take(PREVIEW_NAMES_MAX).collect();
+        }
+    }
+    Ok(api::LocalPreviewPurgeBlocksResponse { names: names.into_iter().collect(), more })
+}
+
+pub(super) async fn purge_blocks(
+    cx: Cx,
+    view: &View,
+    request: PurgeRequest,
+) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
+    let blocks = check_lost(cx, view, request).await?;
+    let (mut objects, mut uploads, mut unknown, mut more) = (0, 0, 0, false);
+    for block in &blocks {
+        let purged = purge::purge_block(cx, view, *block).await?;
+        objects += purged.objects;
+        uploads += purged.uploads;
+        unknown += purged.unknown;
+        more |= purged.more;
+    }
+    Ok(api::LocalPurgeBlocksResponse {
+        blocks_purged: blocks.len(),
+        objects_deleted: objects,
+        uploads_deleted: uploads,
+        // Each object has one version.
+        versions_deleted: objects,
+        refs_without_owner: unknown,
+        more,
+    })
+}

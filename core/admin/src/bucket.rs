@@ -1,0 +1,345 @@
+//! Calls about buckets.
+
+use std::collections::BTreeMap;
+
+use mews_admin_api::api::{
+    self, CreateBucketRequest, NewPublicRead, NewQuotas, UpdateBucketRequest,
+};
+use mews_base::{date, id::BucketId};
+use mews_cluster::{quorum, task::Cx, view::View};
+use mews_domain as domain;
+use mews_domain::{
+    bucket::{
+        self, alias,
+        create::{self, CreateOutcome, NewBucket, NewOwner},
+        delete::{self, DeleteOutcome},
+        name,
+    },
+    cors as config, key,
+    upload::{self, OpenUploadTotals},
+};
+use mews_s3::{
+    access::{
+        policy,
+        public::{self, PublicAccess, PublicSetting},
+    },
+    acl,
+};
+use mews_store::table::access::{
+    AccessKeyRow, BucketRow, CorsRule, Permissions, PublicRead, Quotas, Versioning,
+};
+use serde_json::Value;
+
+use crate::{
+    error::AdminError,
+    lifecycle,
+    query::{AdminQuery, Pagination},
+    row,
+    website::{self, WebsiteChange},
+};
+
+type KeysById = BTreeMap<String, AccessKeyRow>;
+
+/// Access keys with their IDs.
+type KeysOfBucket<'a> = Vec<(&'a String, &'a AccessKeyRow)>;
+
+/// For each bucket, the keys that have permissions or a local alias for it.
+fn group_by_bucket(keys: &KeysById) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (key_id, key) in keys {
+        for bucket in key::list_buckets(key) {
+            groups.entry(bucket).or_default().push((key_id, key));
+        }
+    }
+    groups
+}
+
+fn describe_public_access(view: &View, bucket: &BucketRow) -> api::PublicAccessResp {
+    let public = PublicAccess::of(bucket, &view.config);
+    let describe = |opening: &PublicSetting| api::PublicAccessOpening {
+        setting: opening.name().to_owned(),
+        text: opening.describe(),
+    };
+    api::PublicAccessResp {
+        is_public: public.is_public(),
+        openings: public.settings.iter().map(describe).collect(),
+        object_acls: public.has_object_acls,
+    }
+}
+
+fn describe_cors_rule(rule: &CorsRule) -> api::CorsRuleResponse {
+    let rule = config::CorsRuleSpec::from(rule);
+    api::CorsRuleResponse {
+        id: rule.id,
+        max_age_seconds: rule.max_age,
+        allowed_origin: rule.origins,
+        allowed_method: rule.methods,
+        allowed_header: rule.headers,
+        expose_header: rule.expose,
+    }
+}
+
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
+    let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
+    let keys = group_by_bucket(&keys);
+    let line = |(id, bucket): (&BucketId, &BucketRow)| {
+        let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
+            let alias = move |name: &str| api::BucketLocalAlias {
+                access_key_id: (*key_id).clone(),
+                alias: name.to_owned(),
+            };
+            key.local_aliases(*id).map(alias)
+        });
+        api::ListBucketsResponseItem {
+            id: id.to_string(),
+            created: date::to_iso8601(bucket.created),
+            global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+            local_aliases: local.collect(),
+            public_access: Some(describe_public_access(view, bucket)),
+        }
+    };
+    Ok(page.select(buckets.iter()).map(line).collect())
+}
+
+pub(super) async fn list_info(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
+    let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
+    let (mut keys, mut infos) = (group_by_bucket(&keys), Vec::new());
+    for (id, bucket) in page.select(buckets.iter()) {
+        infos.push(build_info(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
+    }
+    Ok(infos)
+}
+
+pub(super) async fn get(
+    cx: Cx,
+    view: &View,
+    query: &AdminQuery,
+) -> Result<api::GetBucketInfoResponse, AdminError> {
+    let id = match query.one_of(&["id", "globalAlias", "search"])? {
+        ("id", id) => row::parse_bucket_id(id)?,
+        ("globalAlias", name) => bucket::resolve_alias(cx, view, name).await?,
+        (_, text) => bucket::find(cx, view, text).await?,
+    };
+    read_info(cx, view, id).await
+}
+
+/// The answer of GetBucketInfo.
+pub(super) async fn read_info(
+    cx: Cx,
+    view: &View,
+    id: BucketId,
+) -> Result<api::GetBucketInfoResponse, AdminError> {
+    let (bucket, keys) = (bucket::get(cx, view, id).await?, key::list_all(cx, view).await?);
+    build_info(cx, view, id, &bucket, keys.iter().collect()).await
+}
+
+async fn build_info(
+    cx: Cx,
+    view: &View,
+    id: BucketId,
+    bucket: &BucketRow,
+    keys: KeysOfBucket<'_>,
+) -> Result<api::GetBucketInfoResponse, AdminError> {
+    let usage = quorum::read_usage(cx, view, id, &bucket.all_shards()).await?;
+    let open = match usage.uploads {
+        0 => OpenUploadTotals::default(),
+        _ => upload::count_open_uploads(cx, view, id, bucket).await?,
+    };
+    let key = |(key_id, key): (&String, &AccessKeyRow)| {
+        let (granted, local) =
+            (key.permissions(id), key.local_aliases(id).map(str::to_owned).collect::<Vec<_>>());
+        let prefixes = key.prefix_permissions(id);
+        let is_named = !local.is_empty() || !prefixes.is_empty();
+        (granted != Permissions::default() || is_named).then(|| api::GetBucketInfoKey {
+            access_key_id: key_id.clone(),
+            name: key.name.value.clone(),
+            permissions: row::describe_permissions(granted),
+            bucket_local_aliases: local,
+            prefixes: row::describe_prefixes(&prefixes),
+        })
+    };
+    let website = bucket.website.value.as_ref().map(website::describe_website);
+    let Quotas { max_size, max_objects } = bucket.quotas.value;
+    let public = bucket.public_read.value.as_ref();
+    let cors: Vec<_> = bucket.cors.value.iter().map(describe_cors_rule).collect();
+    Ok(api::GetBucketInfoResponse {
+        id: id.to_string(),
+        created: date::to_iso8601(bucket.created),
+        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        website_access: website.is_some(),
+        website_config: website,
+        cors_rules: (!cors.is_empty()).then_some(cors),
+        lifecycle_rules: lifecycle::to_json(&bucket.lifecycle.value),
+        keys: keys.into_iter().filter_map(key).collect(),
+        objects: usage.objects,
+        bytes: usage.bytes,
+        unfinished_uploads: open.uploads,
+        unfinished_multipart_uploads: open.uploads,
+        unfinished_multipart_upload_parts: open.parts,
+        unfinished_multipart_upload_bytes: open.bytes,
+        quotas: NewQuotas { max_size, max_objects },
+        versioning: bucket.versioning.value.name().map(str::to_owned),
+        object_lock: bucket.lock.value.is_some(),
+        index_shards: bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
+        resharding: bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
+        acl: acl::canned_name(bucket.acl.value).to_owned(),
+        policy: policy::is_public(bucket)
+            .map(|is_public| if is_public { "public" } else { "private" }.to_owned()),
+        public_access: Some(describe_public_access(view, bucket)),
+        public_read: api::GetBucketInfoPublicRead {
+            enabled: public.is_some(),
+            prefixes: public
+                .map(|public| &public.prefixes)
+                .into_iter()
+                .flatten()
+                .cloned()
+                .collect(),
+        },
+    })
+}
+
+pub(super) async fn create(
+    cx: Cx,
+    view: &View,
+    request: Option<CreateBucketRequest>,
+) -> Result<BucketId, AdminError> {
+    let CreateBucketRequest { global_alias, local_alias } = request.unwrap_or_default();
+    global_alias.as_deref().map_or(Ok(()), name::check)?;
+    let owner = match &local_alias {
+        None => None,
+        Some(local) => {
+            name::check(&local.alias)?;
+            let key = key::get(cx, view, &local.access_key_id).await?;
+            if alias::resolve_local(cx, view, &key, &local.alias).await?.is_some() {
+                return Err(domain::Error::NameTaken(local.alias.clone()).into());
+            }
+            key::check_bucket_limit(cx, view, &key, None).await?;
+            Some((local, key))
+        }
+    };
+    let owner = owner.as_ref().map(|(local, key)| NewOwner {
+        id: &local.access_key_id,
+        key,
+        permissions: local.allow.unwrap_or_default().into(),
+        alias: Some(&local.alias),
+    });
+    let wanted = NewBucket { name: global_alias.as_deref(), owner, settings: Default::default() };
+    match create::create_bucket(cx, view, wanted).await? {
+        CreateOutcome::New(id) => Ok(id),
+        CreateOutcome::NameTaken(_) => {
+            Err(domain::Error::NameTaken(global_alias.unwrap_or_default()).into())
+        }
+    }
+}
+
+fn parse_public_read(public: NewPublicRead) -> Result<Option<PublicRead>, AdminError> {
+    public.check().map_err(AdminError::invalid)?;
+    let prefixes = public.prefixes.unwrap_or_default();
+    Ok(public.enabled.then(|| PublicRead { prefixes: prefixes.into_iter().collect() }))
+}
+
+/// Refuses rules that would have no effect.
+fn check_no_rules(rules: Option<Vec<Value>>, what: &str) -> Result<(), AdminError> {
+    match rules {
+        Some(rules) if !rules.is_empty() => Err(AdminError::not_implemented(what)),
+        Some(_) | None => Ok(()),
+    }
+}
+
+pub(super) async fn update(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    update: UpdateBucketRequest,
+) -> Result<BucketId, AdminError> {
+    let removes_rules = update.lifecycle_rules.is_some();
+    check_no_rules(update.lifecycle_rules, "`lifecycleRules`")?;
+    let site = update.website_access.map(website::parse_access).transpose()?;
+    let public = update.public_read.map(parse_public_read).transpose()?;
+    if matches!(public, Some(Some(_))) && !view.config.allow_public_access {
+        return Err(AdminError::invalid(
+            "the configuration of this node has allow_public_access = false, so no bucket can be public",
+        ));
+    }
+    let closes = update.close_public_access == Some(true);
+    if closes && (matches!(public, Some(Some(_))) || matches!(site, Some(WebsiteChange::On { .. })))
+    {
+        return Err(AdminError::invalid(
+            "`closePublicAccess` contradicts an enabled `publicRead` or `websiteAccess`",
+        ));
+    }
+    let status = |name: String| {
+        let status = Versioning::from_name(&name);
+        status.ok_or_else(|| AdminError::invalid("`versioning` must be Enabled or Suspended"))
+    };
+    let versioning = update.versioning.map(status).transpose()?;
+    let cors = update.cors_rules.map(config::parse_rules).transpose();
+    let cors = cors.map_err(|invalid| AdminError::invalid(format!("`corsRules`: {invalid}")))?;
+    let quotas =
+        update.quotas.map(|NewQuotas { max_size, max_objects }| Quotas { max_size, max_objects });
+    let (bucket, now) = (row::parse_bucket_id(id)?, cx.now().wall);
+    let row = bucket::edit(cx, view, bucket, |bucket| -> Result<(), AdminError> {
+        if let Some(site) = &site {
+            let site = site.apply(bucket.website.value.as_ref(), &view.config.web.index)?;
+            bucket.website.set(site, now);
+        }
+        quotas.iter().for_each(|quotas| bucket.quotas.set(*quotas, now));
+        public.iter().for_each(|public| bucket.public_read.set(public.clone(), now));
+        cors.iter().for_each(|cors| bucket.cors.set(cors.clone(), now));
+        if let Some(versioning) = versioning {
+            if !bucket::lock_allows_versioning(bucket, versioning) {
+                return Err(AdminError::conflict(
+                    "InvalidBucketState",
+                    "the bucket has object lock, so its versioning cannot be suspended",
+                ));
+            }
+            bucket.versioning.set(versioning, bucket.next_rule_change_time(now));
+        }
+        if closes {
+            public::make_private(bucket, now).map_err(AdminError::internal)?;
+        }
+        if removes_rules {
+            bucket.lifecycle.set(Vec::new(), now);
+        }
+        Ok(())
+    })
+    .await?;
+    if versioning.is_some() {
+        bucket::enforce_rules(cx, view, (bucket, &row), bucket.0.to_vec(), &row).await?;
+    }
+    Ok(bucket)
+}
+
+pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {
+    let bucket = row::parse_bucket_id(id)?;
+    let stored = bucket::get(cx, view, bucket).await?;
+    match delete::delete_bucket(cx, view, bucket).await? {
+        DeleteOutcome::Done => Ok(api::Nothing),
+        DeleteOutcome::NotFound => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
+        DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
+        DeleteOutcome::HasHeldObjects => Err(AdminError::conflict(
+            "BucketNotEmpty",
+            "a node holds objects of this bucket back; publish or discard them first, see `mews node held`",
+        )),
+        DeleteOutcome::NotEmpty => {
+            let counted = quorum::read_usage(cx, view, bucket, &stored.all_shards()).await?.objects;
+            let many = match counted {
+                // The object that prevented the deletion is not counted yet.
+                0 | 1 => "1 object".to_owned(),
+                many => format!("{many} objects"),
+            };
+            Err(AdminError::conflict(
+                "BucketNotEmpty",
+                format!("the bucket is not empty: it has {many}; delete them first"),
+            ))
+        }
+    }
+}

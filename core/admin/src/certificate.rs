@@ -1,0 +1,106 @@
+//! `ListCertificates` and `RenewCertificate`: the TLS certificates that the cluster gets by ACME.
+
+use std::time::Duration;
+
+use mews_admin_api::api;
+use mews_base::{date, span, time::Timestamp};
+use mews_cluster::{task::Cx, view::View};
+use mews_job::certificates::{
+    inventory::{DomainState, Inventory},
+    renewal,
+};
+use mews_s3::web::site;
+
+use crate::error::AdminError;
+
+async fn read_inventory(cx: Cx, view: &View) -> Result<Inventory<'_>, AdminError> {
+    let Some(authority) = &view.config.acme else {
+        return Err(AdminError::invalid(
+            "this node gets no certificates by ACME; add [tls.acme] to its configuration file",
+        ));
+    };
+    if !view.has_role() {
+        return Err(AdminError::invalid(
+            "a node without a role has no certificates; assign one with `mews layout assign`",
+        ));
+    }
+    Ok(Inventory::read(cx, view, authority).await?)
+}
+
+/// Whether the job orders certificates for this domain.
+async fn is_served(
+    cx: Cx,
+    view: &View,
+    inventory: &Inventory<'_>,
+    name: &str,
+) -> Result<bool, AdminError> {
+    Ok(inventory.is_configured(name) || site::find_domain_owner(cx, view, name).await?.is_some())
+}
+
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+) -> Result<Vec<api::ListCertificatesResponseItem>, AdminError> {
+    let (inventory, mut all) = (read_inventory(cx, view).await?, Vec::new());
+    for (name, state) in &inventory.domains {
+        // The orders of deleted websites stay.
+        if state.certificate.is_some() || is_served(cx, view, &inventory, name).await? {
+            all.push(describe_domain(&inventory, name, state, cx.now().wall));
+        }
+    }
+    Ok(all)
+}
+
+fn describe_domain(
+    inventory: &Inventory<'_>,
+    name: &str,
+    state: &DomainState,
+    now: Timestamp,
+) -> api::ListCertificatesResponseItem {
+    let certificate = state.certificate.as_ref();
+    let next = inventory.renewal_time(state).max(inventory.next_attempt(&state.order));
+    let issuance = certificate.and_then(|found| found.issuance.as_ref());
+    let is_renewed = certificate.is_some() || inventory.is_configured(name);
+    api::ListCertificatesResponseItem {
+        domain: name.to_owned(),
+        id: certificate.map(|found| found.id.clone()),
+        directory: issuance.map(|issuance| issuance.directory.clone()),
+        expiration: certificate.map(|found| date::to_iso8601(found.valid.until)),
+        next_order_in_secs: is_renewed.then(|| next.seconds().saturating_sub(now.seconds())),
+        is_ordering: now < state.order.until,
+        error: state.order.error.clone(),
+    }
+}
+
+pub(super) async fn renew(
+    cx: Cx,
+    view: &View,
+    request: api::RenewCertificateRequest,
+) -> Result<api::RenewCertificateResponse, AdminError> {
+    let (inventory, name) = (read_inventory(cx, view).await?, request.domain.to_ascii_lowercase());
+    let state = inventory.domains.get(&name);
+    let state = state.filter(|state| state.certificate.is_some() || inventory.is_configured(&name));
+    let Some(state) = state else {
+        let message = format!(
+            "`{name}` has no certificate; see `mews tls list`. A website gets its first one when a client connects"
+        );
+        return Err(AdminError::not_found("NoSuchCertificate", message));
+    };
+    if !is_served(cx, view, &inventory, &name).await? {
+        return Err(AdminError::invalid(format!(
+            "no website and no public bucket has the domain `{name}`; add it to domains in [tls.acme]"
+        )));
+    }
+    let wait =
+        inventory.next_attempt(&state.order).seconds().saturating_sub(cx.now().wall.seconds());
+    if state.order.has_retry_after && wait > 0 {
+        let wait = span::format_duration(Duration::from_secs(wait));
+        let reason = state.order.error.as_deref().unwrap_or_default();
+        let message = format!(
+            "the authority accepts no order for {wait}; Mews retries then. It says: {reason}"
+        );
+        return Err(AdminError { status: 429, code: "TooManyRequests", message });
+    }
+    let replaced = renewal::request_renewal(cx, view, &name).await?;
+    Ok(api::RenewCertificateResponse { domain: name, replaces: replaced.map(|found| found.id) })
+}

@@ -1,0 +1,312 @@
+//! Calls about the cluster and its nodes.
+
+use std::time::Duration;
+
+use mews_admin_api::{
+    advice,
+    api::{self, NodeRequest},
+    node_names::NodeNames,
+};
+use mews_base::{date, id::NodeId, level::Level};
+use mews_cluster::{
+    node::{
+        Contact,
+        control::{Command, Report},
+        gossip::{NoticeKind, Space},
+        status::{ContactStatus, CopyProgress, NodeStatus, Status},
+    },
+    placement::{explain::BinarySize, layout::Role},
+    problem::Severity,
+    task::{Cx, Reason},
+    view::{Consistency, View},
+};
+use mews_s3::access::policy::denials;
+
+use crate::{error::AdminError, layout::describe_wait, zones};
+
+/// How long a change may take to reach the disk.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long ConnectClusterNodes waits for answers of nodes. Known failures are reported at once.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn read_status(cx: Cx) -> Result<Status, AdminError> {
+    let Report::Status(status) = cx.control(Command::Status).await? else {
+        return Err(AdminError::internal("unexpected answer of the node to a status request"));
+    };
+    Ok(*status)
+}
+
+/// The status once all changes until now are on disk, so that a crash after the response does not lose them.
+pub(super) async fn wait_for_save(cx: Cx) -> Result<Status, AdminError> {
+    let begun = cx.now().mono;
+    let mut wanted = None;
+    loop {
+        let status = read_status(cx).await?;
+        if status.last_save >= *wanted.get_or_insert(status.pending_save) {
+            return Ok(status);
+        }
+        if cx.now().mono.since(begun) > SAVE_TIMEOUT {
+            let message =
+                "the change is applied, but cannot be saved on the disk of this node; see its log";
+            return Err(AdminError::internal(message));
+        }
+        cx.sleep(Duration::from_millis(5), Reason("the layout is being saved")).await;
+    }
+}
+
+pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
+    let id = NodeId::from_hex(text);
+    id.ok_or_else(|| {
+        AdminError::invalid(format!("invalid node ID `{text}`: expected 64 hexadecimal digits"))
+    })
+}
+
+/// The answer of GetClusterStatus, after a check of the bucket policies: one may just have been corrected.
+pub(super) async fn get_status_with_policies(
+    cx: Cx,
+    view: &View,
+) -> Result<api::GetClusterStatusResponse, AdminError> {
+    denials::report_policy_problems(cx, view).await;
+    Ok(get_status(&read_status(cx).await?))
+}
+
+pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
+    let former = status.former_holders();
+    let nodes =
+        status.nodes.iter().map(|node| describe_node(status, node, former.contains(&node.id)));
+    let obstacles = status.obstacles.iter().map(|obstacle| api::LevelObstacle {
+        node: obstacle.node.to_string(),
+        reason: obstacle.reason.clone(),
+    });
+    let jobs = status.jobs.iter().map(|job| api::JobResp {
+        name: job.job.name().to_owned(),
+        running: job.due.is_none(),
+        due_in_secs: job.due.map(|due| due.since(status.now.mono).as_secs()),
+        failures: job.failures.into(),
+        stall: job.stall.map(str::to_owned),
+    });
+    let mode = match status.consistency {
+        Consistency::Consistent => "consistent",
+        Consistency::Degraded => "degraded",
+        Consistency::Dangerous => "dangerous",
+    };
+    let staged = status.history.staged();
+    let mut answer = api::GetClusterStatusResponse {
+        layout_version: status.history.version(),
+        cluster_id: status.history.cluster().map(|id| id.to_string()),
+        node: status.node.to_string(),
+        waiting_for: status.history.waiting_for().iter().map(describe_wait).collect(),
+        consistency_mode: api::ConsistencyMode(mode.to_owned()),
+        copying: describe_copying(&status.copy_progress()),
+        level: api::ClusterLevel {
+            current: status.history.level().0.into(),
+            supported: Level::CURRENT.0.into(),
+            release: status.history.level().release().to_owned(),
+            waiting_for: obstacles.collect(),
+        },
+        copies: status.history.current().map(|layout| layout.parameters.replication.into()),
+        complete_copies: status.history.current().map(|_| status.assess().complete_copies.0 as u64),
+        staged: (!staged.is_empty()).then(|| api::StagedLayout {
+            nodes: staged.roles().map(|(node, _)| node.to_string()).collect(),
+            copies: staged.parameters().as_ref().map(|it| it.replication.into()),
+        }),
+        zones: zones::describe_zones(status),
+        lines: zones::describe_lines(status),
+        relayed: zones::describe_relayed(status),
+        nodes: nodes.collect(),
+        jobs: jobs.collect(),
+        advice: Vec::new(),
+        problems: describe_problems(status),
+    };
+    answer.advice = advice::describe_status(&answer);
+    answer
+}
+
+fn describe_problems(status: &Status) -> Vec<api::ProblemResp> {
+    let names = NodeNames::from_status(status);
+    let problems = status.list_problems().into_iter().map(|problem| {
+        let (kind, name) = problem.subject.describe();
+        api::ProblemResp {
+            severity: api::ProblemSeverity(problem.severity.name().to_owned()),
+            subject: api::ProblemSubject {
+                kind: kind.to_owned(),
+                node: problem.node.map(|node| node.to_string()),
+                name: name.map(str::to_owned),
+            },
+            since: date::to_iso8601(problem.since.unwrap_or(status.now.wall)),
+            seen: names.replace_ids(&problem.seen),
+            advice: names.replace_ids(&problem.advice),
+            code: problem.code,
+        }
+    });
+    problems.collect()
+}
+
+fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> api::NodeResp {
+    let is_drained = is_former_holder.then(|| status.is_drained(node));
+    let last_keys = is_drained.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
+    let history = &status.history;
+    let role = history.role(node.id);
+    let space =
+        |space: Space| api::FreeSpaceResp { available: space.available, total: space.total };
+    let seen = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
+    api::NodeResp {
+        id: node.id.to_string(),
+        garage_version: node.version.clone(),
+        commit: node.commit.clone(),
+        refusal: node.refusal.clone().or_else(|| {
+            let reason = "it is on another side of a fork, or two machines run with its ID";
+            status.is_kept_apart(node).then(|| reason.to_owned())
+        }),
+        addr: node.address.clone(),
+        hostname: node.hostname.clone(),
+        is_up: node.up,
+        last_seen_secs_ago: seen,
+        role: role.map(describe_role),
+        draining: role.is_none() && history.members().contains(&node.id),
+        data_partition: node.disk.map(space),
+        metadata_partition: node.condition.metadata.map(space),
+        rtt_millis: node.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
+        clock_skew_millis: node.clock_skew,
+        recovering: node.recovering,
+        unconfirmed_rows: node.unconfirmed_rows,
+        damaged_rows: node.damaged_rows,
+        unwritable_directories: node.condition.unwritable,
+        failed_requests: node.condition.failed,
+        lacks_encryption_key: status.lacks_key(node),
+        encryption_keys: api::NodeEncryptionKeys {
+            only_here: format_key_ids(&last_keys),
+            configured: format_key_ids(&node.encryption_keys),
+            in_use: format_key_ids(&node.notices.keys_in_use),
+            is_counted: node.notices.are_keys_counted,
+            missing: format_key_ids(&status.list_missing_keys(node)),
+        },
+        may_lack_writes: node.notices.may_lack_writes,
+        may_be_switched_off: is_drained,
+        lag_bytes: status.count_lag_bytes(node),
+        catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
+        problems: node
+            .problems
+            .iter()
+            .filter(|problem| problem.severity >= Severity::Error)
+            .map(|problem| api::NodeProblem {
+                kind: NoticeKind::of(problem).map_or(&*problem.code, |kind| kind.name()).to_owned(),
+                text: problem.text(),
+            })
+            .collect(),
+        certificate: node.certificate.as_ref().map(|certificate| api::CertificateResp {
+            name: certificate.name.clone(),
+            expires_in_secs: certificate
+                .valid
+                .map(|valid| valid.until.seconds().saturating_sub(status.now.wall.seconds())),
+            warning: certificate
+                .needs_attention(status.now.wall)
+                .then(|| certificate.describe(status.now.wall)),
+        }),
+        missing_blocks: node.missing.map(|missing| api::MissingBlocksResp {
+            blocks: missing.blocks(),
+            failed: missing.failed,
+            bytes: missing.bytes,
+        }),
+    }
+}
+
+fn format_key_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> Vec<String> {
+    ids.into_iter().map(|id| format!("{id:016x}")).collect()
+}
+
+/// The copies that the nodes of the newest layout still lack.
+pub(super) fn describe_copying(copying: &CopyProgress) -> api::CopyingResp {
+    api::CopyingResp {
+        complete: copying.is_complete(),
+        blocks: copying.blocks,
+        failed: copying.failed,
+        bytes: copying.bytes,
+        unknown: copying.unknown.iter().map(ToString::to_string).collect(),
+    }
+}
+
+pub(super) fn describe_role(role: &Role) -> api::NodeAssignedRole {
+    api::NodeAssignedRole {
+        zone: role.zone.clone(),
+        capacity: role.capacity,
+        tags: role.tags.clone(),
+    }
+}
+
+pub(super) fn get_statistics(status: &Status) -> api::GetClusterStatisticsResponse {
+    let members = status.history.members();
+    let disks: Vec<Space> =
+        status.nodes.iter().filter(|n| members.contains(&n.id)).filter_map(|n| n.disk).collect();
+    let (free, total) =
+        disks.iter().fold((0, 0), |sum, disk| (sum.0 + disk.available, sum.1 + disk.total));
+    let layout = status.history.current();
+    let usable = layout.map_or(0, |layout| layout.partition_size() * layout.partitions() as u64);
+    let copies = layout.map_or(1, |layout| u64::from(layout.parameters.replication));
+    api::GetClusterStatisticsResponse {
+        freeform: format!(
+            "Usable capacity of the layout: {}\nFree disk space: {} of {}, enough for {} of new data\n",
+            BinarySize(usable),
+            BinarySize(free),
+            BinarySize(total),
+            BinarySize(free / copies)
+        ),
+        data_avail: free / copies,
+        usable_capacity: usable,
+    }
+}
+
+pub(super) async fn connect_nodes(
+    cx: Cx,
+    addresses: Vec<String>,
+) -> Result<Vec<api::ConnectNodeResponse>, AdminError> {
+    let parsed: Vec<ParsedContact> = addresses.iter().map(|place| place.parse()).collect();
+    let contacts = parsed.iter().filter_map(|contact| contact.clone().ok()).collect();
+    cx.control(Command::Connect(contacts)).await?;
+    let begun = cx.now().mono;
+    loop {
+        let status = read_status(cx).await?;
+        let waits = parsed.iter().any(|place| is_pending(place, &status));
+        if !waits || cx.now().mono.since(begun) > CONNECT_TIMEOUT {
+            let results = parsed.iter().map(|place| connect_result(place, &status));
+            return Ok(results.map(describe_connection).collect());
+        }
+        cx.sleep(Duration::from_millis(50), Reason("nodes are being looked for")).await;
+    }
+}
+
+/// A parsed contact, or why it is invalid.
+type ParsedContact = Result<Contact, String>;
+
+fn find_contact_status<'a>(contact: &Contact, status: &'a Status) -> Option<&'a ContactStatus> {
+    status.contacts.iter().find(|place| place.contact == *contact)
+}
+
+/// Whether the contact has neither been reached nor failed yet.
+fn is_pending(place: &ParsedContact, status: &Status) -> bool {
+    let place = place.as_ref().ok().and_then(|contact| find_contact_status(contact, status));
+    place.is_some_and(|place| place.peer.is_none() && place.error.is_none())
+}
+
+/// The node that was reached at a contact, or why none was.
+pub(super) fn connect_result(place: &ParsedContact, status: &Status) -> Result<NodeId, String> {
+    let contact = place.clone()?;
+    let place = find_contact_status(&contact, status);
+    place.and_then(|place| place.peer).ok_or_else(|| {
+        let error = place.and_then(|place| place.error.as_deref());
+        let error = error.unwrap_or("no response yet");
+        format!("cannot connect to {contact}: {error}. This node keeps retrying")
+    })
+}
+
+fn describe_connection(result: Result<NodeId, String>) -> api::ConnectNodeResponse {
+    let node = result.as_ref().ok().map(ToString::to_string);
+    api::ConnectNodeResponse { success: result.is_ok(), error: result.err(), node }
+}
+
+pub(super) async fn forget_node(cx: Cx, request: NodeRequest) -> Result<api::Done, AdminError> {
+    cx.control(Command::Forget(parse_node_id(&request.node)?)).await?;
+    wait_for_save(cx).await?;
+    Ok(api::Done {})
+}

@@ -1,0 +1,111 @@
+//! The web console: static files, which use this API like any other client. They contain no secret, so they need no
+//! token.
+
+use mews_http::{RequestHead, ResponseHead};
+
+/// The console uses relative URLs, so it works behind a proxy and below any path.
+const PATH: &str = "/console/";
+
+/// Nothing but the console's own scripts runs, and no text becomes markup: the names and contents of objects are chosen by
+/// their writers, and the page holds the operator's token.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; media-src 'self'; connect-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+const HTML: &str = "text/html; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const STYLE: &str = "text/css; charset=utf-8";
+
+struct StaticFile {
+    name: &'static str,
+    content_type: &'static str,
+    content: &'static str,
+}
+
+macro_rules! files {
+    ($($name:literal $kind:expr),* $(,)?) => {
+        const FILES: &[StaticFile] = &[
+            $(StaticFile { name: $name, content_type: $kind, content: include_str!(concat!("../console/", $name)) }),*
+        ];
+    };
+}
+
+files! {
+    "index.html" HTML,
+    "style.css" STYLE,
+    "icon.svg" "image/svg+xml",
+    "activity.js" SCRIPT,
+    "api.js" SCRIPT,
+    "app.js" SCRIPT,
+    "bucket.js" SCRIPT,
+    "buckets.js" SCRIPT,
+    "files.js" SCRIPT,
+    "format.js" SCRIPT,
+    "grants.js" SCRIPT,
+    "icons.js" SCRIPT,
+    "keys.js" SCRIPT,
+    "layout.js" SCRIPT,
+    "map.js" SCRIPT,
+    "metrics.js" SCRIPT,
+    "object.js" SCRIPT,
+    "operations.js" SCRIPT,
+    "overview.js" SCRIPT,
+    "plot.js" SCRIPT,
+    "protection.js" SCRIPT,
+    "rules.js" SCRIPT,
+    "sign.js" SCRIPT,
+    "ui.js" SCRIPT,
+    "upload.js" SCRIPT,
+    "zip.js" SCRIPT,
+}
+
+/// Answers requests for the console's files, and those for `/` and `/console`, which people type. `None` for all others.
+pub(super) fn serve_file(head: &RequestHead) -> Option<(ResponseHead, &'static str)> {
+    if !matches!(head.method.as_str(), "GET" | "HEAD") {
+        return None;
+    }
+    let path = std::str::from_utf8(head.path_and_query().0).ok()?;
+    if matches!(path, "/" | "/console") {
+        let response = ResponseHead::new(302, 0).header("location", "console/");
+        return Some((response.header("cache-control", "no-store"), ""));
+    }
+    let name = path.strip_prefix(PATH)?;
+    let name = if name.is_empty() { "index.html" } else { name };
+    let file = FILES.iter().find(|file| file.name == name)?;
+    let etag = format!("\"{}\"", &blake3::hash(file.content.as_bytes()).to_hex()[..16]);
+    let is_cached = head.get("if-none-match").is_some_and(|known| known == etag.as_bytes());
+    let (status, content) = if is_cached { (304, "") } else { (200, file.content) };
+    let response = ResponseHead::new(status, content.len() as u64)
+        .header("content-type", file.content_type)
+        .header("etag", &etag)
+        // The next release has other files of the same names.
+        .header("cache-control", "no-cache")
+        .header("content-security-policy", CONTENT_SECURITY_POLICY)
+        .header("cross-origin-opener-policy", "same-origin")
+        .header("x-content-type-options", "nosniff")
+        .header("referrer-policy", "no-referrer");
+    Some((response, content))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file that the page needs and that is not embedded would only be missed in a browser.
+    #[test]
+    fn every_import_is_embedded() {
+        let is_known = |name: &str| FILES.iter().any(|file| file.name == name);
+        for StaticFile { name, content, .. } in FILES {
+            let imports =
+                content.split("from \"./").skip(1).chain(content.split("import(\"./").skip(1));
+            for import in imports {
+                let import = import.split('"').next().unwrap_or_default();
+                assert!(is_known(import), "{name} imports {import}");
+            }
+        }
+        let page = FILES[0].content;
+        for link in page.split("src=\"").chain(page.split("href=\"")).skip(1) {
+            let link = link.split('"').next().unwrap_or_default();
+            assert!(link.starts_with('<') || link.starts_with('#') || is_known(link), "{link}");
+        }
+    }
+}

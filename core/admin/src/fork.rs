@@ -1,0 +1,101 @@
+//! `ContinueClusterLayout`: ends a fork. One side continues, and the others hand over their writes.
+
+use mews_admin_api::{
+    api::{self, ContinueRequest},
+    node_names::NodeNames,
+};
+use mews_base::{id::NodeId, level::Level};
+use mews_cluster::{
+    node::{control::Command, status::Status},
+    placement::history::{Fork, Resolution},
+    task::Cx,
+};
+
+use crate::{
+    cluster::{self, parse_node_id},
+    error::AdminError,
+};
+
+/// The first level whose nodes give up their own layouts.
+const YIELDING_LEVEL: Level = Level(4);
+
+const NO_FORK_MESSAGE: &str = "this node sees no fork. If `mews status` shows nodes of the other side as down, start them first";
+
+pub(super) async fn continue_layout(
+    cx: Cx,
+    request: ContinueRequest,
+) -> Result<api::ContinueClusterLayoutResponse, AdminError> {
+    let node = parse_node_id(&request.node)?;
+    let status = cluster::read_status(cx).await?;
+    let fork = status.fork.as_ref().ok_or_else(|| AdminError::invalid(NO_FORK_MESSAGE))?;
+    let resolution = fork.resolve(node).map_err(|error| AdminError::invalid(error.to_string()))?;
+    check_releases(&status, fork, &resolution)?;
+    let version = resolution.history.version();
+    if request.version.is_some_and(|wanted| wanted != version) {
+        return Err(AdminError::invalid(format!(
+            "a layout has changed, and the next version is {version}; run `mews layout continue` again"
+        )));
+    }
+    let answer = api::ContinueClusterLayoutResponse {
+        message: describe_resolution(&status, fork, &resolution),
+        version,
+        continuing_nodes: resolution.history.members().iter().map(ToString::to_string).collect(),
+        yielding_nodes: resolution.yielding.iter().map(ToString::to_string).collect(),
+        applied: request.version.is_some(),
+    };
+    if answer.applied {
+        cx.control(Command::Continue(Box::new(resolution))).await?;
+        cluster::wait_for_save(cx).await?;
+    }
+    Ok(answer)
+}
+
+/// A node of an earlier release would merge the layouts of both sides, and so begin another fork.
+fn check_releases(status: &Status, fork: &Fork, resolution: &Resolution) -> Result<(), AdminError> {
+    let diverged = fork.sides.iter().filter(|it| it.history.has_diverged_from(&resolution.history));
+    let nodes: Vec<&NodeId> = diverged.flat_map(|side| &side.nodes).collect();
+    let mut nodes = status.nodes.iter().filter(|node| nodes.contains(&&node.id));
+    match nodes.find(|node| node.level.is_some_and(|level| level < YIELDING_LEVEL)) {
+        Some(node) => Err(AdminError::invalid(format!(
+            "node {} cannot give up its side before it runs {} or later; upgrade it first",
+            node.id,
+            YIELDING_LEVEL.release()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Describes what happens to each side.
+fn describe_resolution(status: &Status, fork: &Fork, resolution: &Resolution) -> Vec<String> {
+    let Resolution { history, yielding } = resolution;
+    let names = NodeNames::from_status(status);
+    let join = |nodes: Vec<&NodeId>| {
+        nodes.iter().map(|node| names.get(&node.to_string())).collect::<Vec<_>>().join(", ")
+    };
+    let members = history.members();
+    let copies = history.current().map_or(0, |layout| layout.parameters.replication);
+    let mut lines = vec![
+        format!(
+            "Nodes that continue: {}. Layout version {} has a replication factor of {copies}.",
+            join(members.iter().collect()),
+            history.version()
+        ),
+        format!(
+            "Nodes that lose their roles: {}. They stop serving clients, and hand over their writes. Until that is done, these writes are not readable.",
+            join(yielding.iter().collect())
+        ),
+        "If both sides have written the same key, the later write wins. Objects older than a day that only one side has may need your decision; `mews status` shows them.".to_owned(),
+    ];
+    if yielding.iter().any(|node| history.lacks_copies_without(*node)) {
+        lines.push("The nodes without a role erase nothing until the replication factor is as high as before.".to_owned());
+    }
+    let is_down = |node: &&NodeId| fork.sides.iter().all(|side| !side.nodes.contains(node));
+    let down: Vec<&NodeId> = members.iter().filter(is_down).collect();
+    if !down.is_empty() {
+        lines.push(format!(
+            "Down on the side that continues: {}. Requests may fail until these are back.",
+            join(down)
+        ));
+    }
+    lines
+}

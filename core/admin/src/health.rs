@@ -1,0 +1,118 @@
+//! The health of the cluster: what can be read and written, and whether all copies are known to exist.
+
+use mews_admin_api::{
+    advice::{self, Outage},
+    api,
+    node_names::NodeNames,
+};
+use mews_cluster::{
+    node::status::{NodeStatus, Status},
+    problem::{Code, Problem, Severity, code},
+    view::Consistency,
+};
+
+/// The problems with which a node cannot read some objects.
+const UNREADABLE: [Code; 3] = [code::UNREADABLE_OBJECTS, code::DAMAGED_ROWS, code::MISSING_KEY];
+
+/// Whether the status claims that every object has all its copies, and can be read at every node.
+pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
+    compute_health(&Status { consistency: mode, ..status.clone() }).status.0 == "healthy"
+}
+
+/// Without the `message`.
+pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
+    let (problems, availability) = (status.list_problems(), status.assess());
+    let (storage, copying) = (status.list_storage_nodes(), status.copy_progress());
+    let up = || status.nodes.iter().filter(|node| node.up);
+    let storage_up = || up().filter(|node| storage.contains(&node.id));
+    let is_any = |problem: &Problem, codes: &[Code]| codes.iter().any(|code| problem.is(*code));
+    let cannot_read = |node: &&NodeStatus| {
+        problems.iter().any(|it| it.node == Some(node.id) && is_any(it, &UNREADABLE))
+    };
+    // Until a node has counted its blocks under a later layout, it does not know what it lacks.
+    let has_moved = storage.len() > 1 && status.history.version() > 1;
+    let is_lagging = |node: &&NodeStatus| {
+        node.notices.may_lack_writes || (has_moved && copying.unknown.contains(&node.id))
+    };
+    let lagging = up().filter(is_lagging).count();
+    // Catching up is no problem, but it leaves the copies unproven.
+    let is_proven = lagging == 0 && availability.fully_reached == availability.partitions;
+    let summary = if problems.iter().any(|it| is_any(it, &[code::NO_LAYOUT, code::NO_QUORUM])) {
+        "unavailable"
+    } else if !is_proven || problems.iter().any(|problem| problem.severity >= Severity::Error) {
+        "degraded"
+    } else {
+        "healthy"
+    };
+    let lag = status.nodes.iter().map(|node| status.count_lag_bytes(node));
+    api::GetClusterHealthResponse {
+        status: api::HealthStatus(summary.to_owned()),
+        message: String::new(),
+        known_nodes: status.nodes.len(),
+        connected_nodes: up().count(),
+        storage_nodes: storage.len(),
+        storage_nodes_up: storage_up().count(),
+        storage_nodes_ok: storage_up().count(),
+        storage_nodes_full: storage_up().filter(|node| node.is_full()).count(),
+        unwritable_directories: up().map(|node| node.condition.unwritable).sum(),
+        failed_requests: up().map(|node| node.condition.failed).sum(),
+        nodes_with_problems: up().filter(|it| cannot_read(it) || it.needs_operator()).count(),
+        nodes_with_unreadable_data: up().filter(cannot_read).count(),
+        nodes_catching_up: lagging,
+        partitions: availability.partitions,
+        partitions_quorum: availability.with_quorum,
+        partitions_writable: availability.writable,
+        partitions_all_ok: availability.fully_reached,
+        partitions_lacking_blocks: availability.lacking_blocks,
+        blocks_missing: copying.blocks,
+        blocks_failed: copying.failed,
+        bytes_missing: lag.fold(0, u64::saturating_add),
+    }
+}
+
+pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
+    let mut health = compute_health(status);
+    health.message = advice::describe_health(&health, &find_outage(status)).text;
+    health
+}
+
+fn find_outage(status: &Status) -> Outage {
+    let (history, names) = (&status.history, NodeNames::from_status(status));
+    let layout = history.current().filter(|_| history.active().count() == 1);
+    let copies = layout.map(|layout| layout.parameters.replication);
+    let mut outage =
+        Outage { copies, complete_copies: status.assess().complete_copies, ..Outage::default() };
+    outage.is_forked = status.fork.is_some();
+    for id in status.list_storage_nodes() {
+        let (name, node) = (names.get(&id.to_string()), status.nodes.iter().find(|it| it.id == id));
+        if node.is_some_and(|node| status.is_kept_apart(node)) {
+            outage.refused.push(name);
+        } else if !status.is_up(id) {
+            let seen = node.and_then(|node| node.last_seen);
+            outage
+                .down
+                .push((name, seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000)));
+        } else if node.is_some_and(|node| node.recovering) {
+            outage.recovering.push(name);
+        }
+    }
+    outage
+}
+
+/// For load balancers: whether requests can be served, and a line that explains it.
+pub(super) fn health_line(status: &Status) -> (bool, String) {
+    let health = compute_health(status);
+    let text = format!(
+        "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are full, {} directories are not writable, {} blocks lack a replica, {} recent requests failed.\n",
+        health.status.0,
+        health.partitions_quorum,
+        health.partitions,
+        health.storage_nodes_up,
+        health.storage_nodes,
+        health.storage_nodes_full,
+        health.unwritable_directories,
+        health.blocks_missing,
+        health.failed_requests,
+    );
+    (health.is_available(), text)
+}

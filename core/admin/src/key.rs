@@ -1,0 +1,156 @@
+//! Access keys.
+
+use mews_admin_api::{
+    api::{self, ImportKeyRequest, KeyFlags, UpdateKeyRequest},
+    call::Call,
+};
+use mews_base::{date, id::BucketId, time::Timestamp};
+use mews_cluster::{task::Cx, view::View};
+use mews_daemon::identity::KeyPair;
+use mews_domain::{
+    bucket,
+    key::{self, KeySettings},
+};
+use mews_store::table::access::{AccessKeyRow, BucketRow};
+
+use crate::{
+    authorize::AdminPrincipal,
+    error::AdminError,
+    query::{AdminQuery, Pagination},
+    row,
+};
+
+/// Maximum entries per page of ListKeys and ListBuckets.
+pub(super) const LIST_MAX: usize = 10_000;
+
+/// Maximum entries per page of ListKeysInfo and ListBucketsInfo.
+pub(super) const INFO_LIST_MAX: usize = 1000;
+
+fn parse_settings(update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
+    let expiration = row::parse_expiration(update.expiration, update.never_expires)?;
+    let set = |flags: Option<KeyFlags>| flags.unwrap_or_default().create_bucket;
+    let create_bucket = match (set(update.allow), set(update.deny)) {
+        (true, true) => {
+            return Err(AdminError::invalid("`createBucket` is both allowed and denied"));
+        }
+        (allow, deny) => (allow || deny).then_some(allow),
+    };
+    Ok(KeySettings { name: row::check_name(update.name)?, expiration, create_bucket })
+}
+
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
+    let (keys, now) = (key::list_all(cx, view).await?, cx.now().wall);
+    Ok(page.select(keys.iter()).map(|(id, key)| summarize_key(id, key, now)).collect())
+}
+
+fn summarize_key(id: &str, key: &AccessKeyRow, now: Timestamp) -> api::ListKeysResponseItem {
+    api::ListKeysResponseItem {
+        id: id.to_owned(),
+        name: key.name.value.clone(),
+        created: date::to_iso8601(key.created),
+        expiration: key.expiration.value.map(date::to_iso8601),
+        expired: key.is_expired(now),
+    }
+}
+
+pub(super) async fn list_info(
+    cx: Cx,
+    view: &View,
+    page: Pagination,
+) -> Result<Vec<api::GetKeyInfoResponse>, AdminError> {
+    let keys = key::list_all(cx, view).await?;
+    let mut infos = Vec::new();
+    for (id, key) in page.select(keys.iter()) {
+        infos.push(build_info(cx, view, id, key, false).await?);
+    }
+    Ok(infos)
+}
+
+pub(super) async fn get(
+    cx: Cx,
+    view: &View,
+    principal: &AdminPrincipal,
+    query: &AdminQuery,
+) -> Result<api::GetKeyInfoResponse, AdminError> {
+    let secret = query.is_set("showSecretKey")?;
+    if secret && !principal.covers(Call::GetKeyInfo.name()) {
+        return Err(AdminError::denied(
+            "this token has no access to secret keys; that needs the scope GetKeyInfo",
+        ));
+    }
+    let (id, key) = match query.one_of(&["id", "search"])? {
+        ("id", id) => (id.to_owned(), key::get(cx, view, id).await?),
+        (_, text) => key::find(cx, view, text).await?,
+    };
+    build_info(cx, view, &id, &key, secret).await
+}
+
+async fn build_info(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    key: &AccessKeyRow,
+    secret: bool,
+) -> Result<api::GetKeyInfoResponse, AdminError> {
+    let buckets =
+        bucket::get_existing(cx, view, key::list_buckets(key).into_iter().collect()).await?;
+    let bucket = |(id, bucket): (&BucketId, &BucketRow)| api::KeyInfoBucketResponse {
+        id: id.to_string(),
+        global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
+        local_aliases: key.local_aliases(*id).map(str::to_owned).collect(),
+        permissions: row::describe_permissions(key.permissions(*id)),
+        prefixes: row::describe_prefixes(&key.prefix_permissions(*id)),
+    };
+    Ok(api::GetKeyInfoResponse {
+        access_key_id: id.to_owned(),
+        secret_access_key: secret.then(|| key.secret.clone()),
+        name: key.name.value.clone(),
+        created: date::to_iso8601(key.created),
+        expiration: key.expiration.value.map(date::to_iso8601),
+        expired: key.is_expired(cx.now().wall),
+        permissions: KeyFlags { create_bucket: key.create_bucket.value },
+        buckets: buckets.iter().map(bucket).collect(),
+    })
+}
+
+pub(super) async fn create(
+    cx: Cx,
+    view: &View,
+    update: Option<UpdateKeyRequest>,
+) -> Result<api::GetKeyInfoResponse, AdminError> {
+    let settings = parse_settings(update.unwrap_or_default())?;
+    let KeyPair { id, secret } = KeyPair::from_random(cx.random());
+    let key = key::create(cx, view, &id, secret, &settings).await?;
+    build_info(cx, view, &id, &key, true).await
+}
+
+pub(super) async fn import(
+    cx: Cx,
+    view: &View,
+    import: ImportKeyRequest,
+) -> Result<api::GetKeyInfoResponse, AdminError> {
+    let ImportKeyRequest { access_key_id: id, secret_access_key: secret, name } = import;
+    key::check_credentials(&id, &secret).map_err(AdminError::invalid)?;
+    let settings = KeySettings { name: row::check_name(name)?, ..KeySettings::default() };
+    let key = key::create(cx, view, &id, secret, &settings).await?;
+    build_info(cx, view, &id, &key, false).await
+}
+
+pub(super) async fn update(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    update: UpdateKeyRequest,
+) -> Result<api::GetKeyInfoResponse, AdminError> {
+    let key = key::update(cx, view, id, &parse_settings(update)?).await?;
+    build_info(cx, view, id, &key, false).await
+}
+
+pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {
+    key::delete(cx, view, id).await?;
+    Ok(api::Nothing)
+}

@@ -1,0 +1,94 @@
+//! The console for the holder of an access key.
+//!
+//! The page signs each request with Signature V4, and the S3 API authenticates and authorizes it like any other. There
+//! is no token, and no session on a node. So the holder has exactly the permissions of the key, for as long as the key
+//! is valid, and the secret never leaves the browser.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mews_base::date;
+use mews_cluster::{task::Cx, view::View};
+use mews_domain::{bucket, key};
+use mews_http::RequestHead;
+use mews_s3::{
+    auth::canonical::ALGORITHM,
+    call::Response,
+    error::{Code, S3Error},
+    serve::handle_signed_request,
+};
+use mews_store::table::access::Permissions;
+use serde_json::{Value, json};
+
+use crate::{error::AdminError, per_node, row};
+
+/// The host that the page signs. Proxies may change the real one, and it must not name a bucket.
+const SIGNED_HOST: &str = "console";
+
+/// Whether a request claims a signature, and not a token or a ticket.
+pub(super) fn is_signed(head: &RequestHead, authorization: Option<&[u8]>) -> bool {
+    let mut pairs = head.path_and_query().1.unwrap_or_default().split(|byte| *byte == b'&');
+    match authorization {
+        Some(value) => value.starts_with(ALGORITHM.as_bytes()),
+        None => pairs.any(|pair| pair.starts_with(b"X-Amz-Signature=")),
+    }
+}
+
+/// Runs a request of the S3 API, whose `head` lacks host and authorization. `GET /` describes the key.
+pub(super) async fn handle_request(
+    cx: Cx,
+    view: &Arc<View>,
+    mut head: RequestHead,
+    authorization: Option<Vec<u8>>,
+) -> Result<Response, S3Error> {
+    if !view.has_role() {
+        let message =
+            "This node has no role in the cluster layout. Use the console of another node.";
+        return Err(S3Error::new(Code::ServiceUnavailable, message));
+    }
+    head.headers.push(("host".to_owned(), Bytes::from_static(SIGNED_HOST.as_bytes())));
+    head.headers.extend(authorization.map(|value| ("authorization".to_owned(), value.into())));
+    let is_about_key = head.method == "GET" && head.target == b"/";
+    let (key_id, response) = Box::pin(handle_signed_request(cx, view, head)).await?;
+    if !is_about_key {
+        return Ok(response);
+    }
+    // That request was ListBuckets, which has verified the key.
+    let description = describe_key(cx, view, &key_id).await.map_err(|error| {
+        let code = if error.status == 404 { Code::AccessDenied } else { Code::ServiceUnavailable };
+        S3Error::new(code, error.message)
+    })?;
+    Ok(Response::full(200, description.to_string()).header("content-type", "application/json"))
+}
+
+/// The key's own grants, and the facts for signing. Without its prefixes, a key that may not list a whole bucket could
+/// not find its files.
+async fn describe_key(cx: Cx, view: &View, key_id: &str) -> Result<Value, AdminError> {
+    let key = key::get(cx, view, key_id).await?;
+    let rows =
+        bucket::get_existing(cx, view, key::list_buckets(&key).into_iter().collect()).await?;
+    let buckets = rows.iter().filter_map(|(id, bucket)| {
+        let (permissions, prefixes) = (key.permissions(*id), key.prefix_permissions(*id));
+        if permissions == Permissions::default() && prefixes.is_empty() {
+            return None;
+        }
+        // A local alias hides the same name of another bucket.
+        let is_visible = |name: &&str| {
+            key.resolve_local_alias(name).is_none_or(|other| !rows.contains_key(&other))
+        };
+        let name = key.local_aliases(*id).next().or(bucket.global_aliases().find(is_visible))?;
+        Some(json!({
+            "name": name,
+            "permissions": row::describe_permissions(permissions),
+            "prefixes": row::describe_prefixes(&prefixes),
+        }))
+    });
+    Ok(json!({
+        "name": key.name.value,
+        "mayCreateBuckets": key.create_bucket.value,
+        "buckets": buckets.collect::<Vec<_>>(),
+        "region": view.config.region,
+        "s3Api": per_node::describe_s3_api(view),
+        "time": date::to_iso8601(cx.now().wall),
+    }))
+}

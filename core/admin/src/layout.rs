@@ -1,0 +1,396 @@
+//! Calls about the layout: show, stage, preview, apply.
+
+use std::collections::BTreeMap;
+
+use mews_admin_api::{
+    api::{
+        self, ApplyLayoutRequest, NodeRequest, ParametersChange, ReplaceNodeRequest, RoleChange,
+        SkipDeadRequest, UpdateLayoutRequest, ZoneRedundancy,
+    },
+    node_names::NodeNames,
+    value::SHORT_ID_LEN,
+};
+use mews_base::id::NodeId;
+use mews_cluster::{
+    node::{
+        control::{Command, Report},
+        status::Status,
+    },
+    placement::{
+        explain::{BinarySize, LayoutPlan, NodePlan, RoundSize, ToleratedFailures},
+        history::{ApplyError, Draft, History, PendingStep},
+        layout::{self, Layout, Parameters, Redundancy, Role},
+        solve,
+        trackers::Step,
+    },
+    task::Cx,
+    view::View,
+};
+
+use crate::{
+    cluster::{self, describe_role, parse_node_id},
+    error::AdminError,
+    kept, usage,
+};
+
+pub(super) fn parse_role_change(change: RoleChange) -> Result<(NodeId, Option<Role>), AdminError> {
+    let id = parse_node_id(&change.id)?;
+    if change.remove {
+        let more = change.zone.is_some() || change.capacity.is_some() || !change.tags.is_empty();
+        return if more {
+            Err(AdminError::invalid(format!("{id}: use either `remove` or the fields of a role")))
+        } else {
+            Ok((id, None))
+        };
+    }
+    let zone =
+        change.zone.ok_or_else(|| AdminError::invalid(format!("{id}: `zone` is missing")))?;
+    Ok((id, Some(Role { zone, capacity: change.capacity, tags: change.tags })))
+}
+
+fn parse_parameters(change: ParametersChange) -> Result<layout::ParametersChange, AdminError> {
+    let redundancy = change.zone_redundancy.map(|zones| match zones {
+        ZoneRedundancy::Maximum => Redundancy::Maximum,
+        ZoneRedundancy::AtLeast(zones) => Redundancy::AtLeast(zones),
+    });
+    let bits = match change.partitions {
+        None => None,
+        Some(n) if n.is_power_of_two() => Some(u8::try_from(n.ilog2()).unwrap_or(u8::MAX)),
+        Some(n) => {
+            return Err(AdminError::invalid(format!("{n} partitions: it must be a power of two")));
+        }
+    };
+    Ok(layout::ParametersChange {
+        replication: change.replication_factor,
+        redundancy,
+        bits,
+        primary_zone: change.primary_zone,
+    })
+}
+
+/// The layout in force, and the staged changes.
+pub(super) fn get(status: &Status) -> api::GetClusterLayoutResponse {
+    let layout = status.history.current().map(AsRef::as_ref);
+    describe_layout(&status.history, &status.parameters, layout)
+}
+
+fn describe_layout(
+    history: &History,
+    parameters: &Parameters,
+    layout: Option<&Layout>,
+) -> api::GetClusterLayoutResponse {
+    let staged = history.staged();
+    let staged_roles = staged.roles().map(|(node, role)| api::StagedRole {
+        id: node.to_string(),
+        remove: role.is_none(),
+        role: role.map(describe_role),
+    });
+    api::GetClusterLayoutResponse {
+        version: layout.map_or(0, |layout| layout.version),
+        roles: layout.map(describe_roles).unwrap_or_default(),
+        parameters: describe_parameters(parameters),
+        partition_size: layout.map_or(0, Layout::partition_size),
+        staged_role_changes: staged_roles.collect(),
+        staged_parameters: staged.parameters().as_ref().map(describe_parameters),
+    }
+}
+
+fn describe_roles(layout: &Layout) -> Vec<api::LayoutNodeRole> {
+    let loads = layout.partitions_per_node();
+    let size = layout.partition_size();
+    let roles = layout.roles.iter().map(|(node, role)| {
+        let load = layout.storage.binary_search(node).ok().map(|index| loads[index]);
+        api::LayoutNodeRole {
+            id: node.to_string(),
+            zone: role.zone.clone(),
+            capacity: role.capacity,
+            tags: role.tags.clone(),
+            stored_partitions: load,
+            usable_capacity: load.map(|load| load * size),
+        }
+    });
+    roles.collect()
+}
+
+fn describe_parameters(parameters: &Parameters) -> api::LayoutParameters {
+    api::LayoutParameters {
+        zone_redundancy: match parameters.redundancy {
+            Redundancy::Maximum => ZoneRedundancy::Maximum,
+            Redundancy::AtLeast(zones) => ZoneRedundancy::AtLeast(zones),
+        },
+        replication_factor: parameters.replication.into(),
+        partitions: 1 << parameters.bits,
+        primary_zone: parameters.primary_zone.clone(),
+    }
+}
+
+pub(super) async fn update(
+    cx: Cx,
+    update: UpdateLayoutRequest,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
+    let roles = update.roles.into_iter().map(parse_role_change).collect::<Result<_, _>>()?;
+    let parameters = update.parameters.map(parse_parameters).transpose()?;
+    stage_change(cx, Command::Stage { roles, parameters, force: update.force }).await
+}
+
+async fn stage_change(
+    cx: Cx,
+    command: Command,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
+    cx.control(command).await?;
+    Ok(get(&cluster::wait_for_save(cx).await?))
+}
+
+pub(super) async fn revert(cx: Cx) -> Result<api::GetClusterLayoutResponse, AdminError> {
+    stage_change(cx, Command::Revert).await
+}
+
+pub(super) async fn drain_node(
+    cx: Cx,
+    request: NodeRequest,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
+    stage_change(cx, Command::Drain(parse_node_id(&request.node)?)).await
+}
+
+pub(super) async fn replace_node(
+    cx: Cx,
+    request: ReplaceNodeRequest,
+) -> Result<api::GetClusterLayoutResponse, AdminError> {
+    let (old, new) = (parse_node_id(&request.old)?, parse_node_id(&request.new)?);
+    stage_change(cx, Command::Replace { old, new }).await
+}
+
+pub(super) async fn preview(
+    cx: Cx,
+    view: &View,
+) -> Result<api::PreviewClusterLayoutChangesResponse, AdminError> {
+    // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
+    let status = cluster::read_status(cx).await?;
+    match status.history.draft() {
+        Ok(Draft { layout, mut plan, .. }) => {
+            plan.stored_bytes = usage::estimate_cluster_bytes(cx, view, &status).await?;
+            let mut message = describe_plan(&plan, &status);
+            message.extend(
+                describe_proposal(&layout).into_iter().flat_map(|text| [String::new(), text]),
+            );
+            Ok(api::PreviewClusterLayoutChangesResponse::Planned {
+                message,
+                new_layout: describe_layout(&History::default(), &layout.parameters, Some(&layout))
+                    .into(),
+                plan: summarize_plan(&plan).into(),
+            })
+        }
+        Err(error @ (ApplyError::NothingStaged | ApplyError::Unsolvable(_))) => {
+            Ok(api::PreviewClusterLayoutChangesResponse::Impossible { error: error.to_string() })
+        }
+        Err(
+            error @ (ApplyError::WrongVersion { .. }
+            | ApplyError::InTransition
+            | ApplyError::Changed),
+        ) => Err(AdminError::invalid(error.to_string())),
+    }
+}
+
+fn describe_proposal(layout: &Layout) -> Option<String> {
+    let proposed = solve::propose_primary_zone(layout)?;
+    let usable = |layout: &Layout| {
+        RoundSize(layout.partition_size().saturating_mul(layout.partitions() as u64))
+    };
+    Some(format!(
+        "If the line between the two zones is cut, neither works. With `mews layout config --primary-zone {}`, that zone would work alone, and the usable capacity would be {} instead of {}.",
+        mews_base::shell::quote(proposed.parameters.primary_zone.as_deref()?),
+        usable(&proposed),
+        usable(layout),
+    ))
+}
+
+/// Describes a plan, and the nodes that it will wait for.
+pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
+    let names = NodeNames::from_status(status);
+    let mut lines = format_plan(plan, &names);
+    let missing = plan.nodes.iter().map(|node| node.node).filter(|node| !status.is_up(*node));
+    let missing = missing.map(|id| {
+        let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
+        let state = if has_connected { "is down" } else { "has never connected" };
+        format!(
+            "Node {id} {state}, and the layout change waits for it. If you know it to be destroyed, run `mews layout skip-dead-nodes` after `mews layout apply`."
+        )
+    });
+    let idle = plan.nodes.iter().filter_map(|node| explain_idle_node(plan, node));
+    let is_complete = status.assess().complete_copies.0 >= plan.replication.into();
+    let is_pending = plan.version > 1 && (plan.copies_moved() > 0 || !is_complete);
+    let pending = is_pending.then(|| {
+        "The layout survives these failures only once all copies are complete. Until `mews status` says so, keep all nodes and their disks.".to_owned()
+    });
+    let notes: Vec<String> = pending.into_iter().chain(idle).chain(missing).collect();
+    if !notes.is_empty() {
+        lines.push(String::new());
+        lines.extend(notes.iter().map(|note| names.replace_ids(note)));
+    }
+    lines
+}
+
+/// Why a storage node gets no data; `None` for other nodes.
+fn explain_idle_node(plan: &LayoutPlan, node: &NodePlan) -> Option<String> {
+    let capacity = node.after.as_ref()?.capacity.filter(|_| node.partitions() == 0)?;
+    let size = plan.partition_size.1;
+    let reason = match &list_limiting_zones(plan).join(" and zone ")[..] {
+        _ if capacity < size => format!(
+            "its capacity of {} is below the size of one partition, {}. Raise its capacity, or make it a gateway",
+            RoundSize(capacity),
+            BinarySize(size)
+        ),
+        "" => "moving data to it would not raise the usable capacity".to_owned(),
+        zones => format!(
+            "the usable capacity is limited by zone {zones}, so moving data gains nothing. Add capacity there"
+        ),
+    };
+    Some(format!("{} gets no data: {reason}.", node.node))
+}
+
+/// The zones whose share would not fit if the partitions were larger.
+fn list_limiting_zones(plan: &LayoutPlan) -> Vec<&str> {
+    let mut zones: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
+    for node in &plan.nodes {
+        let Some(Role { zone, capacity: Some(capacity), .. }) = &node.after else { continue };
+        let (held, fitting) = zones.entry(zone).or_default();
+        *held += node.partitions();
+        *fitting += (capacity / plan.partition_size.1.saturating_add(1)).min(plan.partitions);
+    }
+    zones.into_iter().filter(|(_, (held, fitting))| fitting < held).map(|(zone, _)| zone).collect()
+}
+
+/// The lines of a plan, with names in the first column of its table.
+fn format_plan(plan: &LayoutPlan, names: &NodeNames) -> Vec<String> {
+    let text = plan.to_string();
+    let (summary, table) = text.split_once("\n\n").unwrap_or((&text, ""));
+    let rows = table.lines().map(|row| row.split_at_checked(SHORT_ID_LEN).unwrap_or((row, "")));
+    let rows = rows.map(|(id, rest)| (names.get(id.trim_end()), rest));
+    let width = rows.clone().map(|(name, _)| name.len()).max().unwrap_or(0);
+    let rows = rows.map(|(name, rest)| format!("{name:width$}{rest}"));
+    summary.lines().chain([""]).map(str::to_owned).chain(rows).collect()
+}
+
+pub(super) fn summarize_plan(plan: &LayoutPlan) -> api::LayoutPlanResp {
+    let failures = |failures: ToleratedFailures| api::LayoutFailures {
+        zones: failures.zones,
+        nodes: failures.nodes,
+    };
+    api::LayoutPlanResp {
+        version: plan.version,
+        replication_factor: plan.replication.into(),
+        zones: plan.zones,
+        partitions: plan.partitions,
+        partition_size: plan.partition_size.1,
+        usable_capacity: plan.usable_capacity(),
+        usable_capacity_before: plan.old_usable_capacity(),
+        partitions_moved: plan.copies_moved(),
+        bytes_stored: plan.stored_bytes,
+        bytes_moved: plan.estimate_bytes(plan.copies_moved()),
+        survives: api::LayoutSurvives {
+            writes: failures(plan.tolerance.writes),
+            reads: failures(plan.tolerance.reads),
+            data: failures(plan.tolerance.data),
+        },
+        nodes: plan
+            .nodes
+            .iter()
+            .map(|node| api::LayoutPlanNode {
+                id: node.node.to_string(),
+                before: node.before.as_ref().map(describe_role),
+                after: node.after.as_ref().map(describe_role),
+                partitions: node.partitions(),
+                kept: node.kept,
+                gained: node.gained,
+                lost: node.lost,
+                bytes_gained: plan.estimate_bytes(node.gained),
+            })
+            .collect(),
+    }
+}
+
+pub(super) async fn apply(
+    cx: Cx,
+    view: &View,
+    request: ApplyLayoutRequest,
+) -> Result<api::ApplyClusterLayoutResponse, AdminError> {
+    let status = cluster::read_status(cx).await?;
+    let stored = usage::estimate_cluster_bytes(cx, view, &status).await?;
+    let history = &status.history;
+    let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
+    let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
+    kept::check_offers_stay(&status, &draft.layout)?;
+    let Report::Applied(mut plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
+        return Err(AdminError::internal("unexpected answer of the node to a layout request"));
+    };
+    plan.stored_bytes = stored;
+    let layout = get(&cluster::wait_for_save(cx).await?);
+    Ok(api::ApplyClusterLayoutResponse {
+        message: describe_plan(&plan, &status),
+        layout,
+        plan: summarize_plan(&plan),
+    })
+}
+
+pub(super) async fn skip_dead(
+    cx: Cx,
+    skip: SkipDeadRequest,
+) -> Result<api::ClusterLayoutSkipDeadNodesResponse, AdminError> {
+    let SkipDeadRequest { version, allow_missing_data: missing_data, nodes } = skip;
+    let nodes = nodes.iter().map(|id| parse_node_id(id)).collect::<Result<_, _>>()?;
+    let command = Command::SkipDead { version, nodes, missing_data };
+    let Report::Skipped(nodes) = cx.control(command).await? else {
+        return Err(AdminError::internal(
+            "unexpected answer of the node to a request for lost nodes",
+        ));
+    };
+    cluster::wait_for_save(cx).await?;
+    let ack_updated: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    let sync_updated = if missing_data { ack_updated.clone() } else { Vec::new() };
+    Ok(api::ClusterLayoutSkipDeadNodesResponse { ack_updated, sync_updated })
+}
+
+/// The layout versions, newest first, and the progress of each node.
+pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryResponse {
+    let history = &status.history;
+    let current = history.version();
+    let version = |layout: &Layout, state: &str| api::ClusterLayoutVersion {
+        version: layout.version,
+        status: api::ClusterLayoutVersionStatus(state.to_owned()),
+        storage_nodes: layout.storage.len(),
+        gateway_nodes: layout.roles.len() - layout.storage.len(),
+    };
+    let active = history.active().rev().map(|layout| {
+        version(layout, if layout.version == current { "Current" } else { "Draining" })
+    });
+    let retired = history.retired().map(|layout| version(layout, "Historical"));
+    let trackers = history.members().into_iter().map(|node| {
+        let at = |step| history.trackers().get(step, node);
+        let (ack, sync, sync_ack) = (at(Step::Ack), at(Step::Sync), at(Step::Read));
+        (node.to_string(), api::NodeUpdateTrackers { ack, sync, sync_ack })
+    });
+    api::GetClusterLayoutHistoryResponse {
+        current_version: current,
+        min_ack: history.min_version(Step::Ack),
+        read_version: history.read_version(),
+        versions: active.chain(retired).collect(),
+        update_trackers: trackers.collect(),
+        waiting_for: history.waiting_for().iter().map(describe_wait).collect(),
+        copying: cluster::describe_copying(&status.copy_progress()),
+        conflicts: history.conflicts().collect(),
+    }
+}
+
+pub(super) fn describe_wait(waiting: &PendingStep) -> api::LayoutWait {
+    let step = match waiting.step {
+        Step::Ack => "ack",
+        Step::Sync => "sync",
+        Step::Read => "syncAck",
+        Step::Offload => "offload",
+    };
+    api::LayoutWait {
+        version: waiting.version,
+        step: api::WaitingStep(step.to_owned()),
+        nodes: waiting.nodes.iter().map(ToString::to_string).collect(),
+    }
+}

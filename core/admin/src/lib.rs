@@ -1,0 +1,58 @@
+//! The Admin API: `/v2/<Call>` with the names, methods and JSON fields of Garage's API, so that its tools work here. A
+//! few calls are additions. [`call::Call`] lists all.
+//!
+//! The node that receives a call about the cluster answers from its own knowledge. A call about nodes goes to those
+//! that its parameter `node` selects: `self`, `*`, or the prefix of an id; see `each`.
+
+#![forbid(unsafe_code)]
+// Tests that match one variant mean all others, including future ones.
+#![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
+
+mod alias;
+pub mod auth;
+mod authorize;
+mod block;
+mod browser;
+mod bucket;
+mod certificate;
+mod check_domain;
+mod cluster;
+mod console;
+mod encryption;
+mod error;
+mod fork;
+mod health;
+mod history;
+mod inspect;
+mod json_body;
+pub mod kept;
+mod key;
+mod key_session;
+mod layout;
+mod lifecycle;
+mod lost;
+mod metrics;
+mod objects;
+mod per_node;
+mod permission;
+mod query;
+mod recovery;
+mod row;
+mod serve;
+mod share;
+#[cfg(test)]
+mod tests;
+mod ticket;
+mod token;
+mod upload;
+mod usage;
+mod warning;
+mod website;
+mod worker;
+mod zones;
+
+pub use health::is_healthy;
+pub use per_node::handle_peer_call;
+pub use serve::{create_task, serve};
+
+pub use mews_admin_api::{advice, api, call, node_names, value};

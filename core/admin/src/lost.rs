@@ -1,0 +1,80 @@
+//! `ListLostObjects`: the objects that no reachable node can serve, and the reasons why the list may be incomplete.
+
+use mews_admin_api::{
+    api::{self, LostListRequest},
+    node_names::NodeNames,
+};
+use mews_cluster::{node::status::Status, problem::code, task::Cx, view::View};
+use mews_job::block::lost::{self, Loss, LostPage};
+use mews_store::table::key;
+
+use crate::{cluster, error::AdminError};
+
+pub(super) async fn list_objects(
+    cx: Cx,
+    view: &View,
+    request: Option<LostListRequest>,
+) -> Result<api::ListLostObjectsResponse, AdminError> {
+    let from =
+        hex::decode(request.unwrap_or_default().after.unwrap_or_default()).map_err(|_| {
+            AdminError::invalid("after: expected the value of `next` in the last answer")
+        })?;
+    if !view.has_role() || view.recovering {
+        return Err(AdminError::invalid(
+            "this node has no role or is catching up, so it may not know all buckets; retry later, or use --admin with another node",
+        ));
+    }
+    let page = lost::list_lost(cx, view, from).await?;
+    let status = cluster::read_status(cx).await?;
+    let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
+    let mut unasked = page.failed_nodes.clone();
+    unasked.extend(holders.filter(|node| !status.is_up(*node)));
+    let doubts = list_doubts(&status, &page);
+    let objects = page.objects.into_iter().map(|(name, loss)| api::LostObject {
+        bucket: name.bucket,
+        key: name.key,
+        version_id: name.version.map(|version| version.to_string()),
+        missing: match loss {
+            Loss::Blocks => "blocks".to_owned(),
+            Loss::List => "list".to_owned(),
+        },
+    });
+    Ok(api::ListLostObjectsResponse {
+        objects: objects.collect(),
+        checked: page.checked,
+        unreachable_nodes: unasked.iter().map(ToString::to_string).collect(),
+        doubts,
+        thousandths: page.next.as_deref().map_or(1000, key::thousandths_before),
+        next: page.next.map(hex::encode),
+    })
+}
+
+/// An object is found by its row, so one whose row is lost or out of reach has no name any more.
+fn list_doubts(status: &Status, page: &LostPage) -> Vec<String> {
+    let mut doubts = Vec::new();
+    if page.lacks_quorum {
+        doubts.push(
+            "Some data has no quorum, so recent objects may be unknown to the reachable nodes."
+                .to_owned(),
+        );
+    }
+    if let Some(error) = &page.error {
+        doubts.push(format!("Some objects could not be checked: {error}."));
+    }
+    let me = status.nodes.iter().find(|node| node.id == status.node);
+    if page.has_unnamed && me.is_some_and(|me| me.is_catching_up()) {
+        doubts.push("This node is catching up, and may not know all buckets.".to_owned());
+    }
+    let hiding = [code::DATA_LOSS, code::RECENT_WRITES_LOST, code::DAMAGED_ROWS, code::HELD_ROWS];
+    let names = NodeNames::from_status(status);
+    for problem in status.list_problems() {
+        if let Some(node) = problem.node.filter(|_| hiding.iter().any(|code| problem.is(*code))) {
+            doubts.push(format!(
+                "{} has the problem {}, which may hide objects; see `mews status`.",
+                names.get(&node.to_string()),
+                problem.code
+            ));
+        }
+    }
+    doubts
+}

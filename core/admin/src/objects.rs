@@ -1,0 +1,279 @@
+//! Objects for the web console: requests of the S3 API below `/s3/BUCKET_ID`, authorized by a token instead of a
+//! signature. Requests that are signed with an access key name their bucket instead; see [`key_session`].
+//!
+//! The key is a query parameter, because browsers normalise paths such as `a/../b`. Browsers request images, videos and
+//! downloads without headers of the page, so these URLs carry a [`ticket`].
+//!
+//! The writers of a bucket choose the content of its objects. So no response may run as a page of this origin,
+//! where the operator's token is.
+
+use std::sync::Arc;
+
+use mews_base::id::BucketId;
+use mews_cluster::{task::Cx, view::View};
+use mews_domain::request_log::RequestLog;
+use mews_http::{RequestHead, ResponseHead};
+use mews_s3::{
+    access::Requirement,
+    auth::canonical,
+    call::Response,
+    error::{Code, S3Error},
+    operator,
+    request::{self, Operation, Request},
+    serve::{error_response, send_response},
+};
+use mews_store::table::access::Permissions;
+use percent_encoding::percent_decode;
+
+use crate::{
+    auth::Tokens,
+    authorize::{READ_OBJECTS, WRITE_OBJECTS, authorize_request},
+    error::AdminError,
+    key_session,
+    ticket::{self, TicketSubject},
+};
+
+const PATH: &str = "/s3/";
+
+/// The name of this path in metrics and logs.
+const OPERATION: &str = "Objects";
+
+/// Header fields that mean something else to the S3 API than to this one.
+const STRIPPED_HEADERS: [&str; 5] =
+    ["authorization", "cookie", "host", "origin", "x-forwarded-host"];
+
+pub(super) fn is_object_path(head: &RequestHead) -> bool {
+    head.target.starts_with(PATH.as_bytes())
+}
+
+/// Serves a request to an object or to a bucket. Errors are XML documents, as in the S3 API.
+pub(super) async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
+    let visit = RequestLog::begin(cx, &head);
+    let response = match Box::pin(handle_request(cx, &view, head, &tokens)).await {
+        Ok(response) => response,
+        Err(error) => {
+            log::debug!("{} {}: {error}", visit.method, visit.path);
+            error_response(&error, &visit, "")
+        }
+    };
+    // A HEAD response has no body that could run, so it keeps the stored content type.
+    let is_head = visit.method == "HEAD";
+    let head = if is_head { response.head } else { sandbox_response(response.head) };
+    let response = Response { head, ..response };
+    let status = response.head.status;
+    let is_aborted = send_response(cx, &view, &visit, response).await;
+    visit.end(cx, &view.metrics.admin, OPERATION, status, is_aborted);
+}
+
+async fn handle_request(
+    cx: Cx,
+    view: &Arc<View>,
+    head: RequestHead,
+    tokens: &Tokens,
+) -> Result<Response, S3Error> {
+    let authorization = head.get("authorization").map(<[u8]>::to_vec);
+    let ObjectTarget { bucket, ticket, head } = ObjectTarget::parse(head);
+    if key_session::is_signed(&head, authorization.as_deref()) {
+        return key_session::handle_request(cx, view, head, authorization).await;
+    }
+    let bucket = BucketId::from_hex(&bucket).ok_or_else(|| {
+        S3Error::new(Code::NoSuchBucket, "The path must be /s3/ and the ID of a bucket.")
+    })?;
+    let request = request::parse_unchecked(head, &view.config)?;
+    let denied = |error: AdminError| match error.status {
+        403 => S3Error::new(Code::AccessDenied, error.message),
+        _ => S3Error::new(Code::ServiceUnavailable, error.message),
+    };
+    let granted = match ticket {
+        Some(ticket) if is_read(&request) => {
+            let subject = TicketSubject::of(bucket, &request);
+            ticket::check(cx, view, &ticket, &subject).await.map_err(denied)?;
+            Permissions { read: true, ..Permissions::default() }
+        }
+        Some(_) => return Err(S3Error::new(Code::AccessDenied, "A ticket only reads its object.")),
+        None => {
+            let scope = required_scope(request.op);
+            let principal =
+                authorize_request(cx, view, tokens, authorization.as_deref(), scope).await;
+            let principal = principal.map_err(denied)?;
+            // No other scope than `*` contains the name of an operation of S3.
+            let owner = principal.covers(Operation::PutBucketPolicy.name());
+            let (read, write) = (principal.covers(READ_OBJECTS), principal.covers(WRITE_OBJECTS));
+            Permissions { read, write, owner }
+        }
+    };
+    operator::handle_request(cx, view, bucket, granted, request).await
+}
+
+fn is_read(request: &Request) -> bool {
+    matches!(request.op, Operation::GetObject | Operation::HeadObject)
+}
+
+/// The name that the scope of a token must contain. For settings of buckets, only `*` does: no other scope can contain the
+/// names of S3's operations.
+fn required_scope(op: Operation) -> &'static str {
+    match op.needs() {
+        Requirement::Signature | Requirement::CreateBucket | Requirement::Owner => op.name(),
+        Requirement::Any | Requirement::Read | Requirement::ReadOrWrite => READ_OBJECTS,
+        Requirement::Write => WRITE_OBJECTS,
+    }
+}
+
+/// The parts of a target `/s3/BUCKET?key=KEY&...`.
+struct ObjectTarget {
+    /// An ID or a name, as in the path.
+    bucket: String,
+    ticket: Option<Vec<u8>>,
+    /// The request as the S3 API expects it.
+    head: RequestHead,
+}
+
+impl ObjectTarget {
+    fn parse(mut head: RequestHead) -> Self {
+        let (path, query) = head.path_and_query();
+        let bucket = String::from_utf8_lossy(&path[PATH.len()..]).into_owned();
+        let (mut key, mut ticket, mut rest) = (None, None, Vec::new());
+        for pair in query.unwrap_or_default().split(|byte| *byte == b'&') {
+            let value = |name: &[u8]| {
+                let value = pair.strip_prefix(name)?.strip_prefix(b"=")?;
+                Some(percent_decode(value).collect::<Vec<u8>>())
+            };
+            if let Some(value) = value(b"key") {
+                key = Some(value);
+            } else if let Some(value) = value(b"ticket") {
+                ticket = Some(value);
+            } else if !pair.is_empty() {
+                rest.push(pair);
+            }
+        }
+        let mut target = format!("/{bucket}");
+        if let Some(key) = &key {
+            target.push('/');
+            canonical::uri_encode(&mut target, key, false);
+        }
+        let rest = rest.join(&b'&');
+        head.target = match rest.is_empty() {
+            true => target.into_bytes(),
+            false => [target.as_bytes(), b"?", &rest].concat(),
+        };
+        head.headers.retain(|(name, _)| !STRIPPED_HEADERS.contains(&name.as_str()));
+        Self { bucket, ticket, head }
+    }
+}
+
+/// Images that browsers show without running anything.
+const SAFE_IMAGE_TYPES: [&str; 5] = ["png", "jpeg", "gif", "webp", "avif"];
+
+/// The type under which a browser gets an object: media and plain text. `None` for everything else.
+fn safe_content_type(stored: &[u8]) -> Option<String> {
+    let stored = std::str::from_utf8(stored).ok()?.to_ascii_lowercase();
+    let essence = stored.split(';').next().unwrap_or_default().trim();
+    let (kind, subtype) = essence.split_once('/')?;
+    // Rejects lists such as `video/x,text/html`: a browser may use another entry.
+    let is_plain = subtype.bytes().all(|b| b.is_ascii_alphanumeric() || b"-.+".contains(&b));
+    match kind {
+        "image" if SAFE_IMAGE_TYPES.contains(&subtype) => Some(essence.to_owned()),
+        "audio" | "video" if is_plain && !subtype.ends_with("xml") => Some(essence.to_owned()),
+        "text" => Some("text/plain; charset=utf-8".to_owned()),
+        "application" if subtype == "json" => Some("text/plain; charset=utf-8".to_owned()),
+        _ => None,
+    }
+}
+
+/// Makes a response harmless: a browser shows media and plain text, and downloads everything else.
+fn sandbox_response(mut head: ResponseHead) -> ResponseHead {
+    // Only objects have `last-modified`; XML responses of the S3 API do not.
+    let is_object = head.headers.iter().any(|(name, _)| name == "last-modified");
+    let take = |head: &mut ResponseHead, name: &str| {
+        let at = head.headers.iter().position(|(other, _)| other == name)?;
+        Some(head.headers.remove(at).1)
+    };
+    take(&mut head, "cache-control");
+    let stored = take(&mut head, "content-type").unwrap_or_default();
+    let disposition = take(&mut head, "content-disposition").unwrap_or_default();
+    let shown = if is_object {
+        safe_content_type(&stored)
+    } else {
+        Some(String::from_utf8_lossy(&stored).into_owned())
+    };
+    let is_attached = disposition
+        .split(|b| *b == b';')
+        .next()
+        .is_some_and(|kind| kind.trim_ascii().eq_ignore_ascii_case(b"attachment"));
+    if is_attached {
+        head = head.header("content-disposition", disposition);
+    } else if shown.is_none() {
+        head = head.header("content-disposition", "attachment");
+    }
+    head.header("content-type", shown.as_deref().unwrap_or("application/octet-stream"))
+        .header("content-security-policy", "sandbox; default-src 'none'")
+        .header("x-content-type-options", "nosniff")
+        .header("cache-control", "no-store")
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    fn request_head(target: &str) -> RequestHead {
+        let header = |name: &str| (name.to_owned(), Bytes::from_static(b"x"));
+        RequestHead {
+            method: "GET".to_owned(),
+            target: target.as_bytes().to_vec(),
+            headers: ["host", "origin", "authorization", "range"].map(header).to_vec(),
+            body_len: Some(0),
+            peer: String::new(),
+            is_secure: false,
+        }
+    }
+
+    #[test]
+    fn object_key_is_taken_from_the_query() {
+        let id = "0b".repeat(16);
+        let path = format!("/s3/{id}?list-type=2&key=a%2F..%2Fb%20%26c&prefix=x%2F&ticket=1.2");
+        let target = ObjectTarget::parse(request_head(&path));
+        let expected = format!("/{id}/a%2F..%2Fb%20%26c?list-type=2&prefix=x%2F");
+        assert_eq!(String::from_utf8(target.head.target), Ok(expected));
+        assert_eq!(target.ticket.as_deref(), Some(&b"1.2"[..]));
+        let kept: Vec<_> = target.head.headers.iter().map(|(name, _)| name.as_str()).collect();
+        assert_eq!(kept, ["range"]);
+    }
+
+    #[test]
+    fn active_content_is_served_as_text_or_attachment() {
+        let of = |kind: &str, disposition: &str| {
+            let head = ResponseHead::new(200, 1).header("content-type", kind);
+            let head = head.header("last-modified", "Thu, 24 Dec 2026 00:00:00 GMT");
+            let head = match disposition {
+                "" => head,
+                _ => head.header("content-disposition", disposition),
+            };
+            let head = sandbox_response(head);
+            let get = |name: &str| {
+                let mut found = head.headers.iter().filter(|(other, _)| other == name);
+                let value = found.next().map(|(_, v)| String::from_utf8_lossy(v).into_owned());
+                assert!(found.next().is_none(), "two {name}");
+                value.unwrap_or_default()
+            };
+            assert!(get("content-security-policy").starts_with("sandbox"));
+            (get("content-type"), get("content-disposition"))
+        };
+        let shown = |kind: &str| (kind.to_owned(), String::new());
+        let attached = ("application/octet-stream".to_owned(), "attachment".to_owned());
+        let text = "text/plain; charset=utf-8";
+        assert_eq!(of("image/png", "inline"), shown("image/png"));
+        assert_eq!(of("Text/HTML", ""), shown(text));
+        assert_eq!(of("text/javascript", "inline; filename=a"), shown(text));
+        assert_eq!(of("Video/MP4; codecs=x", ""), shown("video/mp4"));
+        let pages =
+            ["image/svg+xml", "application/pdf", "image/png, text/html", "video/x,text/html"];
+        for kind in pages.into_iter().chain(["audio/x+xml", "application/javascript", "x", ""]) {
+            assert_eq!(of(kind, "inline"), attached, "{kind}");
+            assert_eq!(of(kind, "attachment=x").1, "attachment", "{kind}");
+        }
+        let named = "attachment; filename=a.png";
+        assert_eq!(of("image/png", named), ("image/png".to_owned(), named.to_owned()));
+    }
+}

@@ -1,0 +1,158 @@
+//! `RecoverClusterLayout`: continues with the remaining nodes after others were lost for good.
+
+use mews_admin_api::api::{self, RecoverRequest};
+use mews_base::id::NodeId;
+use mews_cluster::{
+    node::{
+        control::{Command, Report},
+        status::{NodeStatus, Status},
+    },
+    placement::{history::Draft, survivors::Survivors},
+    task::Cx,
+    view::{Consistency, View},
+};
+use mews_job::watch;
+
+use crate::{
+    cluster::{self, parse_node_id},
+    error::AdminError,
+    kept,
+};
+
+pub(super) async fn recover_layout(
+    cx: Cx,
+    view: &View,
+    recover: RecoverRequest,
+) -> Result<api::RecoverClusterLayoutResponse, AdminError> {
+    let lost =
+        recover.lost_nodes.iter().map(|id| parse_node_id(id)).collect::<Result<Vec<_>, _>>()?;
+    if lost.is_empty() {
+        return Err(AdminError::invalid("lostNodes: expected the IDs of permanently lost nodes"));
+    }
+    let status = cluster::read_status(cx).await?;
+    if let Some(alive) = lost.iter().find(|node| status.is_up(**node)) {
+        return Err(AdminError::invalid(format!(
+            "node {alive} is up, so it cannot be removed as lost"
+        )));
+    }
+    if let Some(unknown) = lost.iter().find(|node| !status.history.members().contains(node)) {
+        return Err(AdminError::invalid(format!("node {unknown} has no role in an active layout")));
+    }
+    let history = &status.history;
+    let draft = match recover.version {
+        Some(version) => {
+            history.check_next_version(version).and_then(|()| history.draft_without(lost))
+        }
+        None => history.draft_without(lost),
+    };
+    let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
+    let lost = draft.lost.clone();
+    let survivors = count_survivors(&status, &lost);
+    let mut message = describe_recovery(&status, &draft, &survivors);
+    message.extend(kept::describe_kept(cx, view, &lost, |node| format_node(&status, node)).await);
+    let answer = api::RecoverClusterLayoutResponse {
+        message,
+        version: draft.layout.version,
+        lost_nodes: draft.lost.iter().map(ToString::to_string).collect(),
+        partitions: survivors.partitions(),
+        partitions_lost: survivors.lost_partitions(),
+        partitions_stale: survivors.stale,
+        applied: recover.version.is_some(),
+    };
+    if recover.version.is_some() {
+        let Report::Applied(_) = cx.control(Command::Apply(Box::new(draft))).await? else {
+            return Err(AdminError::internal("unexpected answer of the node to a layout request"));
+        };
+        cluster::wait_for_save(cx).await?;
+        if answer.partitions_lost + answer.partitions_stale > 0 {
+            watch::record_given_up(cx, view, answer.partitions_lost > 0).await?;
+        }
+        kept::wait_for_restoration(cx, view, &lost, answer.version).await;
+    }
+    Ok(answer)
+}
+
+/// The replicas that have their rows. They may still lack blocks.
+pub(super) fn count_survivors(status: &Status, lost: &[NodeId]) -> Survivors {
+    let has_rows = |id: NodeId| !status.nodes.iter().any(|node| node.id == id && node.recovering);
+    let mut survivors = Survivors::count(&status.history, lost, has_rows);
+    if status.consistency == Consistency::Dangerous {
+        // One replica acknowledges a write.
+        let reduced = survivors.copies.iter().take(survivors.replication).skip(1);
+        survivors.stale = reduced.sum();
+    }
+    survivors
+}
+
+/// Describes what is lost, what is left, and what may be missing.
+pub(super) fn describe_recovery(
+    status: &Status,
+    draft: &Draft,
+    survivors: &Survivors,
+) -> Vec<String> {
+    let Draft { lost, layout, .. } = draft;
+    let (replication, partitions) = (survivors.replication, survivors.partitions());
+    let names: Vec<String> = lost.iter().map(|node| format_node(status, *node)).collect();
+    let mut lines = vec![format!("Lost nodes: {}.", names.join(", "))];
+    for (copies, count) in survivors.copies.iter().enumerate().filter(|(_, count)| **count > 0) {
+        lines.push(format!(
+            "{count} of {partitions} partitions have {copies} of {replication} replicas left."
+        ));
+    }
+    if survivors.lost_partitions() > 0 {
+        let percent = (survivors.lost_partitions() * 100).div_ceil(partitions);
+        lines.push(format!(
+            "About {percent} % of all objects are lost, and large objects with blocks in these partitions."
+        ));
+    }
+    if survivors.stale > 0 {
+        lines.push(format!(
+            "{} partitions may lack recent writes that only lost nodes had.",
+            survivors.stale
+        ));
+    }
+    let lacking = status.count_partitions_lacking_blocks();
+    if lacking > 0 {
+        lines.push(format!(
+            "In {lacking} partitions, no remaining node is known to have all blocks. The lost nodes may have the only copies, so keep their disks."
+        ));
+    }
+    let is_proven = survivors.lost_partitions() + survivors.stale == 0
+        && status.assess().readable == partitions;
+    lines.push(match is_proven {
+        true => "No acknowledged write is lost.".to_owned(),
+        false => "Acknowledged writes may be lost. `mews lost` lists the objects that the remaining nodes cannot serve.".to_owned(),
+    });
+    let members = layout.roles.keys();
+    let members: Vec<&NodeStatus> =
+        members.filter_map(|id| status.nodes.iter().find(|node| node.id == *id)).collect();
+    for node in &members {
+        let name = format_node(status, node.id);
+        if !node.up {
+            lines.push(format!("{name} is also down. Start it, or add it to the lost nodes."));
+        } else if node.recovering {
+            lines.push(format!(
+                "{name} is still fetching lost rows. The numbers above exclude its replicas."
+            ));
+        } else if layout.storage.contains(&node.id)
+            && !node.has_all_blocks(status.history.read_version())
+        {
+            lines.push(format!("{name} may lack blocks, so its replicas are no complete copies."));
+        }
+    }
+    lines.push(format!(
+        "Layout version {} has {} storage nodes and a replication factor of {}.",
+        layout.version,
+        layout.storage.len(),
+        layout.parameters.replication
+    ));
+    lines
+}
+
+fn format_node(status: &Status, id: NodeId) -> String {
+    let node = status.nodes.iter().find(|node| node.id == id);
+    match node.and_then(|node| node.hostname.as_ref()).filter(|name| !name.is_empty()) {
+        Some(hostname) => format!("{hostname} ({:.16})", id.to_string()),
+        None => id.to_string(),
+    }
+}

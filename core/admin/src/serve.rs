@@ -1,0 +1,338 @@
+//! Serves a request to the Admin API: authorization, parsing, the call, the response.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mews_admin_api::{
+    OPENAPI_DOCUMENT, OPENAPI_PATH,
+    call::{Call, Method},
+};
+use mews_base::{id::BucketId, level::Item, metrics::page::CONTENT_TYPE, seed::Seed};
+use mews_cluster::{
+    effect::ResponseBody,
+    task::{Cx, Task},
+    view::View,
+};
+use mews_domain::request_log::RequestLog;
+use mews_http::{RequestHead, ResponseHead};
+use mews_s3::{body::S3BodyDecoder, error::S3Error};
+use serde_json::{Value, json};
+
+use crate::{
+    alias,
+    auth::Tokens,
+    authorize::{AdminPrincipal, METRICS_SCOPE, authorize_request},
+    browser, bucket, certificate, check_domain, cluster, console,
+    error::AdminError,
+    fork, health, inspect,
+    json_body::parse_body,
+    key, layout, metrics, objects, per_node, permission,
+    query::AdminQuery,
+    recovery, share, ticket, token, upload,
+};
+
+/// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand nodes.
+const BODY_MAX: u32 = 1 << 20;
+
+/// The value of `Allow` and `Access-Control-Allow-Methods`.
+const METHODS: &str = "OPTIONS, GET, HEAD, POST";
+
+pub fn create_task(view: Arc<View>, seed: Seed, head: RequestHead, tokens: Arc<Tokens>) -> Task {
+    Task::new("admin", seed, |cx| serve(cx, view, head, tokens))
+}
+
+/// Serves one request. Every path through it responds exactly once.
+pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
+    if view.config.console && objects::is_object_path(&head) {
+        return Box::pin(objects::serve(cx, view, head, tokens)).await;
+    }
+    let visit = RequestLog::begin(cx, &head);
+    if let Some((response, content)) = console::serve_file(&head).filter(|_| view.config.console) {
+        let (status, is_empty) = (response.status, head.method == "HEAD" || content.is_empty());
+        let content = Bytes::from_static(content.as_bytes());
+        let body = if is_empty { ResponseBody::Empty } else { ResponseBody::Full(content) };
+        cx.respond(response.header("server", "Mews"), body);
+        return visit.end(cx, &view.metrics.admin, "Console", status, false);
+    }
+    let path = &visit.path;
+    let operation = operation_name(&head.method, path);
+    let result = match Box::pin(handle_request(cx, &view, &head, path, &tokens)).await {
+        Ok(result) => result,
+        Err(mut error) => {
+            if error.status == 503 && view.ring.version() == 0 {
+                error.message = "no node has a role yet; assign roles with `mews layout assign` or on the console's page Layout, then apply them".to_owned();
+            }
+            if error.status >= 500 && error.status != 501 {
+                log::warn!("{} {path}: {error}", head.method);
+            } else {
+                log::debug!("{} {path}: {error}", head.method);
+            }
+            AdminBody::Json(error.status, json!(error.to_response(&view.config.region, path)))
+        }
+    };
+    let (status, content_type, body) = match result {
+        AdminBody::Json(status, value) => (status, "application/json", value.to_string()),
+        AdminBody::Text(status, text) => (status, "text/plain; charset=utf-8", text),
+        AdminBody::Metrics(page) => (200, CONTENT_TYPE, page),
+        AdminBody::OpenApi => (200, "application/json", OPENAPI_DOCUMENT.to_owned()),
+    };
+    let mut response = build_response_head(&head, status, body.len() as u64)
+        .header("content-type", content_type)
+        .header("x-request-id", &visit.id);
+    if let Some(allowed) = allowed_methods(status, path) {
+        response = response.header("allow", allowed);
+    }
+    let empty = head.method == "HEAD" || body.is_empty();
+    let body = if empty { ResponseBody::Empty } else { ResponseBody::Full(Bytes::from(body)) };
+    cx.respond(response, body);
+    visit.end(cx, &view.metrics.admin, operation, status, false);
+}
+
+/// The name of a request in metrics and logs.
+fn operation_name(method: &str, path: &str) -> &'static str {
+    match (method, path) {
+        ("OPTIONS", _) => "Options",
+        (_, HEALTH_PATH) => "Health",
+        (_, metrics::PATH) => "Metrics",
+        (_, check_domain::PATH) => "CheckDomain",
+        (_, OPENAPI_PATH) => "OpenApi",
+        _ => path.strip_prefix("/v2/").and_then(Call::from_name).map_or("Invalid", Call::name),
+    }
+}
+
+/// The value of `Allow` in a response with status 405.
+fn allowed_methods(status: u16, path: &str) -> Option<&'static str> {
+    let call = path.strip_prefix("/v2/").and_then(Call::from_name);
+    (status == 405).then(|| match call.map(Call::method) {
+        Some(Method::Get) => "OPTIONS, GET",
+        Some(Method::Post) => "OPTIONS, POST",
+        None => "OPTIONS, GET, HEAD",
+    })
+}
+
+/// The header fields of every response, and of answers to CORS preflight requests. Pages of other websites may only read
+/// answers to calls with a token, and the description of the calls.
+pub(super) fn build_response_head(request: &RequestHead, status: u16, len: u64) -> ResponseHead {
+    let path = request.path_and_query().0;
+    let is_preflight = request.method == "OPTIONS";
+    let head = ResponseHead::new(status, len).header("server", "Mews");
+    let has_token = is_preflight || request.get("authorization").is_some();
+    if path != OPENAPI_PATH.as_bytes() && !(has_token && path.starts_with(b"/v2/")) {
+        return head;
+    }
+    let head = head.header("access-control-allow-origin", "*");
+    if !is_preflight {
+        return head;
+    }
+    head.header("allow", METHODS)
+        .header("access-control-allow-methods", METHODS)
+        .header("access-control-allow-headers", "authorization, content-type, prefer")
+}
+
+enum AdminBody {
+    Json(u16, Value),
+    Text(u16, String),
+    Metrics(String),
+    OpenApi,
+}
+
+async fn handle_request(
+    cx: Cx,
+    view: &View,
+    head: &RequestHead,
+    path: &str,
+    tokens: &Tokens,
+) -> Result<AdminBody, AdminError> {
+    match (head.method.as_str(), path) {
+        ("OPTIONS", _) => return Ok(AdminBody::Text(200, String::new())),
+        ("GET" | "HEAD", HEALTH_PATH) => {
+            let (is_available, text) = health::health_line(&cluster::read_status(cx).await?);
+            return Ok(AdminBody::Text(if is_available { 200 } else { 503 }, text));
+        }
+        ("GET" | "HEAD", metrics::PATH) => {
+            browser::check_origin(head)?;
+            authorize_request(cx, view, tokens, head.get("authorization"), METRICS_SCOPE).await?;
+            return metrics::get_page(cx, view).await.map(AdminBody::Metrics);
+        }
+        ("GET" | "HEAD", check_domain::PATH) => {
+            browser::check_origin(head)?;
+            let query = head.path_and_query().1.unwrap_or_default();
+            return Ok(AdminBody::Text(200, check_domain::check_domain(cx, view, query).await?));
+        }
+        ("GET" | "HEAD", OPENAPI_PATH) => return Ok(AdminBody::OpenApi),
+        _ => {}
+    }
+    let call = route_call(&head.method, path)?;
+    let principal =
+        authorize_request(cx, view, tokens, head.get("authorization"), call.name()).await?;
+    view.check_level(Item::Call(call.name())).map_err(S3Error::from)?;
+    let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
+    let body = match head.body_len {
+        Some(0) => Bytes::new(),
+        len => {
+            cx.open_body(S3BodyDecoder::plain(len));
+            cx.collect_body(BODY_MAX).await?
+        }
+    };
+    if !call.takes_body() {
+        check_empty_body(call, &body)?;
+    }
+    let answer = if call.is_per_node() {
+        json!(per_node::fan_out(cx, view, call, query.get("node"), &body).await?)
+    } else {
+        let request =
+            ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
+        Box::pin(dispatch_call(cx, view, call, &request)).await?
+    };
+    Ok(AdminBody::Json(200, answer))
+}
+
+/// For load balancers: whether to send requests to this node.
+const HEALTH_PATH: &str = "/health";
+
+/// Paths that are not calls. They are read with GET.
+pub(super) const SPECIAL_PATHS: [&str; 4] =
+    [HEALTH_PATH, metrics::PATH, check_domain::PATH, OPENAPI_PATH];
+
+pub(super) fn route_call(method: &str, path: &str) -> Result<Call, AdminError> {
+    if SPECIAL_PATHS.contains(&path) {
+        let message = format!("{path} requires GET");
+        return Err(AdminError { status: 405, code: "MethodNotAllowed", message });
+    }
+    let Some(name) = path.strip_prefix("/v2/") else {
+        return Err(AdminError::not_found("NoSuchCall", format!("unknown path {path}")));
+    };
+    let Some(call) = Call::from_name(name) else {
+        return Err(AdminError::not_found("NoSuchCall", format!("unknown call {name}")));
+    };
+    if call.method().name() != method {
+        let message = format!("{name} requires {}", call.method().name());
+        return Err(AdminError { status: 405, code: "MethodNotAllowed", message });
+    }
+    Ok(call)
+}
+
+/// Checks that a call without parameters in its body got none.
+pub(super) fn check_empty_body(call: Call, body: &[u8]) -> Result<(), AdminError> {
+    #[derive(serde::Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct EmptyBody {}
+    let document = parse_body::<Option<EmptyBody>>(body);
+    document.map(|_| ()).map_err(|_| AdminError::invalid(format!("{} takes no body", call.name())))
+}
+
+/// The inputs of a call about the cluster.
+struct ClusterRequest<'a> {
+    query: AdminQuery,
+    body: Bytes,
+    principal: AdminPrincipal,
+    tokens: &'a Tokens,
+    is_minimal: bool,
+}
+
+/// Whether the request has `Prefer: return=minimal` (RFC 7240).
+fn prefers_minimal(head: &RequestHead) -> bool {
+    let mut preferences =
+        head.get_all("prefer").flat_map(|value| value.split(|byte| *byte == b','));
+    preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(b"return=minimal"))
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "`run_locally` has the calls about nodes")]
+async fn dispatch_call(
+    cx: Cx,
+    view: &View,
+    call: Call,
+    request: &ClusterRequest<'_>,
+) -> Result<Value, AdminError> {
+    let (query, body) = (&request.query, &*request.body);
+    // The whole answer needs every access key, so many changes in a row would be quadratic.
+    let changed = async |id: BucketId| match request.is_minimal {
+        true => Ok(json!({ "id": id.to_string() })),
+        false => bucket::read_info(cx, view, id).await.map(|info| json!(info)),
+    };
+    Ok(match call {
+        Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
+        Call::GetClusterHealth => {
+            json!(health::get_health(&cluster::read_status(cx).await?))
+        }
+        Call::GetClusterStatistics => {
+            json!(cluster::get_statistics(&cluster::read_status(cx).await?))
+        }
+        Call::ConnectClusterNodes => json!(cluster::connect_nodes(cx, parse_body(body)?).await?),
+        Call::GetClusterLayout => json!(layout::get(&cluster::read_status(cx).await?)),
+        Call::UpdateClusterLayout => json!(layout::update(cx, parse_body(body)?).await?),
+        Call::PreviewClusterLayoutChanges => json!(layout::preview(cx, view).await?),
+        Call::ApplyClusterLayout => json!(layout::apply(cx, view, parse_body(body)?).await?),
+        Call::RevertClusterLayout => json!(layout::revert(cx).await?),
+        Call::GetClusterLayoutHistory => {
+            json!(layout::get_history(&cluster::read_status(cx).await?))
+        }
+        Call::ClusterLayoutSkipDeadNodes => json!(layout::skip_dead(cx, parse_body(body)?).await?),
+        Call::RecoverClusterLayout => {
+            json!(recovery::recover_layout(cx, view, parse_body(body)?).await?)
+        }
+        Call::ContinueClusterLayout => json!(fork::continue_layout(cx, parse_body(body)?).await?),
+        Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
+        Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
+        Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),
+        Call::ListLostObjects => {
+            json!(crate::lost::list_objects(cx, view, parse_body(body)?).await?)
+        }
+        Call::ListCertificates => json!(certificate::list(cx, view).await?),
+        Call::RenewCertificate => json!(certificate::renew(cx, view, parse_body(body)?).await?),
+        Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),
+        Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
+        Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),
+        Call::CreateAdminToken => json!(token::create(cx, view, parse_body(body)?).await?),
+        Call::UpdateAdminToken => {
+            json!(token::update(cx, view, query.require("id")?, parse_body(body)?).await?)
+        }
+        Call::DeleteAdminToken => json!(token::delete(cx, view, query).await?),
+        Call::ListKeys => json!(key::list(cx, view, query.page(key::LIST_MAX)?).await?),
+        Call::ListKeysInfo => {
+            json!(key::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
+        }
+        Call::GetKeyInfo => json!(key::get(cx, view, &request.principal, query).await?),
+        Call::CreateKey => json!(key::create(cx, view, parse_body(body)?).await?),
+        Call::ImportKey => json!(key::import(cx, view, parse_body(body)?).await?),
+        Call::UpdateKey => {
+            json!(key::update(cx, view, query.require("id")?, parse_body(body)?).await?)
+        }
+        Call::DeleteKey => json!(key::delete(cx, view, query.require("id")?).await?),
+        Call::ListBuckets => json!(bucket::list(cx, view, query.page(key::LIST_MAX)?).await?),
+        Call::ListBucketsInfo => {
+            json!(bucket::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
+        }
+        Call::GetBucketInfo => json!(bucket::get(cx, view, query).await?),
+        Call::CreateBucket => changed(bucket::create(cx, view, parse_body(body)?).await?).await?,
+        Call::UpdateBucket => {
+            changed(bucket::update(cx, view, query.require("id")?, parse_body(body)?).await?)
+                .await?
+        }
+        Call::DeleteBucket => json!(bucket::delete(cx, view, query.require("id")?).await?),
+        Call::AllowBucketKey => {
+            changed(permission::allow(cx, view, parse_body(body)?).await?).await?
+        }
+        Call::DenyBucketKey => {
+            changed(permission::deny(cx, view, parse_body(body)?).await?).await?
+        }
+        Call::AddBucketAlias => changed(alias::add(cx, view, parse_body(body)?).await?).await?,
+        Call::RemoveBucketAlias => {
+            changed(alias::remove(cx, view, parse_body(body)?).await?).await?
+        }
+        Call::CleanupIncompleteUploads => {
+            json!(upload::abort_incomplete(cx, view, parse_body(body)?).await?)
+        }
+        Call::InspectObject => json!(
+            inspect::inspect_object(cx, view, query.require("bucketId")?, query.require("key")?)
+                .await?
+        ),
+        Call::CreateObjectTicket => {
+            json!(ticket::create(cx, &request.principal, parse_body(body)?)?)
+        }
+        Call::CreateShareLink => {
+            json!(share::create_link(cx, view, &request.principal, parse_body(body)?).await?)
+        }
+        _ => per_node::run_locally(cx, view, call, body).await?,
+    })
+}

@@ -1,0 +1,204 @@
+//! Problems and statements about copies, for statuses that are made up.
+
+use mews_cluster::{
+    placement::trackers::Step,
+    problem::{Subject, code},
+};
+
+use super::*;
+use crate::{health, kept, metrics, recovery};
+
+const IDS: [NodeId; 3] = [ME, NodeId([8; 32]), NodeId([9; 32])];
+
+/// Three nodes in zones of their own, each with all its blocks.
+fn three_nodes() -> Status {
+    let (_, mut status) = single_node();
+    let names = ["attic", "cellar", "shed"];
+    let role = |zone: &str| Role { zone: zone.to_owned(), ..default_role(1 << 30) };
+    let roles = IDS.into_iter().zip(names.map(role)).collect();
+    let layout = compute_layout(None, 1, roles, Parameters::default()).expect("a layout");
+    let mut history = History::new(ClusterId([1; 16]), layout);
+    for step in [Step::Ack, Step::Sync, Step::Read] {
+        for id in IDS {
+            history.record_step(step, id, 1);
+        }
+    }
+    (status.history, status.parameters) = (history.into(), Parameters::default());
+    let node = |(id, name): (NodeId, &str)| NodeStatus {
+        id,
+        up: true,
+        hostname: Some(name.to_owned()),
+        version: Some("0.4.0".to_owned()),
+        missing: lacking(0),
+        ..NodeStatus::default()
+    };
+    status.nodes = IDS.into_iter().zip(names).map(node).collect();
+    status
+}
+
+fn lacking(queued: u64) -> Option<MissingBlocks> {
+    Some(MissingBlocks { version: 1, queued, failed: 0, bytes: queued << 20 })
+}
+
+fn list_codes(status: &Status) -> Vec<String> {
+    status.list_problems().into_iter().map(|problem| problem.code).collect()
+}
+
+fn join_advice(status: &Status) -> String {
+    cluster::get_status(status).advice.into_iter().map(|advice| advice.text + "\n").collect()
+}
+
+#[test]
+fn a_node_with_restorable_objects_keeps_its_role() {
+    let mut status = three_nodes();
+    let roles = [(IDS[0], default_role(1 << 30))].into();
+    let parameters = single_node().1.parameters;
+    let alone = compute_layout(None, 2, roles, parameters).expect("a layout");
+    let offer = code::RESTORABLE_OBJECTS.report(Subject::Node, "Seen.", "Do.");
+    status.nodes[0].problems.push(offer.clone());
+    assert!(kept::check_offers_stay(&status, &alone).is_ok());
+    status.nodes[1].problems.push(offer);
+    let refusal = kept::check_offers_stay(&status, &alone).unwrap_err();
+    assert!(format!("{refusal:?}").contains("`mews kept restore`"), "{refusal:?}");
+    // A dead node can be replaced.
+    status.nodes[1].up = false;
+    assert!(kept::check_offers_stay(&status, &alone).is_ok());
+}
+
+#[test]
+fn each_finding_is_one_problem_whose_severity_decides_the_health() {
+    type Change = fn(&mut NodeStatus);
+    let cases: [(Change, _, &str); 10] = [
+        (|node| node.up = false, code::NODE_DOWN, "cellar is down"),
+        (|node| node.unconfirmed_rows = 9, code::HELD_ROWS, "hand-over --node cellar` publishes"),
+        (|node| node.damaged_rows = 2, code::DAMAGED_ROWS, "cellar has 2 damaged rows"),
+        (
+            |node| node.missing = lacking(7),
+            code::MISSING_BLOCKS,
+            "7 missing blocks (about 7.0 MiB)",
+        ),
+        (|node| node.condition.failed = 7, code::FAILED_REQUESTS, "7 recent requests to cellar"),
+        (|node| node.clock_skew = Some(-5200), code::CLOCK_SKEW, "cellar is 5 s behind"),
+        (|node| node.refusal = Some("it is old".to_owned()), code::NODE_REFUSED, "Refused: it is"),
+        (
+            |node| node.condition.metadata = Some(Space { total: 100, available: 5 }),
+            code::DISK_FULL,
+            "The metadata disk of cellar is full",
+        ),
+        (
+            |node| {
+                (node.disk, node.condition.unwritable) = (Some(Space { total: 9, available: 0 }), 2)
+            },
+            code::DISK_UNWRITABLE,
+            "2 directories of cellar are not writable",
+        ),
+        (
+            |node| node.problems = vec![code::NO_FSYNC.report(Subject::Node, "Seen.", "Do.")],
+            code::NO_FSYNC,
+            "cellar: Seen. Do.",
+        ),
+    ];
+    assert_eq!(list_codes(&three_nodes()), [""; 0]);
+    for (change, code, text) in cases {
+        let mut status = three_nodes();
+        change(&mut status.nodes[1]);
+        assert_eq!(list_codes(&status), [code.name]);
+        assert!(join_advice(&status).contains(text), "{}", join_advice(&status));
+        let is_harmless = code.severity == mews_cluster::problem::Severity::Warning;
+        assert_eq!(health::is_healthy(&status, Consistency::Consistent), is_harmless, "{text}");
+    }
+}
+
+#[test]
+fn a_problem_of_a_later_release_reaches_status_health_and_metrics() {
+    let (node, _) = single_node();
+    let mut status = three_nodes();
+    let mut problem = code::NO_INODES.report(Subject::Disk("/a".to_owned()), "Seen.", "Do.");
+    problem.code = "new".to_owned();
+    status.nodes[1].problems.push(problem.since(Timestamp(1000)));
+    let expected = json!([{
+        "code": "new", "severity": "error", "since": "1970-01-01T00:00:01.000Z",
+        "subject": { "kind": "disk", "node": IDS[1].to_string(), "name": "/a" },
+        "seen": "cellar: Seen.", "advice": "Do.",
+    }]);
+    assert_eq!(json!(cluster::get_status(&status).problems), expected);
+    assert_eq!(health::get_health(&status).nodes_with_problems, 1);
+    let page = metrics::format_page(node.view(), &status, &[], &[]);
+    assert!(page.contains("mews_problems{code=\"new\",severity=\"error\"} 1\n"), "{page}");
+    assert!(page.contains("mews_problems{code=\"no-quorum\",severity=\"critical\"} 0\n"), "{page}");
+}
+
+#[test]
+fn a_cut_off_node_advises_neither_recovery_nor_replacement() {
+    let mut status = three_nodes();
+    let last_seen = Some(status.now.wall.before(std::time::Duration::from_secs(49 * 3600)));
+    (status.nodes[1].up, status.nodes[1].last_seen) = (false, last_seen);
+    assert!(join_advice(&status).contains("`mews node replace cellar NEW`"));
+    assert_eq!(status.list_problems()[0].since, last_seen);
+    status.nodes[2].up = false;
+    let advice = join_advice(&status);
+    assert!(advice.contains("First look at cellar, shed"), "{advice}");
+    assert!(advice.contains("`mews layout recover` only for machines that you know"), "{advice}");
+    assert!(!advice.contains("node replace"), "{advice}");
+}
+
+#[test]
+fn a_node_that_lacks_blocks_or_writes_is_no_copy() {
+    type Change = fn(&mut NodeStatus);
+    let changes: [Change; 4] = [
+        |node| node.missing = lacking(1),
+        |node| node.missing = None,
+        |node| node.recovering = true,
+        |node| (node.notices.may_lack_writes, node.network.is_comparing) = (true, true),
+    ];
+    assert!(join_advice(&three_nodes()).contains("Each object has 3 copies."));
+    for change in changes {
+        let mut status = three_nodes();
+        change(&mut status.nodes[1]);
+        assert_eq!(cluster::get_status(&status).complete_copies, Some(2));
+        assert!(!join_advice(&status).contains("Each object has"));
+    }
+}
+
+#[test]
+fn the_loss_of_the_only_complete_node_is_not_called_harmless() {
+    let report = |status: &Status| {
+        let draft = status.history.draft_without(vec![IDS[2]]).expect("a layout");
+        let survivors = recovery::count_survivors(status, &draft.lost);
+        recovery::describe_recovery(status, &draft, &survivors).join("\n")
+    };
+    let mut status = three_nodes();
+    status.nodes[0].missing = lacking(40);
+    status.nodes[2].up = false;
+    assert!(report(&status).contains("No acknowledged write is lost"));
+    assert!(health::get_health(&status).message.contains("with 1 of 3 copies"));
+    status.nodes[1].missing = lacking(40);
+    let health = health::get_health(&status);
+    assert_eq!(health.partitions_lacking_blocks, 256);
+    assert!(health.message.starts_with("Some objects may be unreadable"), "{}", health.message);
+    assert_eq!(list_codes(&status)[0], code::UNREACHABLE_BLOCKS.name);
+    assert!(report(&status).contains("may be lost. `mews lost`"), "{}", report(&status));
+    // While clients write, each node may lack some block that another one has.
+    (status.nodes[2].up, status.nodes[2].missing) = (true, lacking(1));
+    assert_eq!(health::get_health(&status).partitions_lacking_blocks, 0);
+}
+
+#[test]
+fn the_manual_lists_every_code() {
+    let rows = code::ALL
+        .iter()
+        .map(|code| format!("| `{}` | {} | {} |\n", code.name, code.severity.name(), code.meaning));
+    let head = "\
+# Problems
+
+`mews status` shows each problem with advice. `mews status --json` has its code, severity, subject and beginning under `problems`, and the
+metric `mews_problems` counts them. Codes never change; later releases add more.
+
+A `warning` leaves the cluster healthy. An `error` degrades it. With a `critical` problem, data is lost or may be out of reach.
+The beginning is a stored time, or else when a running node first saw the problem.
+
+| code | severity | meaning |
+|---|---|---|
+";
+    mews_golden::check("core/docs/problems.md", &(head.to_owned() + &rows.collect::<String>()));
+}

@@ -1,0 +1,75 @@
+//! Whether a bucket is public, and how to close it.
+
+use mews_core::testing::{Host, Req};
+use serde_json::{Value, json};
+
+use super::buckets::get_bucket_id;
+
+fn update_bucket(host: &mut Host, change: Value) -> Value {
+    let call = format!("UpdateBucket?id={}", get_bucket_id(host, "bucket"));
+    host.admin(&call, &change).ok()
+}
+
+/// The settings that open the bucket, on which GetBucketInfo and ListBuckets agree.
+fn list_public_settings(host: &mut Host) -> Vec<String> {
+    let public =
+        host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["publicAccess"].take();
+    assert_eq!(host.admin("ListBuckets", &Value::Null).ok()[0]["publicAccess"], public);
+    let openings = public["openings"].as_array().expect("a list");
+    assert_eq!(public["isPublic"], !openings.is_empty());
+    openings.iter().map(|each| each["setting"].as_str().expect("a name").to_owned()).collect()
+}
+
+fn policy_statement(effect: &str, action: &str) -> Value {
+    json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": "arn:aws:s3:::bucket/*" })
+}
+
+fn fully_public_host() -> Host {
+    let mut host = Host::new();
+    assert_eq!(list_public_settings(&mut host), [""; 0]);
+    assert_eq!(
+        host.send(Req::put("/bucket/k", "x").header("x-amz-acl", "public-read")).status,
+        200
+    );
+    update_bucket(
+        &mut host,
+        json!({ "publicRead": { "enabled": true }, "websiteAccess": { "enabled": true } }),
+    );
+    assert_eq!(
+        host.send(Req::put("/bucket?acl", "").header("x-amz-acl", "public-read")).status,
+        200
+    );
+    let statements =
+        [policy_statement("Allow", "s3:GetObject"), policy_statement("Deny", "s3:DeleteObject")];
+    let policy = json!({ "Statement": statements }).to_string();
+    assert_eq!(host.send(Req::put("/bucket?policy", policy)).status, 204);
+    assert_eq!(list_public_settings(&mut host), ["prefixes", "policy", "acl", "website"]);
+    host
+}
+
+#[test]
+fn closing_a_bucket_ends_every_public_access_and_keeps_denials() {
+    let mut host = fully_public_host();
+    let info = update_bucket(&mut host, json!({ "closePublicAccess": true }));
+    assert_eq!(
+        info["publicAccess"],
+        json!({ "isPublic": false, "openings": [], "objectAcls": false })
+    );
+    for target in ["/bucket", "/bucket/k"] {
+        assert_eq!(host.send(Req::get(target).anonymous()).status, 403, "{target}");
+    }
+    assert_eq!(host.send_web(Req::get("/k").host("bucket")).status, 404);
+    let policy: Value =
+        serde_json::from_slice(&host.send(Req::get("/bucket?policy")).body).expect("JSON");
+    assert_eq!(policy, json!({ "Statement": [policy_statement("Deny", "s3:DeleteObject")] }));
+}
+
+#[test]
+fn settings_without_an_effect_do_not_make_a_bucket_public() {
+    let mut host = fully_public_host();
+    let block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+    assert_eq!(host.send(Req::put("/bucket?publicAccessBlock", block)).status, 200);
+    assert_eq!(list_public_settings(&mut host), ["acl"]);
+    host.view_mut().config.allow_public_access = false;
+    assert_eq!(list_public_settings(&mut host), [""; 0]);
+}

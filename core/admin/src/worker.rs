@@ -1,0 +1,361 @@
+//! Calls about background jobs and repairs: list, launch, configure.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mews_admin_api::{
+    api::{
+        self, GetVariableRequest, RepairRequest, RepairType, ScrubAction, SetVariableRequest,
+        WorkerFilter, WorkerRequest,
+    },
+    value::format_duration,
+};
+use mews_base::time::{Instant, Timestamp};
+use mews_cluster::{
+    effect::PeerError,
+    node::{control::Command, pace::PaceStatus, status::JobError},
+    placement::explain::BinarySize,
+    task::Cx,
+    view::View,
+};
+use mews_daemon::snapshots;
+use mews_job::{
+    FetchProgress, Job,
+    block::{inspect, scrub},
+    events,
+    repair::{self, Repair, Unrepaired},
+    snapshot,
+    sync::held_rows,
+    variables::{self, SetError, Variable},
+};
+
+use crate::{cluster, encryption, error::AdminError};
+
+async fn control_scrub(
+    cx: Cx,
+    view: &View,
+    command: ScrubAction,
+    cancel: bool,
+    pause: Option<u64>,
+) -> Result<api::Nothing, AdminError> {
+    let pause = match (pause, command) {
+        (Some(secs), ScrubAction::Pause) => Duration::from_secs(secs),
+        (None, _) => scrub::DEFAULT_PAUSE,
+        (Some(_), _) => {
+            return Err(AdminError::invalid("pauseSecs requires the scrub command pause"));
+        }
+    };
+    if pause > scrub::PAUSE_MAX {
+        let most = scrub::PAUSE_MAX.as_secs();
+        return Err(AdminError::invalid(format!("pauseSecs: the maximum is {most}")));
+    }
+    let status = scrub::read_status(cx, view).await?;
+    let command = match command {
+        _ if cancel => scrub::ScrubRequest::Cancel,
+        ScrubAction::Start => scrub::ScrubRequest::Start,
+        ScrubAction::Pause => scrub::ScrubRequest::Pause(pause),
+        ScrubAction::Resume => scrub::ScrubRequest::Resume,
+        ScrubAction::Cancel => scrub::ScrubRequest::Cancel,
+    };
+    if matches!(command, scrub::ScrubRequest::Resume) && status.paused_until.is_none() {
+        return Err(AdminError::invalid("the scrub is not paused"));
+    }
+    if matches!(command, scrub::ScrubRequest::Cancel) && (status.started.is_none() || status.ended)
+    {
+        return Err(AdminError::invalid("no scrub is running"));
+    }
+    scrub::store_command(cx, view, command).await?;
+    // The scrub reads its commands when it runs, so start it now.
+    cx.control(Command::Start(Job::Scrub)).await?;
+    Ok(api::Nothing)
+}
+
+/// Publishes the rows that this node holds back: the other nodes get them, even if they may have been deleted there.
+async fn hand_over_rows(
+    cx: Cx,
+    view: &View,
+    request: &RepairRequest,
+) -> Result<api::Nothing, AdminError> {
+    if request.cancel || request.pause_secs.is_some() {
+        return Err(AdminError::invalid("the repair handOver supports only start"));
+    }
+    if view.recovering {
+        return Err(AdminError::invalid(
+            "this node is still fetching rows; retry when `mews status` shows it as up",
+        ));
+    }
+    if !held_rows::request_publication(cx, view).await? {
+        return Err(AdminError::invalid(api::NOTHING_HELD));
+    }
+    cx.control(Command::Start(Job::Offload)).await?;
+    Ok(api::Nothing)
+}
+
+pub(super) async fn launch_repair(
+    cx: Cx,
+    view: &View,
+    request: RepairRequest,
+) -> Result<api::Nothing, AdminError> {
+    let repair = match request.repair_type {
+        RepairType::Tables => Repair::Tables,
+        RepairType::Blocks => Repair::Blocks,
+        RepairType::Versions => Repair::Versions,
+        RepairType::MultipartUploads => Repair::Uploads,
+        RepairType::BlockRefs => Repair::BlockRefs,
+        RepairType::BlockRc => Repair::Counters,
+        RepairType::Rebalance => Repair::Rebalance,
+        RepairType::Objects => Repair::Objects,
+        RepairType::Encryption => Repair::Encryption,
+        RepairType::HandOver => return hand_over_rows(cx, view, &request).await,
+        RepairType::Scrub(command) => {
+            return control_scrub(cx, view, command, request.cancel, request.pause_secs).await;
+        }
+    };
+    if request.pause_secs.is_some() {
+        return Err(AdminError::invalid("pauseSecs requires the scrub command pause"));
+    }
+    if repair == Repair::Encryption && !request.cancel {
+        encryption::check_same_key(cx, view).await?;
+    }
+    let changed = if request.cancel {
+        repair::cancel(cx, view, repair).await?
+    } else {
+        repair::launch(cx, view, repair).await?
+    };
+    if !changed {
+        let is = if request.cancel { "not running" } else { "already running" };
+        return Err(AdminError::invalid(format!("repair {} is {is}", repair.name())));
+    }
+    // The job finds the new row when it runs. Start it now, instead of within a minute.
+    cx.control(Command::Start(Job::Repair)).await?;
+    Ok(api::Nothing)
+}
+
+fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) -> String {
+    let (name, names) = (repair.name(), names.join(", "));
+    match (repair, count) {
+        (Repair::Rebalance, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
+        (Repair::Rebalance, _) => format!("blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"),
+        (Repair::Tables, 0) => "the last repair of tables was cancelled, or a damaged row was found since; in that case, it begins by itself".to_owned(),
+        (Repair::Tables, _) => format!("damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"),
+        (_, 0) => format!("the last repair {name} was cancelled; run `mews repair {name}` again"),
+        (Repair::Objects, _) => format!("objects or versions that cannot be read: {count}. The log of the node names all: {names}"),
+        (_, _) => format!("objects that the repair {name} has left: {count}. The log of the node names all, and says why: {names}"),
+    }
+}
+
+/// Without a filter, lists everything.
+pub(super) async fn list(
+    cx: Cx,
+    view: &View,
+    filter: Option<WorkerFilter>,
+) -> Result<Vec<api::WorkerInfoResp>, AdminError> {
+    let filter = filter.unwrap_or_default();
+    let status = cluster::read_status(cx).await?;
+    let resync = inspect::read_resync_progress(cx, view).await?;
+    let scrub = scrub::read_status(cx, view).await?;
+    let (waiting, webhooks) = describe_webhooks(cx, view).await?;
+    // Read running repairs before failures, so that a repair that ends in between is not missed.
+    let repairs = repair::list_running(cx, view).await?;
+    let failures = repair::list_failures(cx, view).await?;
+    let unrepaired: BTreeMap<String, String> = failures
+        .into_iter()
+        .map(|(repair, left)| (repair.name().to_owned(), describe_failures(repair, left)))
+        .collect();
+    let now = cx.now();
+    let jobs = status.jobs.iter().map(|job| {
+        let busy = job.due.is_none();
+        let queue = (job.job == Job::Fetch).then_some(resync.queued);
+        let queue = queue.or((job.job == Job::Events).then_some(waiting));
+        let errors = (job.job == Job::Fetch).then_some(resync.errors);
+        let wait = job.due.map(|due| due.since(now.mono).as_secs());
+        let pace = busy.then(|| describe_pace(&status.pace)).flatten();
+        let wait = wait.map(|secs| format!("next run in {}", format_duration(secs)));
+        let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
+        freeform.extend(job.stall.map(|reason| format!("no progress: {reason}")));
+        let (mut left, mut progress) = (None, None);
+        if job.job == Job::Fetch {
+            left = resync.time_left;
+            freeform.extend(describe_resync(&resync));
+        } else if job.job == Job::Events {
+            freeform.extend(webhooks.iter().cloned());
+        } else if job.job == Job::Repair {
+            freeform.extend(unrepaired.values().cloned());
+        } else if job.job == Job::Scrub {
+            left = scrub.time_left;
+            freeform.extend(describe_scrub(&scrub, now.wall));
+            progress = scrub.started.map(|_| format_percent(scrub.thousandths));
+        }
+        api::WorkerInfoResp {
+            id: 0,
+            name: job.job.name().to_owned(),
+            state: api::WorkerStateResp(if busy { "busy" } else { "idle" }.to_owned()),
+            errors: job.errors,
+            consecutive_errors: job.failures.into(),
+            last_error: job.last_error.as_ref().map(|error| describe_job_error(error, now.mono)),
+            tranquility: is_paced(job.job).then_some(status.pace.rest_ratio().into()),
+            progress,
+            queue_length: queue,
+            persistent_errors: errors,
+            freeform,
+            bytes_left: Some((job.job == Job::Fetch).then_some(resync.bytes_left)),
+            secs_left: left.map(|left| left.as_secs()),
+            unrepaired: Some((job.job == Job::Repair).then(|| unrepaired.clone())),
+        }
+    });
+    let repairs = repairs.iter().map(|(repair, row)| {
+        let left =
+            row.time_left(now.wall).map(|left| format!("{} left", format_duration(left.as_secs())));
+        let done = format!("{} checked, {} repaired", row.checked, row.repaired);
+        let freeform: Vec<String> = [done].into_iter().chain(left).collect();
+        api::WorkerInfoResp {
+            name: format!("repair {}", repair.name()),
+            state: api::WorkerStateResp("busy".to_owned()),
+            progress: Some(format_percent(row.thousandths())),
+            freeform,
+            secs_left: row.time_left(now.wall).map(|left| left.as_secs()),
+            ..Default::default()
+        }
+    });
+    let wanted = |worker: &api::WorkerInfoResp| {
+        (!filter.busy_only || worker.state.0 == "busy")
+            && (!filter.error_only || worker.consecutive_errors != 0)
+    };
+    // Numbered before filtering, so that a job has the same number in every list until a repair begins.
+    let numbered =
+        jobs.chain(repairs).zip(1..).map(|(worker, id)| api::WorkerInfoResp { id, ..worker });
+    Ok(numbered.filter(wanted).collect())
+}
+
+pub(super) async fn get_info(
+    cx: Cx,
+    view: &View,
+    request: WorkerRequest,
+) -> Result<api::WorkerInfoResp, AdminError> {
+    let all = list(cx, view, None).await?;
+    let found = all.into_iter().find(|worker| worker.id == request.id);
+    let missing = || {
+        AdminError::not_found("NoSuchWorker", format!("no worker has the number {}", request.id))
+    };
+    found.ok_or_else(missing)
+}
+
+pub(super) async fn get_variables(
+    cx: Cx,
+    view: &View,
+    request: Option<GetVariableRequest>,
+) -> Result<BTreeMap<String, String>, AdminError> {
+    let wanted = match request.unwrap_or_default().variable {
+        Some(name) => vec![Variable::from_name(&name).map_err(no_such_variable)?],
+        None => Variable::ALL.to_vec(),
+    };
+    let mut values = BTreeMap::new();
+    for variable in wanted {
+        values.insert(variable.name().to_owned(), variable.get(cx, view).await?);
+    }
+    Ok(values)
+}
+
+fn no_such_variable(reason: String) -> AdminError {
+    AdminError::not_found("NoSuchVariable", reason)
+}
+
+pub(super) async fn set_variable(
+    cx: Cx,
+    view: &View,
+    request: SetVariableRequest,
+) -> Result<api::LocalSetWorkerVariableResponse, AdminError> {
+    let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
+    let tuning =
+        variables::set(cx, view, variable, &request.value).await.map_err(|error| match error {
+            SetError::Value(reason) => AdminError::invalid(reason),
+            SetError::Failed(reason) => AdminError::internal(reason),
+        })?;
+    let removed = snapshot::apply_settings(cx, view, tuning).await?;
+    if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
+        // The job ends its problem, or makes the first daily snapshot.
+        cx.control(Command::Start(Job::Snapshot)).await?;
+    }
+    Ok(api::LocalSetWorkerVariableResponse {
+        variable: variable.name().to_owned(),
+        value: request.value,
+        removed_snapshots: removed.into_iter().map(snapshots::format_name).collect(),
+    })
+}
+
+pub(super) async fn take_snapshot(
+    cx: Cx,
+    view: &View,
+) -> Result<api::LocalCreateMetadataSnapshotResponse, AdminError> {
+    if view.config.tuning.snapshots_kept == 0 {
+        let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; increase it first";
+        return Err(AdminError::invalid(message));
+    }
+    match snapshot::take(cx, view, false).await {
+        Ok(id) => {
+            Ok(api::LocalCreateMetadataSnapshotResponse { snapshot: snapshots::format_name(id) })
+        }
+        Err(PeerError::Busy) => {
+            Err(AdminError::conflict("Busy", "another snapshot is in progress"))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+pub(super) fn describe_job_error(error: &JobError, now: Instant) -> api::WorkerLastError {
+    api::WorkerLastError { message: error.reason.clone(), secs_ago: now.since(error.at).as_secs() }
+}
+
+fn format_percent(thousandths: u16) -> String {
+    format!("{}.{} %", thousandths / 10, thousandths % 10)
+}
+
+fn describe_resync(resync: &FetchProgress) -> Option<String> {
+    (resync.queued > 0).then(|| {
+        let left = resync.time_left.map(|left| format!(", {}", format_duration(left.as_secs())));
+        let bytes = BinarySize(resync.bytes_left);
+        format!("{bytes}{} left", left.unwrap_or_default())
+    })
+}
+
+/// The number of events queued on this node, and a line for each webhook with queued events or failures.
+async fn describe_webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> {
+    let (mut all, mut lines) = (0, Vec::new());
+    for name in &view.config.webhooks {
+        let (queue, state) = events::read_state(cx, view, name).await?;
+        all += queue.waiting;
+        if state.failures > 0 {
+            let (waiting, error) = (queue.waiting, state.error);
+            lines.push(format!("webhook {name}: {waiting} events wait: {error}"));
+        } else if queue.waiting > 0 {
+            lines.push(format!("webhook {name}: {} events wait", queue.waiting));
+        }
+    }
+    Ok((all, lines))
+}
+
+/// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
+/// pace, and certificates on their authority.
+fn is_paced(job: Job) -> bool {
+    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch)
+}
+
+/// Why background jobs are slow, if they yield to requests.
+fn describe_pace(pace: &PaceStatus) -> Option<String> {
+    let slowest = pace.slowest().filter(|_| pace.factor > 1)?;
+    let millis = |time: Duration| time.as_secs_f64() * 1000.0;
+    let (name, recent, usual) =
+        (slowest.operation.name(), millis(slowest.recent), millis(slowest.baseline));
+    Some(format!("slowed down for requests: {name} takes {recent:.1} ms, usually {usual:.1} ms"))
+}
+
+fn describe_scrub(scrub: &scrub::ScrubStatus, now: Timestamp) -> Vec<String> {
+    let mut texts = Vec::new();
+    if let Some(until) = scrub.paused_until {
+        texts.push(format!("paused for {} min", until.0.saturating_sub(now.0) / 60_000));
+    }
+    if scrub.started.is_some() {
+        let ended = if scrub.ended { "pass complete: " } else { "" };
+        texts.push(format!("{ended}{} checked, {} bad", scrub.checked, scrub.bad_blocks));
+    }
+    texts
+}

@@ -1,0 +1,239 @@
+//! Zones in the status: the links between them, and the availability after the loss of each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mews_admin_api::api;
+use mews_base::id::NodeId;
+use mews_cluster::node::{copies::Availability, status::Status};
+
+/// The measurements from the nodes of one zone to those of another.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ZoneLine {
+    /// The shortest, in microseconds.
+    pub rtt_micros: Option<u64>,
+    /// The greatest, in bytes per second. Connections that share the line measure less.
+    pub rate: Option<u64>,
+}
+
+fn find_zone(status: &Status, node: NodeId) -> Option<&str> {
+    status.history.role(node).map(|role| role.zone.as_str())
+}
+
+/// By the zones of sender and receiver.
+pub(super) fn list_lines(status: &Status) -> BTreeMap<(&str, &str), ZoneLine> {
+    let mut lines: BTreeMap<_, ZoneLine> = BTreeMap::new();
+    for node in status.nodes.iter().filter(|node| node.up) {
+        for line in node.network.lines.iter().filter(|line| line.rtt_micros.is_some()) {
+            let zones = find_zone(status, line.peer).zip(find_zone(status, node.id));
+            if let Some(zones) = zones.filter(|(from, to)| from != to) {
+                let known = lines.entry(zones).or_default();
+                known.rtt_micros = known.rtt_micros.into_iter().chain(line.rtt_micros).min();
+                known.rate = known.rate.max(line.rate);
+            }
+        }
+    }
+    lines
+}
+
+pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
+    let describe = |((from, to), line): ((&str, &str), ZoneLine)| {
+        let rtt = line.rtt_micros.map(|micros| micros as f64 / 1000.0);
+        api::ZoneLineResp {
+            from: from.to_owned(),
+            to: to.to_owned(),
+            rtt_millis: rtt,
+            bytes_per_second: line.rate,
+        }
+    };
+    list_lines(status).into_iter().map(describe).collect()
+}
+
+/// The pairs of nodes that talk through a third, with that relay.
+pub(super) fn list_relayed_pairs(status: &Status) -> BTreeSet<([NodeId; 2], NodeId)> {
+    let nodes = status.nodes.iter().filter(|node| node.up);
+    let lines = nodes.flat_map(|node| node.network.lines.iter().map(|line| (node.id, line)));
+    let relayed =
+        lines.filter_map(|(id, line)| Some(([id.min(line.peer), id.max(line.peer)], line.relay?)));
+    relayed.collect()
+}
+
+pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
+    let describe = |(nodes, relay): ([NodeId; 2], NodeId)| api::RelayedPair {
+        nodes: nodes.map(|node| node.to_string()).into(),
+        relay: relay.to_string(),
+    };
+    list_relayed_pairs(status).into_iter().map(describe).collect()
+}
+
+/// The availability at the best-connected node if this zone failed now.
+fn availability_without(status: &Status, zone: &str) -> Availability {
+    let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
+    let left: BTreeSet<NodeId> =
+        status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
+    // Assumes the worst case: no other relay takes over.
+    let relayed = list_relayed_pairs(status).into_iter();
+    let disconnected: BTreeSet<[NodeId; 2]> = relayed
+        .filter(|(_, relay)| find_zone(status, *relay) == Some(zone))
+        .map(|(pair, _)| pair)
+        .collect();
+    let list_reached = |from: &NodeId| {
+        left.iter()
+            .copied()
+            .filter(|to| !disconnected.contains(&[*from.min(to), *from.max(to)]))
+            .collect()
+    };
+    let reaches: BTreeSet<BTreeSet<NodeId>> = left.iter().map(list_reached).collect();
+    reaches
+        .iter()
+        .map(|reached| status.assess_with(|node| reached.contains(&node)))
+        .max_by_key(|it| (it.writable, it.readable, it.lacking_blocks, it.can_change_buckets))
+        .unwrap_or_default()
+}
+
+pub(super) fn describe_zones(status: &Status) -> Vec<api::ZoneResp> {
+    let Some(layout) = status.history.current() else { return Vec::new() };
+    let zones: BTreeSet<&str> = layout.roles.values().map(|role| role.zone.as_str()).collect();
+    let copies = usize::from(layout.parameters.replication);
+    let describe = |zone: &str| {
+        let availability = availability_without(status, zone);
+        api::ZoneResp {
+            name: zone.to_owned(),
+            is_primary: layout.parameters.primary_zone.as_deref() == Some(zone),
+            has_only_copies: status.count_most_replicas_in(zone) == copies,
+            bytes_only_here: status.count_bytes_only_in(zone),
+            without: api::WithoutZone {
+                partitions: layout.partitions(),
+                partitions_readable: availability.readable,
+                partitions_lacking_blocks: availability.lacking_blocks,
+                partitions_writable: availability.writable,
+                can_change_buckets: availability.can_change_buckets,
+            },
+        }
+    };
+    zones.into_iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mews_base::{
+        id::ClusterId,
+        seed::Seed,
+        time::{Now, Timestamp},
+    };
+    use mews_cluster::{
+        node::{
+            Node, Setup,
+            gossip::{Line, MissingBlocks, Space},
+            status::NodeStatus,
+        },
+        placement::{
+            history::History,
+            layout::{Parameters, Role},
+        },
+        view::Config,
+    };
+
+    use super::*;
+
+    /// The advice for a cluster with one node for each letter, which is its zone. Capitals are gateways.
+    fn advise_on(
+        zones: &str,
+        primary: Option<&str>,
+        change: impl FnOnce(&mut [NodeStatus]),
+    ) -> String {
+        let setup = Setup::single_node(NodeId([0; 32]), 1, Config::default(), Seed::new([1; 32]));
+        let node =
+            Node::new(setup, Arc::new(mews_core::service::Service::default()), Now::default())
+                .unwrap();
+        let (mut status, mut history) = (node.status(Now::default()), History::default());
+        status.nodes.clear();
+        for (number, zone) in (0..).zip(zones.chars()) {
+            let (id, capacity) = (NodeId([number; 32]), zone.is_lowercase().then_some(1 << 30));
+            history
+                .stage_role(
+                    id,
+                    Some(Role { zone: zone.to_string(), capacity, tags: vec![] }),
+                    Timestamp(1),
+                )
+                .unwrap();
+            let missing = Some(MissingBlocks { version: 1, ..MissingBlocks::default() });
+            status.nodes.push(NodeStatus { id, up: true, missing, ..NodeStatus::default() });
+        }
+        let parameters =
+            Parameters { primary_zone: primary.map(str::to_owned), ..Parameters::default() };
+        history.stage_parameters(parameters, Timestamp(1)).unwrap();
+        history.apply(history.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
+        status.history = Arc::new(history);
+        change(&mut status.nodes);
+        format!("{:?}", crate::cluster::get_status(&status).advice)
+    }
+
+    fn line_to(peer: u8, relay: Option<u8>, missed_bytes: u64) -> Line {
+        let relay = relay.map(|relay| NodeId([relay; 32]));
+        Line { peer: NodeId([peer; 32]), rtt_micros: Some(30_000), rate: None, relay, missed_bytes }
+    }
+
+    #[test]
+    fn the_status_says_what_works_without_each_zone() {
+        let lose_one = |nodes: &mut [NodeStatus]| {
+            nodes[3].up = false;
+            nodes[0].network.lines = vec![line_to(3, None, 5 << 20)];
+        };
+        let relay_all = |nodes: &mut [NodeStatus]| {
+            for (node, peer) in [(0, 1), (1, 2), (2, 0)] {
+                nodes[node].network.lines = vec![line_to(peer, Some(3), 0)];
+            }
+        };
+        for (advice, sentences) in [
+            (
+                advise_on("abc", None, |_| ()),
+                vec!["has 3 copies", "Without zone a or b or c, everything still works."],
+            ),
+            (
+                advise_on("abc", None, |nodes| nodes[2].up = false),
+                vec!["zone a or b, nothing can be read", "zone c, everything"],
+            ),
+            (
+                advise_on("abc", None, |nodes| {
+                    nodes[2].disk = Some(Space { total: 1 << 40, available: 0 })
+                }),
+                vec!["zone a or b, objects can be read, but writes fail"],
+            ),
+            (
+                advise_on("abc", None, |nodes| {
+                    nodes[1].missing =
+                        Some(MissingBlocks { version: 1, queued: 9, failed: 0, bytes: 9 });
+                    nodes[2].missing = None;
+                }),
+                vec![
+                    "only 1 is known to be complete",
+                    "zone a, objects may be unreadable",
+                    "zone b or c, everything",
+                ],
+            ),
+            (
+                advise_on("aabb", None, |_| ()),
+                vec!["% of the data is readable, so listings and large objects fail"],
+            ),
+            (
+                advise_on("aabb", Some("a"), lose_one),
+                vec![
+                    "zone a, nothing can be read",
+                    "zone b, objects can be read and written, but buckets and keys cannot be changed",
+                    "0303030303030303 has missed about 5.0 MiB",
+                    "5.0 MiB of recent writes exist only in zone a",
+                ],
+            ),
+            (
+                advise_on("abcG", None, relay_all),
+                vec!["zone G, nothing can be read", "depend on 0303030303030303 as their relay"],
+            ),
+        ] {
+            for sentence in sentences {
+                assert!(advice.contains(sentence), "{sentence} is not in {advice}");
+            }
+        }
+    }
+}

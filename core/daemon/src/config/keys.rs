@@ -1,0 +1,516 @@
+//! The table of all configuration keys, used by the parser and the reference. Also suggests corrections for unknown
+//! keys.
+
+use mews_base::spelling;
+
+/// A table of the configuration file.
+pub(super) struct Section {
+    /// Empty for the top level.
+    pub name: &'static str,
+    /// An introduction for the reference.
+    pub introduction: &'static str,
+    pub keys: &'static [ConfigKey],
+}
+
+pub(super) struct ConfigKey {
+    pub name: &'static str,
+    /// Applies if the key is missing.
+    pub default: KeyDefault,
+    pub description: &'static str,
+    /// A valid value; empty if the value is a table.
+    pub example: &'static str,
+    /// Another source of the value.
+    pub source: ExtraSource,
+}
+
+/// The default of a missing key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum KeyDefault {
+    /// This value.
+    Value(&'static str),
+    /// No value can express it, so this text describes it.
+    Described(&'static str),
+    /// The key is required.
+    Required,
+}
+
+/// An alternative source of a value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ExtraSource {
+    None,
+    /// The value is a secret. It may also come from the file named by `KEY_file`, from `MEWS_KEY` in the environment,
+    /// or from the file named by `MEWS_KEY_FILE`.
+    Secret,
+    /// The value is a secret of one of several tables. It may also come from the file named by `KEY_file`.
+    File,
+    /// This environment variable.
+    Environment(&'static str),
+}
+
+impl Section {
+    /// All valid names in the table.
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        self.keys.iter().flat_map(|key| {
+            let file = matches!(key.source, ExtraSource::Secret | ExtraSource::File)
+                .then(|| format!("{}_file", key.name));
+            [key.name.to_owned()].into_iter().chain(file)
+        })
+    }
+
+    pub fn has(&self, name: &str) -> bool {
+        self.names().any(|known| known == name)
+    }
+}
+
+const fn key(
+    name: &'static str,
+    default: KeyDefault,
+    example: &'static str,
+    description: &'static str,
+) -> ConfigKey {
+    ConfigKey { name, default, description, example, source: ExtraSource::None }
+}
+
+const fn secret_key(
+    name: &'static str,
+    default: &'static str,
+    example: &'static str,
+    description: &'static str,
+) -> ConfigKey {
+    ConfigKey {
+        name,
+        default: KeyDefault::Described(default),
+        description,
+        example,
+        source: ExtraSource::Secret,
+    }
+}
+
+/// A key whose value is a table.
+const fn table_key(name: &'static str) -> ConfigKey {
+    key(name, KeyDefault::Described("no such table"), "", "")
+}
+
+use KeyDefault::{Described, Required, Value};
+
+/// The top level, including the names of the tables.
+pub(super) const TOP_LEVEL: Section = Section {
+    name: "",
+    introduction: "These options come first in the file, before any `[table]`.",
+    keys: &[
+        key(
+            "metadata_dir",
+            Required,
+            "\"/var/lib/mews/meta\"",
+            "Directory of the metadata database, the node key and the cluster state. Created if missing. An SSD is recommended.",
+        ),
+        key(
+            "data_dir",
+            Required,
+            "\"/var/lib/mews/data\"",
+            "Directory of the data blocks, or a list of tables with the options of `data_dir` below.",
+        ),
+        key(
+            "replication_factor",
+            Value("3"),
+            "1",
+            "Number of replicas in the first layout, from 1 to 16. To change it later, use `mews layout config --replication-factor N`.",
+        ),
+        key(
+            "consistency_mode",
+            Value("\"consistent\""),
+            "\"consistent\"",
+            "`\"consistent\"`: reads return all acknowledged writes. `\"degraded\"`: reads ask one replica and may return stale data. `\"dangerous\"`: writes also need only one replica and may be lost with it.",
+        ),
+        key(
+            "metadata_fsync",
+            Value("true"),
+            "true",
+            "Sync metadata to disk before acknowledging a write. If `false`, metadata is synced every second: a crash of the daemon loses nothing, but a crash of the machine can lose the last second of writes.",
+        ),
+        key(
+            "metadata_auto_snapshot_interval",
+            Described("only the daily snapshot, and `mews meta snapshot`"),
+            "\"6h\"",
+            "Interval of automatic snapshots of the metadata database that keep their blocks for three days, from 10s to 366d. Together with `metadata_snapshots_dir`, they replace the daily snapshot. The newest two are kept; to change that, use `mews worker set metadata-snapshots-kept N`.",
+        ),
+        key(
+            "metadata_snapshots_dir",
+            Described(
+                "`snapshots` in `metadata_dir`; for the daily one, `metadata-snapshots` in a data directory",
+            ),
+            "\"/mnt/other-disk/mews-snapshots\"",
+            "Directory of all snapshots. Each is as large as the database. Created if missing.",
+        ),
+        key(
+            "data_fsync",
+            Value("\"batch\""),
+            "\"batch\"",
+            "Sync data blocks to disk before acknowledging a write: `\"batch\"` syncs concurrent writes together, and blocks of up to 64 KiB with the metadata. `\"each\"` syncs every file separately. `\"off\"` disables syncing: a power failure can lose acknowledged data on this node.",
+        ),
+        key(
+            "block_size",
+            Value("\"1MiB\""),
+            "\"4MiB\"",
+            "Block size for new objects, from 64KiB to 64MiB.",
+        ),
+        key(
+            "block_cache_size",
+            Value("\"256MiB\""),
+            "\"1GiB\"",
+            "Disk space for blocks that clients have read from other nodes over slow lines. `0` disables the cache.",
+        ),
+        key(
+            "compression_level",
+            Value("1"),
+            "\"none\"",
+            "Compression level of zstd for data blocks, from -99 to 22, or `\"none\"`. Incompressible blocks are stored uncompressed.",
+        ),
+        key(
+            "abort_idle_uploads_after",
+            Value("\"7d\""),
+            "\"30d\"",
+            "Abort unfinished multipart uploads after this time without a new part, from 1h to 366d, or `\"never\"`. Lifecycle rules can abort them earlier. In a cluster, the shortest time of all nodes applies.",
+        ),
+        key(
+            "allow_public_access",
+            Value("true"),
+            "false",
+            "Allow requests without a signature where a bucket allows them: by ACL, policy or `mews bucket public`. If `false`, `[s3_web]` is an error. Use the same value on all nodes.",
+        ),
+        key(
+            "trusted_proxies",
+            Described("bucket policies cannot use `aws:SourceIp` and `aws:SecureTransport`"),
+            "[\"127.0.0.1\", \"10.0.0.0/8\"]",
+            "Addresses and networks of the proxies in front of this node. Only their `X-Forwarded-For` and `X-Forwarded-Proto` count. `[]` means that there are none.",
+        ),
+        secret_key(
+            "rpc_secret",
+            "the secret in `metadata_dir`, created at the first start",
+            "\"00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\"",
+            "Shared secret of all nodes of the cluster: 64 hexadecimal digits. Create one with `openssl rand -hex 32`.",
+        ),
+        secret_key(
+            "encryption_key",
+            "the key in `metadata_dir`, if `quickstart` created one; otherwise, such uploads are refused",
+            "\"ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100\"",
+            "Key for objects that are uploaded with `x-amz-server-side-encryption: AES256`: 64 hexadecimal digits, the same on all nodes. Create one with `openssl rand -hex 32`, and keep a copy: without it, these objects are lost. To change the key, put the new one in front of the old one, separated by a space.",
+        ),
+        key(
+            "rpc_bind_addr",
+            Value("\"[::]:3901\""),
+            "\"[::]:3901\"",
+            "Listen address for connections between nodes: IP:PORT.",
+        ),
+        key(
+            "rpc_public_addr",
+            Described("`rpc_bind_addr`"),
+            "\"node1.example.org:3901\"",
+            "Public address of this node for other nodes: HOST:PORT.",
+        ),
+        key(
+            "bootstrap_peers",
+            Value("[]"),
+            "[\"node2.example.org:3901\"]",
+            "Nodes to connect to at start: HOST:PORT, or ID@HOST:PORT to verify the node ID. One reachable node is enough to discover the others.",
+        ),
+        ConfigKey {
+            name: "allow_world_readable_secrets",
+            default: Value("false"),
+            example: "false",
+            description: "Accept secrets in world-readable files.",
+            source: ExtraSource::Environment("MEWS_ALLOW_WORLD_READABLE_SECRETS"),
+        },
+        table_key("s3_api"),
+        table_key("s3_web"),
+        table_key("admin"),
+        table_key("tls"),
+        table_key("webhook"),
+    ],
+};
+
+pub(super) const S3_API: Section = Section {
+    name: "s3_api",
+    introduction: "S3 API.",
+    keys: &[
+        key(
+            "api_bind_addr",
+            Described("the S3 API is disabled"),
+            "\"[::]:3900\"",
+            "Listen address: IP:PORT.",
+        ),
+        TLS_ADDRESS,
+        key("s3_region", Value("\"mews\""), "\"eu-west-1\"", "Region name."),
+        key(
+            "s3_region_strict",
+            Value("false"),
+            "true",
+            "Reject requests that are signed for another region.",
+        ),
+        key(
+            "s3_signature_v2",
+            Value("true"),
+            "false",
+            "Accept Signature Version 2 in the `Authorization` header, in presigned URLs and in forms. Some clients still use it by default, for example boto3 for URLs, and backup programs of NAS devices.",
+        ),
+        key(
+            "root_domain",
+            Described("path-style requests only"),
+            "\"s3.example.org\"",
+            "Domain for virtual-hosted-style requests: BUCKET.s3.example.org. A leading dot is ignored.",
+        ),
+        key(
+            "public_url",
+            Described("the host of the console and the port of the S3 API"),
+            "\"https://s3.example.org\"",
+            "URL of the S3 API for clients, without a path. The web console uses it in links and settings.",
+        ),
+    ],
+};
+
+pub(super) const S3_WEB: Section = Section {
+    name: "s3_web",
+    introduction: "Website hosting for buckets. Enable a website with `mews bucket website`.",
+    keys: &[
+        key(
+            "bind_addr",
+            Described("no plain HTTP; then `tls_bind_addr` is required"),
+            "\"[::]:3902\"",
+            "Listen address: IP:PORT.",
+        ),
+        TLS_ADDRESS,
+        key(
+            "root_domain",
+            Described("the host name of a website is the name of its bucket"),
+            "\"web.example.org\"",
+            "Domain of the websites: BUCKET.web.example.org. A leading dot is ignored. For any other host, such as `www.example.com`, the bucket of that name is served.",
+        ),
+        key(
+            "index",
+            Value("\"index.html\""),
+            "\"index.html\"",
+            "Default index document of websites.",
+        ),
+        key(
+            "serve_stale",
+            Value("false"),
+            "true",
+            "Without a quorum, serve websites from the copies within reach. Such pages may be outdated or deleted, and have the header `x-mews-stale: true`.",
+        ),
+    ],
+};
+
+pub(super) const ADMIN: Section = Section {
+    name: "admin",
+    introduction: "Admin API, which `mews` uses, and metrics.",
+    keys: &[
+        key(
+            "api_bind_addr",
+            Described("the Admin API is disabled"),
+            "\"127.0.0.1:3903\"",
+            "Listen address: IP:PORT.",
+        ),
+        TLS_ADDRESS,
+        secret_key(
+            "admin_token",
+            "none",
+            "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
+            "Admin token with full access, except for metrics: at least 16 visible ASCII characters.",
+        ),
+        secret_key(
+            "metrics_token",
+            "none",
+            "\"b2f7d9606f8a1c0e5b7d93244ac15e08\"",
+            "Token for reading metrics only. Without it, metrics need no authentication.",
+        ),
+        key(
+            "metrics_require_token",
+            Value("false"),
+            "true",
+            "Require a token for metrics even without a `metrics_token`.",
+        ),
+        key("console", Value("true"), "false", "Serve the web console at `/console/`."),
+    ],
+};
+
+pub(super) const DATA_DIR: Section = Section {
+    name: "data_dir",
+    introduction: "Options of each data directory: `data_dir = [{ path = \"/mnt/disk1\", capacity = \"4T\" }, ...]`.",
+    keys: &[
+        key(
+            "path",
+            Required,
+            "\"/mnt/disk1\"",
+            "Directory. Created if missing, unless it is read-only.",
+        ),
+        key(
+            "capacity",
+            Described("required for each writable directory if there are several"),
+            "\"4T\"",
+            "Capacity, which sets the share of data relative to the other directories: bytes, or a size such as `\"4T\"` or `\"500GiB\"`.",
+        ),
+        key(
+            "read_only",
+            Value("false"),
+            "true",
+            "Reject new blocks, and move existing ones to the other directories.",
+        ),
+    ],
+};
+
+pub(super) const TLS: Section = Section {
+    name: "tls",
+    introduction: "Certificate for all `tls_bind_addr`: two files, `self_signed = true`, or `[tls.acme]`.",
+    keys: &[
+        key(
+            "certificate_file",
+            Described("none"),
+            "\"/etc/mews/tls/fullchain.pem\"",
+            "PEM file with the certificate and its chain. It is read again within 10 seconds after it changes.",
+        ),
+        key(
+            "key_file",
+            Described("none"),
+            "\"/etc/mews/tls/privkey.pem\"",
+            "PEM file with the private key of the certificate.",
+        ),
+        key(
+            "self_signed",
+            Value("false"),
+            "true",
+            "Use a certificate that the first start creates in `metadata_dir`. The log shows its fingerprint, for clients that can check it.",
+        ),
+        table_key("acme"),
+    ],
+};
+
+pub(super) const ACME: Section = Section {
+    name: "tls.acme",
+    introduction: "Get and renew certificates from Let's Encrypt, or from another authority with ACME. With this section, you accept its terms of service. All nodes share the certificates, so use the same options on all of them. Port 443 or port 80 of each domain must lead to `tls_bind_addr` or to a port without TLS of `[s3_api]` or `[s3_web]`.",
+    keys: &[
+        key(
+            "domains",
+            Value("[]"),
+            "[\"s3.example.org\"]",
+            "Domains that always need a certificate. The first one is also used for clients that name no domain. Websites and public buckets get certificates for their domains with the first visit.",
+        ),
+        key("email", Described("none"), "\"me@example.org\"", "Contact address for the authority."),
+        key(
+            "directory",
+            Value("\"https://acme-v02.api.letsencrypt.org/directory\""),
+            "\"https://acme-staging-v02.api.letsencrypt.org/directory\"",
+            "URL of the directory of the authority. The system must trust the certificate of this URL; for a private authority, set the environment variable `SSL_CERT_FILE`.",
+        ),
+        key(
+            "external_account_id",
+            Described("none"),
+            "\"kid-1\"",
+            "ID of your account at the authority, if it needs one (external account binding). It also needs `external_account_key`.",
+        ),
+        secret_key(
+            "external_account_key",
+            "none",
+            "\"zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W\"",
+            "HMAC key of that account, as the authority shows it.",
+        ),
+    ],
+};
+
+pub(super) const WEBHOOK: Section = Section {
+    name: "webhook",
+    introduction: "Webhooks for event notifications. Buckets can send their events only to these. Use the same on all nodes.",
+    keys: &[
+        key(
+            "name",
+            Required,
+            "\"photos\"",
+            "Name in the ARN for buckets, `arn:mews:webhook:::photos`: letters, digits, `-` and `_`. MinIO's form works, too: `arn:minio:sqs::photos:webhook`.",
+        ),
+        key(
+            "url",
+            Required,
+            "\"https://hooks.example.org/mews\"",
+            "Address for POST requests with an event each. The certificate of `https://` must be one that the system trusts. Redirects are not followed.",
+        ),
+        ConfigKey {
+            name: "token",
+            default: KeyDefault::Described("no `Authorization` header"),
+            example: "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
+            description: "Token for the header `Authorization: Bearer TOKEN`. A value with a space is the whole header, such as `\"Basic YTpi\"`.",
+            source: ExtraSource::File,
+        },
+    ],
+};
+
+/// `tls_bind_addr`, which three sections have.
+const TLS_ADDRESS: ConfigKey = key(
+    "tls_bind_addr",
+    Described("no TLS"),
+    "\"[::]:443\"",
+    "Listen address for HTTPS: IP:PORT. It needs the section `[tls]`.",
+);
+
+pub(super) const SECTIONS: [&Section; 7] =
+    [&TOP_LEVEL, &S3_API, &S3_WEB, &ADMIN, &TLS, &ACME, &WEBHOOK];
+
+/// Keys of Garage's configuration files, with advice for each.
+const GARAGE_KEYS: [(&str, &str); 11] = [
+    ("replication_mode", "use replication_factor = N"),
+    ("db_engine", "remove it; the database engine is fixed"),
+    ("lmdb_map_size", "remove it; LMDB is not supported"),
+    ("fjall_block_cache_size", "remove it; Fjall is not supported"),
+    ("sled_cache_capacity", "remove it; sled is not supported"),
+    ("k2v_api", "remove it; K2V is not supported"),
+    ("consul_discovery", "use bootstrap_peers"),
+    ("kubernetes_discovery", "use bootstrap_peers"),
+    ("kubernetes_namespace", "use bootstrap_peers"),
+    (
+        "add_host_to_metrics",
+        "remove it; metrics have no label for the host, which clients can choose freely",
+    ),
+    ("block_ram_buffer_max", "remove it; the memory for blocks follows from the machine"),
+];
+
+/// The error for a key that does not belong to `section`.
+pub(super) fn describe_unknown_key(section: &Section, key: &str) -> String {
+    if let Some((_, instead)) = GARAGE_KEYS.iter().find(|(foreign, _)| *foreign == key) {
+        return format!("unsupported key {}: {instead}", qualify_key(section, key));
+    }
+    let elsewhere = SECTIONS.iter().find(|other| other.has(key));
+    let hint = match elsewhere {
+        Some(other) if other.name.is_empty() => {
+            format!("move {key} to the top of the file, before the first [table]")
+        }
+        Some(other) => format!("move {key} to the section [{}]", other.name),
+        None => {
+            let names: Vec<String> = section.names().collect();
+            let nearest = spelling::find_nearest(names.iter().map(String::as_str), key);
+            format!("did you mean {}?", nearest.expect("every section has keys"))
+        }
+    };
+    format!("unknown key {}; {hint}", qualify_key(section, key))
+}
+
+/// The key's name in messages.
+pub(super) fn qualify_key(section: &Section, key: &str) -> String {
+    if section.name.is_empty() { key.to_owned() } else { format!("[{}] {key}", section.name) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_config_keys_get_a_suggestion() {
+        let says = |section, key, part: &str| {
+            let text = describe_unknown_key(section, key);
+            assert!(text.contains(part), "{text}");
+        };
+        says(&TOP_LEVEL, "rpc_secert", "did you mean rpc_secret?");
+        says(&TOP_LEVEL, "metadata_directory", "did you mean metadata_dir?");
+        says(&TOP_LEVEL, "s3_region", "move s3_region to the section [s3_api]");
+        says(&S3_API, "data_dir", "top of the file");
+        says(&S3_API, "region", "[s3_api] region; did you mean s3_region?");
+        says(&TOP_LEVEL, "db_engine", "engine is fixed");
+    }
+}

@@ -1,0 +1,285 @@
+//! Filters and formats log lines. The implementation of `log::Log` needs a clock and stderr, so it is in the shell.
+
+use std::fmt::Write as _;
+
+use log::{
+    LevelFilter, Record,
+    kv::{Error, Key, Value, VisitSource},
+};
+use mews_base::time::Timestamp;
+use mews_cluster::task;
+use mews_domain::request_log::REFUSED_LOG;
+use serde_json::{Map, json};
+use time::{OffsetDateTime, macros::format_description};
+
+/// Filter and format of log lines: `MEWS_LOG` and `MEWS_LOG_FORMAT`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogConfig {
+    /// The level without a matching rule.
+    level: LevelFilter,
+    /// Levels by the prefix of a target.
+    target_levels: Vec<(String, LevelFilter)>,
+    format: LogFormat,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LogFormat {
+    /// For people.
+    Text,
+    /// One JSON object per line.
+    Json,
+}
+
+impl LogConfig {
+    /// Parses `MEWS_LOG` and `MEWS_LOG_FORMAT`.
+    ///
+    /// `MEWS_LOG` is a level (`off`, `error`, `warn`, `info`, `debug`, `trace`) or several rules separated by commas.
+    /// The default is `info`. `warn,access=debug` sets `warn`, but `debug` for the target `access`, which logs every
+    /// request.
+    pub fn parse(rules: Option<&str>, form: Option<&str>) -> Result<Self, String> {
+        let mut logging = Self {
+            level: LevelFilter::Info,
+            target_levels: Vec::new(),
+            format: parse_format(form)?,
+        };
+        let rules = rules.unwrap_or_default();
+        for rule in rules.split(',').map(str::trim).filter(|rule| !rule.is_empty()) {
+            let (part, level) = rule.split_once('=').unwrap_or(("", rule));
+            let level = level.trim().parse().map_err(|_| {
+                format!(
+                    "MEWS_LOG={rules:?}: unknown level {:?}; use off, error, warn, info, debug or trace",
+                    level.trim()
+                )
+            })?;
+            match part.trim() {
+                "" => logging.level = level,
+                part => logging.target_levels.push((part.to_owned(), level)),
+            }
+        }
+        Ok(logging)
+    }
+
+    /// The highest level of all rules.
+    pub fn max_level(&self) -> LevelFilter {
+        self.target_levels.iter().map(|(_, level)| *level).fold(self.level, Ord::max)
+    }
+
+    /// Whether a line with this target and level is logged.
+    pub fn is_enabled(&self, target: &str, level: log::Level) -> bool {
+        let target = strip_crate_name(target);
+        let of = |part: &str| {
+            let rest = target.strip_prefix(part);
+            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+        };
+        let rule = self
+            .target_levels
+            .iter()
+            .filter(|(part, _)| of(part))
+            .max_by_key(|(part, _)| part.len());
+        level <= rule.map_or(self.level, |(_, level)| *level)
+    }
+
+    /// Formats a line without its line end: UTC time, level, target, message and fields. Lines of a request contain its
+    /// ID. A message of several lines becomes one line, so that clients cannot forge log lines.
+    /// `suppressed` is the number of similar lines that were suppressed before it.
+    pub fn format_line(&self, at: Timestamp, record: &Record<'_>, suppressed: u64) -> String {
+        let mut fields = LogFields::default();
+        if record.key_values().visit(&mut fields).is_err() {
+            // The fields read before the error are still useful.
+            fields.0.insert("incomplete".to_owned(), json!(true));
+        }
+        if record.target() == REFUSED_LOG {
+            // The message already contains the kind.
+            fields.0.remove("kind");
+        }
+        if suppressed > 0 {
+            fields.0.insert("more_like_it".to_owned(), json!(suppressed));
+        }
+        if let Some(request) = task::current_request() {
+            fields.0.insert("request".to_owned(), json!(request));
+        }
+        match self.format {
+            LogFormat::Text => format_text(at, record, &fields),
+            LogFormat::Json => format_json(at, record, fields),
+        }
+    }
+}
+
+fn parse_format(name: Option<&str>) -> Result<LogFormat, String> {
+    match name {
+        None | Some("" | "text") => Ok(LogFormat::Text),
+        Some("json") => Ok(LogFormat::Json),
+        Some(other) => Err(format!("MEWS_LOG_FORMAT={other:?}: unknown format; use text or json")),
+    }
+}
+
+/// The fields of a line, by name.
+#[derive(Default)]
+struct LogFields(Map<String, serde_json::Value>);
+
+impl<'kvs> VisitSource<'kvs> for LogFields {
+    fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), Error> {
+        let json = match (value.to_u64(), value.to_i64(), value.to_f64(), value.to_bool()) {
+            (Some(number), ..) => json!(number),
+            (None, Some(number), ..) => json!(number),
+            (None, None, Some(number), _) => json!(number),
+            (None, None, None, Some(flag)) => json!(flag),
+            (None, None, None, None) => json!(value.to_string()),
+        };
+        self.0.insert(key.to_string(), json);
+        Ok(())
+    }
+}
+
+/// The target that users see and filter by, such as `job::sync`. It does not depend on the crate of a service.
+fn strip_crate_name(target: &str) -> &str {
+    let Some(path) = target.strip_prefix("mews_") else { return target };
+    match path.split_once("::").unwrap_or((path, "")) {
+        ("core", module) if !module.is_empty() => module,
+        ("s3", module) if module.starts_with("web::") => module,
+        ("admin" | "daemon" | "domain" | "job" | "s3", _) => path,
+        _ => target,
+    }
+}
+
+fn format_time(at: Timestamp) -> String {
+    let format =
+        format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let nanos = i128::from(at.0) * 1_000_000;
+    OffsetDateTime::from_unix_timestamp_nanos(nanos)
+        .ok()
+        .and_then(|when| when.format(format).ok())
+        // After the year 9999, the number itself is still right.
+        .unwrap_or_else(|| at.0.to_string())
+}
+
+fn format_text(at: Timestamp, record: &Record<'_>, fields: &LogFields) -> String {
+    let (when, level, target) =
+        (format_time(at), record.level(), strip_crate_name(record.target()));
+    let mut line = format!("{when} {level:<5} {target}: {}", record.args());
+    for (name, value) in &fields.0 {
+        let plain = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        write!(line, " {name}={plain}").expect("text grows");
+    }
+    if line.contains(char::is_control) {
+        line = line.chars().flat_map(escape_control).collect();
+    }
+    line
+}
+
+fn format_json(at: Timestamp, record: &Record<'_>, fields: LogFields) -> String {
+    let mut object = fields.0;
+    let names = [
+        ("time", format_time(at)),
+        ("level", record.level().to_string()),
+        ("target", strip_crate_name(record.target()).to_owned()),
+        ("message", record.args().to_string()),
+    ];
+    for (name, value) in names {
+        object.insert(name.to_owned(), json!(value));
+    }
+    serde_json::Value::Object(object).to_string()
+}
+
+fn escape_control(c: char) -> Vec<char> {
+    if c.is_control() { c.escape_default().collect() } else { vec![c] }
+}
+
+#[cfg(test)]
+mod tests {
+    use log::Level;
+
+    use super::*;
+
+    fn parse_config(rules: &str, form: &str) -> LogConfig {
+        LogConfig::parse(Some(rules), Some(form)).expect("it makes sense")
+    }
+
+    #[test]
+    fn levels_are_read_from_the_environment() {
+        let level = |rules| LogConfig::parse(rules, None).map(|logging| logging.level);
+        assert_eq!(level(None), Ok(LevelFilter::Info));
+        assert_eq!(level(Some("")), Ok(LevelFilter::Info));
+        assert_eq!(level(Some("debug")), Ok(LevelFilter::Debug));
+        assert!(level(Some("loud")).is_err_and(|text| text.contains("off, error, warn")));
+        assert!(level(Some("info,access=loud")).is_err_and(|text| text.contains("\"loud\"")));
+        let form = LogConfig::parse(None, Some("xml"));
+        assert!(form.is_err_and(|text| text.contains("use text or json")));
+    }
+
+    #[test]
+    fn log_targets_can_have_their_own_level() {
+        let logging = parse_config("warn, access=debug,s3=error,s3::copy=trace", "");
+        assert_eq!(logging.max_level(), LevelFilter::Trace);
+        assert!(
+            logging.is_enabled("access", Level::Debug)
+                && !logging.is_enabled("access", Level::Trace)
+        );
+        assert!(
+            logging.is_enabled("node", Level::Warn) && !logging.is_enabled("node", Level::Info)
+        );
+        assert!(!logging.is_enabled("mews_s3::serve", Level::Warn));
+        assert!(logging.is_enabled("mews_s3::copy::part", Level::Trace));
+        assert!(
+            logging.is_enabled("accessories", Level::Warn)
+                && !logging.is_enabled("accessories", Level::Info)
+        );
+    }
+
+    #[test]
+    fn log_targets_of_services_have_no_crate_name() {
+        let targets = ["mews_job", "mews_s3::web::serve", "mews_core::service", "mews_host::db"];
+        assert_eq!(
+            targets.map(strip_crate_name),
+            ["job", "web::serve", "service", "mews_host::db"]
+        );
+    }
+
+    #[test]
+    fn log_line_has_time_level_and_target() {
+        let at = Timestamp(1_795_357_083_042);
+        let args = format_args!("disk {} is slow", 2);
+        let record =
+            Record::builder().level(Level::Warn).target("mews_core::block").args(args).build();
+        let text = parse_config("", "").format_line(at, &record, 0);
+        assert_eq!(text, "2026-11-22T14:18:03.042Z WARN  block: disk 2 is slow");
+    }
+
+    #[test]
+    fn a_message_cannot_forge_a_second_line() {
+        let args = format_args!("GET /a\n1970 ERROR x");
+        let record = Record::builder().level(Level::Info).target("s3").args(args).build();
+        let text = parse_config("", "").format_line(Timestamp(0), &record, 0);
+        assert_eq!(text, "1970-01-01T00:00:00.000Z INFO  s3: GET /a\\n1970 ERROR x");
+        let json = parse_config("", "json").format_line(Timestamp(0), &record, 0);
+        let object: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
+        assert_eq!(object["message"], "GET /a\n1970 ERROR x");
+        assert!(!json.contains('\n'), "{json}");
+    }
+
+    #[test]
+    fn structured_fields_appear_in_text_and_json_logs() {
+        let fields: &[(&str, Value<'_>)] = &[
+            ("operation", Value::from("GetObject")),
+            ("status", Value::from(200_u16)),
+            ("millis", Value::from(1.5)),
+        ];
+        let args = format_args!("GET /b/k");
+        let record = Record::builder()
+            .level(Level::Debug)
+            .target("access")
+            .key_values(&fields)
+            .args(args)
+            .build();
+        let text = parse_config("", "").format_line(Timestamp(0), &record, 0);
+        let end = "access: GET /b/k millis=1.5 operation=GetObject status=200";
+        assert!(text.ends_with(end), "{text}");
+        let json = parse_config("", "json").format_line(Timestamp(0), &record, 0);
+        let object: serde_json::Value = serde_json::from_str(&json).expect("it is JSON");
+        let expected = json!({
+            "time": "1970-01-01T00:00:00.000Z", "level": "DEBUG", "target": "access",
+            "message": "GET /b/k", "operation": "GetObject", "status": 200, "millis": 1.5,
+        });
+        assert_eq!(object, expected);
+    }
+}

@@ -1,0 +1,520 @@
+//! Prepares a store for `quickstart`: a bucket, an access key and its permissions.
+//!
+//! Every start ensures the bucket and the key given by name. Defaults are only created at the first start, so that a
+//! start never restores what a user has deleted.
+
+use std::sync::{Arc, OnceLock};
+
+use mews_base::seed::Seed;
+use mews_cluster::{
+    effect::PeerError,
+    quorum,
+    rpc::Origin,
+    task::{Cx, Task},
+    view::{Config, View, WebConfig},
+};
+use mews_domain::{
+    bucket::create::{self, CreateOutcome, NewOwner, NewSettings},
+    key::{self, KeySettings},
+    pager::{Pager, ScanSource},
+};
+use mews_store::{
+    StoreError, Table,
+    table::{
+        self,
+        access::{AccessKeyRow, BucketRow, Permissions},
+    },
+};
+
+use crate::{identity::KeyPair, startup::StartupError};
+
+/// The name of quickstart's access key, by which later starts find it.
+pub const KEY_NAME: &str = "quickstart";
+/// The default bucket of a first start.
+pub const DEFAULT_BUCKET: &str = "default";
+
+/// Makes a bucket available at `BUCKET.localhost`. Browsers and resolvers map all names below it to this machine (RFC
+/// 6761, section 6.3).
+pub const ROOT_DOMAIN: &str = "localhost";
+
+/// Makes a bucket's website available at `BUCKET.web.localhost`.
+pub const WEB_ROOT_DOMAIN: &str = "web.localhost";
+
+/// The default configuration of quickstart.
+pub fn default_config() -> Config {
+    let web = WebConfig { root_domain: Some(WEB_ROOT_DOMAIN.to_owned()), ..WebConfig::default() };
+    Config { root_domain: Some(ROOT_DOMAIN.to_owned()), web, ..Config::default() }
+}
+
+/// A bucket that is created if it is missing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WantedBucket {
+    pub name: String,
+    /// Whether everybody may read its objects. An existing bucket keeps its setting.
+    pub public: bool,
+}
+
+impl From<&str> for WantedBucket {
+    fn from(name: &str) -> Self {
+        Self { name: name.to_owned(), public: false }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct QuickstartOptions {
+    /// `--bucket`.
+    pub buckets: Vec<WantedBucket>,
+    /// `--access-key` and `--secret-key`.
+    pub key: Option<KeyPair>,
+    /// A random key, for a first start without `--access-key`.
+    pub random_key: KeyPair,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuickstartOutcome {
+    /// `None` if a user has deleted it.
+    pub key: Option<KeyPair>,
+    /// A bucket that the key may use.
+    pub bucket: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QuickstartError {
+    Peer(PeerError),
+    /// `--access-key` names a key with another secret.
+    OtherSecret(String),
+    /// `--access-key` names a deleted key. Deleted IDs are never reused.
+    KeyDeleted(String),
+    /// Another client changed the same rows meanwhile.
+    Raced,
+}
+
+impl std::fmt::Display for QuickstartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Peer(error) => error.fmt(f),
+            Self::OtherSecret(id) => write!(
+                f,
+                "the access key {id} exists with another secret. Use that secret, another --access-key, or omit both options"
+            ),
+            Self::KeyDeleted(id) => write!(
+                f,
+                "the access key {id} was deleted, and its ID cannot be reused. Use another --access-key"
+            ),
+            Self::Raced => write!(f, "buckets or keys changed during the start; start again"),
+        }
+    }
+}
+
+impl std::error::Error for QuickstartError {}
+
+impl From<PeerError> for QuickstartError {
+    fn from(error: PeerError) -> Self {
+        Self::Peer(error)
+    }
+}
+
+impl From<StoreError> for QuickstartError {
+    fn from(error: StoreError) -> Self {
+        Self::Peer(PeerError::Store(error))
+    }
+}
+
+/// Decides whether the start fails. A node of a larger cluster starts anyway if other nodes do not answer, because they
+/// may start later.
+pub fn check_result(
+    view: &View,
+    result: Result<QuickstartOutcome, QuickstartError>,
+) -> Result<Option<QuickstartOutcome>, StartupError> {
+    match result {
+        Ok(prepared) => Ok(Some(prepared)),
+        Err(QuickstartError::Peer(error)) if view.ring.members() != [view.node] => {
+            log::warn!("cannot check the key and bucket of quickstart: {error}");
+            Ok(None)
+        }
+        Err(error) => Err(StartupError::explained(error)),
+    }
+}
+
+/// Contains the result once the task is done.
+pub type QuickstartSlot = Arc<OnceLock<Result<QuickstartOutcome, QuickstartError>>>;
+
+/// Runs [`prepare_store`] as a task.
+pub fn create_task(
+    view: Arc<View>,
+    seed: Seed,
+    options: QuickstartOptions,
+) -> (Task, QuickstartSlot) {
+    let slot = QuickstartSlot::default();
+    let result = Arc::clone(&slot);
+    let origin = Origin::from_ring(&view.ring);
+    let task = Task::new("quickstart", seed, |cx| async move {
+        let prepared = prepare_store(cx, &view, options).await;
+        slot.set(prepared).expect("the flow ends once");
+    });
+    (task.with_origin(origin), result)
+}
+
+/// Ensures that the key and the bucket exist. A new bucket and its key are created in one commit, so a crash leaves
+/// both or neither.
+pub async fn prepare_store(
+    cx: Cx,
+    view: &View,
+    options: QuickstartOptions,
+) -> Result<QuickstartOutcome, QuickstartError> {
+    let (key, found) = match find_key(cx, view, &options).await? {
+        FoundKey::Deleted => {
+            let bucket = options.buckets.into_iter().next().map(|bucket| bucket.name);
+            return Ok(QuickstartOutcome { key: None, bucket });
+        }
+        FoundKey::Live(key, row) => (key, Some(*row)),
+        FoundKey::None => (options.key.unwrap_or(options.random_key), None),
+    };
+    let first = found.is_none();
+    let mut row = found.unwrap_or_else(|| {
+        let name = Some(KEY_NAME.to_owned());
+        let settings = KeySettings { name, create_bucket: Some(true), expiration: None };
+        settings.to_row(key.secret.clone(), cx.now().wall)
+    });
+    let mut buckets = options.buckets;
+    if buckets.is_empty() && first {
+        buckets.push(DEFAULT_BUCKET.into());
+    }
+    for bucket in &buckets {
+        ensure_bucket(cx, view, &key, &mut row, bucket).await?;
+    }
+    let bucket = match buckets.into_iter().next() {
+        Some(bucket) => Some(bucket.name),
+        None => find_bucket_to_show(cx, view, &row).await?,
+    };
+    Ok(QuickstartOutcome { key: Some(key), bucket })
+}
+
+/// Creates a bucket, or gives the key access to an existing one.
+async fn ensure_bucket(
+    cx: Cx,
+    view: &View,
+    key: &KeyPair,
+    row: &mut AccessKeyRow,
+    WantedBucket { name, public }: &WantedBucket,
+) -> Result<(), QuickstartError> {
+    let existing = create::read_alias(cx, view, name).await?.and_then(|alias| alias.value);
+    let created = match existing {
+        Some(bucket) => CreateOutcome::NameTaken(Some(bucket)),
+        None => {
+            let (id, permissions) = (key.id.as_str(), Permissions::ALL);
+            let owner = NewOwner { id, key: row, permissions, alias: None };
+            let settings = NewSettings { public: *public, ..NewSettings::default() };
+            let bucket = create::NewBucket { name: Some(name), owner: Some(owner), settings };
+            create::create_bucket(cx, view, bucket).await?
+        }
+    };
+    match created {
+        CreateOutcome::New(_) => {}
+        CreateOutcome::NameTaken(None) => return Err(QuickstartError::Raced),
+        CreateOutcome::NameTaken(Some(bucket)) => {
+            // Keep an existing entry, even a revoked one: an operator has set it.
+            if !row.buckets.contains_key(&bucket) {
+                row.buckets.entry(bucket).or_default().set(Permissions::ALL, cx.now().wall);
+                key::write_row(cx, view, &key.id, row, Vec::new()).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+enum FoundKey {
+    None,
+    Deleted,
+    Live(KeyPair, Box<AccessKeyRow>),
+}
+
+/// Finds the requested key, or the one of an earlier quickstart. A node that has lost its database asks the others
+/// before it treats a key as missing.
+async fn find_key(
+    cx: Cx,
+    view: &View,
+    options: &QuickstartOptions,
+) -> Result<FoundKey, QuickstartError> {
+    let Some(key) = &options.key else {
+        return find_quickstart_key(cx, view).await;
+    };
+    let keys = vec![(Table::AccessKey, key.id.clone().into_bytes())];
+    let mut stored = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
+    if stored.is_none() {
+        stored = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
+    }
+    let Some(bytes) = stored else { return Ok(FoundKey::None) };
+    let row: AccessKeyRow = table::decode(Table::AccessKey, &bytes)?;
+    if row.deleted {
+        Err(QuickstartError::KeyDeleted(key.id.clone()))
+    } else if row.secret != key.secret {
+        Err(QuickstartError::OtherSecret(key.id.clone()))
+    } else {
+        Ok(FoundKey::Live(key.clone(), Box::new(row)))
+    }
+}
+
+/// Rows per read.
+const PAGE_ROWS: usize = 256;
+
+async fn find_quickstart_key(cx: Cx, view: &View) -> Result<FoundKey, QuickstartError> {
+    let found = scan_for_key(cx, view, false).await?;
+    if matches!(found, FoundKey::None) && !quorum::has_single_full_copy(view) {
+        return scan_for_key(cx, view, true).await;
+    }
+    Ok(found)
+}
+
+/// Searches the keys in this node's copy or, if `confirmed`, those of a majority.
+async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, QuickstartError> {
+    let mut found = FoundKey::None;
+    let source = if confirmed { ScanSource::Majority } else { ScanSource::Node(view.node) };
+    let mut pager =
+        Pager::new(cx, view, source, Table::AccessKey, table::key::ALL).limit(PAGE_ROWS);
+    while let Some(rows) = pager.next_page().await? {
+        for (id, bytes) in &rows {
+            let row: AccessKeyRow = table::decode(Table::AccessKey, bytes)?;
+            if row.name.value != KEY_NAME {
+                continue;
+            }
+            if !row.deleted {
+                let id = String::from_utf8_lossy(id).into_owned();
+                return Ok(FoundKey::Live(
+                    KeyPair { id, secret: row.secret.clone() },
+                    Box::new(row),
+                ));
+            }
+            found = FoundKey::Deleted;
+        }
+    }
+    Ok(found)
+}
+
+/// The bucket to print with the key: [`DEFAULT_BUCKET`] if the key may use it, otherwise the first by name.
+async fn find_bucket_to_show(
+    cx: Cx,
+    view: &View,
+    row: &AccessKeyRow,
+) -> Result<Option<String>, QuickstartError> {
+    let usable = row.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
+    let keys = usable.take(PAGE_ROWS).map(|(id, _)| (Table::Bucket, id.0.to_vec())).collect();
+    let mut names = Vec::new();
+    for bytes in quorum::get_local(cx, view, keys).await?.into_iter().flatten() {
+        let bucket: BucketRow = table::decode(Table::Bucket, &bytes)?;
+        if !bucket.deleted {
+            names.extend(bucket.global_aliases().map(str::to_owned));
+        }
+    }
+    names.sort_by_key(|name| (name != DEFAULT_BUCKET, name.clone()));
+    Ok(names.into_iter().next())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mews_base::{
+        id::NodeId,
+        time::{Instant, Now, Stamp, Timestamp},
+    };
+    use mews_cluster::effect::{Completion, Effect, PeerEffect};
+    use mews_core::testing::cluster::{Cluster, Delivery};
+    use mews_store::{
+        Batch, Op, Outcome, Snapshot,
+        apply::{self, DeletionDelays},
+        map::MapStore,
+        read,
+        table::access::{AliasRow, Lww},
+    };
+
+    use super::*;
+
+    /// A database that persists between starts, and a clock.
+    #[derive(Default)]
+    struct RestartableStore {
+        store: MapStore,
+        starts: u64,
+        commits: usize,
+    }
+
+    impl RestartableStore {
+        fn start(
+            &mut self,
+            bucket: Option<&str>,
+            key: Option<(&str, &str)>,
+        ) -> Result<QuickstartOutcome, QuickstartError> {
+            self.starts += 1;
+            let pair =
+                |id: &str, secret: &str| KeyPair { id: id.to_owned(), secret: secret.to_owned() };
+            let options = QuickstartOptions {
+                buckets: bucket.map(WantedBucket::from).into_iter().collect(),
+                key: key.map(|(id, secret)| pair(id, secret)),
+                random_key: pair(&format!("GK{}", self.starts), "fresh"),
+            };
+            let view = View::single(NodeId::default(), self.starts, Config::default());
+            let seed = Seed::new([u8::try_from(self.starts).expect("few"); 32]);
+            let (mut task, slot) = create_task(Arc::new(view), seed, options);
+            let now = Now { mono: Instant(self.starts), wall: Timestamp(self.starts * 1000) };
+            task.start(now);
+            while let Some((id, effect)) = task.poll_effect() {
+                task.handle_event(now, id, self.perform(effect));
+            }
+            slot.get().expect("the task is done").clone()
+        }
+
+        fn perform(&mut self, effect: Effect) -> Completion {
+            #[allow(clippy::wildcard_enum_match_arm)]
+            match effect {
+                Effect::At(_, PeerEffect::Read(read)) => Completion::Read(
+                    read::answer_read(&read, &self.store).map_err(PeerError::Store),
+                ),
+                Effect::At(_, PeerEffect::Commit(batch)) => {
+                    self.commits += 1;
+                    Completion::Committed(self.apply(&batch).map_err(PeerError::Store))
+                }
+                other => panic!("quickstart wants {other:?}"),
+            }
+        }
+
+        fn apply(&mut self, batch: &Batch) -> Result<Outcome, StoreError> {
+            let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
+            apply::apply_batch(batch, &mut self.store, &delays)
+        }
+
+        /// Changes the only row of a table.
+        fn change<R: serde::Serialize + serde::de::DeserializeOwned>(
+            &mut self,
+            table: Table,
+            change: impl FnOnce(&mut R, Stamp),
+        ) {
+            let (key, value) = self.store.rows(table).next().expect("a row");
+            let (key, mut row) = (key.to_vec(), table::decode(table, value).expect("sound"));
+            change(&mut row, Stamp::from_wall(Timestamp(self.starts * 1000 + 500)));
+            let value = table::encode(&row);
+            let merge = Op::Merge { table, key, value, inline: None };
+            self.apply(&Batch::new(Timestamp(self.starts * 1000 + 500), vec![merge]))
+                .expect("applied");
+        }
+
+        fn key(&self, id: &str) -> AccessKeyRow {
+            let mut rows = self.store.rows(Table::AccessKey);
+            let (_, value) = rows.find(|(key, _)| *key == id.as_bytes()).expect("the key");
+            table::decode(Table::AccessKey, value).expect("sound")
+        }
+    }
+
+    fn key_and_bucket(prepared: &QuickstartOutcome) -> (Option<&str>, Option<&str>) {
+        (prepared.key.as_ref().map(|key| key.id.as_str()), prepared.bucket.as_deref())
+    }
+
+    #[test]
+    fn quickstart_creates_bucket_and_key_only_once() {
+        let mut world = RestartableStore::default();
+        let first = world.start(None, None).expect("prepared");
+        assert_eq!(key_and_bucket(&first), (Some("GK1"), Some("default")));
+        let row = world.key("GK1");
+        assert!(row.create_bucket.value);
+        assert_eq!(
+            row.buckets.values().map(|granted| granted.value).collect::<Vec<_>>(),
+            [Permissions::ALL]
+        );
+        assert_eq!(world.commits, 1, "all of it or nothing");
+        assert_eq!(world.start(None, None), Ok(first.clone()));
+        assert_eq!(world.start(None, None), Ok(first));
+        assert_eq!(world.commits, 1);
+    }
+
+    #[test]
+    fn named_bucket_and_key_are_ensured_at_every_start() {
+        let mut world = RestartableStore::default();
+        let ask =
+            |world: &mut RestartableStore| world.start(Some("photos"), Some(("me", "my-secret")));
+        let first = ask(&mut world).expect("prepared");
+        assert_eq!(key_and_bucket(&first), (Some("me"), Some("photos")));
+        assert_eq!(ask(&mut world), Ok(first));
+        assert_eq!(world.commits, 1);
+        world.start(Some("films"), Some(("me", "my-secret"))).expect("prepared");
+        assert_eq!(world.key("me").buckets.len(), 2);
+    }
+
+    #[test]
+    fn deleted_bucket_is_recreated_only_if_named() {
+        let mut world = RestartableStore::default();
+        world.start(None, None).expect("prepared");
+        world.change(Table::Alias, |row: &mut AliasRow, at| {
+            row.bucket = Lww { at, value: None };
+        });
+        world.change(Table::Bucket, |row: &mut BucketRow, _| row.deleted = true);
+        let again = world.start(None, None).expect("prepared");
+        assert_eq!(key_and_bucket(&again), (Some("GK1"), None));
+        assert_eq!(world.commits, 1);
+        let asked = world.start(Some("default"), None).expect("prepared");
+        assert_eq!(key_and_bucket(&asked), (Some("GK1"), Some("default")));
+        assert_eq!(world.commits, 2);
+    }
+
+    #[test]
+    fn quickstart_does_not_restore_revoked_permissions() {
+        let mut world = RestartableStore::default();
+        world.start(Some("photos"), None).expect("prepared");
+        world.change(Table::AccessKey, |row: &mut AccessKeyRow, at| {
+            row.buckets
+                .values_mut()
+                .for_each(|granted| *granted = Lww { at, value: Permissions::default() });
+        });
+        world.start(Some("photos"), None).expect("prepared");
+        let granted: Vec<_> =
+            world.key("GK1").buckets.values().map(|granted| granted.value).collect();
+        assert_eq!(granted, [Permissions::default()]);
+    }
+
+    #[test]
+    fn quickstart_never_recreates_a_deleted_key() {
+        let mut world = RestartableStore::default();
+        world.start(None, Some(("me", "my-secret"))).expect("prepared");
+        world.change(Table::AccessKey, |row: &mut AccessKeyRow, _| row.deleted = true);
+        assert_eq!(key_and_bucket(&world.start(None, None).expect("prepared")).0, None);
+        let refused = world.start(None, Some(("me", "my-secret")));
+        assert_eq!(refused, Err(QuickstartError::KeyDeleted("me".to_owned())));
+    }
+
+    #[test]
+    fn existing_key_with_another_secret_is_refused() {
+        let mut world = RestartableStore::default();
+        world.start(None, Some(("me", "my-secret"))).expect("prepared");
+        let refused = world.start(None, Some(("me", "not-my-secret")));
+        assert_eq!(refused, Err(QuickstartError::OtherSecret("me".to_owned())));
+        assert_eq!(world.commits, 1);
+    }
+    /// A restart with an empty database, in a cluster that has the bucket. If the node created the bucket again, its
+    /// later commit would win everywhere.
+    #[test]
+    fn a_bucket_of_the_cluster_is_never_replaced() {
+        let mut cluster = Cluster::replicated(3);
+        let alias = |cluster: &Cluster, at: usize| {
+            cluster.hosts[at].store.get(Table::Alias, b"bucket").expect("a map")
+        };
+        let before = alias(&cluster, 0);
+        assert!(before.is_some());
+        cluster.hosts[2].store = MapStore::default();
+        let start = |cluster: &mut Cluster| {
+            let options = QuickstartOptions {
+                buckets: vec!["bucket".into()],
+                key: None,
+                random_key: KeyPair { id: "GK1".to_owned(), secret: "fresh".to_owned() },
+            };
+            cluster.run_flow(2, |cx, view| async move { prepare_store(cx, &view, options).await })
+        };
+        cluster.elapse(Duration::from_secs(60));
+        cluster.set_down(&[0, 1]);
+        assert!(start(&mut cluster).is_err(), "nobody can say whether the bucket exists");
+        assert_eq!(alias(&cluster, 2), None);
+        cluster.set_network(|_| Delivery::Answered);
+        let prepared = start(&mut cluster).expect("prepared");
+        assert_eq!(key_and_bucket(&prepared), (Some("GK1"), Some("bucket")));
+        for at in 0..2 {
+            assert_eq!(alias(&cluster, at), before, "node {at}");
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! The setup of a daemon, from quickstart's arguments or from a configuration file.
+
+use core::net::SocketAddr;
+
+use mews_cluster::{
+    node::{ADMIN_CONNECTIONS_MAX, Api, Contact, REQUESTS_MAX},
+    view::Config,
+};
+use mews_store::block::files::{DataDir, DataFsync};
+
+use crate::{
+    args::Quickstart,
+    bounds::{CONNECTIONS_MIN, ResourceLimits},
+    identity::KeyPair,
+    plan,
+    quickstart::{self, WantedBucket},
+    startup::StartupError,
+    webhook::Webhook,
+};
+
+/// Everything that a start needs, validated.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// Quickstart's directory, which also contains its credentials. `None` with a configuration file, which names each
+    /// directory.
+    pub quickstart_dir: Option<String>,
+    /// The directory of the database, the keys and the node's state files.
+    pub metadata_dir: String,
+    pub data_dirs: Vec<DataDir>,
+    /// Whether to use data directories of other nodes, or without their database.
+    pub adopt_data: bool,
+    /// The directory of snapshots. The default is [`plan::SNAPSHOTS_DIR`] in `meta`.
+    pub snapshots_dir: Option<String>,
+    pub data_fsync: DataFsync,
+    pub s3: Option<Listen>,
+    pub web: Option<Listen>,
+    /// For other nodes.
+    pub rpc: Listen,
+    pub admin: Option<Listen>,
+    pub tls: Option<Tls>,
+    /// The address at which other nodes reach this one, `HOST:PORT`, if it differs from that of the socket.
+    pub rpc_public: Option<String>,
+    /// The first nodes to contact.
+    pub bootstrap: Vec<Contact>,
+    /// The secret shared by all nodes of the cluster. The default is in the file [`plan::RPC_SECRET`], created at the
+    /// first start.
+    pub rpc_secret: Option<[u8; 32]>,
+    /// The unrestricted token of the Admin API. The default is in the file [`plan::ADMIN_TOKEN`], if `home` is set.
+    pub admin_token: Option<String>,
+    /// The token that can only read metrics.
+    pub metrics_token: Option<String>,
+    /// Whether metrics require a token even without [`Self::metrics_token`].
+    pub metrics_require_token: bool,
+    /// The webhooks for events.
+    pub webhooks: Vec<Webhook>,
+    /// The configuration of requests and background work.
+    pub config: Config,
+    pub quickstart: Option<QuickstartResources>,
+}
+
+/// TLS of the APIs, beside or instead of plain HTTP.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Tls {
+    pub certificate: Certificate,
+    pub listen: Vec<(Api, Listen)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Certificate {
+    /// PEM files. They are read again when they change.
+    Files { certificate: String, key: String },
+    /// Created at the first start, in [`plan::TLS_CERTIFICATE`].
+    SelfSigned,
+    /// Signed by [`Config::acme`], for each domain.
+    Acme,
+}
+
+impl Setup {
+    /// The enabled APIs and their addresses for plain HTTP.
+    pub fn apis(&self) -> impl Iterator<Item = (Api, Listen)> + use<> {
+        let all = [(Api::S3, self.s3), (Api::Web, self.web), (Api::Admin, self.admin)];
+        all.into_iter().filter_map(|(api, listen)| Some((api, listen?)))
+    }
+
+    /// The enabled APIs and their addresses for TLS.
+    pub fn tls_apis(&self) -> impl Iterator<Item = (Api, Listen)> + '_ {
+        self.tls.iter().flat_map(|tls| tls.listen.iter().copied())
+    }
+
+    /// Whether the API is enabled, with or without TLS.
+    pub fn has_api(&self, api: Api) -> bool {
+        self.apis().chain(self.tls_apis()).any(|(each, _)| each == api)
+    }
+
+    /// The maximum number of client connections of each port of an API. Further ones get a 503.
+    pub fn max_connections(&self, api: Api, bounds: &ResourceLimits) -> usize {
+        // Anybody can visit websites. However many visitors there are, and however slowly they read, most connections
+        // and requests in flight are reserved for clients with keys. A connection has at most one request in flight.
+        let visitors = (bounds.connections / 4).min(REQUESTS_MAX / 4);
+        let all = match api {
+            Api::S3 if !self.has_api(Api::Web) => bounds.connections,
+            Api::S3 => CONNECTIONS_MIN.max(bounds.connections - visitors),
+            Api::Web => visitors,
+            Api::Admin => return ADMIN_CONNECTIONS_MAX,
+        };
+        // Plain HTTP and TLS have a port each.
+        let ports = self.apis().chain(self.tls_apis()).filter(|(each, _)| *each == api).count();
+        all / ports.max(1)
+    }
+}
+
+/// The maximum number of an API's connections that are unproven. The others are reserved for clients that were served
+/// before.
+pub fn max_unproven(connections: usize) -> usize {
+    connections.div_ceil(2)
+}
+
+/// Parses `IP:PORT`, `localhost:PORT`, or `:PORT` for all IPv4 interfaces.
+pub fn parse_listen_address(text: &str) -> Result<SocketAddr, String> {
+    let address = match text.split_once(':') {
+        Some(("", port)) => format!("0.0.0.0:{port}").parse(),
+        Some(("localhost", port)) => format!("127.0.0.1:{port}").parse(),
+        Some(_) | None => text.parse(),
+    };
+    address.map_err(|_| "expected IP:PORT, localhost:PORT or :PORT".to_owned())
+}
+
+/// A message for each option whose address equals that of an earlier one. Port 0 selects any free port, so it never
+/// conflicts.
+pub(super) fn list_address_conflicts(all: &[(&str, SocketAddr)]) -> impl Iterator<Item = String> {
+    all.iter().enumerate().filter_map(|(at, (option, address))| {
+        let (other, _) = all[..at].iter().find(|(_, each)| each == address && each.port() != 0)?;
+        Some(format!("{other} and {option} are both {address}"))
+    })
+}
+
+/// A listening address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Listen {
+    /// The option or configuration key of the address, for messages.
+    pub option: &'static str,
+    pub address: SocketAddr,
+    /// Whether the daemon starts without this listener if it fails, because no user has requested it.
+    pub is_optional: bool,
+}
+
+impl Listen {
+    /// Returns `None` if listening failed and the listener is optional. Fails if it is required.
+    pub fn skip_if_optional<T>(
+        self,
+        listener: Result<T, StartupError>,
+    ) -> Result<Option<T>, StartupError> {
+        match listener {
+            Ok(listener) => Ok(Some(listener)),
+            Err(error) if self.is_optional => {
+                log::warn!("{error} Continuing without it.");
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Quickstart's guarantees: a cluster of one node if there is none, a key and a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuickstartResources {
+    /// `--bucket`.
+    pub buckets: Vec<WantedBucket>,
+    /// `--access-key` and `--secret-key`.
+    pub key: Option<KeyPair>,
+}
+
+impl From<Quickstart> for Setup {
+    fn from(args: Quickstart) -> Self {
+        let dir = args.dir.trim_end_matches('/');
+        // If `dir` is "/", this is still an absolute path.
+        let within = |name: &str| format!("{dir}/{name}");
+        let listen = |option, address| Listen { option, address, is_optional: false };
+        // Few users who try the store need websites, and many already use that port.
+        let is_optional = args.web_addr.is_none();
+        let web = Listen { is_optional, ..listen("--web-addr", args.web_address()) };
+        let data = DataDir { path: within(plan::DATA_DIR), capacity: 1, read_only: false };
+        let buckets = args.buckets();
+        let key = args.access_key.zip(args.secret_key).map(|(id, secret)| KeyPair { id, secret });
+        Self {
+            metadata_dir: within(plan::META_DIR),
+            data_dirs: vec![data],
+            adopt_data: args.adopt_data,
+            snapshots_dir: None,
+            data_fsync: DataFsync::Batch,
+            s3: Some(listen("--s3-addr", args.s3_addr)),
+            web: Some(web),
+            rpc: listen("--rpc-addr", args.rpc_addr),
+            admin: Some(listen("--admin-addr", args.admin_addr)),
+            tls: None,
+            rpc_public: None,
+            bootstrap: Vec::new(),
+            rpc_secret: None,
+            admin_token: None,
+            metrics_token: None,
+            metrics_require_token: false,
+            webhooks: Vec::new(),
+            config: quickstart::default_config(),
+            quickstart: Some(QuickstartResources { buckets, key }),
+            quickstart_dir: Some(args.dir),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        args::{self, Invocation},
+        bounds::compute_limits,
+    };
+
+    fn parse_setup(line: &str) -> Setup {
+        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+        let Invocation::Quickstart(args) = args::parse("mewsd", &args, |_| None) else {
+            panic!("not understood")
+        };
+        Setup::from(args)
+    }
+
+    #[test]
+    fn websites_get_at_most_a_quarter_of_connections() {
+        let with = parse_setup("quickstart");
+        let without = Setup { web: None, ..with.clone() };
+        let of = |setup: &Setup, files| {
+            let bounds = compute_limits(files, 1 << 30, 4);
+            [Api::S3, Api::Web, Api::Admin].map(|api| setup.max_connections(api, &bounds))
+        };
+        assert_eq!(of(&with, 1 << 20), [7680, 512, 64]);
+        assert_eq!(of(&without, 1 << 20)[0], 8192);
+        assert_eq!(of(&with, 144), [16, 4, 64], "however few there are");
+    }
+
+    #[test]
+    fn only_the_default_web_listener_may_fail_to_bind() {
+        let taken = || Err::<(), _>(StartupError::System { reason: "taken".to_owned() });
+        let apis = |line| {
+            parse_setup(line).apis().map(|(api, at)| (api, at.skip_if_optional(taken()).is_ok()))
+        };
+        let asked: Vec<_> = apis("quickstart --web-addr 127.0.0.1:3902").collect();
+        assert_eq!(asked, [(Api::S3, false), (Api::Web, false), (Api::Admin, false)]);
+        let usual: Vec<_> = apis("quickstart").collect();
+        assert_eq!(usual, [(Api::S3, false), (Api::Web, true), (Api::Admin, false)]);
+    }
+}

@@ -1,0 +1,25 @@
+//! Operations and rules that all APIs share.
+
+#![forbid(unsafe_code)]
+// Tests that match one variant mean all others, including future ones.
+#![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
+
+pub mod bucket;
+pub mod certificate;
+pub mod cors;
+pub mod data;
+pub mod digest;
+mod error;
+pub mod index;
+pub mod key;
+pub mod lifecycle;
+pub mod limits;
+pub mod notification;
+pub mod object;
+pub mod pager;
+pub mod request_log;
+pub mod upload;
+pub mod version;
+pub mod website;
+
+pub use error::Error;

@@ -1,0 +1,33 @@
+//! Limits on names, texts and times, shared by all APIs.
+
+use std::time::Duration;
+
+/// The most bytes that a key may have.
+/// <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-keys.html>
+pub const KEY_MAX: usize = 1024;
+
+/// The most bytes in the name of an access key or an admin token.
+pub const NAME_MAX: usize = 1024;
+
+/// The most global aliases of a bucket, and the most local ones that it has for one access key.
+pub const ALIASES_MAX: usize = 100;
+
+/// The most prefixes of one bucket for which an access key has permissions.
+pub const GRANTED_PREFIXES_MAX: usize = 1000;
+
+/// The most buckets for which an access key has permissions or local aliases. Each of its requests reads them all.
+pub const BUCKETS_PER_KEY_MAX: usize = 10_000;
+
+/// The maximum lifetime of a presigned URL: seven days.
+pub const EXPIRES_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Whether XML 1.0 allows every character of `text`.
+pub fn is_xml_text(text: &str) -> bool {
+    // Without branches, many bytes are compared at a time: a listing has hundreds of kilobytes. 0xEF begins the encoding
+    // of U+FFFE and U+FFFF, among others.
+    let (control, rare) = text.bytes().fold((false, false), |(control, rare), byte| {
+        let is_blank = (byte == b'\t') | (byte == b'\n') | (byte == b'\r');
+        (control | ((byte < b' ') & !is_blank), rare | (byte == 0xEF))
+    });
+    !(control || (rare && text.contains(['\u{FFFE}', '\u{FFFF}'])))
+}

@@ -1,0 +1,177 @@
+//! Event notifications: which changes of objects a bucket reports, and to which webhook.
+
+use std::sync::Arc;
+
+use mews_base::id::VersionId;
+use mews_store::{
+    Op, Table,
+    table::{
+        self,
+        event::{EventRow, EventSource, NotificationRule},
+        key,
+        object::{Content, Meta, ObjectRow, VersionSlot},
+    },
+};
+
+use crate::data::{Target, Version};
+
+/// The events that are reported, by their names on AWS.
+pub const EVENT_NAMES: [&str; 8] = [
+    "s3:ObjectCreated:Put",
+    "s3:ObjectCreated:Post",
+    "s3:ObjectCreated:Copy",
+    "s3:ObjectCreated:CompleteMultipartUpload",
+    "s3:ObjectRemoved:Delete",
+    "s3:ObjectRemoved:DeleteMarkerCreated",
+    "s3:LifecycleExpiration:Delete",
+    "s3:LifecycleExpiration:DeleteMarkerCreated",
+];
+
+/// The event by which a webhook is tested, without the leading `s3:`.
+pub const TEST_EVENT: &str = "TestEvent";
+
+/// The webhook that an ARN names: `arn:mews:webhook:::NAME`, MinIO's `arn:minio:sqs:REGION:NAME:webhook`, or any ARN of
+/// AWS that ends with the name, because some tools accept nothing else.
+pub fn webhook_name(arn: &str) -> Option<&str> {
+    let parts: Vec<&str> = arn.split(':').collect();
+    let name = match parts[..] {
+        ["arn", "minio", "sqs", _, name, "webhook"] => name,
+        ["arn", "mews", "webhook", "", "", name] => name,
+        ["arn", "aws", "sqs" | "sns", _, _, name] => name,
+        ["arn", "aws", "lambda", _, _, "function", name] => name,
+        _ => return None,
+    };
+    Some(name).filter(|name| is_webhook_name(name))
+}
+
+/// Whether a webhook can have this name. It is a part of ARNs and of row keys.
+pub fn is_webhook_name(name: &str) -> bool {
+    let letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    (1..=64).contains(&name.len()) && name.bytes().all(letter)
+}
+
+/// Whether a rule's event pattern, which may end with `*`, matches this event name.
+pub fn pattern_matches(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(family) => name.starts_with(family),
+        None => pattern == name,
+    }
+}
+
+fn rule_matches(rule: &NotificationRule, name: &str, key: &[u8]) -> bool {
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    key.starts_with(text(&rule.prefix).as_bytes())
+        && key.ends_with(text(&rule.suffix).as_bytes())
+        && rule.events.iter().any(|pattern| pattern_matches(pattern, name))
+}
+
+/// The data of a request or job from which its events are built.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventContext {
+    /// The rules of the bucket.
+    pub rules: Vec<NotificationRule>,
+    /// The name of the bucket in the request.
+    pub bucket: String,
+    /// The event of a new object.
+    pub created_event: &'static str,
+    /// The prefix of deletion events, such as `s3:ObjectRemoved`.
+    pub removed_prefix: &'static str,
+    pub cause: EventSource,
+}
+
+/// The change that an event is about.
+struct ObjectChange<'a> {
+    name: String,
+    row_key: &'a [u8],
+    /// The version and row key that identify the event on all nodes.
+    identity: (VersionId, &'a [u8]),
+    sequencer: VersionId,
+    version: Option<String>,
+    meta: Option<&'a Meta>,
+}
+
+impl EventContext {
+    /// The event and the key of its row, if a rule asks for it. The rules of a bucket do not overlap.
+    fn build_event(&self, change: ObjectChange<'_>) -> Option<(Vec<u8>, EventRow)> {
+        let ObjectChange { name, row_key, identity, sequencer, version, meta } = change;
+        let key = key::parse_object_key(row_key);
+        let rule = self.rules.iter().find(|rule| rule_matches(rule, &name, key))?;
+        let event = EventRow {
+            name: name.trim_start_matches("s3:").to_owned(),
+            row_key: row_key.to_vec(),
+            sequencer,
+            version,
+            object: meta.map(|meta| (meta.size, meta.etag.clone())),
+            rule: rule.id.clone(),
+            bucket: self.bucket.clone(),
+            cause: self.cause.clone(),
+            arrived_at: None,
+        };
+        let (version, row_key) = identity;
+        Some((key::event(webhook_name(&rule.arn)?, version, row_key), event))
+    }
+}
+
+pub fn enqueue_op((key, event): (Vec<u8>, EventRow)) -> Op {
+    Op::Merge { table: Table::Event, key, value: table::encode(&event), inline: None }
+}
+
+impl Target {
+    /// Makes writes to this target queue events.
+    #[must_use]
+    pub fn with_events(mut self, context: Option<&Arc<EventContext>>) -> Self {
+        self.event_context = context.cloned();
+        self
+    }
+
+    /// The event of a new object row, for the batch that writes it.
+    pub fn event_op(&self, row: &ObjectRow) -> Option<Op> {
+        self.event_row(row).map(enqueue_op)
+    }
+
+    fn event_row(&self, row: &ObjectRow) -> Option<(Vec<u8>, EventRow)> {
+        let context = self.event_context.as_deref()?;
+        let meta = row.content.meta();
+        let name = match (meta, self.slot) {
+            (Some(_), _) => context.created_event.to_owned(),
+            (None, Some(_)) => format!("{}:DeleteMarkerCreated", context.removed_prefix),
+            (None, None) => format!("{}:Delete", context.removed_prefix),
+        };
+        let version = (self.slot == Some(VersionSlot::Id)).then(|| row.version.to_string());
+        let (row_key, identity) = (&self.row_key[..], (row.version, &self.row_key[..]));
+        context.build_event(ObjectChange {
+            name,
+            row_key,
+            identity,
+            sequencer: row.version,
+            version,
+            meta,
+        })
+    }
+
+    /// The event of a deletion by version ID. `removed` is the ID in the deleted row; the sequencer `at` is later.
+    pub fn removal_event_op(
+        &self,
+        version: Version,
+        removed: VersionId,
+        at: VersionId,
+    ) -> Option<Op> {
+        let context = self.event_context.as_deref()?;
+        let version_key = self.version_key(version);
+        let event = context.build_event(ObjectChange {
+            name: format!("{}:Delete", context.removed_prefix),
+            row_key: &self.row_key,
+            identity: (removed, &version_key),
+            sequencer: at,
+            version: Some(version.to_string()),
+            meta: None,
+        });
+        event.map(enqueue_op)
+    }
+
+    /// Removes the event of a write attempt that a retry replaces.
+    pub fn cancel_event_op(&self, attempt: VersionId, content: &Content) -> Option<Op> {
+        let (key, _) = self.event_row(&ObjectRow::new(attempt, content.clone()))?;
+        Some(Op::Remove { table: Table::Event, key })
+    }
+}

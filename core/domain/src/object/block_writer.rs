@@ -1,0 +1,399 @@
+//! Stores request bodies in blocks, for PutObject and UploadPart.
+//!
+//! A durable row leads to every block on a disk:
+//! * The reference of a single block is committed together with the row that makes it visible, in one effect.
+//! * With several blocks, the first is committed together with an intent, before any other is stored. The batch that
+//!   names the data closes the intent. If a process ends with open intents, their data is dropped.
+//! * Among several nodes, no block waits for the first one, and any of them may be the only one stored. So the intent
+//!   goes with every line of the block list. A block and its line are written concurrently. If a block is stored
+//!   without its line, its reference still says where the list should be. The writer removes such a reference if it
+//!   can, otherwise the monthly repair of references does.
+//!
+//! Among several replicas, data is on a write quorum before the batch that names it is sent. Otherwise, a single
+//! replica might apply that batch, reads might spread its row, and the data would be lost with that replica.
+//!
+//! Once the batch that names the data has been sent to several replicas, only the collection of intents drops the data.
+//! A replica may have applied the batch, and its row may have spread.
+
+use std::pin::Pin;
+
+use mews_base::{
+    id::{Hash, Position, VersionId},
+    time::Stamp,
+};
+use mews_cluster::{
+    effect::{Chunk, PeerError, PulledChunk},
+    flow::{self, Window},
+    quorum,
+    task::Cx,
+    view::View,
+};
+use mews_http::decode::BodySummary;
+use mews_store::{
+    Batch, Guard, Op, Outcome, Table,
+    block::{Payload, encoding},
+    table::{
+        self,
+        block::{BlockListRow, BlockRefRow},
+        key,
+        object::BlockListRef,
+        queue::QueueItem,
+        upload::{IntentRow, RowRef},
+    },
+};
+
+use super::in_flight::BlockTiming;
+use crate::{
+    data::{drop_reference_op, intent_op},
+    object::ObjectError,
+};
+
+/// Concurrently stored blocks of one request: one being written, one queued behind it, and one arriving while these two
+/// wait for their sync. Only [distant](super::in_flight) nodes need more.
+const BLOCKS_IN_FLIGHT: usize = 3;
+
+/// Behind a slow uplink, [turns](quorum::take_uplink_turn) limit an upload. With a smaller window, it would miss its turn.
+const SLOW_LINE_BLOCKS_IN_FLIGHT: usize = 6;
+
+/// A completely received and verified body. Not visible yet; see [`commit_body`].
+#[derive(Clone, Debug)]
+pub struct StoredBody {
+    /// The data ID of its block list.
+    pub data: VersionId,
+    pub summary: BodySummary,
+    /// The length in bytes of the longest block; 0 without blocks.
+    pub block_max: u32,
+    /// The open intent, if any. The batch that names the data closes it.
+    pub intent: Option<IntentRow>,
+    /// A single block that is not stored yet. It is stored with the batch that names the data. Only where one replica
+    /// decides.
+    pub pending_block: Option<(Payload, Vec<Op>)>,
+}
+
+/// The guards of a batch that names data among several replicas. They ensure that the data was not dropped, and that the
+/// batch arrives before the record of a drop could be collected.
+pub fn not_dropped_guards(view: &View, position: Position, data: VersionId) -> [Guard; 2] {
+    let deadline = data.stamp().wall().after(view.config.tombstone_delay);
+    [Guard::Wanted { position, data }, Guard::Before { deadline }]
+}
+
+/// Receives the rest of the body, and stores it in blocks listed at `position`. An inline `first` becomes a block, too.
+/// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `named_by` will name the
+/// data.
+pub async fn store_body(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    named_by: RowRef,
+    first: PulledChunk,
+    seen: Stamp,
+) -> Result<StoredBody, ObjectError> {
+    let data = cx.new_version_after(seen);
+    match (chunk_to_block(first.chunk, view), first.end) {
+        (None, Some(summary)) => {
+            Ok(StoredBody { data, summary, block_max: 0, intent: None, pending_block: None })
+        }
+        (Some(block), Some(summary))
+            if quorum::has_single_replica(view, position)
+                && quorum::have_same_replicas(view, position, Position::of_block(block.hash())) =>
+        {
+            let (block_max, hash) = (block.len(), block.hash());
+            let rows =
+                vec![block_list_op(position, data, 0, &block), block_ref_op(position, data, hash)];
+            let pending_block = Some((block, rows));
+            Ok(StoredBody { data, summary, block_max, intent: None, pending_block })
+        }
+        (block, end) => {
+            let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
+            Box::pin(store_with_intent(writer, block, end)).await
+        }
+    }
+}
+
+/// Commits `ops` as the batch that names the data. Also stores the pending block, or closes the intent. If a guard
+/// refuses or the commit fails where one replica decides, nothing has changed, and the caller retries or calls
+/// [`discard_body`]. Among several replicas, some may have applied it.
+pub async fn commit_body(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    body: &StoredBody,
+    guards: Vec<Guard>,
+    mut ops: Vec<Op>,
+) -> Result<Outcome, PeerError> {
+    if body.intent.is_some() {
+        ops.push(intent_op(position, body.data, IntentRow::Done));
+    }
+    match &body.pending_block {
+        Some((block, rows)) => {
+            // Readers of the batch expect lists and references before the row that depends on them.
+            let ops = rows.iter().cloned().chain(ops).collect();
+            let batch = Batch { guards, ..Batch::new(cx.now().wall, ops) };
+            quorum::store_block(cx, view, block.clone(), batch).await
+        }
+        None => {
+            let batch = Batch { guards, ..Batch::new(cx.now().wall, ops) };
+            quorum::write(cx, view, position, batch).await
+        }
+    }
+}
+
+/// Queues the data to be dropped, unless the batch that names it has closed the intent: a failed commit may still have
+/// been applied. If queueing fails, the collection of intents finds the data later.
+pub async fn discard_body(cx: Cx, view: &View, position: Position, body: &StoredBody) {
+    if let Some(intent) = &body.intent {
+        drop_data(cx, view, position, body.data, intent).await;
+    }
+}
+
+/// The intent of data that this process writes. The row `named_by` will name the data.
+pub fn new_intent(view: &View, named_by: RowRef) -> IntentRow {
+    IntentRow::writing(view.boot, view.node, Some(named_by))
+}
+
+/// Queues data to be dropped, unless its intent is closed. Among several replicas, only for data whose final batch was
+/// never sent: this proves that no row names it.
+pub async fn drop_data(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    data: VersionId,
+    intent: &IntentRow,
+) {
+    let now = cx.now().wall;
+    if !quorum::has_single_replica(view, position) {
+        let batch = Batch::new(now, vec![intent_op(position, data, IntentRow::Dropped)]);
+        if let Err(error) = quorum::write(cx, view, position, batch).await {
+            log::debug!("cannot drop data {data:?}, left to the intents job: {error}");
+        }
+        return;
+    }
+    let ops = vec![
+        Op::Enqueue { due: now, job: QueueItem::DropData { position, data, unless: None } },
+        intent_op(position, data, IntentRow::Done),
+    ];
+    let batch = Batch::new(now, ops).with_guard(Guard::Unchanged {
+        table: Table::Intent,
+        key: key::intent(position, data),
+        value: table::encode(intent),
+    });
+    if let Err(error) = quorum::write(cx, view, position, batch).await {
+        log::warn!("cannot drop data {data:?}, left to the intents job: {error}");
+    }
+}
+
+fn chunk_to_block(chunk: Chunk, view: &View) -> Option<Payload> {
+    match chunk {
+        Chunk::None => None,
+        Chunk::Inline(bytes) if bytes.is_empty() => None,
+        Chunk::Inline(bytes) => Some(encoding::encode_block(bytes, view.config.compression)),
+        Chunk::Block(block) => Some(block),
+    }
+}
+
+/// Stores several blocks, or one whose rows are written separately.
+async fn store_with_intent(
+    writer: BlockWriter<'_>,
+    first: Option<Payload>,
+    end: Option<BodySummary>,
+) -> Result<StoredBody, ObjectError> {
+    let ReceivedBody { summary, mut writer } = receive_or_discard(writer, first, end).await?;
+    if let Err(error) = writer.flush().await {
+        writer.discard().await;
+        return Err(error.into());
+    }
+    let BlockWriter { data, block_max, intent, .. } = writer;
+    Ok(StoredBody { data, summary, block_max, intent: Some(intent), pending_block: None })
+}
+
+/// A completely received and verified body, whose last blocks are still being stored.
+pub struct ReceivedBody<'a> {
+    pub summary: BodySummary,
+    pub writer: BlockWriter<'a>,
+}
+
+/// Like [`store_body`], but returns before the last blocks are stored. They always get an intent.
+pub async fn receive_body<'a>(
+    cx: Cx,
+    view: &'a View,
+    position: Position,
+    named_by: RowRef,
+    first: PulledChunk,
+) -> Result<ReceivedBody<'a>, ObjectError> {
+    let data = cx.new_version_after(Stamp(0));
+    let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
+    receive_or_discard(writer, chunk_to_block(first.chunk, view), first.end).await
+}
+
+async fn receive_or_discard(
+    mut writer: BlockWriter<'_>,
+    first: Option<Payload>,
+    end: Option<BodySummary>,
+) -> Result<ReceivedBody<'_>, ObjectError> {
+    match writer.receive_blocks(first, end).await {
+        Ok(summary) => Ok(ReceivedBody { summary, writer }),
+        Err(error) => {
+            writer.discard().await;
+            Err(error)
+        }
+    }
+}
+
+type StoreFuture<'a> =
+    Pin<Box<dyn Future<Output = (BlockTiming, Result<(), PeerError>)> + Send + 'a>>;
+
+/// Stores several blocks concurrently. While waiting for the next block, it holds only blocks that are being
+/// stored. Otherwise, uploads could deadlock over the bounded memory pool.
+pub struct BlockWriter<'a> {
+    cx: Cx,
+    view: &'a View,
+    position: Position,
+    data: VersionId,
+    intent: IntentRow,
+    offset: u64,
+    block_max: u32,
+    /// Whether the first block and the intent are stored. On a single node, no row leads to other blocks before that.
+    is_intent_stored: bool,
+    window: Window<StoreFuture<'a>>,
+}
+
+impl<'a> BlockWriter<'a> {
+    fn new(cx: Cx, view: &'a View, position: Position, data: VersionId, intent: IntentRow) -> Self {
+        let window = Window::new(BLOCKS_IN_FLIGHT);
+        Self {
+            cx,
+            view,
+            position,
+            data,
+            intent,
+            offset: 0,
+            block_max: 0,
+            is_intent_stored: false,
+            window,
+        }
+    }
+
+    /// Receives a body, starting with its first block.
+    async fn receive_blocks(
+        &mut self,
+        first: Option<Payload>,
+        end: Option<BodySummary>,
+    ) -> Result<BodySummary, ObjectError> {
+        let (mut block, mut end) = (first, end);
+        loop {
+            if let Some(block) = block {
+                self.push(block).await?;
+            }
+            if let Some(summary) = end {
+                return Ok(summary);
+            }
+            let pull = self.cx.pull_chunk(self.view.config.block_size, 0);
+            let pulled = self.window.run_during(pull).await.map_err(ObjectError::Body)?;
+            (block, end) = (chunk_to_block(pulled.chunk, self.view), pulled.end);
+        }
+    }
+
+    async fn push(&mut self, block: Payload) -> Result<(), ObjectError> {
+        let is_single_node = quorum::has_single_full_copy(self.view);
+        let mut rows = vec![block_list_op(self.position, self.data, self.offset, &block)];
+        if self.offset == 0 || !is_single_node {
+            rows.insert(0, intent_op(self.position, self.data, self.intent.clone()));
+        }
+        let (cx, old_view) = (self.cx, self.view);
+        let refreshed = if self.offset > 0 {
+            self.window.run_during(quorum::refresh_line_rates(cx, old_view)).await
+        } else {
+            None
+        };
+        let view = refreshed.as_deref().unwrap_or(old_view);
+        let turn = self.window.run_during(quorum::take_uplink_turn(cx, view, &block)).await;
+        let turn = turn.map_err(|quorum::UplinkFull| ObjectError::UplinkFull)?;
+        let min_window = if turn.is_some() { SLOW_LINE_BLOCKS_IN_FLIGHT } else { BLOCKS_IN_FLIGHT };
+        self.window.resize(self.window.max().max(min_window));
+        while self.offset > 0
+            && ((!self.is_intent_stored && is_single_node) || self.window.is_full())
+        {
+            let (timing, stored) =
+                self.window.next().await.expect("the first is under way, or all places are taken");
+            stored?;
+            timing.adapt_window(self.cx, self.view, &mut self.window, min_window);
+            self.is_intent_stored = true;
+        }
+        let reference = block_ref_op(self.position, self.data, block.hash());
+        self.offset += u64::from(block.len());
+        self.block_max = self.block_max.max(block.len());
+        let timing = BlockTiming::begin(self.cx, quorum::store_rtt(self.view, block.hash()));
+        let list = (self.position, self.data);
+        self.window.push(Box::pin(async move {
+            let view = refreshed.as_deref().unwrap_or(old_view);
+            let stored = store_listed_block(cx, view, list, block, rows, reference).await;
+            if let Some(turn) = turn {
+                quorum::end_uplink_turn(cx, turn).await;
+            }
+            (timing, stored)
+        }));
+        Ok(())
+    }
+
+    /// The reference to the block list, for the object row.
+    pub fn data_ref(&self) -> BlockListRef {
+        BlockListRef { data: self.data, block_max: self.block_max }
+    }
+
+    /// Waits for all blocks being stored.
+    pub async fn flush(&mut self) -> Result<(), PeerError> {
+        let mut result = Ok(());
+        while let Some((_, stored)) = self.window.next().await {
+            result = result.and(stored);
+        }
+        result
+    }
+
+    /// Drops the data. Only valid if no proposal or batch that names it was sent.
+    pub async fn discard(mut self) {
+        // A block stored after its data was dropped would never be found again. Whether it was stored does not matter.
+        let _ = self.flush().await;
+        drop_data(self.cx, self.view, self.position, self.data, &self.intent).await;
+    }
+}
+
+/// `rows` belong to the replicas of `position`, `reference` to those of the block.
+async fn store_listed_block(
+    cx: Cx,
+    view: &View,
+    (position, data): (Position, VersionId),
+    block: Payload,
+    mut rows: Vec<Op>,
+    reference: Op,
+) -> Result<(), PeerError> {
+    let (now, hash) = (cx.now().wall, block.hash());
+    if quorum::have_same_replicas(view, position, Position::of_block(hash)) {
+        rows.push(reference);
+        quorum::store_block(cx, view, block, Batch::new(now, rows)).await?;
+        return Ok(());
+    }
+    let listed = quorum::write(cx, view, position, Batch::new(now, rows));
+    let stored = quorum::store_block(cx, view, block, Batch::new(now, vec![reference]));
+    let (listed, stored) = flow::join(listed, stored).await;
+    if listed.is_err() {
+        // The data is dropped by its block list, which lacks this reference.
+        let batch = Batch::new(now, vec![drop_reference_op(view, hash, data)]);
+        if let Err(error) = quorum::write(cx, view, Position::of_block(hash), batch).await {
+            log::warn!(
+                "cannot drop a reference to block {hash}, left to the block-refs repair: {error}"
+            );
+        }
+    }
+    // The batches have no guards, so they cannot be refused.
+    listed.and(stored).map(drop)
+}
+
+pub fn block_list_op(position: Position, data: VersionId, offset: u64, block: &Payload) -> Op {
+    let row = BlockListRow { block: block.hash(), len: block.len() };
+    Op::merge(key::block_list(position, data, offset), &row)
+}
+
+pub fn block_ref_op(position: Position, data: VersionId, block: Hash) -> Op {
+    let row = BlockRefRow::Live { owner: Some(position) };
+    Op::merge(key::block_ref(block, data), &row)
+}

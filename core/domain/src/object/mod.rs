@@ -1,0 +1,12 @@
+//! The storage engine for objects: reads and writes of their rows, consensus on them, and their blocks.
+//!
+//! Requests and jobs share it. It knows no protocol, and fails with an [`ObjectError`].
+
+pub mod block_writer;
+mod error;
+pub mod in_flight;
+pub mod lock;
+pub mod register;
+pub mod row;
+
+pub use error::ObjectError;

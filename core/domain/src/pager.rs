@@ -1,0 +1,141 @@
+//! Reads a range of rows page by page, so that memory stays bounded however large a table is.
+
+use mews_base::{
+    id::{NodeId, Position},
+    time::Instant,
+};
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_store::{
+    Read, Rows, Table,
+    table::key::{self, RowRange},
+};
+
+/// The default size of a page. The commit of as many rows occupies the writer for some ten milliseconds, which bounds
+/// the delay of a request.
+pub const PAGE_ROWS: usize = 256;
+
+/// The nodes that answer a scan.
+#[derive(Clone, Copy)]
+pub enum ScanSource {
+    Node(NodeId),
+    /// One node, whose missing rows count as proof: see [`quorum::read_holder`].
+    Holder(NodeId),
+    /// A read quorum of the position's replicas.
+    Quorum(Position),
+    /// A quorum of all nodes, for a full-copy table. The range must have no end.
+    Majority,
+}
+
+/// Where the next page begins, and which page is the last.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Paging {
+    /// After the previous page. A page that is not full is the last.
+    UntilShort,
+    /// After the previous page. An empty page is the last.
+    UntilEmpty,
+    /// At the start of the range, because the caller removes the rows. A page that is not full is the last.
+    Draining,
+}
+
+pub struct RowPage {
+    pub rows: Rows,
+    /// The first key of the next page; `None` after the last page.
+    pub next: Option<Vec<u8>>,
+}
+
+impl RowPage {
+    pub fn new(rows: Rows, limit: usize) -> Self {
+        let next =
+            rows.last().filter(|_| rows.len() >= limit).map(|(last, _)| key::successor(last));
+        Self { rows, next }
+    }
+}
+
+/// A scan in progress. Each page is a read of its own, so the pages are no snapshot.
+pub struct Pager<'a> {
+    pub cx: Cx,
+    view: &'a View,
+    source: ScanSource,
+    table: Table,
+    /// The first key of the next page; `None` after the last page.
+    pub next: Option<Vec<u8>>,
+    until: Option<Vec<u8>>,
+    limit: usize,
+    paging: Paging,
+    /// When the read of the latest page began.
+    pub began: Instant,
+}
+
+impl<'a> Pager<'a> {
+    pub fn new(
+        cx: Cx,
+        view: &'a View,
+        source: ScanSource,
+        table: Table,
+        (from, until): RowRange,
+    ) -> Self {
+        let (limit, paging, began) = (PAGE_ROWS, Paging::UntilShort, cx.now().mono);
+        Self { cx, view, source, table, next: Some(from), until, limit, paging, began }
+    }
+
+    pub fn local(cx: Cx, view: &'a View, table: Table, range: RowRange) -> Self {
+        Self::new(cx, view, ScanSource::Node(view.node), table, range)
+    }
+
+    pub fn holder(cx: Cx, view: &'a View, node: NodeId, table: Table, range: RowRange) -> Self {
+        Self::new(cx, view, ScanSource::Holder(node), table, range)
+    }
+
+    pub fn quorum(cx: Cx, view: &'a View, at: Position, table: Table, range: RowRange) -> Self {
+        Self::new(cx, view, ScanSource::Quorum(at), table, range)
+    }
+
+    /// Sets the number of rows in a page.
+    pub fn limit(self, limit: usize) -> Self {
+        Self { limit, ..self }
+    }
+
+    pub fn paging(self, paging: Paging) -> Self {
+        Self { paging, ..self }
+    }
+
+    pub fn has_more(&self) -> bool {
+        self.next.is_some()
+    }
+
+    /// The rows of the next page, which may be empty; `None` after the last page.
+    pub async fn next_page(&mut self) -> Result<Option<Rows>, PeerError> {
+        let Self { cx, view, table, limit, paging, .. } = *self;
+        let Some(from) = self.next.take() else { return Ok(None) };
+        let start = (paging == Paging::Draining).then(|| from.clone());
+        self.began = cx.now().mono;
+        let scan = |from| Read::Scan { table, from, until: self.until.clone(), limit };
+        let rows = match self.source {
+            ScanSource::Node(node) => cx.read(node, scan(from)).await?.into_rows(),
+            ScanSource::Holder(node) => {
+                quorum::read_holder(cx, view, node, scan(from)).await?.into_rows()
+            }
+            // Boxed, so that the futures of local scans stay small.
+            ScanSource::Quorum(at) => {
+                Box::pin(quorum::read(cx, view, at, scan(from))).await?.into_rows()
+            }
+            ScanSource::Majority => {
+                Box::pin(quorum::scan_confirmed(cx, view, table, from, limit)).await?
+            }
+        };
+        let page = RowPage::new(rows, if paging == Paging::UntilEmpty { 1 } else { limit });
+        self.next = page.next.map(|next| start.unwrap_or(next));
+        Ok(Some(page.rows))
+    }
+
+    /// Reads a single page, for callers that store or choose the start of the next one.
+    pub async fn first_page(mut self) -> Result<RowPage, PeerError> {
+        let rows = self.next_page().await?.unwrap_or_default();
+        Ok(RowPage { rows, next: self.next })
+    }
+
+    /// Whether the range has a row. Reads only one.
+    pub async fn has_rows(self) -> Result<bool, PeerError> {
+        Ok(!self.limit(1).first_page().await?.rows.is_empty())
+    }
+}

@@ -1,0 +1,227 @@
+//! Multipart uploads. An upload is a row under the object's key. Its parts are rows at the same ring position, each
+//! with its own block list.
+
+use std::time::Duration;
+
+use mews_base::{
+    id::{BucketId, VersionId},
+    time::Timestamp,
+};
+use mews_cluster::{effect::PeerError, flow, quorum, task::Cx, view::View};
+use mews_store::{
+    Batch, Guard, ListEntry, ListQuery, ListStart, Op, Outcome, Read, Table,
+    table::{
+        self,
+        access::BucketRow,
+        key,
+        upload::{PartRow, RowRef, UploadRow},
+    },
+};
+
+use crate::{
+    data::Target,
+    index::{self, ListKind},
+};
+
+/// Small, because each row holds the headers of the future object.
+const UPLOADS_PER_READ: usize = 100;
+
+/// 1,000 part rows are about 150 KiB.
+const PARTS_PER_READ: usize = 1000;
+
+/// Uploads whose parts are counted concurrently.
+const CONCURRENT_COUNTS: usize = 8;
+
+/// An upload by its ID, whether or not it exists.
+#[derive(Clone, Debug)]
+pub struct Upload {
+    /// The location of the future object.
+    pub target: Target,
+    pub id: VersionId,
+}
+
+impl Upload {
+    fn row_key(&self) -> Vec<u8> {
+        key::upload_of_object(&self.target.row_key, self.id)
+    }
+
+    /// A guard that the upload is still open. Among several replicas, some may not have its row yet.
+    pub fn open_guard(&self, view: &View) -> Guard {
+        let (table, key) = (Table::Upload, self.row_key());
+        if quorum::has_single_replica(view, self.target.position) {
+            Guard::Live { table, key }
+        } else {
+            Guard::NotDeleted { table, key }
+        }
+    }
+
+    pub fn merge_op(&self, row: &UploadRow) -> Op {
+        Op::merge(self.row_key(), row)
+    }
+
+    /// A missing upload counts as aborted.
+    pub async fn read_row(&self, cx: Cx, view: &View) -> Result<UploadRow, PeerError> {
+        let read = Read::Get(vec![(Table::Upload, self.row_key())]);
+        let answer = quorum::read(cx, view, self.target.position, read).await?;
+        match answer.into_values().pop().flatten() {
+            Some(value) => table::decode(Table::Upload, &value).map_err(PeerError::Store),
+            None => Ok(UploadRow::Closed { etag: None }),
+        }
+    }
+
+    pub fn part_ref(&self, number: u16) -> RowRef {
+        RowRef { table: Table::Part, key: key::part(self.target.position, self.id, number) }
+    }
+
+    /// Reads at most `limit` parts from number `first` on, as (number, decoded row, encoded row).
+    pub async fn read_parts(
+        &self,
+        cx: Cx,
+        view: &View,
+        first: u16,
+        limit: usize,
+    ) -> Result<Vec<(u16, PartRow, Vec<u8>)>, PeerError> {
+        let (from, until) = (self.part_ref(first).key, Some(self.part_ref(u16::MAX).key));
+        let read = Read::Scan { table: Table::Part, from, until, limit };
+        let answer = quorum::read(cx, view, self.target.position, read).await?;
+        let decoded = answer.into_rows().into_iter().map(|(row_key, value)| {
+            let number = key::part_number(&row_key).expect("the key lies between two part keys");
+            let row = table::decode(Table::Part, &value).map_err(PeerError::Store)?;
+            Ok((number, row, value))
+        });
+        decoded.collect()
+    }
+
+    /// Visits the number and the row of each part.
+    pub async fn for_each_part(
+        &self,
+        cx: Cx,
+        view: &View,
+        mut visit: impl FnMut(u16, &PartRow),
+    ) -> Result<(), PeerError> {
+        let mut first = 0;
+        loop {
+            let page = self.read_parts(cx, view, first, PARTS_PER_READ).await?;
+            page.iter().for_each(|(number, part, _)| visit(*number, part));
+            match page.last() {
+                Some((last, ..)) if page.len() == PARTS_PER_READ => first = last + 1,
+                Some(_) | None => return Ok(()),
+            }
+        }
+    }
+
+    /// The time of the upload's creation, or of its latest part.
+    pub async fn last_activity(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
+        let mut last = self.id.stamp();
+        self.for_each_part(cx, view, |_, part| last = last.max(part.finished_at())).await?;
+        Ok(last.wall())
+    }
+
+    /// Returns false if the upload is already closed or never existed.
+    pub async fn abort(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
+        if quorum::has_single_replica(view, self.target.position) {
+            return self.close(cx, view).await;
+        }
+        // The guard accepts a missing row, because a replica may lag. So a quorum read must detect unknown uploads.
+        if !self.read_row(cx, view).await?.is_open() {
+            return Ok(false);
+        }
+        // A refusal means that the upload was closed meanwhile, perhaps by this request: the first replica begins to
+        // drop the upload, and a slow replica may see that before the request.
+        Ok(self.close(cx, view).await?
+            || !matches!(self.read_row(cx, view).await?, UploadRow::Closed { etag: Some(_) }))
+    }
+
+    /// Closes the upload if it is open. The row's hook queues the parts to be dropped. Parts in flight are refused.
+    pub async fn close(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
+        let closed = self.merge_op(&UploadRow::Closed { etag: None });
+        let batch = Batch::new(cx.now().wall, vec![closed]).with_guard(self.open_guard(view));
+        let outcome = quorum::write(cx, view, self.target.position, batch).await?;
+        Ok(matches!(outcome, Outcome::Applied(_)))
+    }
+}
+
+/// A page of the open uploads of a bucket, and where the next one begins.
+async fn read_upload_page(
+    cx: Cx,
+    view: &View,
+    bucket: BucketId,
+    row: &BucketRow,
+    from: ListStart,
+) -> Result<(Vec<Upload>, Option<ListStart>), PeerError> {
+    let list = ListQuery { from, ..ListKind::Uploads.first_page(bucket, UPLOADS_PER_READ) };
+    let page = index::list_page(cx, view, row, ListKind::Uploads, list).await?;
+    let upload = |entry| match entry {
+        ListEntry::Row { key, upload: Some(id), .. } => {
+            Some(Upload { target: Target::of(bucket, row, &key), id })
+        }
+        ListEntry::Row { upload: None, .. } | ListEntry::CommonPrefix { .. } => None,
+    };
+    let uploads: Vec<Upload> = page.entries.into_iter().filter_map(upload).collect();
+    let last = uploads.last().filter(|_| page.truncated);
+    let next = last.map(|last| ListStart::AfterUpload(last.target.key().to_vec(), last.id));
+    Ok((uploads, next))
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OpenUploadTotals {
+    pub uploads: u64,
+    pub parts: u64,
+    pub bytes: u64,
+}
+
+/// Counts the open uploads of a bucket, and their parts.
+pub async fn count_open_uploads(
+    cx: Cx,
+    view: &View,
+    bucket: BucketId,
+    row: &BucketRow,
+) -> Result<OpenUploadTotals, PeerError> {
+    let (mut sum, mut from) = (OpenUploadTotals::default(), Some(ListStart::Start));
+    while let Some(begin) = from {
+        let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
+        from = next;
+        sum.uploads += uploads.len() as u64;
+        for chunk in uploads.chunks(CONCURRENT_COUNTS) {
+            let counts =
+                chunk.iter().map(|upload| Box::pin(count_parts(cx, view, upload))).collect();
+            for (parts, bytes) in flow::try_join_all(counts).await? {
+                sum.parts += parts;
+                sum.bytes = sum.bytes.saturating_add(bytes);
+            }
+        }
+    }
+    Ok(sum)
+}
+
+async fn count_parts(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerError> {
+    let (mut parts, mut bytes) = (0, 0_u64);
+    let add = |_, part: &PartRow| {
+        parts += 1;
+        bytes = bytes.saturating_add(part.size);
+    };
+    upload.for_each_part(cx, view, add).await?;
+    Ok((parts, bytes))
+}
+
+/// Aborts a bucket's uploads of at least this age. Returns their number.
+pub async fn abort_older(
+    cx: Cx,
+    view: &View,
+    bucket: BucketId,
+    row: &BucketRow,
+    age: Duration,
+) -> Result<u64, PeerError> {
+    let before = cx.now().wall.before(age);
+    let (mut aborted, mut from) = (0, Some(ListStart::Start));
+    while let Some(begin) = from {
+        let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
+        from = next;
+        // An age of zero also covers uploads that a wrong clock has dated in the future.
+        let is_old = |upload: &&Upload| age.is_zero() || upload.id.stamp().wall() <= before;
+        for upload in uploads.iter().filter(is_old) {
+            aborted += u64::from(upload.close(cx, view).await?);
+        }
+    }
+    Ok(aborted)
+}

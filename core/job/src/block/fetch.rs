@@ -1,0 +1,411 @@
+//! Fetches blocks from other nodes: those of a new partition, and those whose file is lost or damaged.
+//!
+//! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads and repairs add to it. A block that is needed
+//! here and has no sound file is fetched from one of its [sources]. If no node provides the block, it gets a
+//! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour.
+
+mod sources;
+
+use std::{sync::OnceLock, time::Duration};
+
+use mews_base::{
+    id::{Hash, Position},
+    time::Timestamp,
+};
+use mews_cluster::{
+    effect::PeerError,
+    flow::{Either, Window, either},
+    node::{control::Command, pace::WorkKind},
+    quorum,
+    task::{Cx, Reason},
+    view::View,
+};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Batch, Guard, Op, Outcome, Read, Table,
+    block::{
+        Payload,
+        chore::{BlockChore, BlockHealth, ChoreReport},
+        encoding,
+    },
+    is_damaged,
+    table::{
+        self,
+        block::{BlockErrorRow, FetchRow},
+        key,
+        queue::QueueItem,
+    },
+};
+use serde::{Deserialize, Serialize};
+use sources::{BlockSources, FetchError};
+
+use super::inspect;
+use crate::{
+    JobOutcome, TimeSlice, commit_local, get_value, is_referenced, keep::catch_up,
+    load_progress_row, parse_block, remove_op, rest_after_page, save_meta,
+};
+
+/// The retry delay after the first failure. It doubles with each further one.
+pub(crate) const FIRST_RETRY_DELAY: Duration = Duration::from_secs(60);
+
+pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
+
+/// Blocks between two rests, and between two commits of the progress.
+const PAGE_BLOCKS: usize = 64;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The wait after a holder had too much to send.
+const BUSY_WAIT: Duration = Duration::from_secs(5);
+
+/// Blocks in flight for each holder behind a slow line, and for all of them.
+const FETCHES_PER_SLOW_LINE: usize = 2;
+const SLOW_FETCHES_MAX: usize = 8;
+
+/// The key of the [`FetchedRow`] in [`Table::Meta`].
+pub(crate) const PROGRESS_KEY: &[u8] = b"fetched";
+
+/// The progress of fetching: the value of the row at [`PROGRESS_KEY`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FetchedRow {
+    /// When the queue last had its first block after being empty. The counts begin there.
+    #[serde(rename = "s")]
+    pub since: Timestamp,
+    #[serde(rename = "c")]
+    pub checked: u64,
+    #[serde(rename = "f")]
+    pub fetched: u64,
+    /// The uncompressed size of the fetched blocks.
+    #[serde(rename = "b")]
+    pub bytes: u64,
+}
+
+/// State that all fetches of one run share.
+struct FetchRun {
+    sources: BlockSources,
+    /// It is not specific to any block, so the remaining ones stay in the queue.
+    stop_reason: OnceLock<PeerError>,
+}
+
+impl FetchRun {
+    fn postpone_rest(&self, obstacle: PeerError) -> FetchOutcome {
+        self.stop_reason.get_or_init(|| obstacle);
+        FetchOutcome::Postponed
+    }
+}
+
+/// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
+/// more, and only dequeues the blocks that are present or not needed. Then the run fails with that reason.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let slice = TimeSlice::begin(cx, view);
+    requeue_failed(cx, view).await?;
+    let mut progress = load_progress(cx, view).await?;
+    let run = FetchRun { sources: BlockSources::new(view), stop_reason: OnceLock::new() };
+    let end = || run.stop_reason.get().cloned().map_or(Ok(()), Err);
+    let mut round = catch_up::Step::begin_fetch(cx, view).await?;
+    let range = (round.first_key(), None);
+    let mut pager = Pager::local(cx, view, Table::Fetch, range).limit(PAGE_BLOCKS);
+    while let Some(rows) = pager.next_page().await? {
+        let keys = rows.iter().map(|(row_key, _)| row_key.clone()).collect();
+        if !rows.is_empty() {
+            if progress.checked == 0 {
+                progress.since = cx.now().wall;
+            }
+            let work = process_page(cx, view, slice, rows, &run, &mut progress);
+            let (Either::Left(worked) | Either::Right(worked)) =
+                either(work, report_counts(cx, view)).await;
+            save_meta(cx, view, PROGRESS_KEY, &progress).await?;
+            worked?;
+        }
+        round.end_page(cx, view, keys, pager.next.clone()).await?;
+        if pager.has_more() && slice.is_over(cx) {
+            return end().map(|()| JobOutcome::Paused);
+        }
+        rest_after_page(&pager, WorkKind::Recovery).await;
+    }
+    end()?;
+    reset_progress_if_done(cx, view, progress).await?;
+    Ok(JobOutcome::Done)
+}
+
+/// Keeps the status current during a long page. Ends only with an error.
+async fn report_counts(cx: Cx, view: &View) -> Result<(), PeerError> {
+    loop {
+        cx.sleep(REPORT_INTERVAL, Reason("counting the missing blocks")).await;
+        let missing = inspect::read_resync_progress(cx, view).await?;
+        cx.control(Command::Missing(missing)).await.expect("a count is never refused");
+    }
+}
+
+/// Once the queue is empty, logs the counts and resets them.
+async fn reset_progress_if_done(
+    cx: Cx,
+    view: &View,
+    progress: FetchedRow,
+) -> Result<(), PeerError> {
+    let counts = Read::Count(vec![Table::Fetch]);
+    let left = quorum::read_local(cx, view, counts).await?.into_counts();
+    let FetchedRow { checked, fetched, bytes, .. } = progress;
+    if checked == 0 || left != [0] {
+        return Ok(());
+    }
+    log::info!("fetch: checked {checked} blocks, fetched {fetched} ({bytes} bytes)");
+    commit_local(cx, view, vec![remove_op(Table::Meta, PROGRESS_KEY.to_vec())]).await
+}
+
+/// All zeros while nothing is queued.
+pub(crate) async fn load_progress(cx: Cx, view: &View) -> Result<FetchedRow, PeerError> {
+    let warning = "fetch: cannot read the saved progress, starting at 0";
+    Ok(load_progress_row(cx, view, PROGRESS_KEY, warning).await?.unwrap_or_default())
+}
+
+/// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their
+/// rows, of some 200 bytes each, with a rest after each page.
+async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let mut pager = Pager::local(cx, view, Table::BlockError, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        let now = cx.now().wall;
+        let mut ops = Vec::new();
+        for (row_key, value) in rows {
+            let block = parse_block(Table::BlockError, &row_key)?;
+            let mut row = if is_damaged(Table::BlockError, &value) {
+                BlockErrorRow {
+                    errors: 1,
+                    first_failure: now,
+                    last_failure: now,
+                    next_attempt: now,
+                    reason: String::new(),
+                }
+            } else {
+                table::decode(Table::BlockError, &value)?
+            };
+            let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
+            let has_holder_returned =
+                sources::list_unreached(view, block, &row.reason).iter().any(is_up);
+            if row.next_attempt.is_pending(now, RETRY_DELAY_MAX) && !has_holder_returned {
+                continue;
+            }
+            if has_holder_returned {
+                row.reason = "a holder is back".to_owned();
+            }
+            row.next_attempt = now.after(retry_delay(row.errors));
+            let value = table::encode(&row);
+            ops.push(Op::Merge { table: Table::BlockError, key: row_key, value, inline: None });
+            ops.push(Op::Enqueue { due: now, job: QueueItem::Fetch { block } });
+        }
+        commit_local(cx, view, ops).await?;
+        rest_after_page(&pager, WorkKind::Recovery).await;
+    }
+    Ok(())
+}
+
+/// The retry delay after this many failures in a row.
+pub(crate) fn retry_delay(errors: u32) -> Duration {
+    FIRST_RETRY_DELAY.saturating_mul(1 << errors.saturating_sub(1).min(16)).min(RETRY_DELAY_MAX)
+}
+
+async fn process_page(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    run: &FetchRun,
+    progress: &mut FetchedRow,
+) -> Result<(), PeerError> {
+    let lines = view.peers.values().filter(|peer| peer.slow_rates.incoming.is_some()).count();
+    let for_lines = if slice.blocks_in_flight() > 1 {
+        (lines * FETCHES_PER_SLOW_LINE).min(SLOW_FETCHES_MAX)
+    } else {
+        0
+    };
+    let mut window = Window::new(slice.blocks_in_flight().max(for_lines));
+    let mut count = |outcome: FetchOutcome| {
+        progress.checked += u64::from(!matches!(outcome, FetchOutcome::Postponed));
+        if let FetchOutcome::Fetched { len } = outcome {
+            progress.fetched += 1;
+            progress.bytes += u64::from(len);
+        }
+    };
+    for (row_key, value) in rows {
+        if window.is_full() {
+            count(window.next_ready().await.expect("a full window is not empty")?);
+        }
+        if slice.is_over(cx) {
+            break;
+        }
+        window.push(process_block(cx, view, row_key, value, run));
+    }
+    while let Some(outcome) = window.next_ready().await {
+        count(outcome?);
+    }
+    Ok(())
+}
+
+enum FetchOutcome {
+    /// This node has no reference to it.
+    NotNeeded,
+    /// Its file is sound and durable.
+    Sound,
+    /// It was fetched, with `len` bytes uncompressed, and stored. Its row is removed from the queue.
+    Fetched { len: u32 },
+    /// No node provided it.
+    Failed { reason: String },
+    /// A node provided it, but no data directory could store it.
+    StoreFailed { reason: String },
+    /// It stays in the queue, because of [`FetchRun::stop_reason`] or a busy holder.
+    Postponed,
+}
+
+/// Checks a block and removes it from the queue. If the database or the disk fails, so does the run: blocks that cannot
+/// be stored are not worth a transfer each.
+async fn process_block(
+    cx: Cx,
+    view: &View,
+    row_key: Vec<u8>,
+    value: Vec<u8>,
+    run: &FetchRun,
+) -> Result<FetchOutcome, PeerError> {
+    let block = parse_block(Table::Fetch, &row_key)?;
+    let began = cx.now().mono;
+    let outcome = verify_or_fetch(cx, view, block, &value, run).await?;
+    record_metrics(view, &outcome, cx.now().mono.since(began));
+    match &outcome {
+        FetchOutcome::NotNeeded | FetchOutcome::Sound => {
+            cx.commit(view.node, dequeue_batch(cx, block, value)).await?;
+        }
+        FetchOutcome::Fetched { .. } | FetchOutcome::Postponed => {}
+        FetchOutcome::Failed { reason } => record_failure(cx, view, block, value, reason).await?,
+        FetchOutcome::StoreFailed { reason } => {
+            // The next run begins with another block, whose data directory may work.
+            record_failure(cx, view, block, value, reason).await?;
+            return Err(PeerError::Disk(reason.clone()));
+        }
+    }
+    Ok(outcome)
+}
+
+fn record_metrics(view: &View, outcome: &FetchOutcome, took: Duration) {
+    let fetches = &view.metrics.fetches;
+    fetches.checked.increment();
+    fetches.duration.record_duration(took);
+    match outcome {
+        FetchOutcome::NotNeeded | FetchOutcome::Sound => {}
+        FetchOutcome::Fetched { .. } => fetches.fetched.increment(),
+        FetchOutcome::Failed { .. }
+        | FetchOutcome::StoreFailed { .. }
+        | FetchOutcome::Postponed => fetches.failed.increment(),
+    }
+}
+
+/// Removes a block from the queue and from the list of errors, unless it has been queued again meanwhile.
+fn dequeue_batch(cx: Cx, block: Hash, value: Vec<u8>) -> Batch {
+    let key = key::block_count(block);
+    let ops = vec![remove_op(Table::Fetch, key.clone()), remove_op(Table::BlockError, key.clone())];
+    let unchanged = Guard::Unchanged { table: Table::Fetch, key, value };
+    Batch::new(cx.now().wall, ops).with_guard(unchanged)
+}
+
+async fn verify_or_fetch(
+    cx: Cx,
+    view: &View,
+    block: Hash,
+    value: &[u8],
+    run: &FetchRun,
+) -> Result<FetchOutcome, PeerError> {
+    if !is_referenced(cx, view, block).await? {
+        return Ok(FetchOutcome::NotNeeded);
+    }
+    let mut damaged = false;
+    match cx.run_chore(BlockChore::VerifyAndSync(block)).await.map(ChoreReport::into_health) {
+        Ok(BlockHealth::Sound) => return Ok(FetchOutcome::Sound),
+        Ok(BlockHealth::Damaged) => damaged = true,
+        Ok(BlockHealth::Missing) => {}
+        // The disk cannot read or sync the file. A fetched file replaces it.
+        Err(PeerError::Disk(reason)) => log::error!("block {block}: {reason}"),
+        Err(error) => return Err(error),
+    }
+    if !view.ring.holds(view.node, Position::of_block(block)) {
+        // Keep an error row: a layout may return the partition before the reference is offloaded.
+        let reason = "its partition moved to other nodes; it is removed here once they have it";
+        return Ok(FetchOutcome::Failed { reason: reason.to_owned() });
+    }
+    if run.stop_reason.get().is_some() {
+        return Ok(FetchOutcome::Postponed);
+    }
+    // A damaged row only loses this hint.
+    let writer = table::decode::<FetchRow>(Table::Fetch, value).ok().and_then(|row| row.writer);
+    let payload = match run.sources.load_block(cx, view, block, writer).await {
+        Ok(payload) => payload,
+        Err(FetchError::Busy) => {
+            cx.sleep(BUSY_WAIT, Reason("the holders are busy")).await;
+            return Ok(FetchOutcome::Postponed);
+        }
+        Err(FetchError::NoPeerReachable) => return Ok(run.postpone_rest(PeerError::Unreachable)),
+        Err(FetchError::AllFailed(reason)) => return Ok(FetchOutcome::Failed { reason }),
+    };
+    let len = payload.len();
+    // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
+    let held = Guard::Held { block };
+    let then = dequeue_batch(cx, block, value.to_vec()).with_guard(held);
+    match cx.store_block(view.node, compress_if_configured(view, payload), then).await {
+        Ok(Outcome::Applied(_)) => {
+            if damaged && let Err(error) = cx.run_chore(BlockChore::Verify(block)).await {
+                // The verification removes the damaged file. The next scrub does that, too.
+                log::warn!("cannot verify fetched block {block}: {error}");
+            }
+            Ok(FetchOutcome::Fetched { len })
+        }
+        Ok(Outcome::Refused { .. }) => Ok(FetchOutcome::Fetched { len: 0 }),
+        Err(PeerError::Disk(reason)) => Ok(FetchOutcome::StoreFailed { reason }),
+        Err(PeerError::Full) => Ok(run.postpone_rest(PeerError::Full)),
+        Err(error) => Err(error),
+    }
+}
+
+/// Compresses the block as this node stores blocks, if it arrived uncompressed.
+fn compress_if_configured(view: &View, payload: Payload) -> Payload {
+    match (payload.plain_bytes(), view.config.compression) {
+        (Some(plain), level @ Some(_)) => encoding::encode_block(plain, level),
+        (Some(_), None) | (None, _) => payload,
+    }
+}
+
+/// Moves a block from the queue to the list of errors.
+async fn record_failure(
+    cx: Cx,
+    view: &View,
+    block: Hash,
+    value: Vec<u8>,
+    reason: &str,
+) -> Result<(), PeerError> {
+    let row_key = key::block_count(block);
+    // A damaged row is replaced.
+    let before = get_value(cx, view, Table::BlockError, &row_key).await?;
+    let before: Option<BlockErrorRow> =
+        before.and_then(|value| table::decode(Table::BlockError, &value).ok());
+    let now = cx.now().wall;
+    let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
+    let wait = retry_delay(errors);
+    // The log has one line for a node that is down, and needs none for each of its blocks.
+    let level = if view.ring.holds(view.node, Position::of_block(block))
+        && sources::list_unreached(view, block, reason).is_empty()
+    {
+        log::Level::Error
+    } else {
+        log::Level::Debug
+    };
+    log::log!(level, "cannot fetch block {block}: {reason}; retrying in {} s", wait.as_secs());
+    let row = BlockErrorRow {
+        errors,
+        first_failure: before.map_or(now, |row| row.first_failure),
+        last_failure: now,
+        next_attempt: now.after(wait),
+        reason: reason.to_owned(),
+    };
+    let (table, key) = (Table::BlockError, row_key.clone());
+    let error = Op::Merge { table, key, value: table::encode(&row), inline: None };
+    let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
+    let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key, value };
+    cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
+    Ok(())
+}

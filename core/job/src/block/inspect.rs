@@ -1,0 +1,136 @@
+//! Block operations for operators, as functions over effects: show the state of a block, list blocks that could not be
+//! fetched, retry them.
+
+use std::time::Duration;
+
+use mews_base::id::{Hash, VersionId};
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Op, Read, Table,
+    table::{
+        self,
+        block::{BlockCountRow, BlockErrorRow, BlockRefRow},
+        key,
+        queue::QueueItem,
+    },
+};
+
+use super::fetch::{self, FetchedRow};
+use crate::{FetchProgress, commit_local, parse_block, parse_block_ref, repair};
+
+/// Referrers that [`read_info`] returns at most. A block of zeros may have millions.
+pub const REFS_MAX: usize = 1000;
+
+/// Blocks per page of [`list_errors`].
+pub const ERRORS_PER_PAGE: usize = 1000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockInfo {
+    pub block: Hash,
+    /// Live references on this node; `None` if the block is unknown.
+    pub refs: Option<u64>,
+    /// The first [`REFS_MAX`] references.
+    pub referrers: Vec<Referrer>,
+    pub has_file: bool,
+    /// Whether it is queued to be checked and fetched.
+    pub queued: bool,
+    /// Failed attempts to fetch it.
+    pub error: Option<BlockErrorRow>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Referrer {
+    /// The data that contains the block.
+    pub data: VersionId,
+    pub row: BlockRefRow,
+}
+
+/// The state of a block on this node.
+pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerError> {
+    let block_key = key::block_count(block);
+    let tables = [Table::BlockCount, Table::Fetch, Table::BlockError];
+    let keys = tables.map(|table| (table, block_key.clone())).to_vec();
+    let mut rows = quorum::get_local(cx, view, keys).await?.into_iter();
+    let mut next = || rows.next().expect("an answer for each key");
+    let (count, queued, error) = (next(), next(), next());
+    let pager = Pager::local(cx, view, Table::BlockRef, key::prefix_range(block_key));
+    let rows = pager.limit(REFS_MAX).first_page().await?.rows;
+    let referrers = rows.into_iter().map(|(row_key, value)| {
+        let (_, data) = parse_block_ref(&row_key)?;
+        let row = table::decode(Table::BlockRef, &value)?;
+        Ok(Referrer { data, row })
+    });
+    Ok(BlockInfo {
+        block,
+        refs: table::decode_optional::<BlockCountRow>(Table::BlockCount, count)?
+            .map(|row| row.refs),
+        referrers: referrers.collect::<Result<_, PeerError>>()?,
+        has_file: cx.has_blocks(view.node, vec![block]).await?.first().copied().unwrap_or(false),
+        queued: queued.is_some(),
+        error: table::decode_optional(Table::BlockError, error)?,
+    })
+}
+
+/// Blocks that could not be fetched, after `after` in order of hash: at most [`ERRORS_PER_PAGE`].
+pub async fn list_errors(
+    cx: Cx,
+    view: &View,
+    after: Option<Hash>,
+) -> Result<Vec<(Hash, BlockErrorRow)>, PeerError> {
+    let from = after.map_or_else(Vec::new, |after| key::successor(&after.0));
+    let pager = Pager::local(cx, view, Table::BlockError, (from, None)).limit(ERRORS_PER_PAGE);
+    let decode = |(row_key, value): (Vec<u8>, Vec<u8>)| {
+        Ok((parse_block(Table::BlockError, &row_key)?, table::decode(Table::BlockError, &value)?))
+    };
+    pager.first_page().await?.rows.into_iter().map(decode).collect()
+}
+
+/// Queues these blocks to be checked at once, and fetched if necessary.
+pub async fn queue_retry(cx: Cx, view: &View, blocks: &[Hash]) -> Result<(), PeerError> {
+    let due = cx.now().wall;
+    for page in blocks.chunks(crate::PAGE_ROWS) {
+        let ops =
+            page.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
+        commit_local(cx, view, ops.collect()).await?;
+    }
+    Ok(())
+}
+
+/// Queues every block that could not be fetched. Returns their number.
+pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    let (mut after, mut count) = (None, 0);
+    loop {
+        let page = list_errors(cx, view, after).await?;
+        let blocks: Vec<Hash> = page.iter().map(|(block, _)| *block).collect();
+        queue_retry(cx, view, &blocks).await?;
+        count += blocks.len() as u64;
+        match blocks.last() {
+            Some(last) => after = Some(*last),
+            None => return Ok(count),
+        }
+    }
+}
+
+/// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
+pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, PeerError> {
+    let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
+    let counts = quorum::read_local(cx, view, counts).await?.into_counts();
+    let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
+    let FetchedRow { since, checked, fetched, bytes } = fetch::load_progress(cx, view).await?;
+    let extrapolate = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
+    let bytes_left =
+        extrapolate(bytes).unwrap_or(u128::from(queued) * u128::from(view.config.block_size));
+    let elapsed = cx.now().wall.0.saturating_sub(since.0);
+    let saturated = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
+    Ok(FetchProgress {
+        queued,
+        errors,
+        checked,
+        fetched,
+        bytes,
+        bytes_left: saturated(bytes_left),
+        time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
+        damaged_rows: repair::read_damage_count(cx, view).await?.unwrap_or(0),
+    })
+}

@@ -1,0 +1,234 @@
+//! Finds the objects and versions of the whole cluster whose data no reachable node has. It changes nothing.
+//!
+//! It asks the nodes for each block's file. Their lists of failed fetches would miss the blocks that they have not tried
+//! yet, and those whose references are lost too.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use mews_base::id::{Hash, NodeId, Position};
+use mews_cluster::{effect::PeerError, flow::Window, task::Cx, view::View};
+use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_s3::{
+    body_stream::{BlockSlices, DataSource},
+    manifest::Manifest,
+};
+use mews_store::{
+    StoreError, Table,
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+    },
+};
+
+use crate::{
+    parse_position,
+    repair::encryption_keys::{VersionName, name_version},
+};
+
+/// A call begins no further page after this time, so that it delays no layout change.
+const CALL_TIME: Duration = Duration::from_secs(2);
+
+/// Each check waits for some round trips, and holds a page of a block list.
+const CHECKS_IN_FLIGHT: usize = 16;
+
+/// What is missing of an object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    Blocks,
+    /// The list of its blocks or parts.
+    List,
+}
+
+/// The result of one call. It has at most two pages of objects.
+#[derive(Debug, Default)]
+pub struct LostPage {
+    pub objects: Vec<(VersionName, Loss)>,
+    /// The number of objects and versions that were checked.
+    pub checked: u64,
+    /// Some rows came from fewer replicas than a read quorum.
+    pub lacks_quorum: bool,
+    /// Some lost rows belong to no bucket that this node knows.
+    pub has_unnamed: bool,
+    /// Why some rows could not be read or checked at all.
+    pub error: Option<PeerError>,
+    /// Connected nodes that have not answered a question about blocks.
+    pub failed_nodes: BTreeSet<NodeId>,
+    /// The key at which the next call continues.
+    pub next: Option<Vec<u8>>,
+}
+
+/// Checks the rows of objects from the key `from` on, for about `CALL_TIME`.
+pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPage, PeerError> {
+    let (began, mut found) = (cx.now().mono, LostPage::default());
+    let (by_quorum, by_nearest) = (view.for_deletion(), view.for_stale_reads());
+    for partition in view.ring.partitions() {
+        let (start, until) = key::partition_range(partition);
+        from = from.max(start);
+        while until.as_ref().is_none_or(|until| from < *until) {
+            let read_page = |view| {
+                let range = (from.clone(), until.clone());
+                Pager::quorum(cx, view, partition.0, Table::Object, range).first_page()
+            };
+            let (page, best) = match read_page(&by_quorum).await {
+                Ok(page) => (Ok(page), &by_quorum),
+                Err(_) => (read_page(&by_nearest).await, &by_nearest),
+            };
+            let next = match page {
+                Ok(page) => {
+                    found.lacks_quorum |= std::ptr::eq(best, &by_nearest);
+                    check_rows(cx, [&by_nearest, best], page.rows, &mut found).await?;
+                    page.next
+                }
+                Err(error) => {
+                    found.error = Some(error);
+                    None
+                }
+            };
+            let Some(next) = next.or_else(|| until.clone()) else { return Ok(found) };
+            from = next;
+            if found.objects.len() >= PAGE_ROWS || cx.now().mono.since(began) >= CALL_TIME {
+                return Ok(LostPage { next: Some(from), ..found });
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// `views`: one that reads from the nearest replica, and the best that works.
+async fn check_rows(
+    cx: Cx,
+    views: [&View; 2],
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    found: &mut LostPage,
+) -> Result<(), PeerError> {
+    let (mut window, mut results) = (Window::new(CHECKS_IN_FLIGHT), Vec::new());
+    for (row_key, value) in rows {
+        if window.is_full() {
+            results.extend(window.next().await);
+        }
+        window.push(async move {
+            let mut failed_nodes = BTreeSet::new();
+            let checked = check_row(cx, views, &row_key, &value, &mut failed_nodes).await;
+            (row_key, checked, failed_nodes)
+        });
+    }
+    while let Some(result) = window.next().await {
+        results.push(result);
+    }
+    for (row_key, checked, failed_nodes) in results {
+        found.failed_nodes.extend(failed_nodes);
+        match checked {
+            Ok(Verdict::NoObject) => {}
+            Ok(Verdict::Complete) => found.checked += 1,
+            Ok(Verdict::Lost(loss)) => {
+                let name = name_version(cx, views[1], Table::Object, &row_key).await?;
+                found.has_unnamed |= name.is_none();
+                found.checked += u64::from(name.is_some());
+                found.objects.extend(name.map(|name| (name, loss)));
+            }
+            Err(error) => found.error = Some(error),
+        }
+    }
+    Ok(())
+}
+
+enum Verdict {
+    NoObject,
+    Complete,
+    Lost(Loss),
+}
+
+async fn check_row(
+    cx: Cx,
+    [nearest, best]: [&View; 2],
+    row_key: &[u8],
+    value: &[u8],
+    failed_nodes: &mut BTreeSet<NodeId>,
+) -> Result<Verdict, PeerError> {
+    let row: ObjectRow = table::decode(Table::Object, value)?;
+    if !key::is_version(row_key) && row.slot.is_some() {
+        // The row that keeps this version is checked.
+        return Ok(Verdict::NoObject);
+    }
+    let (size, source) = match &row.content {
+        Content::Deleted | Content::Marker => return Ok(Verdict::NoObject),
+        Content::Inline(_) => return Ok(Verdict::Complete),
+        Content::Blocks(meta, data) => (meta.size, DataSource::Blocks(*data, None)),
+        Content::Parts(meta, parts) => (meta.size, DataSource::Parts(Manifest::new(meta, parts))),
+    };
+    let position = parse_position(Table::Object, row_key)?;
+    let slices = || BlockSlices::new(position, &source, size, 0..size, &[]);
+    // One replica's lists usually prove the object complete, which saves the round trips to a quorum.
+    if let Ok(None) = find_loss(cx, nearest, slices(), failed_nodes).await {
+        return Ok(Verdict::Complete);
+    }
+    let Some(loss) = find_loss(cx, best, slices(), failed_nodes).await? else {
+        return Ok(Verdict::Complete);
+    };
+    // A client may have replaced the object meanwhile.
+    let range = (row_key.to_vec(), Some(key::successor(row_key)));
+    let again = Pager::quorum(cx, best, position, Table::Object, range).first_page().await?;
+    let again = again.rows.into_iter().next().map(|(_, value)| value);
+    let again = table::decode_optional::<ObjectRow>(Table::Object, again)?;
+    let is_same = again.is_some_and(|it| it.version == row.version && it.content.meta().is_some());
+    Ok(if is_same { Verdict::Lost(loss) } else { Verdict::NoObject })
+}
+
+async fn find_loss(
+    cx: Cx,
+    view: &View,
+    mut slices: BlockSlices,
+    failed_nodes: &mut BTreeSet<NodeId>,
+) -> Result<Option<Loss>, PeerError> {
+    loop {
+        let mut blocks = Vec::new();
+        while blocks.len() < PAGE_ROWS {
+            match slices.next(cx, view).await {
+                Ok(Some(slice)) => blocks.push(slice.block),
+                Ok(None) => break,
+                Err(PeerError::Store(StoreError::Damaged { .. })) => return Ok(Some(Loss::List)),
+                Err(error) => return Err(error),
+            }
+        }
+        if blocks.is_empty() {
+            return Ok(None);
+        }
+        if !find_files(cx, view, blocks, failed_nodes).await {
+            return Ok(Some(Loss::Blocks));
+        }
+    }
+}
+
+/// Whether each block has a file on a connected node. Asks its holders first, and then all others, as a fetch does.
+async fn find_files(
+    cx: Cx,
+    view: &View,
+    mut missing: Vec<Hash>,
+    failed_nodes: &mut BTreeSet<NodeId>,
+) -> bool {
+    let mut nodes = vec![view.node];
+    nodes.extend(view.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node));
+    let turns: Vec<(NodeId, bool)> =
+        [true, false].iter().flat_map(|turn| nodes.iter().map(|node| (*node, *turn))).collect();
+    for (node, as_holder) in turns {
+        let is_turn = |block: &Hash| {
+            view.ring.sources(Position::of_block(*block)).contains(&node) == as_holder
+        };
+        let asked: Vec<Hash> = missing.iter().copied().filter(is_turn).collect();
+        if asked.is_empty() {
+            continue;
+        }
+        match cx.has_blocks(node, asked.clone()).await {
+            Ok(held) => {
+                let held = asked.into_iter().zip(held).filter(|(_, is_held)| *is_held);
+                let held: BTreeSet<Hash> = held.map(|(block, _)| block).collect();
+                missing.retain(|block| !held.contains(block));
+            }
+            Err(error) => {
+                log::debug!("cannot ask node {node} for its blocks: {error}");
+                failed_nodes.insert(node);
+            }
+        }
+    }
+    missing.is_empty()
+}

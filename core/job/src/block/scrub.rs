@@ -1,0 +1,367 @@
+//! Reads and verifies every block periodically, because disks lose data that is never read.
+//!
+//! A pass takes as long as the operator has set, however large the store is. Hashes are evenly distributed, so after a
+//! third of that time, the scrub should be through a third of all possible hashes. Each run of the job continues to
+//! where the pass should be by now. A row stores the position, and the scrub continues from there after a restart.
+//!
+//! Each run also looks for the files of a sample of blocks, because a lost disk cannot wait for the end of a pass.
+
+use std::time::Duration;
+
+use mews_base::{id::Hash, time::Timestamp};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Batch, Guard, Table,
+    block::chore::{BlockChore, BlockHealth, ChoreReport},
+    table::{self, key},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    JobOutcome, TimeSlice, get_row, is_referenced, load_progress_row, parse_block, remove_op,
+    repair, save_meta, yield_to_requests,
+};
+
+/// The default duration of a pass.
+#[cfg(test)]
+pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// The key of the [`ScrubRow`] in [`Table::Meta`].
+pub(crate) const PROGRESS_KEY: &[u8] = b"scrub";
+
+/// Blocks between two commits of the position. After a crash, at most this many are checked again.
+const PAGE_BLOCKS: usize = 32;
+
+/// The rest after each block, as a multiple of the time that the block took. So the scrub uses a third of the disk,
+/// unless an operator has requested the pass.
+const REST_FACTOR: u32 = 2;
+
+/// The progress of the scrub: the value of the row at [`PROGRESS_KEY`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ScrubRow {
+    #[serde(rename = "s")]
+    pub started: Timestamp,
+    /// The last block that was checked.
+    #[serde(rename = "a")]
+    pub after: Option<Hash>,
+    /// Whether the pass is complete. The next one begins when the interval is over.
+    #[serde(rename = "e")]
+    pub ended: bool,
+    #[serde(rename = "c")]
+    pub checked: u64,
+    /// Damaged and missing blocks in this pass.
+    #[serde(rename = "b")]
+    pub bad_blocks: u64,
+}
+
+impl ScrubRow {
+    fn new(started: Timestamp) -> Self {
+        Self { started, after: None, ended: false, checked: 0, bad_blocks: 0 }
+    }
+
+    /// Where the pass should be by now: the first hash that need not be checked yet, or `None` for all of them.
+    fn scheduled_hash(&self, now: Timestamp, interval: Duration) -> Option<Hash> {
+        let elapsed = u128::from(now.0.saturating_sub(self.started.0));
+        let share = (elapsed << 64) / interval.as_millis().max(1);
+        let share = u64::try_from(share).ok()?;
+        let mut hash = [0; 32];
+        hash[..8].copy_from_slice(&share.to_be_bytes());
+        Some(Hash(hash))
+    }
+
+    /// The progress of the pass in tenths.
+    fn tenths(&self) -> u8 {
+        if self.ended { 10 } else { self.after.map_or(0, |hash| hash.0[0] / 26) }
+    }
+
+    /// Whether the interval of a complete pass is over. Also if the clock was set back to before the start of the pass.
+    fn is_new_pass_due(&self, now: Timestamp, interval: Duration) -> bool {
+        now < self.started || (self.ended && now >= self.started.after(interval))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScrubRequest {
+    /// Start a pass at once, and run it at full speed.
+    Start,
+    Pause(Duration),
+    Resume,
+    /// End this pass. The next one begins on schedule.
+    Cancel,
+}
+
+impl ScrubRequest {
+    /// With the default pause.
+    pub const ALL: [Self; 4] =
+        [Self::Start, Self::Pause(DEFAULT_PAUSE), Self::Resume, Self::Cancel];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Start => "start",
+            Self::Pause(_) => "pause",
+            Self::Resume => "resume",
+            Self::Cancel => "cancel",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|command| command.name() == name)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ScrubStatus {
+    /// The start of the pass; `None` before the first.
+    pub started: Option<Timestamp>,
+    /// Whether the pass is complete.
+    pub ended: bool,
+    /// The progress of the pass.
+    pub thousandths: u16,
+    pub checked: u64,
+    /// Damaged and missing blocks in this pass.
+    pub bad_blocks: u64,
+    pub paused_until: Option<Timestamp>,
+    /// The remaining time of the pass: by its schedule, or extrapolated from its speed if an operator started it.
+    pub time_left: Option<Duration>,
+}
+
+/// The default length of a pause. It ends by itself, in case the operator forgets it.
+pub const DEFAULT_PAUSE: Duration = Duration::from_secs(24 * 3600);
+
+pub const PAUSE_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
+
+/// The key of the [`ScrubControl`] row in [`Table::Meta`]. It is separate, because a run of the job keeps the other row in
+/// memory.
+const CONTROL_KEY: &[u8] = b"scrub-control";
+
+/// The commands of the operator: the value of the row at [`CONTROL_KEY`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ScrubControl {
+    /// When a pass was requested.
+    #[serde(rename = "s")]
+    start: Option<Timestamp>,
+    /// When the pass was cancelled.
+    #[serde(rename = "c")]
+    cancel: Option<Timestamp>,
+    #[serde(rename = "p")]
+    paused_until: Option<Timestamp>,
+}
+
+impl ScrubControl {
+    fn is_paused(self, now: Timestamp) -> bool {
+        self.paused_until.is_some_and(|until| until.is_pending(now, PAUSE_MAX))
+    }
+
+    /// Without the commands that a wrong clock has dated in the future. They would restart or cancel each pass until
+    /// then.
+    fn without_misdated(self, now: Timestamp) -> Self {
+        Self {
+            start: self.start.filter(|at| *at <= now),
+            cancel: self.cancel.filter(|at| *at <= now),
+            paused_until: self.paused_until.filter(|at| !at.is_ahead_of(now.after(PAUSE_MAX))),
+        }
+    }
+
+    /// Whether this pass was cancelled.
+    fn has_cancelled(self, row: &ScrubRow) -> bool {
+        self.cancel.is_some_and(|at| at >= row.started)
+    }
+
+    fn wants_new_pass(self, row: &ScrubRow) -> bool {
+        self.start.is_some_and(|at| at > row.started)
+    }
+
+    /// Whether an operator requested this pass.
+    fn has_requested(self, row: &ScrubRow) -> bool {
+        self.start.is_some_and(|at| at <= row.started)
+    }
+}
+
+/// Stores a command. The scrub follows it within a minute.
+pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result<(), PeerError> {
+    let mut control = load_control(cx, view).await?;
+    let (now, unset) = (cx.now().wall, ScrubControl::default());
+    match command {
+        ScrubRequest::Start => control = ScrubControl { start: Some(now), ..unset },
+        ScrubRequest::Pause(time) => control.paused_until = Some(now.after(time.min(PAUSE_MAX))),
+        ScrubRequest::Resume => control.paused_until = None,
+        ScrubRequest::Cancel => control = ScrubControl { cancel: Some(now), ..unset },
+    }
+    save_meta(cx, view, CONTROL_KEY, &control).await
+}
+
+pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> {
+    let row = load_progress(cx, view).await?;
+    let control = load_control(cx, view).await?;
+    let started = row.map(|row| row.started);
+    let row = row.unwrap_or_else(|| ScrubRow::new(Timestamp(0)));
+    let share = row.after.map_or(0, |hash| key::thousandths_before(&hash.0));
+    let thousandths = if row.ended { 1000 } else { share };
+    Ok(ScrubStatus {
+        started,
+        ended: row.ended,
+        thousandths,
+        checked: row.checked,
+        bad_blocks: row.bad_blocks,
+        time_left: time_left(&row, thousandths.into(), control, view, cx.now().wall),
+        paused_until: control.paused_until.filter(|_| control.is_paused(cx.now().wall)),
+    })
+}
+
+fn time_left(
+    row: &ScrubRow,
+    thousandths: u32,
+    control: ScrubControl,
+    view: &View,
+    now: Timestamp,
+) -> Option<Duration> {
+    if row.ended || row.started == Timestamp(0) {
+        return None;
+    }
+    let taken = Duration::from_millis(now.0.saturating_sub(row.started.0));
+    if control.has_requested(row) {
+        return taken.saturating_mul(1000 - thousandths.min(1000)).checked_div(thousandths);
+    }
+    Some(view.config.tuning.scrub_interval.saturating_sub(taken))
+}
+
+async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
+    let stored: ScrubControl =
+        get_row(cx, view, Table::Meta, CONTROL_KEY).await?.unwrap_or_default();
+    let control = stored.without_misdated(cx.now().wall);
+    if control != stored {
+        save_meta(cx, view, CONTROL_KEY, &control).await?;
+    }
+    Ok(control)
+}
+
+/// Checks the blocks that are due, for one time slice.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    repair::check_sample(cx, view).await?;
+    let (slice, interval) = (TimeSlice::begin(cx, view), view.config.tuning.scrub_interval);
+    let control = load_control(cx, view).await?;
+    if control.is_paused(cx.now().wall) {
+        return Ok(JobOutcome::Done);
+    }
+    let mut row = match load_progress(cx, view).await? {
+        Some(row)
+            if !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(&row) =>
+        {
+            row
+        }
+        Some(_) | None => {
+            log::info!("scrub: starting a new pass");
+            let row = ScrubRow::new(cx.now().wall);
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            row
+        }
+    };
+    while !row.ended {
+        let before = row;
+        let control = load_control(cx, view).await?;
+        if control.is_paused(cx.now().wall) || control.wants_new_pass(&row) {
+            return Ok(JobOutcome::Paused);
+        }
+        if control.has_cancelled(&row) {
+            log::info!("scrub: cancelled");
+            row.ended = true;
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            break;
+        }
+        let is_requested = control.has_requested(&row);
+        let target = if is_requested { None } else { row.scheduled_hash(cx.now().wall, interval) };
+        let page = list_next_blocks(cx, view, &row, target).await?;
+        let sorted = match page.len() {
+            0 | 1 => page.clone(),
+            _ => cx.run_chore(BlockChore::Sort(page.clone())).await?.into_files(),
+        };
+        for block in sorted {
+            let began = cx.now().mono;
+            row.checked += 1;
+            row.bad_blocks += u64::from(!verify_block(cx, view, block).await?);
+            yield_to_requests(cx, WorkKind::Maintenance, began, REST_FACTOR).await;
+        }
+        row.after = page.last().copied().or(row.after);
+        let caught_up = page.len() < PAGE_BLOCKS;
+        row.ended = caught_up && target.is_none();
+        if row != before {
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            log_progress(&before, &row, cx.now().wall, interval);
+        }
+        if row.ended && is_requested {
+            // The next pass runs on schedule. A command that arrived just now stays.
+            let (key, value) = (CONTROL_KEY.to_vec(), table::encode(&control));
+            let unchanged = Guard::Unchanged { table: Table::Meta, key: key.clone(), value };
+            let batch = Batch::new(cx.now().wall, vec![remove_op(Table::Meta, key)]);
+            cx.commit(view.node, batch.with_guard(unchanged)).await?;
+        }
+        if caught_up {
+            break;
+        }
+        if slice.is_over(cx) {
+            return Ok(JobOutcome::Paused);
+        }
+    }
+    Ok(JobOutcome::Done)
+}
+
+/// The row has only progress, so starting over loses nothing.
+async fn load_progress(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
+    let warning = "scrub: cannot read the saved progress, starting over";
+    load_progress_row(cx, view, PROGRESS_KEY, warning).await
+}
+
+/// The next blocks with a reference count, in order of hash, up to the target.
+async fn list_next_blocks(
+    cx: Cx,
+    view: &View,
+    row: &ScrubRow,
+    target: Option<Hash>,
+) -> Result<Vec<Hash>, PeerError> {
+    let from = row.after.map_or_else(Vec::new, |after| key::successor(&after.0));
+    let until = target.map(|target| target.0.to_vec());
+    let pager = Pager::local(cx, view, Table::BlockCount, (from, until)).limit(PAGE_BLOCKS);
+    let rows = pager.first_page().await?.rows;
+    rows.iter().map(|(row_key, _)| parse_block(Table::BlockCount, row_key)).collect()
+}
+
+/// Whether the block is sound or no longer needed. Otherwise queues it to be fetched.
+async fn verify_block(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
+    let what = match cx.run_chore(BlockChore::Verify(block)).await.map(ChoreReport::into_health) {
+        Ok(BlockHealth::Sound) => return Ok(true),
+        Ok(BlockHealth::Damaged) => "damaged",
+        Ok(BlockHealth::Missing) => "missing",
+        // A read error counts as damage, and the scrub continues with the other blocks.
+        Err(PeerError::Disk(reason)) => {
+            log::error!("scrub: block {block}: {reason}");
+            super::inspect::queue_retry(cx, view, &[block]).await?;
+            return Ok(false);
+        }
+        Err(error) => return Err(error),
+    };
+    if !is_referenced(cx, view, block).await? {
+        // The block was dropped, and perhaps deleted, since the page was read.
+        return Ok(true);
+    }
+    log::error!("scrub: block {block} is {what} and still in use");
+    super::inspect::queue_retry(cx, view, &[block]).await?;
+    Ok(false)
+}
+
+/// Logs the progress at every tenth of the pass.
+fn log_progress(before: &ScrubRow, row: &ScrubRow, now: Timestamp, interval: Duration) {
+    let ScrubRow { checked, bad_blocks, .. } = row;
+    if row.ended {
+        log::info!(
+            "scrub: pass complete: {checked} blocks checked, {bad_blocks} damaged or missing"
+        );
+    } else if row.tenths() > before.tenths() {
+        let end = row.started.after(interval);
+        let days = Duration::from_millis(end.0.saturating_sub(now.0)).as_secs() / 86400;
+        log::info!(
+            "scrub: {} % of the pass: {checked} blocks checked, {bad_blocks} damaged or missing; {days} days left",
+            u32::from(row.tenths()) * 10
+        );
+    }
+}

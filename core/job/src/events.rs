@@ -1,0 +1,440 @@
+//! Delivers events to webhooks.
+//!
+//! Each replica of an object has queued its event, in the transaction of the write. The replicas take turns: one delivers,
+//! and tells the others. If it is away, fails, or lacks the event, the next one tries. So each event is delivered at least
+//! once, and rarely twice.
+
+use std::{
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
+
+use mews_base::{id::Position, time::Timestamp};
+use mews_cluster::{
+    effect::PeerError,
+    flow::Window,
+    quorum,
+    task::{Cx, Reason},
+    view::View,
+};
+use mews_domain::{
+    data::{Target, Version},
+    notification::TEST_EVENT,
+    object::{ObjectError, row},
+    pager::Pager,
+};
+use mews_s3::event::{DELIVERY_RETENTION, to_json};
+use mews_store::{
+    Op, Read, Table,
+    events::{QueueRow, queue_key},
+    is_damaged,
+    table::{
+        self,
+        event::{DeliveredRow, EventRow},
+        key,
+    },
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    JobOutcome, TimeSlice, commit_local, commit_quorum, order_for_turn, parse_position, remove_op,
+    save_meta, scan_from,
+};
+
+/// How long it is a replica's turn to deliver an event.
+const TURN_LENGTH: Duration = Duration::from_secs(60);
+
+/// A delivery does not begin in the last part of a turn. So it has usually ended when another replica takes over.
+const TURN_END_MARGIN: Duration = Duration::from_secs(15);
+
+/// Older events are dropped. By then, a webhook needs a new listing of the bucket anyway.
+const EVENT_AGE_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
+
+/// For each webhook.
+const CONCURRENT_DELIVERIES: usize = 16;
+
+/// Consecutive failures after which a webhook is logged as down. A single refused event is not worth a log line.
+const FAILURES_UNTIL_DOWN: u32 = 3;
+
+/// The longest pause after failures. The first is a second, and it doubles.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+
+/// The longest pause after an error status. It may concern one event only, which must not delay the others for long.
+const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// The value of a row in [`Table::Meta`], keyed by `state_key`: how this node's deliveries to a webhook went.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateRow {
+    /// Failures since the last success.
+    #[serde(rename = "f")]
+    pub failures: u32,
+    /// The last failure.
+    #[serde(rename = "e")]
+    pub error: String,
+    #[serde(rename = "u")]
+    pub next_attempt: Timestamp,
+    /// Where the next attempt begins, so that one refused event does not block the others.
+    #[serde(rename = "n", with = "serde_bytes")]
+    resume_key: Vec<u8>,
+    /// Events that were dropped because of their age.
+    #[serde(rename = "x")]
+    pub expired: u64,
+    /// The number of events that have found the queue full, as last logged.
+    #[serde(rename = "d")]
+    logged_drops: u64,
+}
+
+fn state_key(webhook: &str) -> Vec<u8> {
+    [b"webhook ", webhook.as_bytes()].concat()
+}
+
+/// The queue of a webhook on this node, and the state of its deliveries.
+pub async fn read_state(
+    cx: Cx,
+    view: &View,
+    webhook: &str,
+) -> Result<(QueueRow, StateRow), PeerError> {
+    let keys = [queue_key(webhook), state_key(webhook)].map(|key| (Table::Meta, key));
+    let mut rows = quorum::get_local(cx, view, keys.to_vec()).await?.into_iter();
+    let mut next = || rows.next().flatten().filter(|value| !is_damaged(Table::Meta, value));
+    let queue = table::decode_optional(Table::Meta, next())?.unwrap_or_default();
+    Ok((queue, table::decode_optional(Table::Meta, next())?.unwrap_or_default()))
+}
+
+/// Delivers what is queued. A slow webhook does not delay the others: they continue until it is done.
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    prune_delivered(cx, view).await?;
+    let webhooks = list_queued_webhooks(cx, view).await?;
+    if webhooks.is_empty() || view.ring.version() == 0 {
+        return Ok(JobOutcome::Done);
+    }
+    let (slice, busy_webhooks) = (TimeSlice::begin(cx, view), AtomicUsize::new(webhooks.len()));
+    let mut window = Window::new(webhooks.len());
+    for webhook in &webhooks {
+        window.push(serve_webhook(cx, view, webhook, slice, &busy_webhooks));
+    }
+    let mut ended = Ok(());
+    while let Some(each) = window.next().await {
+        ended = ended.and(each);
+    }
+    ended.map(|()| JobOutcome::Done)
+}
+
+/// The webhooks with events on this node.
+async fn list_queued_webhooks(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
+    let (mut webhooks, mut from) = (Vec::new(), Some(Vec::new()));
+    while let Some(start) = from {
+        let page =
+            Pager::local(cx, view, Table::Event, (start, None)).limit(1).first_page().await?;
+        let Some((row_key, _)) = page.rows.first() else { break };
+        let webhook = key::webhook_of(row_key).unwrap_or_default();
+        (_, from) = key::webhook_range(webhook);
+        webhooks.push(webhook.to_owned());
+    }
+    Ok(webhooks)
+}
+
+/// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so a page without old
+/// ones is the last.
+async fn prune_delivered(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let now = cx.now().wall;
+    let is_old = |value: &[u8]| match table::decode::<DeliveredRow>(Table::Delivered, value) {
+        Ok(row) => row.at.after(DELIVERY_RETENTION) < now || now.after(DELIVERY_RETENTION) < row.at,
+        Err(_) => true,
+    };
+    let mut from = Some(Vec::new());
+    while let Some(start) = from {
+        let page = scan_from(cx, view, Table::Delivered, &start).await?;
+        let Some((first, _)) = page.rows.first() else { break };
+        let (_, next_webhook) = key::webhook_range(key::webhook_of(first).unwrap_or(""));
+        let old = page.rows.iter().filter(|(_, value)| is_old(value));
+        let ops: Vec<Op> = old.map(|(key, _)| remove_op(Table::Delivered, key.clone())).collect();
+        from = if ops.is_empty() { next_webhook } else { page.next };
+        commit_local(cx, view, ops).await?;
+    }
+    Ok(())
+}
+
+/// Delivers the events of a webhook, including new ones, until all webhooks have finished their first round.
+async fn serve_webhook(
+    cx: Cx,
+    view: &View,
+    webhook: &str,
+    slice: TimeSlice,
+    busy_webhooks: &AtomicUsize,
+) -> Result<(), PeerError> {
+    let queue = WebhookQueue { cx, view, webhook, slice };
+    let first = queue.run_round().await;
+    busy_webhooks.fetch_sub(1, Relaxed);
+    first?;
+    while busy_webhooks.load(Relaxed) > 0 && !slice.is_over(cx) {
+        cx.sleep(Duration::from_secs(1), Reason("waiting for events")).await;
+        queue.run_round().await?;
+    }
+    Ok(())
+}
+
+struct QueuedEvent {
+    key: Vec<u8>,
+    position: Position,
+    event: EventRow,
+    /// Whether another replica may have delivered it.
+    may_be_delivered: bool,
+}
+
+enum DeliveryResult {
+    Done,
+    /// Too few replicas respond, so it is unknown whether the write is durable.
+    NoQuorum,
+    /// The webhook responded with an error status.
+    Refused(String),
+    /// The webhook did not answer.
+    Failed(String),
+}
+
+#[derive(Clone, Copy)]
+struct WebhookQueue<'a> {
+    cx: Cx,
+    view: &'a View,
+    webhook: &'a str,
+    slice: TimeSlice,
+}
+
+impl WebhookQueue<'_> {
+    /// Tries each event once, but stops after a failure. The next round begins behind it.
+    async fn run_round(self) -> Result<(), PeerError> {
+        let Self { cx, view, webhook, slice } = self;
+        let (queue, mut state) = read_state(cx, view, webhook).await?;
+        let now = cx.now().wall;
+        if state.next_attempt.is_pending(now, RETRY_DELAY_MAX) {
+            return Ok(());
+        }
+        if queue.dropped > state.logged_drops {
+            let dropped = queue.dropped - state.logged_drops;
+            log::warn!("webhook {webhook}: its queue is full; dropped {dropped} events");
+            state.logged_drops = queue.dropped;
+            self.save_state(&state).await?;
+        }
+        let (first, until) = key::webhook_range(webhook);
+        let is_resumed = !state.resume_key.is_empty();
+        let from = first.max(std::mem::take(&mut state.resume_key));
+        let mut pager = Pager::local(cx, view, Table::Event, (from, until));
+        while !slice.is_over(cx)
+            && let Some(rows) = pager.next_page().await?
+        {
+            let due = self.collect_due(rows, &mut state).await?;
+            if !self.deliver_all(due, &mut state).await? {
+                return Ok(());
+            }
+        }
+        if pager.has_more() {
+            return Ok(());
+        }
+        let is_configured = view.config.has_webhook(webhook);
+        if !is_configured {
+            // There are only old events to drop.
+            state.next_attempt = cx.now().wall.after(RETRY_DELAY_MAX);
+        }
+        // The next round begins at the start again.
+        if is_resumed || !is_configured {
+            self.save_state(&state).await?;
+        }
+        Ok(())
+    }
+
+    async fn save_state(self, state: &StateRow) -> Result<(), PeerError> {
+        save_meta(self.cx, self.view, &state_key(self.webhook), state).await
+    }
+
+    /// The events that this node has to deliver now. Drops old ones, and passes on those that other nodes hold by now.
+    async fn collect_due(
+        self,
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+        state: &mut StateRow,
+    ) -> Result<Vec<QueuedEvent>, PeerError> {
+        let Self { cx, view, webhook, .. } = self;
+        let (mut due, mut ops, mut expired) = (Vec::new(), Vec::new(), 0);
+        for (row_key, value) in rows {
+            let event: EventRow = match table::decode(Table::Event, &value) {
+                Ok(event) => event,
+                Err(error) => {
+                    // Other replicas have it, too.
+                    log::error!("dropping a damaged event for webhook {webhook}: {error}");
+                    ops.push(remove_op(Table::Event, row_key));
+                    continue;
+                }
+            };
+            let position = parse_position(Table::Event, &event.row_key)?;
+            let arrived = event.arrived_at.unwrap_or_default();
+            let age = measure_age(arrived, cx.now().wall);
+            if age > EVENT_AGE_MAX && view.has_reached(arrived.after(EVENT_AGE_MAX), cx.now()) {
+                expired += 1;
+                ops.push(remove_op(Table::Event, row_key));
+            } else if !view.ring.holds(view.node, position) {
+                let (table, key) = (Table::Event, row_key.clone());
+                let event = Op::Merge { table, key, value, inline: None };
+                match commit_quorum(cx, view, position, vec![event]).await {
+                    Ok(()) => ops.push(remove_op(Table::Event, row_key)),
+                    Err(error) => log::debug!("an event waits for its new holders: {error}"),
+                }
+            } else if view.config.has_webhook(webhook)
+                && let Some(may_be_delivered) = find_own_turn(view, position, &row_key, age)
+            {
+                due.push(QueuedEvent { key: row_key, position, event, may_be_delivered });
+            }
+        }
+        if expired > 0 {
+            log::warn!("webhook {webhook}: dropped {expired} events that were three days old");
+            state.expired += expired;
+            self.save_state(state).await?;
+        }
+        commit_local(cx, view, ops).await?;
+        Ok(due)
+    }
+
+    /// Returns false if a delivery has failed, which ends the round.
+    async fn deliver_all(
+        self,
+        due: Vec<QueuedEvent>,
+        state: &mut StateRow,
+    ) -> Result<bool, PeerError> {
+        // After a failure, one event shows whether the webhook works again.
+        let mut window = Window::new(if state.failures > 0 { 1 } else { CONCURRENT_DELIVERIES });
+        let mut stopped = None;
+        let (mut waiting, mut sent) = (due.iter(), due.iter());
+        loop {
+            while stopped.is_none()
+                && !window.is_full()
+                // Other webhooks wait for the end of this run.
+                && !self.slice.is_over(self.cx)
+                && let Some(queued) = waiting.next()
+            {
+                window.push(self.deliver_event(queued));
+            }
+            let Some(delivery) = window.next().await else { break };
+            let queued = sent.next().expect("results come in order");
+            match delivery? {
+                DeliveryResult::Done if state.failures > 0 && stopped.is_none() => {
+                    if state.failures >= FAILURES_UNTIL_DOWN {
+                        log::info!("webhook {}: it accepts events again", self.webhook);
+                    }
+                    (state.failures, state.error) = (0, String::new());
+                    self.save_state(state).await?;
+                }
+                DeliveryResult::Done => {}
+                DeliveryResult::NoQuorum => {
+                    stopped.get_or_insert((queued, None));
+                }
+                DeliveryResult::Refused(reason) => {
+                    stopped.get_or_insert((queued, Some((reason, REFUSAL_DELAY_MAX))));
+                }
+                DeliveryResult::Failed(reason) => {
+                    stopped.get_or_insert((queued, Some((reason, RETRY_DELAY_MAX))));
+                }
+            }
+        }
+        let Some((queued, reason)) = stopped else { return Ok(true) };
+        if let Some((reason, longest)) = reason {
+            let pause = Duration::from_secs(1 << state.failures.min(16)).min(longest);
+            state.failures = state.failures.saturating_add(1);
+            if state.failures == FAILURES_UNTIL_DOWN {
+                log::warn!("webhook {}: {reason}; its events wait", self.webhook);
+            }
+            state.error = reason;
+            state.next_attempt = self.cx.now().wall.after(pause);
+        }
+        state.resume_key = key::successor(&queued.key);
+        self.save_state(state).await?;
+        Ok(false)
+    }
+
+    async fn deliver_event(self, queued: &QueuedEvent) -> Result<DeliveryResult, PeerError> {
+        let Self { cx, view, webhook, .. } = self;
+        let QueuedEvent { key, position, event, may_be_delivered } = queued;
+        let delivered = || {
+            let value = table::encode(&DeliveredRow { at: cx.now().wall });
+            vec![Op::Merge { table: Table::Delivered, key: key.clone(), value, inline: None }]
+        };
+        let is_sole = quorum::has_single_replica(view, *position);
+        if !is_sole {
+            if *may_be_delivered {
+                let read = Read::Get(vec![(Table::Delivered, key.clone())]);
+                match quorum::read(cx, view, *position, read).await.map(|found| found.into_values())
+                {
+                    Ok(found) if found == [None] => {}
+                    Ok(_) => {
+                        commit_local(cx, view, delivered()).await?;
+                        return Ok(DeliveryResult::Done);
+                    }
+                    Err(_) => return Ok(DeliveryResult::NoQuorum),
+                }
+            }
+            // The write may have reached this replica alone so far. After this read, each recipient of the event finds the object.
+            if !is_on_quorum(cx, view, event).await {
+                return Ok(DeliveryResult::NoQuorum);
+            }
+        }
+        let body = to_json(event, &view.config.region).to_string();
+        let failure = match cx.notify_webhook(webhook, body).await {
+            Ok(200..=299) => {
+                view.metrics.events.delivered.increment();
+                commit_local(cx, view, delivered()).await?;
+                if !is_sole
+                    && let Err(error) = commit_quorum(cx, view, *position, delivered()).await
+                {
+                    log::debug!("too few replicas know that an event was delivered: {error}");
+                }
+                return Ok(DeliveryResult::Done);
+            }
+            Ok(status) => DeliveryResult::Refused(format!("it answered {status}")),
+            Err(reason) => DeliveryResult::Failed(reason),
+        };
+        view.metrics.events.failed.increment();
+        Ok(failure)
+    }
+}
+
+/// Whether the change that the event reports is on a write quorum.
+async fn is_on_quorum(cx: Cx, view: &View, event: &EventRow) -> bool {
+    let target = Target::from_row_key(event.row_key.clone()).filter(|_| event.name != TEST_EVENT);
+    let Some(target) = target else { return true };
+    // A deleted version has a row of its own.
+    let version = event.version.as_deref().filter(|_| event.object.is_none());
+    let row_key = match version.and_then(Version::parse) {
+        Some(version) => target.version_key(version),
+        None => event.row_key.clone(),
+    };
+    match row::read(cx, view, &Target { row_key, ..target }, false).await {
+        Ok(_) => true,
+        // The whole bucket was deleted meanwhile.
+        Err(ObjectError::BucketDeleted(_)) => true,
+        Err(error) => {
+            log::debug!("an event waits: {error}");
+            false
+        }
+    }
+}
+
+/// The age of an event. If a wrong clock has dated it in the future, its distance counts instead: with an age of zero, the
+/// first replica's turn would never end.
+fn measure_age(arrived: Timestamp, now: Timestamp) -> Duration {
+    let since =
+        if arrived.is_ahead_of(now) { arrived.0 - now.0 } else { now.0.saturating_sub(arrived.0) };
+    Duration::from_millis(since)
+}
+
+/// Whether it is this node's turn to deliver an event. If so, returns whether it was another one's before.
+fn find_own_turn(view: &View, position: Position, event_key: &[u8], age: Duration) -> Option<bool> {
+    let holders = view.ring.holders(position);
+    if holders.len() < 2 {
+        return Some(false);
+    }
+    // The key ends with a hash, so the holders share the work.
+    let first = u128::from(event_key.last().copied().unwrap_or_default());
+    let turns = age.as_millis() / TURN_LENGTH.as_millis();
+    let holders = order_for_turn(holders, first + turns);
+    let is_late =
+        age.as_millis() % TURN_LENGTH.as_millis() > (TURN_LENGTH - TURN_END_MARGIN).as_millis();
+    let is_ours = !is_late && holders.iter().find(|node| view.is_up(**node)) == Some(&view.node);
+    is_ours.then(|| turns > 0 || holders.first() != Some(&view.node))
+}

@@ -1,0 +1,100 @@
+//! Drops data whose writer is gone, because its process has ended.
+
+use mews_base::{
+    id::{NodeId, VersionId},
+    time::Now,
+};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Table,
+    table::{
+        self, key,
+        upload::{IntentRow, RowRef},
+    },
+};
+
+use super::drop_replicated::{self, DataKind, DataRef};
+use crate::{JobOutcome, is_database_failure, malformed_key, rest_after_page};
+
+/// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
+/// are alive and may take any time, or have panicked, and then the next start cleans up.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let mut dropped = 0_u64;
+    let mut verdict = JobOutcome::Done;
+    let mut pager = Pager::local(cx, view, Table::Intent, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        for (row_key, value) in rows {
+            let StaleIntent { data, referrer } = match find_stale(view, cx.now(), &row_key, &value)
+            {
+                Ok(Some(stale)) => stale,
+                Ok(None) => continue,
+                Err(error) => {
+                    // A damaged row does not block the others.
+                    log::error!("intent {}: {error}", hex::encode(&row_key));
+                    verdict = JobOutcome::Failed;
+                    continue;
+                }
+            };
+            let kind = DataKind::Data(referrer.as_ref());
+            match drop_replicated::drop_if_unused(cx, view, data, kind).await {
+                Ok(gone) => dropped += u64::from(gone),
+                Err(error) if is_database_failure(&error) => return Err(error),
+                Err(error) => {
+                    log::info!("cannot drop data {:?}, retrying later: {error}", data.id);
+                    verdict = JobOutcome::Failed;
+                }
+            }
+        }
+        rest_after_page(&pager, WorkKind::Maintenance).await;
+    }
+    if dropped > 0 {
+        log::info!("dropped {dropped} uploads that were interrupted by a restart of this node");
+    }
+    Ok(verdict)
+}
+
+/// The intent of data whose writer is gone.
+struct StaleIntent {
+    data: DataRef,
+    /// The row that was to refer to the data, if known.
+    referrer: Option<RowRef>,
+}
+
+/// The data of an intent, if its writer is gone and this node may decide.
+fn find_stale(
+    view: &View,
+    now: Now,
+    row_key: &[u8],
+    value: &[u8],
+) -> Result<Option<StaleIntent>, PeerError> {
+    let (position, id) =
+        key::parse_intent(row_key).ok_or_else(|| malformed_key(Table::Intent, row_key))?;
+    let intent = table::decode(Table::Intent, value)?;
+    // Only holders decide: rows that are left on a former holder may be outdated.
+    let referrer =
+        find_stale_referrer(view, now, id, intent).filter(|_| view.ring.holds(view.node, position));
+    Ok(referrer.map(|referrer| StaleIntent { data: DataRef { position, id }, referrer }))
+}
+
+/// The row that was to refer to the data, if known. The outer `None` means that the writer may be alive, or has ended
+/// the intent.
+pub(crate) fn find_stale_referrer(
+    view: &View,
+    now: Now,
+    id: VersionId,
+    intent: IntentRow,
+) -> Option<Option<RowRef>> {
+    match intent {
+        IntentRow::Writing { boot, node, referrer, abandoned } => {
+            let own = node == view.node || node == NodeId::default();
+            let min_age = drop_replicated::peer_intent_min_age(view);
+            let is_old = view.has_reached(id.stamp().wall().after(min_age), now);
+            // An abandoned intent is left from an interrupted search for rows that refer to the data.
+            let gone = abandoned || if own { boot != view.boot } else { is_old };
+            gone.then_some(referrer)
+        }
+        IntentRow::Abandoned => Some(None),
+        IntentRow::Done | IntentRow::Dropped => None,
+    }
+}

@@ -1,0 +1,155 @@
+//! Collects orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row,
+//! or between removing a row and its file. So do writes that are refused at the last moment.
+//!
+//! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
+//! complete, and deletes nothing if most blocks are orphans or a loss is not confirmed. Files that are set aside come back when their block is
+//! needed (`block::orphans`).
+
+use std::time::Duration;
+
+use mews_base::id::Hash;
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    quorum,
+    task::Cx,
+    view::{CLOCK_JUMP_MAX, View},
+};
+use mews_store::{
+    Table,
+    block::chore::{BlockChore, ChoreReport, OrphanState},
+    table::key,
+};
+use serde::de::IgnoredAny;
+
+use crate::{JobOutcome, PAGE_ROWS, read_meta, repair, watch, yield_to_requests};
+
+/// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
+const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Up to this many orphans may be most of the blocks: a small store was emptied, and crashed after the removal of some
+/// pages of rows and before that of their files. They are set aside, but not unlinked.
+const SUSPECT_ORPHANS_MAX: u64 = 1000;
+
+/// Orphans per run: 2 MiB of hashes. The next run takes the others.
+const ORPHANS_PER_RUN: usize = 1 << 16;
+
+#[derive(Default)]
+struct OrphanScan {
+    blocks: u64,
+    orphans: u64,
+    /// To be set aside.
+    found: Vec<Hash>,
+    /// To be unlinked.
+    expired: Vec<Hash>,
+}
+
+/// Checks all block files in order of hash. Then sets orphans aside, or unlinks them.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    if !view.vouches_for(view.ring.version()) {
+        log::info!("orphans: skipped, because this node may still lack rows");
+        return Ok(JobOutcome::Done);
+    }
+    if repair::read_damage_count(cx, view).await?.is_some() {
+        log::warn!("orphans: skipped, because damaged rows may refer to them");
+        return Ok(JobOutcome::Done);
+    }
+    if view.corrected_time(cx.now()) > cx.now().wall.after(CLOCK_JUMP_MAX) {
+        // The date of a file begins its quarantine, which would end with the correction of the clock.
+        log::warn!("orphans: skipped, because the clock of this node is behind");
+        return Ok(JobOutcome::Done);
+    }
+    let OrphanScan { blocks, orphans, found, expired } = scan_files(cx, view).await?;
+    view.metrics.blocks.orphans.set(orphans);
+    let share = orphans.saturating_mul(100) / blocks.max(1);
+    let too_many = share > u64::from(view.config.tuning.orphans_max);
+    if too_many && orphans > SUSPECT_ORPHANS_MAX {
+        return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
+    }
+    // The operator may still restore a database that refers to them.
+    let has_loss = read_meta::<IgnoredAny>(cx, view, watch::LOSS_KEY).await?.is_some();
+    let keeps_all = too_many || has_loss || view.agreed_time(cx.now()).is_none();
+    let to_unlink = if keeps_all { 0 } else { expired.len() };
+    let has_more = found.len() == ORPHANS_PER_RUN || to_unlink == ORPHANS_PER_RUN;
+    let failed = quarantine_or_unlink(cx, view, found).await
+        + quarantine_or_unlink(cx, view, expired.into_iter().take(to_unlink).collect()).await;
+    if orphans > 0 {
+        log::info!("orphans: found {orphans} among {blocks} blocks; deleted {to_unlink}");
+    }
+    match failed {
+        0 if has_more => Ok(JobOutcome::Paused),
+        0 => Ok(JobOutcome::Done),
+        _ => Ok(JobOutcome::Failed),
+    }
+}
+
+fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
+    format!(
+        "{orphans} of {blocks} blocks are orphans, so the metadata database is probably outdated or wrong. No block was deleted. Stop the daemon and restore the right database, for example from a snapshot with `mewsd restore`. If the database is right, allow more than {} % orphans: mews worker set --node {} orphans-max-percent 100",
+        view.config.tuning.orphans_max, view.node
+    )
+}
+
+async fn scan_files(cx: Cx, view: &View) -> Result<OrphanScan, PeerError> {
+    let (mut after, mut scan) = (None, OrphanScan::default());
+    loop {
+        let began = cx.now().mono;
+        let page = cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await?.into_files();
+        let Some(last) = page.last() else { return Ok(scan) };
+        after = Some(*last);
+        scan.blocks += page.len() as u64;
+        for block in find_unreferenced(cx, view, &page).await? {
+            let orphan = run_orphan_chore(cx, view, block, false).await?;
+            scan.orphans += u64::from(orphan != OrphanState::No);
+            let due = match orphan {
+                OrphanState::No | OrphanState::Kept => continue,
+                OrphanState::Found => &mut scan.found,
+                OrphanState::Expired => &mut scan.expired,
+            };
+            if due.len() < ORPHANS_PER_RUN {
+                due.push(block);
+            }
+        }
+        yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
+    }
+}
+
+/// Sets orphans aside, or unlinks them. Returns the number of failures.
+async fn quarantine_or_unlink(cx: Cx, view: &View, orphans: Vec<Hash>) -> usize {
+    let mut failed = 0;
+    for chunk in orphans.chunks(PAGE_ROWS) {
+        let began = cx.now().mono;
+        for block in chunk {
+            if let Err(error) = run_orphan_chore(cx, view, *block, true).await {
+                failed += 1;
+                log::warn!("cannot set aside orphaned block {block}: {error}");
+            }
+        }
+        yield_to_requests(cx, WorkKind::Maintenance, began, 2).await;
+    }
+    failed
+}
+
+/// The blocks of the page that no row counts. The chore checks again at a moment when nobody can be storing the block.
+async fn find_unreferenced(cx: Cx, view: &View, page: &[Hash]) -> Result<Vec<Hash>, PeerError> {
+    let keys = page.iter().map(|block| (Table::BlockCount, key::block_count(*block))).collect();
+    let counts = quorum::get_local(cx, view, keys).await?;
+    let pairs = page.iter().zip(counts);
+    Ok(pairs.filter(|(_, count)| count.is_none()).map(|(block, _)| *block).collect())
+}
+
+async fn run_orphan_chore(
+    cx: Cx,
+    view: &View,
+    block: Hash,
+    act: bool,
+) -> Result<OrphanState, PeerError> {
+    // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
+    // ends.
+    let keep = QUARANTINE_MIN.max(view.config.tuning.snapshot_hold);
+    let report = cx.run_chore(BlockChore::Orphan { block, now: cx.now().wall, keep, act }).await?;
+    let ChoreReport::Orphan(orphan) = report else {
+        panic!("the block store answered Orphan with {report:?}")
+    };
+    Ok(orphan)
+}

@@ -1,0 +1,444 @@
+//! Processes the jobs of the queue that are due, oldest first.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use mews_base::{
+    id::{Hash, Position, VersionId},
+    time::Timestamp,
+};
+use mews_cluster::{
+    effect::PeerError,
+    flow::Window,
+    node::pace::WorkKind,
+    quorum::{self, ClaimQuorum},
+    task::Cx,
+    view::View,
+};
+use mews_domain::{data::Target, object::register, pager::Pager, version};
+use mews_store::{
+    Batch, Guard, Op, StoreError, Table,
+    claim::{self, ClaimRow, ClaimState},
+    is_damaged,
+    table::{
+        self,
+        block::BlockCountRow,
+        key::{self, RowRange},
+        queue::QueueItem,
+    },
+};
+
+use super::{
+    drop_replicated::{self, DataRef},
+    tombstones::{self, Tombstone},
+    upload_cleanup,
+};
+use crate::{
+    JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
+    snapshot::hold::SnapshotHold,
+};
+
+/// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100 bytes each) stay small.
+const CONCURRENT_ITEMS: usize = 8;
+
+/// Retry delay of a job that could not reach a node, or whose disk failed.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
+/// Retry delay of a job that met a damaged row. A repair may replace the row meanwhile.
+const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(3600);
+
+/// Minimum retry delay of a job that waits for other nodes, or for the end of an upload.
+const BACKOFF_MIN: Duration = Duration::from_secs(60);
+
+/// Maximum retry delay of a job that belongs to an upload. For example, data of a replaced part stays while the upload
+/// is open.
+const UPLOAD_BACKOFF_MAX: Duration = Duration::from_secs(3600);
+
+const ITEMS_PER_LOG_LINE: u64 = 10_000;
+
+/// A job counts as misdated only if its due time is too late by more than this. Smaller corrections of a clock are
+/// normal.
+const CLOCK_SLACK: Duration = Duration::from_secs(24 * 3600);
+
+/// A queued job, with the key of its row.
+type QueueEntry = (Vec<u8>, QueueItem);
+
+/// Processes all jobs that are due. A job that fails is postponed, and does not block the others. If even that cannot
+/// be committed, the row stays as it is, and the run fails.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    resolve_claims(cx, view).await?;
+    let now = cx.now().wall;
+    let until = key::queue_from(now.after(Duration::from_millis(1)));
+    let due = process_range(cx, view, (Vec::new(), Some(until))).await?;
+    // No job is due later than this, unless it was queued under a wrong clock. It would wait for as long as that clock
+    // was off.
+    let config = &view.config;
+    let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::RETRY_DELAY_MAX);
+    let longest = longest.max(config.tuning.snapshot_hold);
+    let beyond = now.after(longest).after(CLOCK_SLACK);
+    Ok(due.and(process_range(cx, view, (key::queue_from(beyond), None)).await?))
+}
+
+/// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
+/// promises of those that have ended.
+async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let now = cx.now().wall;
+    let mut is_reachable = true;
+    let mut pager = Pager::local(cx, view, Table::Claim, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        let mut forgotten = if rows.is_empty() { None } else { read_forgotten(cx, view).await? };
+        for (key, value) in rows {
+            let mut ops = vec![remove_op(Table::Claim, key.clone())];
+            if is_damaged(Table::Claim, &value) {
+                ops.push(claim::suspend_claims(now));
+            } else {
+                match check_claim(cx, view, &key, &value).await {
+                    Err(PeerError::Store(StoreError::Damaged { .. })) => {
+                        // The claim stays until the repair of tables has restored the row.
+                        quorum::record_damage(cx, view).await;
+                        continue;
+                    }
+                    Err(error) => return Err(error),
+                    Ok(ClaimState::InProgress) => continue,
+                    // If a quorum is missing, the queue need not wait for each key.
+                    Ok(ClaimState::Unfinished) if is_holder(view, &key) => {
+                        if is_reachable && let Some(target) = Target::from_row_key(key) {
+                            let done = register::complete_proposals(
+                                cx,
+                                view,
+                                &target,
+                                ClaimQuorum::Majority,
+                            )
+                            .await;
+                            is_reachable = !done.is_err_and(|error| error.is_unavailable());
+                        }
+                        continue;
+                    }
+                    // If it is unfinished, this node is a former holder, and the present ones complete it.
+                    Ok(ClaimState::Unfinished | ClaimState::Finished) => {
+                        let row: ClaimRow = table::decode(Table::Claim, &value)?;
+                        ops.extend(claim::forget_promise(&mut forgotten, row.promised, now));
+                    }
+                }
+            }
+            // A new claim may have replaced it meanwhile.
+            let unchanged = Guard::Unchanged { table: Table::Claim, key, value };
+            cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The greatest ballot among the deleted promises. A damaged row counts as none, and is replaced.
+async fn read_forgotten(cx: Cx, view: &View) -> Result<Option<VersionId>, PeerError> {
+    let value = scan_meta(cx, view, claim::FORGOTTEN_BALLOT_KEY, 1).await?.rows.pop();
+    let value = value.map(|(_, value)| value);
+    Ok(claim::decode_forgotten_ballot(value, cx.now().wall))
+}
+
+fn is_holder(view: &View, row_key: &[u8]) -> bool {
+    parse_position(Table::Claim, row_key).is_ok_and(|position| view.ring.holds(view.node, position))
+}
+
+/// The state of the conditional write that made this claim.
+async fn check_claim(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    claim: &[u8],
+) -> Result<ClaimState, PeerError> {
+    let claim: ClaimRow = table::decode(Table::Claim, claim)?;
+    if claim.at > cx.now().wall.after(claim::WRITE_DURATION_MAX) {
+        // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
+        let (key, ballot) = (row_key.to_vec(), claim.promised.next(claim.promised));
+        commit_local(cx, view, vec![Op::Claim { key, ballot, proposal: None, writer: None }])
+            .await?;
+        return Ok(ClaimState::InProgress);
+    }
+    let row = get_value(cx, view, Table::Object, row_key).await?;
+    Ok(claim.state_at(cx.now().wall, row.as_deref(), view.config.tombstone_delay)?)
+}
+
+/// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
+/// after a short outage, and a long outage costs few retries.
+pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, longest: Duration) -> Duration {
+    if since.is_ahead_of(now) {
+        return longest;
+    }
+    let waited = Duration::from_millis(now.0.saturating_sub(since.0));
+    (waited / 2).clamp(BACKOFF_MIN, longest)
+}
+
+async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcome, PeerError> {
+    let mut verdict = JobOutcome::Done;
+    let mut seen = 0_u64;
+    let mut pager = Pager::local(cx, view, Table::Queue, range);
+    while let Some(rows) = pager.next_page().await? {
+        let before = seen;
+        seen += rows.len() as u64;
+        // Only a long queue is worth a line in the log.
+        if seen / ITEMS_PER_LOG_LINE > before / ITEMS_PER_LOG_LINE {
+            log::info!("queue: processed {seen} entries in this run, more are due");
+        }
+        let (mut reaps, mut tombstones, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        for (row_key, value) in rows {
+            match table::decode::<QueueItem>(Table::Queue, &value) {
+                Ok(QueueItem::Reap { block }) => reaps.push((row_key, block)),
+                Ok(QueueItem::Collect { table, key, value, since: waiting_since }) => {
+                    let queue_key = row_key;
+                    tombstones.push(Tombstone { table, key, value, waiting_since, queue_key });
+                }
+                Ok(job) => others.push((row_key, job)),
+                Err(error) if is_damaged(Table::Queue, &value) => {
+                    // Its data stays until a repair of versions, uploads or block-refs finds it.
+                    log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
+                    commit_local(cx, view, vec![remove_op(Table::Queue, row_key)]).await?;
+                }
+                Err(error) => {
+                    // An entry that does not decode cannot be queued again, so it stays.
+                    log::error!("invalid queue entry {}: {error}", hex::encode(&row_key));
+                    verdict = JobOutcome::Failed;
+                }
+            }
+        }
+        reap_blocks(cx, view, reaps).await?;
+        collect_tombstone_page(cx, view, tombstones).await?;
+        let others = remove_repeated_promotions(cx, view, others).await?;
+        process_entries(cx, view, others).await?;
+        rest_after_page(&pager, WorkKind::Backlog).await;
+    }
+    Ok(verdict)
+}
+
+/// Leaves one promotion for each object. Each deletion of a current version queues one, and each reads all tombstones.
+async fn remove_repeated_promotions(
+    cx: Cx,
+    view: &View,
+    entries: Vec<QueueEntry>,
+) -> Result<Vec<QueueEntry>, PeerError> {
+    let mut objects = BTreeSet::new();
+    let (repeated, others): (Vec<QueueEntry>, _) = entries.into_iter().partition(
+        |(_, job)| matches!(job, QueueItem::Promote { key } if !objects.insert(key.clone())),
+    );
+    let ops = repeated.into_iter().map(|(row_key, _)| remove_op(Table::Queue, row_key));
+    commit_local(cx, view, ops.collect()).await?;
+    Ok(others)
+}
+
+/// Deletes unreferenced blocks in one transaction. If a row is damaged, tries each block alone to find it.
+async fn reap_blocks(cx: Cx, view: &View, entries: Vec<(Vec<u8>, Hash)>) -> Result<(), PeerError> {
+    let entries = postpone_snapshot_blocks(cx, view, entries).await?;
+    let ops = |(row_key, block): &(Vec<u8>, Hash)| {
+        [Op::Reap { block: *block }, remove_op(Table::Queue, row_key.clone())]
+    };
+    match commit_local(cx, view, entries.iter().flat_map(ops).collect()).await {
+        Err(PeerError::Store(StoreError::Damaged { .. })) => {}
+        done => return done,
+    }
+    for entry in entries {
+        if let Err(error) = commit_local(cx, view, ops(&entry).to_vec()).await {
+            let (row_key, block) = entry;
+            postpone_entry(cx, view, row_key, QueueItem::Reap { block }, error).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The blocks that no snapshot may refer to. Postpones the others.
+async fn postpone_snapshot_blocks(
+    cx: Cx,
+    view: &View,
+    entries: Vec<(Vec<u8>, Hash)>,
+) -> Result<Vec<(Vec<u8>, Hash)>, PeerError> {
+    if entries.is_empty() {
+        return Ok(entries);
+    }
+    let hold = SnapshotHold::load(cx, view).await?;
+    if hold.is_empty() {
+        return Ok(entries);
+    }
+    let keys = entries.iter().map(|(_, block)| (Table::BlockCount, key::block_count(*block)));
+    let counts = quorum::get_local(cx, view, keys.collect()).await?;
+    let (mut free, mut ops) = (Vec::new(), Vec::new());
+    for ((row_key, block), count) in entries.into_iter().zip(counts) {
+        let count = count.map(|value| table::decode::<BlockCountRow>(Table::BlockCount, &value));
+        // The transaction refuses a row that does not decode.
+        match count.and_then(Result::ok).and_then(|count| hold.held_until(&count)) {
+            Some(due) => {
+                ops.push(remove_op(Table::Queue, row_key));
+                ops.push(Op::Enqueue { due, job: QueueItem::Reap { block } });
+            }
+            None => free.push((row_key, block)),
+        }
+    }
+    commit_local(cx, view, ops).await?;
+    Ok(free)
+}
+
+/// Collects a page of tombstones. If a row is damaged, tries each tombstone alone to find it.
+async fn collect_tombstone_page(
+    cx: Cx,
+    view: &View,
+    tombstones: Vec<Tombstone>,
+) -> Result<(), PeerError> {
+    match tombstones::collect_tombstones(cx, view, tombstones.clone()).await {
+        Err(PeerError::Store(StoreError::Damaged { .. })) => {}
+        done => return done,
+    }
+    for tombstone in tombstones {
+        if let Err(error) = tombstones::collect_tombstones(cx, view, vec![tombstone.clone()]).await
+        {
+            let row_key = tombstone.queue_key.clone();
+            postpone_entry(cx, view, row_key, tombstone.into_queue_item(), error).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn process_entries(cx: Cx, view: &View, entries: Vec<QueueEntry>) -> Result<(), PeerError> {
+    let mut window = Window::new(CONCURRENT_ITEMS);
+    for (row_key, job) in entries {
+        let is_exclusive = upload_of(&job).is_some();
+        // Two jobs on one upload must not run concurrently.
+        while window.is_full() || (is_exclusive && !window.is_empty()) {
+            window.next().await.expect("not empty")?;
+        }
+        window.push(Box::pin(process_entry(cx, view, row_key, job)));
+        if is_exclusive {
+            window.next().await.expect("just pushed")?;
+        }
+    }
+    while let Some(done) = window.next().await {
+        done?;
+    }
+    Ok(())
+}
+
+/// Whether this node is the only holder of the position, and always has been.
+pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
+    quorum::has_single_source(view, position) && view.ring.holds(view.node, position)
+}
+
+/// Runs a job and removes it from the queue, or postpones it. Fails only if the database does.
+async fn process_entry(
+    cx: Cx,
+    view: &View,
+    row_key: Vec<u8>,
+    mut job: QueueItem,
+) -> Result<(), PeerError> {
+    let mut retry_delay = None;
+    let done = match &mut job {
+        QueueItem::DropData { position, data: id, unless } if is_sole_holder(view, *position) => {
+            let listed = DataRef { position: *position, id: *id };
+            drop_replicated::drop_sole(cx, view, listed, unless.as_deref()).await
+        }
+        QueueItem::DropUpload { position, upload, .. } if is_sole_holder(view, *position) => {
+            upload_cleanup::drop_sole_upload(cx, view, *position, *upload).await
+        }
+        QueueItem::DropPart { position, upload, data, .. } if is_sole_holder(view, *position) => {
+            upload_cleanup::drop_sole_part(cx, view, *position, *upload, *data).await
+        }
+        QueueItem::DropPart { position, upload, data, since } => {
+            let done = upload_cleanup::drop_part(cx, view, *position, *upload, *data).await;
+            done.map(|done| {
+                if !done {
+                    let now = cx.now().wall;
+                    let since = *since.get_or_insert(now);
+                    retry_delay = Some(backoff_since(now, since, UPLOAD_BACKOFF_MAX));
+                }
+            })
+        }
+        QueueItem::DropUpload { position, upload, unless: None, aborted } => {
+            let listed = DataRef { position: *position, id: *upload };
+            drop_replicated::drop_aborted(cx, view, listed, aborted.as_deref()).await
+        }
+        QueueItem::DropData { position, data: id, unless }
+        | QueueItem::DropUpload { position, upload: id, unless, .. } => {
+            let listed = DataRef { position: *position, id: *id };
+            drop_replicated::drop_replicated(cx, view, listed, unless.as_deref()).await
+        }
+        QueueItem::TidyUpload { position, upload } => {
+            let done = upload_cleanup::drop_unused_parts(cx, view, *position, *upload).await;
+            done.map(|done| {
+                if !done {
+                    let since = upload.stamp().wall();
+                    retry_delay = Some(backoff_since(cx.now().wall, since, UPLOAD_BACKOFF_MAX));
+                }
+            })
+        }
+        QueueItem::Promote { key } => {
+            version::promote_with_full_scan(cx, view, parse_position(Table::Object, key)?, key)
+                .await
+        }
+        QueueItem::Collect { .. } => panic!("tombstones are collected by the page"),
+        QueueItem::Reap { .. } => panic!("blocks are reaped by the page"),
+        QueueItem::Fetch { .. } | QueueItem::Follow { .. } => {
+            panic!("blocks to be fetched are in a table of their own")
+        }
+    };
+    match done {
+        Ok(()) => {
+            let mut ops = vec![remove_op(Table::Queue, row_key)];
+            ops.extend(retry_delay.map(|wait| Op::Enqueue { due: cx.now().wall.after(wait), job }));
+            commit_local(cx, view, ops).await
+        }
+        Err(error) => postpone_entry(cx, view, row_key, job, error).await,
+    }
+}
+
+/// Postpones a failed job. If the database itself fails, the run fails.
+async fn postpone_entry(
+    cx: Cx,
+    view: &View,
+    row_key: Vec<u8>,
+    job: QueueItem,
+    error: PeerError,
+) -> Result<(), PeerError> {
+    let now = cx.now().wall;
+    let wait = match &error {
+        PeerError::Store(StoreError::Engine(_) | StoreError::Closed) => return Err(error),
+        PeerError::Store(StoreError::Damaged { .. }) => {
+            log::error!("{job:?} failed: {error}; retrying in {} s", DAMAGED_RETRY_DELAY.as_secs());
+            DAMAGED_RETRY_DELAY
+        }
+        // A node is away, and `status` names it. The job can wait, for weeks if necessary.
+        PeerError::Unreachable
+        | PeerError::TimedOut
+        | PeerError::Busy
+        | PeerError::Outdated
+        | PeerError::Syncing => {
+            let wait = upload_of(&job).map_or(RETRY_DELAY, |upload| {
+                // Such a job needs every holder. It is unknown since when it has waited, but that was after the start
+                // of the upload.
+                backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF_MAX)
+            });
+            log::debug!("{job:?} postponed by {} s: {error}", wait.as_secs());
+            wait
+        }
+        PeerError::Malformed
+        | PeerError::Missing
+        | PeerError::Corrupt
+        | PeerError::Full
+        | PeerError::MetadataFull
+        | PeerError::Disk(_) => {
+            log::error!("{job:?} failed: {error}; retrying in {} s", RETRY_DELAY.as_secs());
+            RETRY_DELAY
+        }
+    };
+    let due = now.after(wait);
+    let ops = vec![remove_op(Table::Queue, row_key), Op::Enqueue { due, job }];
+    commit_local(cx, view, ops).await
+}
+
+fn upload_of(job: &QueueItem) -> Option<VersionId> {
+    match job {
+        QueueItem::DropUpload { upload, .. }
+        | QueueItem::TidyUpload { upload, .. }
+        | QueueItem::DropPart { upload, .. } => Some(*upload),
+        QueueItem::DropData { .. }
+        | QueueItem::Promote { .. }
+        | QueueItem::Collect { .. }
+        | QueueItem::Reap { .. }
+        | QueueItem::Fetch { .. }
+        | QueueItem::Follow { .. } => None,
+    }
+}

@@ -1,0 +1,236 @@
+//! Collects tombstones.
+//!
+//! A tombstone may go once every node that holds its position, in any layout in force, has exactly this row, and no row
+//! that it voids. Former holders must have removed the deleted row: a later layout may give them the position again. Then
+//! no node can revive the deleted data. One node checks this and tells the others. They have queued the same job, and find
+//! it done. A node that is away delays the tombstones of its rows, and nothing else.
+
+use std::{collections::BTreeMap, iter::repeat, time::Duration};
+
+use mews_base::{
+    id::{NodeId, Position},
+    time::Timestamp,
+};
+use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_store::{
+    Batch, Op, Read, Table,
+    digest::{self, CompareQuery, RowHash, RowKey},
+    table::queue::QueueItem,
+};
+
+use super::queue;
+use crate::{commit_local, malformed_key, parse_position, remove_op, run_concurrently};
+
+/// Maximum retry delay of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
+/// some ten rows a second.
+pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// Groups of tombstones that are checked concurrently. A cluster of ten nodes has 120 groups of three holders. One
+/// after the other, each page of the queue would take some hundred round trips. A group then has two or three rows of a
+/// page, so this takes little memory.
+const CONCURRENT_GROUPS: usize = 16;
+
+/// A queued [`QueueItem::Collect`].
+#[derive(Clone)]
+pub(crate) struct Tombstone {
+    pub(crate) table: u8,
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Vec<u8>,
+    /// Since when it has waited for other nodes to have it.
+    pub(crate) waiting_since: Option<Timestamp>,
+    pub(crate) queue_key: Vec<u8>,
+}
+
+impl Tombstone {
+    fn table(&self) -> Result<Table, PeerError> {
+        let table = Table::ALL.get(usize::from(self.table));
+        table.copied().ok_or_else(|| malformed_key(Table::Queue, &self.queue_key))
+    }
+
+    fn position(&self) -> Result<Position, PeerError> {
+        parse_position(Table::Queue, &self.key)
+    }
+
+    fn hash(&self) -> RowHash {
+        RowHash::of(&self.key, &self.value)
+    }
+    pub(crate) fn into_queue_item(self) -> QueueItem {
+        let Self { table, key, value, waiting_since, .. } = self;
+        QueueItem::Collect { table, key, value, since: waiting_since }
+    }
+
+    fn collect_op(&self) -> Result<Op, PeerError> {
+        let (key, value) = (self.key.clone(), self.value.clone());
+        Ok(Op::Collect { table: self.table()?, key, value })
+    }
+}
+
+/// Collects the tombstones of a page that every holder has, removes the jobs of those that were replaced, and postpones
+/// the others. Fails only if this node's database does.
+pub(crate) async fn collect_tombstones(
+    cx: Cx,
+    view: &View,
+    tombstones: Vec<Tombstone>,
+) -> Result<(), PeerError> {
+    let mut groups: BTreeMap<HolderGroup, Vec<Tombstone>> = BTreeMap::new();
+    let mut ops = Vec::new();
+    for tombstone in tombstones {
+        match (tombstone.table(), tombstone.position()) {
+            (Ok(_), Ok(position)) => {
+                let (holders, former) =
+                    (view.ring.holders(position), view.ring.former_holders(position));
+                groups.entry(HolderGroup { holders, former }).or_default().push(tombstone);
+            }
+            (Err(error), _) | (_, Err(error)) => {
+                log::error!("dropping an invalid tombstone from the queue: {error}");
+                ops.push(remove_op(Table::Queue, tombstone.queue_key));
+            }
+        }
+    }
+    let groups =
+        groups.into_iter().map(|(nodes, group)| collect_group(cx, view, nodes, group)).collect();
+    ops.extend(run_concurrently(CONCURRENT_GROUPS, groups).await?.into_iter().flatten());
+    commit_local(cx, view, ops).await
+}
+
+/// The nodes that may have a deleted row.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HolderGroup {
+    holders: Vec<NodeId>,
+    former: Vec<NodeId>,
+}
+
+/// Collects tombstones with the same holders. Returns the changes to this node's rows.
+async fn collect_group(
+    cx: Cx,
+    view: &View,
+    HolderGroup { holders, former }: HolderGroup,
+    tombstones: Vec<Tombstone>,
+) -> Result<Vec<Op>, PeerError> {
+    let is_current = are_current(cx, view, &tombstones).await?;
+    let (tombstones, gone): (Vec<_>, Vec<_>) =
+        tombstones.into_iter().zip(is_current).partition(|(_, is_current)| *is_current);
+    let mut ops: Vec<Op> =
+        gone.into_iter().map(|(gone, _)| remove_op(Table::Queue, gone.queue_key)).collect();
+    let (now, delay) = (cx.now().wall, view.config.tombstone_delay);
+    let is_recent = |each: &Tombstone| {
+        each.table().is_ok_and(|table| {
+            digest::is_recent_tombstone(table, &each.value, now, delay).unwrap_or(false)
+        })
+    };
+    let tombstones = tombstones.into_iter().map(|(tombstone, _)| tombstone);
+    // Holders keep what is recent by their own clocks.
+    let (mut waiting, mut collectable): (Vec<_>, Vec<_>) = tombstones.partition(is_recent);
+    let others = holders.iter().filter(|node| **node != view.node);
+    let is_down = |node: &NodeId| view.peers.get(node).is_some_and(|peer| !peer.up);
+    if others.clone().chain(&former).any(is_down) {
+        // The node that is down delays them anyway, so the others need not be asked.
+        waiting.append(&mut collectable);
+    }
+    // This node is last, here and below: while its own jobs are queued, it retries.
+    let asked =
+        repeat(false).zip(&former).chain(repeat(true).zip(others.clone().chain([&view.node])));
+    for (is_holder, node) in asked {
+        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, is_holder).await?;
+        collectable = confirmed;
+        waiting.extend(rest);
+    }
+    for node in others {
+        if collectable.is_empty() {
+            break;
+        }
+        let forget: Vec<Op> =
+            collectable.iter().map(Tombstone::collect_op).collect::<Result<_, _>>()?;
+        if let Err(error) = cx.commit(*node, Batch::new(cx.now().wall, forget)).await {
+            // That node collects them later. Nodes that have collected them sync them back from it, and wait again.
+            log::debug!("cannot collect {} tombstones on {node}: {error}", collectable.len());
+            waiting.append(&mut collectable);
+        }
+    }
+    for tombstone in collectable {
+        ops.extend([tombstone.collect_op()?, remove_op(Table::Queue, tombstone.queue_key)]);
+    }
+    let now = cx.now().wall;
+    for mut tombstone in waiting {
+        let since = *tombstone.waiting_since.get_or_insert(now);
+        let due = now.after(queue::backoff_since(now, since, RETRY_DELAY_MAX));
+        ops.push(remove_op(Table::Queue, tombstone.queue_key.clone()));
+        ops.push(Op::Enqueue { due, job: tombstone.into_queue_item() });
+    }
+    Ok(ops)
+}
+
+/// Separates the tombstones that `node` no longer needs from the others. Without an answer, it needs them.
+async fn split_collectable(
+    cx: Cx,
+    view: &View,
+    node: NodeId,
+    tombstones: Vec<Tombstone>,
+    is_holder: bool,
+) -> Result<(Vec<Tombstone>, Vec<Tombstone>), PeerError> {
+    if tombstones.is_empty() {
+        return Ok((Vec::new(), Vec::new()));
+    }
+    let asked = if is_holder {
+        are_collectable(cx, node, &tombstones).await
+    } else {
+        are_removed(cx, node, &tombstones).await
+    };
+    let flags = match asked {
+        Ok(flags) if flags.len() == tombstones.len() => flags,
+        Ok(_) => {
+            log::error!("unexpected answer of {node} to a tombstone request");
+            vec![false; tombstones.len()]
+        }
+        Err(error) if node == view.node => return Err(error),
+        Err(error) => {
+            log::debug!("tombstone collection is waiting for {node}: {error}");
+            vec![false; tombstones.len()]
+        }
+    };
+    let (collectable, rest): (Vec<_>, Vec<_>) =
+        tombstones.into_iter().zip(flags).partition(|(_, flag)| *flag);
+    let without_flags =
+        |pairs: Vec<(Tombstone, bool)>| pairs.into_iter().map(|(each, _)| each).collect();
+    Ok((without_flags(collectable), without_flags(rest)))
+}
+
+/// For each tombstone, whether a holder has exactly this row, and none that it voids.
+async fn are_collectable(
+    cx: Cx,
+    node: NodeId,
+    tombstones: &[Tombstone],
+) -> Result<Vec<bool>, PeerError> {
+    let rows = tombstones
+        .iter()
+        .map(|each| Ok((each.table()?, RowKey::from(each.key.clone()), each.hash())));
+    let question = CompareQuery::Forgettable(rows.collect::<Result<_, PeerError>>()?);
+    let answer = cx.read(node, Read::Compare(question)).await?;
+    Ok(answer.into_compared().into_flags().unwrap_or_default())
+}
+
+/// For each tombstone, whether a former holder has removed the deleted row.
+async fn are_removed(
+    cx: Cx,
+    node: NodeId,
+    tombstones: &[Tombstone],
+) -> Result<Vec<bool>, PeerError> {
+    let values = cx.read(node, Read::Get(list_row_keys(tombstones)?)).await?.into_values();
+    let pairs = tombstones.iter().zip(values);
+    Ok(pairs.map(|(each, value)| value.is_none_or(|value| value == each.value)).collect())
+}
+
+fn list_row_keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, PeerError> {
+    tombstones.iter().map(|each| Ok((each.table()?, each.key.clone()))).collect()
+}
+
+/// For each tombstone, whether it is still the current row on this node.
+async fn are_current(
+    cx: Cx,
+    view: &View,
+    tombstones: &[Tombstone],
+) -> Result<Vec<bool>, PeerError> {
+    let values = mews_cluster::quorum::get_local(cx, view, list_row_keys(tombstones)?).await?;
+    let pairs = tombstones.iter().zip(values);
+    Ok(pairs.map(|(each, value)| value.as_ref() == Some(&each.value)).collect())
+}

@@ -1,0 +1,177 @@
+//! Reads the kept objects of a node, and counts them for the status and for `mews layout recover`.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use mews_base::id::NodeId;
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    placement::explain::BinarySize,
+    problem::{self, Subject, code},
+    task::Cx,
+    view::View,
+};
+use mews_domain::pager::{Pager, ScanSource};
+use mews_store::{
+    Table,
+    kept::{self, KeepSwitch, KeptObject},
+    key_use::{self, KeyId},
+    table::{
+        self,
+        key::{self, RowRange},
+    },
+};
+
+use super::read_meta_at;
+use crate::rest_after_page;
+
+/// Kept versions per page: some 600 KiB with their payloads.
+const VERSIONS_PER_PAGE: usize = 64;
+
+pub(super) struct KeptVersion {
+    /// Its key and its value in [`Table::Meta`].
+    pub stored: (Vec<u8>, Vec<u8>),
+    pub object: KeptObject,
+}
+
+/// The kept versions of a node, by object, and the newest one first. Leaves out damaged rows.
+pub(super) struct KeptVersions<'a> {
+    pager: Pager<'a>,
+    page: VecDeque<KeptVersion>,
+}
+
+impl<'a> KeptVersions<'a> {
+    pub(super) fn new(cx: Cx, view: &'a View, node: NodeId, range: RowRange) -> Self {
+        let source = ScanSource::Node(node);
+        let pager = Pager::new(cx, view, source, Table::Meta, range).limit(VERSIONS_PER_PAGE);
+        Self { pager, page: VecDeque::new() }
+    }
+
+    /// This node's versions of one object.
+    pub(super) fn of_object(cx: Cx, view: &'a View, row_key: &[u8]) -> Self {
+        Self::new(cx, view, view.node, key::prefix_range(kept::object_prefix(row_key)))
+    }
+
+    pub(super) async fn next(&mut self) -> Result<Option<KeptVersion>, PeerError> {
+        while self.page.is_empty() {
+            let Some(rows) = self.pager.next_page().await? else { return Ok(None) };
+            self.page.extend(rows.into_iter().filter_map(|stored| {
+                let object = table::decode(Table::Meta, &stored.1).ok()?;
+                Some(KeptVersion { stored, object })
+            }));
+            rest_after_page(&self.pager, WorkKind::Backlog).await;
+        }
+        Ok(self.page.pop_front())
+    }
+}
+
+/// All kept versions of one object.
+pub struct KeptSummary {
+    /// The newest version, without its payload.
+    pub newest: KeptObject,
+    /// The keys of these versions, without those that a hook keeps later. The next object begins at the end.
+    pub range: RowRange,
+    pub versions: u64,
+    /// The sum of their sizes. Some of their blocks may never have arrived.
+    pub bytes: u64,
+    /// Whether the object was deleted after one of them.
+    pub is_deleted: bool,
+    encryption_keys: BTreeSet<KeyId>,
+}
+
+/// The kept objects of a node.
+pub struct KeptObjects<'a> {
+    versions: KeptVersions<'a>,
+    ahead: Option<KeptVersion>,
+}
+
+impl<'a> KeptObjects<'a> {
+    /// `from` is empty, or the end of a [`KeptSummary::range`].
+    pub fn new(cx: Cx, view: &'a View, node: NodeId, from: Vec<u8>) -> Self {
+        let (first, until) = key::prefix_range(kept::OBJECT_PREFIX);
+        Self { versions: KeptVersions::new(cx, view, node, (first.max(from), until)), ahead: None }
+    }
+
+    pub async fn next(&mut self) -> Result<Option<KeptSummary>, PeerError> {
+        let mut found: Option<KeptSummary> = None;
+        loop {
+            if self.ahead.is_none() {
+                self.ahead = self.versions.next().await?;
+            }
+            let is_same = |it: &mut KeptVersion| {
+                found.as_ref().is_none_or(|found| found.newest.row_key == it.object.row_key)
+            };
+            let Some(KeptVersion { stored, object }) = self.ahead.take_if(is_same) else {
+                return Ok(found);
+            };
+            let summary = found.get_or_insert_with(|| KeptSummary {
+                newest: KeptObject { inline: None, ..object.clone() },
+                range: (stored.0.clone(), key::after_prefix(kept::object_prefix_of(&stored.0))),
+                versions: 0,
+                bytes: 0,
+                is_deleted: false,
+                encryption_keys: BTreeSet::new(),
+            });
+            let meta = object.row.content.meta();
+            summary.versions += 1;
+            summary.bytes = summary.bytes.saturating_add(meta.map_or(0, |meta| meta.size));
+            summary.is_deleted |= object.is_deleted;
+            summary.encryption_keys.extend(key_use::find_cluster_key(meta.and_then(|it| it.sse)));
+        }
+    }
+}
+
+/// The number of losses that a node has seen. It offers the objects with a smaller [`KeptObject::losses`].
+pub async fn count_losses(cx: Cx, node: NodeId) -> Result<u64, PeerError> {
+    let switch: Option<KeepSwitch> = read_meta_at(cx, node, kept::SWITCH_KEY).await?;
+    Ok(switch.map_or(0, |switch| switch.losses))
+}
+
+/// The numbers of the objects of which a node keeps earlier contents.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inventory {
+    pub overwritten: u64,
+    pub deleted: u64,
+    pub bytes: u64,
+    /// Whether any of them is from before a loss.
+    pub(super) has_offers: bool,
+    /// The number and the bytes of the deleted ones among those.
+    offered: (u64, u64),
+    pub(super) encryption_keys: BTreeSet<KeyId>,
+}
+
+pub async fn count_objects(cx: Cx, view: &View, node: NodeId) -> Result<Inventory, PeerError> {
+    let (losses, mut all) = (count_losses(cx, node).await?, Inventory::default());
+    let mut objects = KeptObjects::new(cx, view, node, Vec::new());
+    while let Some(object) = objects.next().await? {
+        *(if object.is_deleted { &mut all.deleted } else { &mut all.overwritten }) += 1;
+        all.bytes = all.bytes.saturating_add(object.bytes);
+        let is_offered = object.newest.losses < losses;
+        all.has_offers |= is_offered;
+        if is_offered && object.is_deleted {
+            all.offered = (all.offered.0 + 1, all.offered.1.saturating_add(object.bytes));
+        }
+        all.encryption_keys.extend(object.encryption_keys);
+    }
+    Ok(all)
+}
+
+impl Inventory {
+    /// Shows the kept space in the status, unless the site keeps up and frees it within minutes.
+    pub(super) async fn report(&self, cx: Cx, is_waiting: bool) {
+        let (offered, offered_bytes) = self.offered;
+        let offer = (offered > 0).then(|| code::RESTORABLE_OBJECTS.report(
+            Subject::Node,
+            format!("Objects that were deleted shortly before nodes were lost are still kept: {offered}, with up to {}. A backup program may need them, if the data that replaced them is lost.", BinarySize(offered_bytes)),
+            "`mews kept list` names them, `mews kept restore` undeletes them, and `mews kept discard` frees their space.",
+        ));
+        problem::report(cx, code::RESTORABLE_OBJECTS, offer).await;
+        let (overwritten, deleted) = (self.overwritten, self.deleted - offered);
+        let kept = (is_waiting && overwritten + deleted > 0).then(|| code::KEPT_DATA.report(
+            Subject::Node,
+            format!("Its site is behind, so it keeps the earlier contents of {overwritten} overwritten and {deleted} deleted objects, up to {}.", BinarySize(self.bytes.saturating_sub(offered_bytes))),
+            "The space is freed once all nodes of the site are up and have all blocks; an object that `mews lost` lists delays that until you delete it. If a disk is too small for that, see `mews kept discard --help`.",
+        ));
+        problem::report(cx, code::KEPT_DATA, kept).await;
+    }
+}

@@ -1,0 +1,376 @@
+//! Keeps the old data of a site that lags behind another zone, and restores it after the loss of that zone.
+//!
+//! Rows cross a thin line at once, and blocks follow much later. So a site learns that an object was replaced or deleted
+//! long before it has the data that takes its place. [Hooks](mews_store::kept) keep the old data, and date it with the
+//! node's *generation*.
+//!
+//! The nodes of the site go through *rounds* together. In each, a node catches up (`catch_up`), and then
+//! releases old data (`release`). It begins the next round, and the next generation, once all have finished this one.
+
+pub(super) mod catch_up;
+mod contents;
+pub mod inventory;
+mod release;
+mod restore;
+mod write_back;
+
+use inventory::Inventory;
+use mews_base::id::{BucketId, NodeId};
+use mews_cluster::{
+    effect::PeerError,
+    node::control::Command,
+    task::Cx,
+    view::{Site, View},
+};
+use mews_store::{
+    Batch, Guard, Op, Outcome, Read, Table,
+    kept::{self, KeepSwitch},
+    key_use::KeyId,
+    table,
+};
+use restore::Restoration;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Job, JobOutcome, commit_local, get_value, read_meta, remove_op, scan_meta, set_meta_op,
+};
+
+/// The key of the [`KeepState`] in [`Table::Meta`].
+const STATE_KEY: &[u8] = b"keep-state";
+
+/// The key of a [`KeepRequest`] that the job has not taken up yet.
+const REQUEST_KEY: &[u8] = b"keep-request";
+
+/// Generations until old data is released. Another node may be one round ahead, and that round may have begun before the
+/// data was kept. The round after it began later on all nodes, and has ended when the third one begins.
+const GENERATIONS_KEPT: u64 = 3;
+
+const WAITS_FOR_NODES: &str = "restoring old contents needs all remaining storage nodes";
+
+/// Only the job writes this row. The other nodes of the site read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct KeepState {
+    /// Unlike the generation, it jumps to that of the other nodes when this one joins the site.
+    #[serde(rename = "r")]
+    round: u64,
+    #[serde(rename = "w")]
+    is_in_round: bool,
+    /// The last [forced version](mews_cluster::view::Ring::forced_version) that the job has seen.
+    #[serde(rename = "f")]
+    forced_version: u64,
+    #[serde(rename = "s")]
+    restoration: Option<Restoration>,
+    /// Whether the node keeps anything, and so needs rounds.
+    #[serde(rename = "a")]
+    has_data: bool,
+    #[serde(rename = "o")]
+    has_objects: bool,
+    /// The encryption keys that kept objects need.
+    #[serde(rename = "k")]
+    encryption_keys: Vec<KeyId>,
+}
+
+impl KeepState {
+    /// Whether the node has seen the last loss, and has restored what it can.
+    fn is_settled(&self, view: &View) -> bool {
+        self.restoration.is_none() && self.forced_version >= view.ring.forced_version()
+    }
+}
+
+/// The operator's decision about the kept data of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum KeepRequest {
+    /// Restore deleted objects too: those of one bucket, or of all.
+    #[serde(rename = "r")]
+    Restore(Option<BucketId>),
+    #[serde(rename = "d")]
+    Discard,
+}
+
+/// One run of the job.
+struct Keeper<'a> {
+    cx: Cx,
+    view: &'a View,
+    site: Site,
+    switch: KeepSwitch,
+    state: KeepState,
+}
+
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let site = view.ring.find_site(view.node);
+    let state = read_meta::<KeepState>(cx, view, STATE_KEY).await?;
+    if view.ring.version() == 0 || (state.is_none() && !site.may_lag) {
+        return Ok(JobOutcome::Done);
+    }
+    let switch = read_meta(cx, view, kept::SWITCH_KEY).await?.flatten();
+    let saved = state.flatten();
+    let first = KeepState { forced_version: view.ring.forced_version(), ..KeepState::default() };
+    let state = saved.clone().unwrap_or(first);
+    let mut keeper = Keeper { cx, view, site, switch: switch.unwrap_or_default(), state };
+    if saved.is_none() || switch.is_none_or(|it| it.keeps_objects != keeper.keeps_objects()) {
+        keeper.save(Vec::new()).await?;
+    }
+    let worked = if view.recovering { Err(PeerError::Syncing) } else { keeper.work().await };
+    let (outcome, progress) = match worked {
+        Ok(Progress::Stopped) => {
+            Inventory::default().report(cx, false).await;
+            return Ok(JobOutcome::Done);
+        }
+        Ok(progress) => (JobOutcome::Done, progress),
+        Err(error) if !error.is_temporary() => return Err(error),
+        // The status names the node that is away.
+        Err(error) => {
+            log::debug!("keep: waiting for other nodes: {error}");
+            let is_restoring = keeper.state.restoration.is_some();
+            (
+                if is_restoring { JobOutcome::Stalled(WAITS_FOR_NODES) } else { JobOutcome::Done },
+                Progress::Waiting,
+            )
+        }
+    };
+    keeper.take_inventory().await?.report(cx, progress == Progress::Waiting).await;
+    Ok(outcome)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    Made,
+    /// The site has not caught up since the last run.
+    Waiting,
+    /// The node keeps nothing any more.
+    Stopped,
+}
+
+impl Keeper<'_> {
+    async fn work(&mut self) -> Result<Progress, PeerError> {
+        let (cx, view) = (self.cx, self.view);
+        if !self.site.nodes.contains(&view.node) {
+            return self.stop().await;
+        }
+        if view.ring.forced_version() > self.state.forced_version {
+            self.state.forced_version = view.ring.forced_version();
+            self.switch.losses += 1;
+            self.begin_restoration(Vec::new(), Vec::new()).await?;
+        }
+        self.take_request().await?;
+        if self.state.restoration.is_some() && !self.restore_objects().await? {
+            return Ok(Progress::Made);
+        }
+        let peers = self.read_peers().await?;
+        if !peers.iter().all(|(_, peer)| peer.is_settled(view)) {
+            return Ok(Progress::Waiting);
+        }
+        let has_objects = peers.iter().any(|(_, peer)| peer.has_objects)
+            || has_rows(cx, view, kept::OBJECT_PREFIX).await?;
+        if !self.site.may_lag && !has_objects {
+            return self.stop().await;
+        }
+        self.advance_round(&peers).await
+    }
+
+    /// Ends the present round if this node has caught up, and begins the next one if all have.
+    async fn advance_round(
+        &mut self,
+        peers: &[(NodeId, KeepState)],
+    ) -> Result<Progress, PeerError> {
+        let (cx, view) = (self.cx, self.view);
+        let latest = peers.iter().map(|(_, peer)| peer.round).max().unwrap_or(0);
+        if latest > self.state.round + 1 {
+            self.state.round = latest;
+            return self.begin_round().await;
+        }
+        if self.state.is_in_round {
+            // Once no zone is ahead, a block that cannot be fetched is lost, and not late.
+            if !catch_up::is_done(cx, view, self.site.may_lag).await? {
+                return Ok(Progress::Waiting);
+            }
+            self.release_old(peers.iter().map(|(node, _)| *node).collect()).await?;
+            self.state.is_in_round = false;
+            self.save(Vec::new()).await?;
+            return Ok(Progress::Made);
+        }
+        let round = self.state.round;
+        let is_needed = peers.iter().any(|(_, peer)| peer.has_data || peer.round > round)
+            || has_rows(cx, view, kept::PREFIX).await?;
+        if !is_needed {
+            return Ok(Progress::Made);
+        }
+        if peers.iter().any(|(_, peer)| (peer.round, !peer.is_in_round) < (round, true)) {
+            return Ok(Progress::Waiting);
+        }
+        self.state.round += 1;
+        self.switch.generation += 1;
+        self.begin_round().await
+    }
+
+    async fn begin_round(&mut self) -> Result<Progress, PeerError> {
+        self.state.is_in_round = true;
+        self.save(vec![catch_up::begin_op(self.state.round)]).await?;
+        self.cx.control(Command::Start(Job::Sync)).await.expect("a job may always be started");
+        Ok(Progress::Made)
+    }
+
+    /// The round begins again, so that no node releases a block before this one has pinned the objects that it offers.
+    async fn begin_restoration(
+        &mut self,
+        deleted_in: Vec<Option<BucketId>>,
+        mut ops: Vec<Op>,
+    ) -> Result<(), PeerError> {
+        let earlier = self.state.restoration.take();
+        self.state.restoration = Some(Restoration::new(earlier, deleted_in));
+        self.state.is_in_round = true;
+        ops.push(catch_up::begin_op(self.state.round));
+        self.save(ops).await
+    }
+
+    async fn take_request(&mut self) -> Result<(), PeerError> {
+        let (cx, view) = (self.cx, self.view);
+        let done = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
+        match read_meta(cx, view, REQUEST_KEY).await? {
+            None => Ok(()),
+            Some(None) => {
+                log::error!("keep: dropping a damaged request; run the command again");
+                commit_local(cx, view, done).await
+            }
+            Some(Some(KeepRequest::Discard)) => {
+                self.release_all().await?;
+                commit_local(cx, view, done).await
+            }
+            Some(Some(KeepRequest::Restore(bucket))) => {
+                // A zone can lose its disks and keep its roles. Then only the operator knows of the loss.
+                if !inventory::count_objects(cx, view, view.node).await?.has_offers {
+                    self.switch.losses += 1;
+                }
+                self.begin_restoration(vec![bucket], done).await
+            }
+        }
+    }
+
+    /// The other nodes of the site that keep data. Those of earlier releases keep none. A recovery may have split the
+    /// site, so after a loss, nodes outside it count too while they keep objects: they may pin blocks of this one.
+    async fn read_peers(&self) -> Result<Vec<(NodeId, KeepState)>, PeerError> {
+        let (site, mut peers) = (&self.site.nodes, Vec::new());
+        let nodes =
+            if self.switch.losses > 0 { self.view.ring.list_storage_nodes() } else { site.clone() };
+        for node in nodes.into_iter().filter(|node| *node != self.view.node) {
+            let state = read_state(self.cx, self.view, node).await?;
+            let state = state.filter(|state| state.has_objects || site.contains(&node));
+            peers.extend(state.map(|state| (node, state)));
+        }
+        Ok(peers)
+    }
+
+    async fn take_inventory(&mut self) -> Result<Inventory, PeerError> {
+        let (cx, view) = (self.cx, self.view);
+        let inventory = inventory::count_objects(cx, view, view.node).await?;
+        let state = KeepState {
+            has_data: has_rows(cx, view, kept::PREFIX).await?,
+            has_objects: inventory.overwritten + inventory.deleted > 0,
+            encryption_keys: inventory.encryption_keys.iter().copied().collect(),
+            ..self.state.clone()
+        };
+        if state != self.state {
+            self.state = state;
+            self.save(Vec::new()).await?;
+        }
+        Ok(inventory)
+    }
+
+    async fn stop(&mut self) -> Result<Progress, PeerError> {
+        let remove = |key: &[u8]| remove_op(Table::Meta, key.to_vec());
+        commit_local(self.cx, self.view, vec![remove(kept::SWITCH_KEY)]).await?;
+        self.release_all().await?;
+        let ops = [STATE_KEY, REQUEST_KEY, catch_up::KEY].map(remove).to_vec();
+        commit_local(self.cx, self.view, ops).await.map(|()| Progress::Stopped)
+    }
+
+    /// During a restoration, anti-entropy may bring back a lost version, which replaces the restored one.
+    fn keeps_objects(&self) -> bool {
+        self.site.may_lag || !self.state.is_settled(self.view)
+    }
+
+    fn is_old(&self, generation: u64) -> bool {
+        generation + GENERATIONS_KEPT <= self.switch.generation
+    }
+
+    /// Commits the state and the switch, together with `ops`.
+    async fn save(&mut self, mut ops: Vec<Op>) -> Result<(), PeerError> {
+        self.switch.keeps_objects = self.keeps_objects();
+        ops.push(set_meta_op(STATE_KEY, &self.state));
+        ops.push(set_meta_op(kept::SWITCH_KEY, &self.switch));
+        commit_local(self.cx, self.view, ops).await
+    }
+}
+
+async fn has_rows(cx: Cx, view: &View, prefix: &[u8]) -> Result<bool, PeerError> {
+    Ok(!scan_meta(cx, view, prefix, 1).await?.rows.is_empty())
+}
+
+/// A row of [`Table::Meta`] on any node.
+async fn read_meta_at<T: serde::de::DeserializeOwned>(
+    cx: Cx,
+    node: NodeId,
+    key: &[u8],
+) -> Result<Option<T>, PeerError> {
+    let values = cx.read(node, Read::Get(vec![(Table::Meta, key.to_vec())])).await?.into_values();
+    Ok(table::decode_optional(Table::Meta, values.into_iter().flatten().next())?)
+}
+
+async fn read_state(cx: Cx, view: &View, node: NodeId) -> Result<Option<KeepState>, PeerError> {
+    if !view.is_up(node) {
+        return Err(PeerError::Unreachable);
+    }
+    read_meta_at(cx, node, STATE_KEY).await
+}
+
+/// Hands the operator's decision to the job.
+///
+/// # Errors
+/// [`PeerError::Busy`] until the job has taken up the last one.
+pub async fn submit_request(cx: Cx, view: &View, request: KeepRequest) -> Result<(), PeerError> {
+    if get_value(cx, view, Table::Meta, STATE_KEY).await?.is_none() {
+        return Ok(());
+    }
+    let batch = Batch::new(cx.now().wall, vec![set_meta_op(REQUEST_KEY, &request)]);
+    let is_free = Guard::Absent { table: Table::Meta, key: REQUEST_KEY.to_vec() };
+    let outcome = cx.commit(view.node, batch.with_guard(is_free)).await?;
+    cx.control(Command::Start(Job::Keep)).await.expect("a job may always be started");
+    match outcome {
+        Outcome::Applied(_) => Ok(()),
+        Outcome::Refused { .. } => Err(PeerError::Busy),
+    }
+}
+
+/// Whether a node has yet to carry out a request, or to restore its kept objects after the loss in layout `version`.
+pub async fn is_working(cx: Cx, node: NodeId, version: u64) -> Result<bool, PeerError> {
+    // In this order, because one commit turns a request into a restoration.
+    let request: Option<KeepRequest> = read_meta_at(cx, node, REQUEST_KEY).await?;
+    let state: Option<KeepState> = read_meta_at(cx, node, STATE_KEY).await?;
+    Ok(state.is_some_and(|state| {
+        request.is_some()
+            || state.forced_version < version
+            || state.restoration.is_some_and(|restoration| restoration.is_in_first_pass())
+    }))
+}
+
+/// The encryption keys that the kept objects of this node need.
+pub(super) async fn list_encryption_keys(cx: Cx, view: &View) -> Result<Vec<KeyId>, PeerError> {
+    let state = read_meta::<KeepState>(cx, view, STATE_KEY).await?.flatten();
+    Ok(state.map(|state| state.encryption_keys).unwrap_or_default())
+}
+
+/// Commits `ops` on this node, unless one of these rows of [`Table::Meta`] has changed. Returns whether it did.
+async fn commit_if_unchanged(
+    cx: Cx,
+    view: &View,
+    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    ops: Vec<Op>,
+) -> Result<bool, PeerError> {
+    if ops.is_empty() {
+        return Ok(true);
+    }
+    let guard = |(key, value)| Guard::Unchanged { table: Table::Meta, key, value };
+    let guards = rows.into_iter().map(guard).collect();
+    let outcome = cx.commit(view.node, Batch { guards, ..Batch::new(cx.now().wall, ops) }).await?;
+    Ok(matches!(outcome, Outcome::Applied(_)))
+}

@@ -1,0 +1,362 @@
+//! Background jobs: the queue that hooks fill, and periodic maintenance.
+//!
+//! Each job is a flow of its own, driven like a request. A crash or a stop may interrupt it at any moment, and the next
+//! run continues: every step is idempotent, and leaves rows that lead to the remaining work. A job holds at most a page
+//! of rows in memory, however large the store is. After each page it rests for as long as [`mews_cluster::node::pace`] says,
+//! which measures how long requests wait.
+//!
+//! [`mews_cluster::node`] schedules the jobs.
+
+#![forbid(unsafe_code)]
+// Tests that match one variant mean all others, including future ones.
+#![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
+
+pub mod block;
+pub mod certificates;
+pub mod events;
+pub mod gc;
+pub mod keep;
+mod lifecycle;
+pub mod rebalance;
+pub mod repair;
+mod reshard;
+pub mod snapshot;
+pub mod sync;
+#[cfg(test)]
+mod tests;
+
+pub mod variables;
+pub mod watch;
+
+use std::{sync::Arc, time::Duration};
+
+use mews_base::{
+    id::{Hash, NodeId, Position, VersionId},
+    seed::Seed,
+    time::Instant,
+};
+pub use mews_cluster::job::{
+    FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
+};
+use mews_cluster::{
+    effect::PeerError,
+    flow::Window,
+    node::{
+        control::{Command, Report},
+        pace::{RestAdvice, RestQuery, WorkKind},
+    },
+    quorum,
+    task::{Cx, Reason, Task},
+    view::{Pace, View},
+};
+use mews_domain::pager::{PAGE_ROWS, Pager, RowPage};
+use mews_store::{
+    Batch, Op, Outcome, Read, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged,
+    table::{self, block::BlockCountRow, key},
+};
+use serde::{Serialize, de::DeserializeOwned};
+
+/// The job as a task, and the slot for its result. If the slot is empty after the end of the task, the task has
+/// panicked.
+pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
+    let slot = ResultSlot::default();
+    let result = Arc::clone(&slot);
+    let view = view.for_deletion();
+    let task = Task::new(job.name(), seed, |cx| async move {
+        let before = read_progress(cx, &view, job).await;
+        let outcome = match job {
+            Job::Queue => gc::queue::run(cx, &view).await,
+            Job::Intents => gc::intents::run(cx, &view).await,
+            Job::Uploads => {
+                // Too costly for `Job::Watch`. This job runs every hour.
+                mews_s3::access::policy::denials::report_policy_problems(cx, &view).await;
+                lifecycle::abort_uploads::run(cx, &view).await
+            }
+            Job::Lifecycle => lifecycle::run(cx, &view).await,
+            Job::Orphans => gc::orphans::run(cx, &view).await,
+            Job::Scrub => block::scrub::run(cx, &view).await,
+            Job::Fetch => block::fetch::run(cx, &view).await,
+            Job::Sync => sync::run(cx, &view).await,
+            Job::Offload => rebalance::offload::run(cx, &view).await,
+            Job::Repair => repair::run(cx, &view).await,
+            Job::Snapshot => snapshot::run(cx, &view).await,
+            Job::Certificates => certificates::run(cx, &view).await,
+            Job::Events => events::run(cx, &view).await,
+            Job::Reshard => reshard::run(cx, &view).await,
+            Job::Watch => watch::run(cx, &view).await,
+            Job::Keep => Box::pin(keep::run(cx, &view)).await,
+        };
+        let is_stalled = outcome == Ok(JobOutcome::Paused)
+            && before.is_some()
+            && before == read_progress(cx, &view, job).await;
+        let outcome = if is_stalled { Ok(JobOutcome::Stalled(NO_PROGRESS)) } else { outcome };
+        let missing = if matches!(job, Job::Fetch | Job::Repair) {
+            let missing = block::inspect::read_resync_progress(cx, &view).await;
+            missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
+        } else {
+            None
+        };
+        let offloaded = if job == Job::Offload {
+            let state = rebalance::offload::read_state(cx, &view).await;
+            state.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
+        } else {
+            None
+        };
+        let ended = match outcome {
+            Ok(outcome) => JobResult { outcome, error: None, missing, offloaded },
+            Err(error) => {
+                log::error!("{}: {error}", job.name());
+                let error = Some(error.to_string());
+                JobResult { outcome: JobOutcome::Failed, error, missing, offloaded }
+            }
+        };
+        slot.set(ended).expect("a job ends once");
+    });
+    (task, result)
+}
+
+/// Why a job makes no progress.
+const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
+const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the storage nodes is up and its clock is confirmed";
+
+/// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
+/// fails: the job then reports that itself.
+async fn read_progress(cx: Cx, view: &View, job: Job) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+    let prefixes = [(Job::Lifecycle, lifecycle::PROGRESS_KEY), (Job::Repair, repair::PREFIX)];
+    let (_, prefix) = prefixes.into_iter().find(|(each, _)| *each == job)?;
+    scan_meta(cx, view, prefix, PAGE_ROWS).await.ok().map(|page| page.rows)
+}
+
+/// The first rows of [`Table::Meta`] with this prefix.
+async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<RowPage, PeerError> {
+    Pager::local(cx, view, Table::Meta, key::prefix_range(prefix)).limit(limit).first_page().await
+}
+
+/// An encoded row of this node.
+async fn get_value(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+) -> Result<Option<Vec<u8>>, PeerError> {
+    Ok(quorum::get_local(cx, view, vec![(table, row_key.to_vec())]).await?.pop().flatten())
+}
+
+/// A row of this node. A damaged one is an error.
+async fn get_row<T: DeserializeOwned>(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+) -> Result<Option<T>, PeerError> {
+    Ok(table::decode_optional(table, get_value(cx, view, table, row_key).await?)?)
+}
+
+/// A row of [`Table::Meta`], if it exists. A damaged one is `Some(None)`.
+async fn read_meta<T: DeserializeOwned>(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+) -> Result<Option<Option<T>>, PeerError> {
+    let value = get_value(cx, view, Table::Meta, row_key).await?;
+    Ok(value.map(|value| table::decode(Table::Meta, &value).ok()))
+}
+
+/// The saved progress of a job. A row that does not decode counts as none, and is logged with `warning`.
+async fn load_progress_row<T: DeserializeOwned>(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    warning: &str,
+) -> Result<Option<T>, PeerError> {
+    let row = table::decode_optional(Table::Meta, get_value(cx, view, Table::Meta, row_key).await?);
+    Ok(row.inspect_err(|error| log::warn!("{warning}: {error}")).ok().flatten())
+}
+
+async fn save_meta<T: Serialize>(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    row: &T,
+) -> Result<(), PeerError> {
+    commit_local(cx, view, vec![set_meta_op(row_key, row)]).await
+}
+
+fn set_meta_op<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
+    Op::Merge { table: Table::Meta, key: row_key.into(), value: table::encode(row), inline: None }
+}
+
+/// The rows of [`Table::Meta`] with which a new database founds a cluster: it lacks nothing, and has never lost anything.
+pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
+    let witness = table::encode(&sync::Witness::default());
+    [(sync::WITNESS_KEY, witness), (SYNCED_LAYOUT_KEY, 1_u64.to_be_bytes().to_vec())]
+}
+
+/// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
+fn page_limit(table: Table) -> usize {
+    if table == Table::Manifest { 2 } else { PAGE_ROWS }
+}
+
+/// Rests after a page, unless it was the last.
+async fn rest_after_page(pager: &Pager<'_>, work: WorkKind) {
+    if pager.has_more() {
+        yield_to_requests(pager.cx, work, pager.began, 1).await;
+    }
+}
+
+/// A run ends after this time, and the job starts again. A run keeps the view from its start, and a new layout waits
+/// for every run with an older view.
+const SLICE_LENGTH: Duration = Duration::from_secs(20);
+
+/// The time slice of a run.
+#[derive(Clone, Copy, Debug)]
+struct TimeSlice {
+    end: Instant,
+    pace: Pace,
+}
+
+impl TimeSlice {
+    fn begin(cx: Cx, view: &View) -> Self {
+        Self { end: cx.now().mono.after(SLICE_LENGTH), pace: view.config.tuning.pace }
+    }
+
+    fn is_over(self, cx: Cx) -> bool {
+        cx.now().mono >= self.end
+    }
+
+    /// The number of blocks in flight. Each is in memory as a whole: 16 MiB at most with blocks of 1 MiB.
+    fn blocks_in_flight(self) -> usize {
+        match self.pace {
+            Pace::Idle => 1,
+            Pace::Normal => 4,
+            Pace::Fast => 16,
+        }
+    }
+}
+
+/// Rests after the step that began at `began`, for as long as [`mews_cluster::node::pace`] says. If requests wait no longer
+/// than usual and the operator has set nothing, that is `times` the duration of the step.
+async fn yield_to_requests(cx: Cx, work: WorkKind, began: Instant, times: u32) {
+    let taken = cx.now().mono.since(began).saturating_mul(times);
+    let mut rested = Duration::ZERO;
+    loop {
+        let ask = RestQuery { work, took: taken, rested };
+        let RestAdvice { rest, ask_again } = match cx.control(Command::Rest(ask)).await {
+            Ok(Report::Rest(backoff)) => backoff,
+            other => panic!("asked how long to rest, the node answered {other:?}"),
+        };
+        if !rest.is_zero() {
+            cx.sleep(rest, Reason("yielding to requests")).await;
+        }
+        rested += rest;
+        if !ask_again {
+            return;
+        }
+    }
+}
+
+/// A page of this node's rows, from this key on.
+async fn scan_from(cx: Cx, view: &View, table: Table, from: &[u8]) -> Result<RowPage, PeerError> {
+    Pager::local(cx, view, table, (from.to_vec(), None)).first_page().await
+}
+
+/// Commits changes without guards on this node, if there are any.
+async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
+    if ops.is_empty() {
+        return Ok(());
+    }
+    match cx.commit(view.node, Batch::new(cx.now().wall, ops)).await? {
+        Outcome::Applied(_) => Ok(()),
+        Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
+    }
+}
+
+/// Commits changes without guards on a write quorum of the position, if there are any.
+async fn commit_quorum(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    ops: Vec<Op>,
+) -> Result<(), PeerError> {
+    if ops.is_empty() {
+        return Ok(());
+    }
+    let batch = Batch::new(cx.now().wall, ops);
+    match quorum::write(cx, view, position, batch).await? {
+        Outcome::Applied(_) => Ok(()),
+        Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
+    }
+}
+
+/// Whether this node has a reference to the block. A damaged count means yes.
+async fn is_referenced(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
+    let value = get_value(cx, view, Table::BlockCount, &key::block_count(block)).await?;
+    let Some(value) = value else { return Ok(false) };
+    Ok(is_damaged(Table::BlockCount, &value)
+        || table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0)
+}
+
+/// The results of futures in their order, of which `max` run at a time. Ends with the first error.
+async fn run_concurrently<T, E, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let (mut window, mut results) = (Window::new(max), Vec::new());
+    for future in futures {
+        if window.is_full() {
+            results.extend(window.next().await.transpose()?);
+        }
+        window.push(future);
+    }
+    while let Some(result) = window.next().await {
+        results.push(result?);
+    }
+    Ok(results)
+}
+
+/// The nodes in the order in which they take a task. Each `turn` begins with another node.
+fn order_for_turn(mut nodes: Vec<NodeId>, turn: u128) -> Vec<NodeId> {
+    nodes.sort_unstable();
+    let first = turn % nodes.len().max(1) as u128;
+    nodes.rotate_left(usize::try_from(first).expect("less than their number"));
+    nodes
+}
+
+/// Reads a row with its payload, so that damage to either is noticed.
+fn full_row_read(table: Table, row_key: &[u8]) -> Read {
+    let key = row_key.to_vec();
+    if table == Table::Object {
+        Read::Object { key, payload: true }
+    } else {
+        Read::Get(vec![(table, key)])
+    }
+}
+
+fn remove_op(table: Table, key: Vec<u8>) -> Op {
+    Op::Remove { table, key }
+}
+
+/// The ring position at the beginning of a sharded row's key.
+fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, PeerError> {
+    key::position_of(row_key).ok_or_else(|| malformed_key(table, row_key))
+}
+
+/// The block and the data in the key of a reference.
+fn parse_block_ref(row_key: &[u8]) -> Result<(Hash, VersionId), PeerError> {
+    key::parse_block_ref(row_key).ok_or_else(|| malformed_key(Table::BlockRef, row_key))
+}
+
+/// The block in a table that has one row for each.
+fn parse_block(table: Table, row_key: &[u8]) -> Result<Hash, PeerError> {
+    Hash::from_slice(row_key).ok_or_else(|| malformed_key(table, row_key))
+}
+
+fn malformed_key(table: Table, key: &[u8]) -> PeerError {
+    let reason = format!("malformed key {}", hex::encode(key));
+    PeerError::Store(StoreError::Damaged { table, reason })
+}
+
+/// Whether the database itself has failed, and not just one of its rows. That ends a run.
+fn is_database_failure(error: &PeerError) -> bool {
+    matches!(error, PeerError::Store(StoreError::Engine(_) | StoreError::Closed))
+}

@@ -1,0 +1,132 @@
+//! Aborts open multipart uploads that nobody is going to complete: those of deleted buckets, those that a lifecycle rule
+//! names, and those without a new part for a week.
+//!
+//! Rows of deleted buckets stay for ever. Without them, a node that was away could revive a bucket. So this job
+//! iterates over the uploads on this node, which are few, and not over the buckets.
+
+use std::collections::BTreeMap;
+
+use mews_base::id::BucketId;
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_domain::{
+    data::Target,
+    lifecycle::{ItemKind, LifecycleItem, find_due_rule},
+    pager::Pager,
+    upload::Upload,
+};
+use mews_store::{
+    Table, is_damaged,
+    table::{self, access::BucketRow, key, lifecycle::LifecycleRule, upload::UploadRow},
+};
+
+use super::confirm_rules;
+use crate::{JobOutcome, rest_after_page};
+
+/// Upload rows contain their object's headers: up to a few KiB each.
+const UPLOADS_PER_PAGE: usize = 64;
+
+/// Aborts every such upload. Each holder of an upload does, and the first is enough.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let mut verdict = JobOutcome::Done;
+    let mut pager = Pager::local(cx, view, Table::Upload, key::ALL).limit(UPLOADS_PER_PAGE);
+    while let Some(rows) = pager.next_page().await? {
+        let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
+        for (row_key, value) in rows {
+            // The repair of tables replaces damaged rows.
+            if is_damaged(Table::Upload, &value) {
+                continue;
+            }
+            let named = key::object_of_upload(&row_key).and_then(|(object, id)| {
+                Some(Upload { target: Target::from_row_key(object)?, id })
+            });
+            match (table::decode::<UploadRow>(Table::Upload, &value), named) {
+                (Ok(row), Some(upload)) if row.is_open() => {
+                    open.entry(upload.target.bucket).or_default().push(upload);
+                }
+                (Ok(_), Some(_)) => {}
+                // A damaged row does not block the others.
+                (row, _) => {
+                    log::error!("upload {}: damaged row {:?}", hex::encode(&row_key), row.err());
+                    verdict = JobOutcome::Failed;
+                }
+            }
+        }
+        let buckets = read_buckets(cx, view, open.keys().copied().collect(), &mut verdict).await?;
+        for (bucket, row) in buckets {
+            for upload in open.remove(&bucket).unwrap_or_default() {
+                let Some(reason) = find_abort_reason(cx, view, &row, &upload).await? else {
+                    continue;
+                };
+                // In a deleted bucket, the first holder is enough, and need not ask the others first.
+                let aborted = if row.deleted {
+                    upload.close(cx, view).await?
+                } else {
+                    upload.abort(cx, view).await?
+                };
+                if aborted {
+                    log::info!("aborted a multipart upload in bucket {bucket}: {reason}");
+                }
+            }
+        }
+        rest_after_page(&pager, WorkKind::Maintenance).await;
+    }
+    Ok(verdict)
+}
+
+/// Why to abort an upload, if there is a reason.
+async fn find_abort_reason(
+    cx: Cx,
+    view: &View,
+    bucket: &BucketRow,
+    upload: &Upload,
+) -> Result<Option<&'static str>, PeerError> {
+    if bucket.deleted {
+        return Ok(Some("the bucket is deleted"));
+    }
+    let Some(now) = view.agreed_time(cx.now()) else { return Ok(None) };
+    let since = upload.id.stamp().wall();
+    let key = upload.target.key();
+    if !bucket.is_active_shard(upload.target.shard, key) {
+        return Ok(None);
+    }
+    let item = LifecycleItem { kind: ItemKind::Upload, key, size: None, tags: None, since };
+    let is_due =
+        |rules: &[LifecycleRule]| find_due_rule(rules, &item).is_some_and(|due| due.at <= now);
+    if is_due(&bucket.lifecycle.value)
+        && is_due(&confirm_rules(cx, view, upload.target.bucket).await?)
+    {
+        return Ok(Some("a lifecycle rule"));
+    }
+    let is_idle = match view.config.upload_idle_max {
+        Some(max) if since.after(max) <= now => {
+            upload.last_activity(cx, view).await?.after(max) <= now
+        }
+        Some(_) | None => false,
+    };
+    Ok(is_idle.then_some("no new part for too long"))
+}
+
+/// The rows of these buckets, as far as this node knows.
+async fn read_buckets(
+    cx: Cx,
+    view: &View,
+    buckets: Vec<BucketId>,
+    verdict: &mut JobOutcome,
+) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
+    let mut found = BTreeMap::new();
+    if buckets.is_empty() {
+        return Ok(found);
+    }
+    let keys = buckets.iter().map(|bucket| (Table::Bucket, bucket.0.to_vec())).collect();
+    let rows = quorum::get_local(cx, view, keys).await?;
+    for (bucket, value) in buckets.into_iter().zip(rows) {
+        match table::decode_optional(Table::Bucket, value) {
+            Ok(row) => found.extend(row.map(|row| (bucket, row))),
+            Err(error) => {
+                log::error!("bucket {bucket}: {error}");
+                *verdict = JobOutcome::Failed;
+            }
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,568 @@
+//! Hands rows over to their new holders before this node removes them.
+//!
+//! Rows may go once a write quorum of their present holders has each of them, or something later. After an ordinary
+//! change of the layout, that is already so. The comparison then costs a fingerprint for each partition, or the hashes
+//! of its rows where something was written since. After `skip-dead-nodes`, it may not be so: a side that was only cut
+//! off has continued to acknowledge writes.
+//!
+//! *Tombstones.* The present holders collect tombstones without asking this node. So a row that all of them lack either
+//! never reached them, or was deleted. A young one never reached them, and is sent to them. An older one is not sent,
+//! because that might revive a deleted object. The [judge] decides whether it goes, or is
+//! [held back](held_rows).
+//!
+//! *Unreferenced data.* Where a holder has an earlier row at the same key, nothing was deleted, and even an old row is
+//! sent. But then its data must be there. If no holder's row names old data, the write was not acknowledged by a write
+//! quorum of the holders. They may have dropped the data, and forgotten that they did. The same applies to parts that are
+//! only in another completion of an upload, however young.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mews_base::{
+    id::{NodeId, Position, VersionId},
+    time::Timestamp,
+};
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    quorum,
+    task::Cx,
+    view::{Replicas, View},
+};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Answer, Batch, Guard, Op, Outcome, Read, StoreError, Table,
+    digest::{
+        self, CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
+    },
+    table::{
+        self,
+        key::{self, RowRange},
+        merge,
+        upload::IntentRow,
+    },
+};
+use serde::{Deserialize, Serialize};
+
+use super::row_origin::{RowOrigin, parse_origin};
+use crate::{
+    TimeSlice, commit_local, full_row_read,
+    repair::{self, refs},
+    rest_after_page,
+    sync::{
+        held_rows,
+        judge::{self, Judge, Testimony, Verdict},
+    },
+};
+
+/// Partitions whose fingerprints are compared at a time: a question of 1 KiB, an answer of 2 KiB.
+const PARTITIONS_PER_READ: usize = 64;
+
+/// Rows per batch: at most some 1.3 MiB, with inline payloads or as pages of a manifest.
+const ROWS_PER_BATCH: usize = 32;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HandOverProgress {
+    #[serde(rename = "t")]
+    tables_done: usize,
+    /// The key up to which the next table is finished.
+    #[serde(rename = "a", with = "serde_bytes")]
+    after: Vec<u8>,
+    /// Rows that too few of their holders have yet.
+    #[serde(rename = "w")]
+    pub waiting: u64,
+    /// The most rows that were held back at a time during this pass. If there were any, it proves nothing: the operator may
+    /// have put them back into tables that it has finished.
+    #[serde(rename = "u")]
+    pub held: u64,
+    /// Whether any row was in doubt, including rows that belong to an object or upload.
+    #[serde(rename = "p")]
+    has_kept_rows: bool,
+    /// Damaged rows that no other node has. Nobody can read them any more, so they need not stay.
+    #[serde(rename = "d", default)]
+    pub damaged: u64,
+}
+
+impl HandOverProgress {
+    /// Whether each row is on its holders, deleted, or held back.
+    pub(crate) fn has_judged_all(&self) -> bool {
+        self.tables_done >= FULL_COPY_TABLES.len() + SHARDED_TABLES.len() && self.waiting == 0
+    }
+
+    /// Whether the holders have all rows.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.has_judged_all() && self.held == 0
+    }
+}
+
+pub(super) struct HandOver<'a> {
+    pub cx: Cx,
+    pub view: &'a View,
+    pub slice: TimeSlice,
+    pub judge: Judge,
+    /// Whether the operator has published the held rows: all rows go to the other nodes, deleted or not.
+    pub restore: bool,
+}
+
+type PartitionBounds = (Position, Position);
+
+impl HandOver<'_> {
+    /// Continues table by table, first those that others refer to. Returns false if the time slice ends first.
+    pub(super) async fn run(&self, progress: &mut HandOverProgress) -> Result<bool, PeerError> {
+        let tables = [&FULL_COPY_TABLES[..], &SHARDED_TABLES[..]].concat();
+        while let Some(table) = tables.get(progress.tables_done).copied() {
+            for chunk in self.list_released(table).chunks(PARTITIONS_PER_READ) {
+                let left = |positions: &&PartitionBounds| {
+                    let (_, until) = key_range(table, **positions);
+                    until.is_none_or(|until| until > progress.after)
+                };
+                let left: Vec<PartitionBounds> = chunk.iter().filter(left).copied().collect();
+                for positions in self.find_differing(table, left).await? {
+                    if !self.hand_over_partition(table, positions, progress).await? {
+                        return Ok(false);
+                    }
+                }
+            }
+            progress.tables_done += 1;
+            progress.after.clear();
+        }
+        Ok(true)
+    }
+
+    /// The partitions that this node no longer holds. Nodes with a role compare full copies among each other. A node
+    /// without a role has to hand them over.
+    fn list_released(&self, table: Table) -> Vec<PartitionBounds> {
+        let (ring, me) = (&self.view.ring, self.view.node);
+        if FULL_COPY_TABLES.contains(&table) {
+            let member = ring.members().contains(&me);
+            return if member { Vec::new() } else { vec![(Position(0), Position(0))] };
+        }
+        ring.partitions().filter(|(first, _)| !ring.holds(me, *first)).collect()
+    }
+
+    fn replica_sets(&self, table: Table, (first, _): PartitionBounds) -> Vec<Replicas<'_>> {
+        let ring = &self.view.ring;
+        if FULL_COPY_TABLES.contains(&table) {
+            ring.full_copy_write_sets()
+        } else {
+            ring.write_sets(first)
+        }
+    }
+
+    /// The partitions whose rows on this node are not the same as on a write quorum.
+    async fn find_differing(
+        &self,
+        table: Table,
+        partitions: Vec<PartitionBounds>,
+    ) -> Result<Vec<PartitionBounds>, PeerError> {
+        let question = |of: &[PartitionBounds]| {
+            let ranges = of.iter().map(|(first, last)| (table, *first, *last));
+            Read::Compare(CompareQuery::Positions(ranges.collect()))
+        };
+        let ours = quorum::read_local(self.cx, self.view, question(&partitions)).await?;
+        let ours = partitions.into_iter().zip(into_fingerprints(ours).unwrap_or_default());
+        let (partitions, ours): (Vec<PartitionBounds>, Vec<Fingerprint>) =
+            ours.filter(|(_, ours)| ours.rows > 0).unzip();
+        if partitions.is_empty() {
+            return Ok(partitions);
+        }
+        let sets: Vec<_> = partitions.iter().map(|each| self.replica_sets(table, *each)).collect();
+        let theirs = self
+            .read_from_all(sets.iter().flatten(), &question(&partitions), into_fingerprints)
+            .await;
+        let same = |at: usize| {
+            let has = |node: &NodeId| theirs.get(node).and_then(|all| all.get(at)) == ours.get(at);
+            has_write_quorum(&sets[at], has)
+        };
+        let differing = partitions.iter().enumerate().filter(|(at, _)| !same(*at));
+        Ok(differing.map(|(_, positions)| *positions).collect())
+    }
+
+    /// Compares the rows of a partition, page by page.
+    async fn hand_over_partition(
+        &self,
+        table: Table,
+        positions: PartitionBounds,
+        progress: &mut HandOverProgress,
+    ) -> Result<bool, PeerError> {
+        let (first, until) = key_range(table, positions);
+        let sets = self.replica_sets(table, positions);
+        let range = (first.max(progress.after.clone()), until.clone());
+        let mut pager = Pager::local(self.cx, self.view, table, range);
+        while let Some(rows) = pager.next_page().await? {
+            let rows = super::left_out::forget_drops(self.cx, self.view, table, rows).await?;
+            for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
+            {
+                self.hand_over_rows(table, &sets, chunk, progress).await?;
+            }
+            let Some(next) = pager.next.clone().or_else(|| until.clone()) else { break };
+            progress.after.clone_from(&next);
+            if self.slice.is_over(self.cx) {
+                return Ok(false);
+            }
+            rest_after_page(&pager, WorkKind::Maintenance).await;
+        }
+        Ok(true)
+    }
+
+    /// The rows that are not the same on a write quorum.
+    async fn find_underreplicated(
+        &self,
+        table: Table,
+        sets: &[Replicas<'_>],
+        rows: Vec<(Vec<u8>, Vec<u8>)>,
+    ) -> Vec<(Vec<u8>, Vec<u8>)> {
+        if rows.is_empty() {
+            return rows;
+        }
+        let hash = |(key, value): &(Vec<u8>, Vec<u8>)| {
+            (RowKey::from(key.clone()), RowHash::of(key, value))
+        };
+        let hashes = rows.iter().map(hash).collect();
+        let question = Read::Compare(CompareQuery::Same { table, rows: hashes });
+        let same =
+            self.read_from_all(sets, &question, |answer| answer.into_compared().into_flags()).await;
+        let has = |node: &NodeId, at: usize| {
+            same.get(node).and_then(|flags| flags.get(at)).copied().unwrap_or(false)
+        };
+        let rows = rows.into_iter().enumerate();
+        let lacking = rows.filter(|(at, _)| !has_write_quorum(sets, |node| has(node, *at)));
+        lacking.map(|(_, row)| row).collect()
+    }
+
+    /// Sends rows to those of their holders that have neither them nor something later. Counts the rows that have to wait,
+    /// and has the others judged.
+    async fn hand_over_rows(
+        &self,
+        table: Table,
+        sets: &[Replicas<'_>],
+        rows: &[(Vec<u8>, Vec<u8>)],
+        progress: &mut HandOverProgress,
+    ) -> Result<(), PeerError> {
+        let question = Testimony::ask_about(table, rows.iter().map(|(key, _)| key.clone()));
+        let answers =
+            self.read_from_all(sets, &question, |it| Some(Testimony::from_answer(it))).await;
+        let mut full_rows = self.load_full_rows(table, rows, progress).await?;
+        mark_unreferenced(table, &mut full_rows, &answers);
+        self.mark_dropped(sets, &mut full_rows).await;
+        if table == Table::BlockRef {
+            self.mark_listed(&mut full_rows, &answers).await?;
+        }
+        let has = self.send_rows(table, &full_rows, &answers).await;
+        let all_answered =
+            sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
+        let (mut deleted, mut doubtful) = (Vec::new(), Vec::new());
+        for (at, row) in full_rows.iter().enumerate() {
+            let nowhere = answers.values().all(|it| it.values.get(at).is_some_and(Option::is_none));
+            let Some(row) = row else {
+                if nowhere && self.is_damaged(table, &rows[at].0).await {
+                    if all_answered {
+                        log::error!(
+                            "cannot hand over damaged row {}, and no present holder has it; upload the object again, or restore a snapshot",
+                            repair::describe_row(table, &rows[at].0)
+                        );
+                        progress.damaged += 1;
+                    } else {
+                        progress.waiting += 1;
+                    }
+                }
+                continue;
+            };
+            if has_write_quorum(sets, |node| has.contains(&(*node, at))) {
+                continue;
+            }
+            if !all_answered || (row.is_complete && (row.is_young || !nowhere)) {
+                progress.waiting += 1;
+            } else if digest::is_tombstone(table, &row.value).unwrap_or(false) {
+                // It deletes nothing that the holders have.
+            } else if self.judge_row(row, &answers) == Verdict::Deleted {
+                deleted.push(row);
+            } else {
+                progress.has_kept_rows = true;
+                // The other rows belong to an object or upload at their position, and share its fate.
+                let stands_alone = matches!(table, Table::Object | Table::Upload | Table::BlockRef)
+                    || (table == Table::Part && !nowhere);
+                doubtful.extend(stands_alone.then_some((&row.key[..], &row.value[..])));
+            }
+        }
+        if matches!(table, Table::Object | Table::Upload) {
+            // At once, so that they stay deleted if the operator publishes others.
+            let ops = deleted.iter().map(|row| Op::Forget { table, key: row.key.clone() });
+            commit_local(self.cx, self.view, ops.collect()).await?;
+        }
+        held_rows::hold_back(self.cx, self.view, table, &doubtful).await?;
+        progress.held = progress.held.max(doubtful.len() as u64);
+        Ok(())
+    }
+
+    fn judge_row(&self, row: &PendingRow, answers: &BTreeMap<NodeId, Testimony>) -> Verdict {
+        row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
+            self.judge.judge_missing_row(self.view, position, written, answers)
+        })
+    }
+
+    /// Lets old references in doubt be sent if the holders list their data. Its object lives, and may lack just this block.
+    async fn mark_listed(
+        &self,
+        references: &mut [Option<PendingRow>],
+        answers: &BTreeMap<NodeId, Testimony>,
+    ) -> Result<(), PeerError> {
+        for (at, row) in references.iter_mut().enumerate() {
+            let is_missing = |it: &Testimony| it.values.get(at).is_some_and(Option::is_none);
+            if let Some(row) = row.as_mut().filter(|row| !row.is_young)
+                && answers.values().all(is_missing)
+                && self.judge_row(row, answers) == Verdict::InDoubt
+            {
+                row.is_young = refs::is_listed(self.cx, self.view, &row.key, &row.value).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks rows as incomplete if the holders have dropped their data.
+    async fn mark_dropped(&self, sets: &[Replicas<'_>], rows: &mut [Option<PendingRow>]) {
+        let data = |row: &PendingRow| Some(key::intent(row.position()?, row.data?));
+        let named = rows.iter().enumerate();
+        let named = named.filter_map(|(at, row)| Some((at, data(row.as_ref()?)?)));
+        let (at, keys): (Vec<_>, Vec<_>) = named.unzip();
+        if keys.is_empty() {
+            return;
+        }
+        let keys = keys.into_iter().map(|key| (Table::Intent, key)).collect();
+        let intents =
+            self.read_from_all(sets, &Read::Get(keys), |answer| Some(answer.into_values())).await;
+        for (at, intent) in intents.values().flat_map(|values| at.iter().zip(values)) {
+            let intent = intent.as_ref().and_then(|it| table::decode(Table::Intent, it).ok());
+            if let (Some(IntentRow::Dropped), Some(row)) = (intent, &mut rows[*at]) {
+                row.is_complete = false;
+            }
+        }
+    }
+
+    /// Sends each holder the rows that it lacks. Returns which holders then have which rows, or something later.
+    async fn send_rows(
+        &self,
+        table: Table,
+        rows: &[Option<PendingRow>],
+        answers: &BTreeMap<NodeId, Testimony>,
+    ) -> BTreeSet<(NodeId, usize)> {
+        let (mut has, mut calls) = (BTreeSet::new(), Vec::new());
+        for (node, Testimony { values, .. }) in answers {
+            let (mut batch, mut sent) = (Batch::new(self.cx.now().wall, Vec::new()), Vec::new());
+            for (at, (row, theirs)) in rows.iter().zip(values).enumerate() {
+                let Some(row) = row else { continue };
+                match row.decide_send(table, theirs.as_ref()) {
+                    SendDecision::AlreadyThere => {
+                        has.insert((*node, at));
+                    }
+                    SendDecision::Send(guard, op) => {
+                        batch.guards.extend(guard);
+                        let data = row.position().zip(row.data);
+                        let wanted = data.map(|(position, data)| Guard::Wanted { position, data });
+                        batch.guards.extend(wanted);
+                        batch.ops.push(op);
+                        sent.push(at);
+                    }
+                    SendDecision::Never => {}
+                }
+            }
+            if !sent.is_empty() {
+                calls.push((*node, sent, self.cx.commit(*node, batch)));
+            }
+        }
+        for (node, sent, call) in calls {
+            match call.await {
+                Ok(Outcome::Applied(_)) => has.extend(sent.into_iter().map(|at| (node, at))),
+                // The row has changed there. The next run compares again.
+                Ok(Outcome::Refused { .. }) => {}
+                Err(error) => log::debug!("cannot hand over rows to {node}: {error}"),
+            }
+        }
+        has
+    }
+
+    async fn is_damaged(&self, table: Table, row_key: &[u8]) -> bool {
+        let row = quorum::read_local(self.cx, self.view, full_row_read(table, row_key)).await;
+        matches!(row, Err(PeerError::Store(StoreError::Damaged { .. })))
+    }
+
+    /// The current rows on this node, with their payloads. `None` for damaged rows, and for those that were removed
+    /// meanwhile.
+    async fn load_full_rows(
+        &self,
+        table: Table,
+        rows: &[(Vec<u8>, Vec<u8>)],
+        progress: &mut HandOverProgress,
+    ) -> Result<Vec<Option<PendingRow>>, PeerError> {
+        let keys: Vec<RowKey> = rows.iter().map(|(key, _)| RowKey::from(key.clone())).collect();
+        let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
+        let found = quorum::read_local(self.cx, self.view, Read::Compare(question)).await?;
+        let found = found.into_compared().into_rows().unwrap_or_default();
+        let mut full_rows = Vec::with_capacity(rows.len());
+        for ((key, _), row) in rows.iter().zip(found) {
+            let Some((value, inline)) = row else {
+                full_rows.push(None);
+                continue;
+            };
+            let row = self.classify_row(table, key, (value, inline), progress.has_kept_rows);
+            if let Err(error) = &row {
+                log::error!("cannot hand over a row, keeping it: {error}");
+                progress.waiting += 1;
+            }
+            full_rows.push(row.ok());
+        }
+        Ok(full_rows)
+    }
+
+    fn classify_row(
+        &self,
+        table: Table,
+        key: &[u8],
+        (value, inline): FullRow,
+        partial: bool,
+    ) -> Result<PendingRow, PeerError> {
+        let is_young = |made: Timestamp| judge::is_young(self.cx, self.view, made);
+        let RowOrigin { written, data, completion } = parse_origin(table, key, &value)?;
+        let is_row_young = written.is_none_or(is_young);
+        let is_data_young = data.is_none_or(|data| is_young(data.stamp().wall()));
+        Ok(PendingRow {
+            key: key.to_vec(),
+            value: value.into_vec(),
+            inline,
+            is_young: self.restore || is_row_young,
+            is_complete: self.restore || !partial || is_data_young,
+            may_lack_data: !(self.restore || (self.judge.has_skipped_quorum && is_row_young)),
+            is_data_young,
+            written,
+            data,
+            completion,
+        })
+    }
+
+    /// The answers of the members of these sets. Members that do not answer are omitted, and so are those whose clocks the
+    /// view lacks: without them, old rows might look young.
+    async fn read_from_all<'s, T>(
+        &self,
+        sets: impl IntoIterator<Item = &'s Replicas<'s>>,
+        read: &Read,
+        parse: impl Fn(Answer) -> Option<T>,
+    ) -> BTreeMap<NodeId, T> {
+        let View { node: me, peers, .. } = self.view;
+        let has_clock =
+            |node: &NodeId| node == me || peers.get(node).is_some_and(|peer| peer.clock.is_some());
+        let nodes = sets.into_iter().flat_map(|set| set.nodes.iter().copied());
+        let nodes: BTreeSet<NodeId> = nodes.filter(has_clock).collect();
+        let calls: Vec<_> =
+            nodes.into_iter().map(|node| (node, self.cx.read(node, read.clone()))).collect();
+        let mut answers = BTreeMap::new();
+        for (node, call) in calls {
+            match call.await {
+                Ok(answer) => answers.extend(parse(answer).map(|answer| (node, answer))),
+                Err(error) => log::debug!("cannot compare rows with {node}: {error}"),
+            }
+        }
+        answers
+    }
+}
+
+/// Marks rows as incomplete if their data may have been dropped, because no holder refers to it.
+fn mark_unreferenced(
+    table: Table,
+    rows: &mut [Option<PendingRow>],
+    answers: &BTreeMap<NodeId, Testimony>,
+) {
+    for (at, row) in rows.iter_mut().enumerate() {
+        let Some(row) = row.as_mut().filter(|row| row.may_lack_data) else { continue };
+        let theirs = answers.values().filter_map(|answer| answer.values.get(at)?.as_ref());
+        let theirs: Vec<_> = theirs.map(|theirs| parse_origin(table, &row.key, theirs)).collect();
+        let is_completed_otherwise = theirs
+            .iter()
+            .flatten()
+            .any(|theirs| theirs.data == row.data && theirs.completion != row.completion);
+        if !row.is_data_young || is_completed_otherwise {
+            row.is_complete = theirs.iter().any(|theirs| match theirs {
+                Ok(theirs) => (theirs.data, theirs.completion) == (row.data, row.completion),
+                // A damaged row may have named it.
+                Err(_) => true,
+            });
+        }
+    }
+}
+
+/// A row that too few of its holders have.
+struct PendingRow {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    inline: Option<serde_bytes::ByteBuf>,
+    /// No tombstone that deletes it can have been collected yet.
+    is_young: bool,
+    /// The holders have the rows that it refers to.
+    is_complete: bool,
+    /// The holders may have dropped its data, unless one of them names the data. If a write quorum was skipped, a young
+    /// row can complete an old upload whose parts they have.
+    may_lack_data: bool,
+    /// If the holders have dropped its data, they remember that.
+    is_data_young: bool,
+    /// `None` for rows whose tombstones are never collected.
+    written: Option<Timestamp>,
+    /// The data that the row names, or the upload.
+    data: Option<VersionId>,
+    /// The completion that has selected the upload's parts.
+    completion: Option<VersionId>,
+}
+
+enum SendDecision {
+    /// The holder has it, or something later.
+    AlreadyThere,
+    /// The holder applies it only if the guard holds.
+    Send(Option<Guard>, Op),
+    /// The row might revive a deleted one, or lack rows that it refers to.
+    Never,
+}
+
+impl PendingRow {
+    fn position(&self) -> Option<Position> {
+        key::position_of(&self.key)
+    }
+
+    /// Decides about a holder that has `theirs` at the row's key.
+    fn decide_send(&self, table: Table, theirs: Option<&Vec<u8>>) -> SendDecision {
+        let Self { key, value, inline, is_young, is_complete, .. } = self;
+        let merged =
+            theirs.map(|theirs| merge::merge_encoded(table, theirs.clone(), value.clone()));
+        if let (Some(theirs), Some(Ok(merged))) = (theirs, merged)
+            && *theirs == merged
+        {
+            return SendDecision::AlreadyThere;
+        }
+        // A row that exists there has not been deleted. The guard covers a deletion at this moment.
+        let unchanged = theirs.filter(|_| !is_young).map(|theirs| Guard::Unchanged {
+            table,
+            key: key.clone(),
+            value: theirs.clone(),
+        });
+        if !is_complete || (!is_young && unchanged.is_none()) {
+            return SendDecision::Never;
+        }
+        let (key, value, inline) =
+            (key.clone(), value.clone(), digest::to_inline_bytes(inline.clone()));
+        SendDecision::Send(unchanged, Op::Merge { table, key, value, inline })
+    }
+}
+
+/// The first key, and the first key after these positions.
+fn key_range(table: Table, positions: PartitionBounds) -> RowRange {
+    if FULL_COPY_TABLES.contains(&table) { key::ALL } else { key::partition_range(positions) }
+}
+
+/// Whether a write quorum of each set has it. In every consistency mode, this means the quorum that overlaps with that
+/// of reads.
+fn has_write_quorum(sets: &[Replicas<'_>], has: impl Fn(&NodeId) -> bool) -> bool {
+    sets.iter().all(|set| {
+        let holders = set.nodes.iter().filter(|node| has(node)).count();
+        holders + set.sync_quorum() > set.nodes.len()
+    })
+}
+
+fn into_fingerprints(answer: Answer) -> Option<Vec<Fingerprint>> {
+    answer.into_compared().into_fingerprints()
+}

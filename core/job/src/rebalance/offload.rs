@@ -1,0 +1,368 @@
+//! Offloads rows and blocks of partitions that other nodes hold after a change of the layout.
+//!
+//! First, `job::rebalance::hand_over` sends rows to the present holders that lack them. Only after all are handed over, this node
+//! removes its own. It removes a reference only when every present holder of the block has answered, and each of them
+//! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
+//! for holders that still have to fetch it.
+//!
+//! A node that a recovery has called lost removes nothing while the cluster has fewer copies than before.
+
+use std::collections::BTreeMap;
+
+use mews_base::{
+    id::{Hash, NodeId, Position},
+    time::Timestamp,
+};
+use mews_cluster::{effect::PeerError, flow, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Op, Read, Rows, Table,
+    digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
+    table::{
+        self,
+        block::BlockCountRow,
+        key::{self, RowRange},
+    },
+};
+use serde::{Deserialize, Serialize};
+
+use super::hand_over::{HandOver, HandOverProgress};
+use crate::{
+    JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
+    remove_op, repair, rest_after_page, save_meta, set_meta_op,
+    sync::{held_rows, judge::Judge},
+};
+
+/// Tables whose rows are removed once they are handed over. Inline payloads go with their objects.
+const OFFLOADED_TABLES: [Table; 6] =
+    [Table::Object, Table::Upload, Table::Part, Table::Manifest, Table::Intent, Table::BlockList];
+
+/// Ranges of positions per question: with seven tables, fingerprints of 12 KiB.
+const RANGES_PER_READ: usize = 64;
+
+/// The key of the [`OffloadRow`] in [`Table::Meta`].
+const PROGRESS_KEY: &[u8] = b"offload";
+
+/// The progress of offloading: the value of the row at [`PROGRESS_KEY`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct OffloadRow {
+    /// The layout version that this progress belongs to.
+    #[serde(rename = "v")]
+    version: u64,
+    /// The oldest version in force when this progress began. When it retires, the node gives up more partitions.
+    #[serde(rename = "o", default)]
+    oldest: u64,
+    /// When a pass over everything last ended with nothing left.
+    #[serde(rename = "e")]
+    ended: Option<Timestamp>,
+    /// The reference up to which the current pass has come.
+    #[serde(rename = "a", with = "serde_bytes")]
+    after: Vec<u8>,
+    /// References that had to stay in the current pass.
+    #[serde(rename = "k")]
+    kept: u64,
+    #[serde(rename = "h", default)]
+    hand_over: HandOverProgress,
+    /// The newest layout version for which this node had nothing to offload while no other version was in force.
+    #[serde(rename = "s", default)]
+    clean_version: u64,
+    /// Whether the operator has published the held rows, so that the next hand-over sends them with all their data.
+    #[serde(rename = "r", default)]
+    restore: bool,
+}
+
+/// Hands over and removes rows for one time slice.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let version = view.ring.version();
+    // Without a layout, no other node holds anything.
+    if version == 0 || view.recovering {
+        return Ok(JobOutcome::Done);
+    }
+    let slice = TimeSlice::begin(cx, view);
+    if publish_held_rows(cx, view, slice).await? == JobOutcome::Paused {
+        return Ok(JobOutcome::Paused);
+    }
+    let mut row = load_progress(cx, view).await?;
+    let oldest = view.ring.oldest();
+    if (row.version, row.oldest) != (version, oldest) {
+        let restore = row.restore && row.version == version;
+        let clean_version = row.clean_version;
+        row = OffloadRow { version, oldest, restore, clean_version, ..OffloadRow::default() };
+    }
+    let released = list_released_ranges(view);
+    // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
+    let clean = has_no_rows(cx, view, &released).await?;
+    let settled = clean && oldest == version;
+    if clean && row.ended.is_some() && settled == (row.clean_version == version) {
+        return Ok(JobOutcome::Done);
+    }
+    // These rows are handed over, and stay only as spare copies. A later comparison would find deleted ones in doubt.
+    if view.keeps_copies && !clean && row.ended.is_some() {
+        return Ok(JobOutcome::Done);
+    }
+    let held = held_rows::count_rows(cx, view).await?;
+    if held == 0 && row.hand_over.held > 0 {
+        row.hand_over = HandOverProgress::default();
+    }
+    let before = row.clone();
+    (row.ended, row.hand_over.held) = (None, held.max(row.hand_over.held));
+    let mut verdict = hand_over(cx, view, slice, &mut row).await;
+    if verdict == Ok(JobOutcome::Done) && row.hand_over.held > 0 {
+        // The data of held rows stays until the operator has decided.
+        row.restore = false;
+        if row != before {
+            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+        }
+        return verdict;
+    }
+    if verdict == Ok(JobOutcome::Done) && !clean && !view.keeps_copies {
+        let released: Vec<RowRange> = released.into_iter().map(key::partition_range).collect();
+        verdict = remove_released_rows(cx, view, slice, &released, &mut row).await;
+    }
+    if verdict == Ok(JobOutcome::Done) {
+        if row.hand_over.damaged > 0 {
+            repair::report_lost(cx, view, row.hand_over.damaged).await?;
+        }
+        (row.hand_over, row.ended) = (HandOverProgress::default(), Some(cx.now().wall));
+        row.restore = false;
+        row.clean_version = if settled { version } else { row.clean_version };
+    }
+    save_meta(cx, view, PROGRESS_KEY, &row).await?;
+    verdict
+}
+
+/// Puts held rows back into their tables, if the operator has asked for it. The hand-over then begins again.
+async fn publish_held_rows(cx: Cx, view: &View, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
+    let (version, oldest) = (view.ring.version(), view.ring.oldest());
+    let clean_version = read_clean_version(cx, view).await?;
+    let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
+    while held_rows::publish_page(cx, view, set_meta_op(PROGRESS_KEY, &row)).await? {
+        if slice.is_over(cx) {
+            return Ok(JobOutcome::Paused);
+        }
+    }
+    Ok(JobOutcome::Done)
+}
+
+/// Hands rows over to their present holders. Done once these have all that are not deleted or held back.
+async fn hand_over(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    row: &mut OffloadRow,
+) -> Result<JobOutcome, PeerError> {
+    let judge = Judge::load(cx, view).await?;
+    let hand_over = HandOver { cx, view, slice, judge, restore: row.restore };
+    if !hand_over.run(&mut row.hand_over).await? {
+        return Ok(JobOutcome::Paused);
+    }
+    let waiting = row.hand_over.waiting;
+    if waiting > 0 {
+        row.hand_over = HandOverProgress::default();
+        log::info!("offload: keeping {waiting} rows until enough of their new nodes have them");
+        return Ok(JobOutcome::Failed);
+    }
+    Ok(JobOutcome::Done)
+}
+
+/// Removes all rows at positions that this node does not hold, references last.
+async fn remove_released_rows(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    released: &[RowRange],
+    row: &mut OffloadRow,
+) -> Result<JobOutcome, PeerError> {
+    for table in OFFLOADED_TABLES {
+        for range in released {
+            let mut pager = Pager::local(cx, view, table, range.clone());
+            while let Some(rows) = pager.next_page().await? {
+                let ops = rows.into_iter().map(|(key, _)| Op::Forget { table, key });
+                commit_local(cx, view, ops.collect()).await?;
+                if pager.has_more() && slice.is_over(cx) {
+                    return Ok(JobOutcome::Paused);
+                }
+                rest_after_page(&pager, WorkKind::Maintenance).await;
+            }
+        }
+    }
+    release_references(cx, view, slice, released, row).await
+}
+
+pub async fn read_state(cx: Cx, view: &View) -> Result<OffloadProgress, PeerError> {
+    let row = load_progress(cx, view).await?;
+    let has_handed_over = row.ended.is_some() || row.hand_over.is_complete();
+    let handed_over = if has_handed_over { row.oldest } else { 0 };
+    Ok(OffloadProgress { handed_over, completed: row.clean_version })
+}
+
+/// The newest layout version for which this node had nothing to offload while no other version was in force.
+pub(crate) async fn read_clean_version(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    Ok(load_progress(cx, view).await?.clean_version)
+}
+
+/// Whether a hand-over has yet to judge some rows, and so may hold back more.
+pub async fn has_unjudged_rows(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let row = load_progress(cx, view).await?;
+    let is_current = (row.version, row.oldest) == (view.ring.version(), view.ring.oldest());
+    let has_ended = is_current && (row.ended.is_some() || row.hand_over.has_judged_all());
+    Ok(!has_ended && !has_no_rows(cx, view, &list_released_ranges(view)).await?)
+}
+
+pub(crate) fn forget_progress_op() -> Op {
+    remove_op(Table::Meta, PROGRESS_KEY.to_vec())
+}
+
+/// The ranges of positions that this node does not hold, both ends inclusive.
+fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
+    let mut ranges: Vec<(Position, Position)> = Vec::new();
+    for (first, last) in view.ring.partitions() {
+        if view.ring.holds(view.node, first) {
+            continue;
+        }
+        match ranges.last_mut() {
+            Some((_, end)) if end.0.checked_add(1) == Some(first.0) => *end = last,
+            Some(_) | None => ranges.push((first, last)),
+        }
+    }
+    ranges
+}
+
+/// Whether this node has no rows at these positions. Reads only a few fingerprints.
+async fn has_no_rows(
+    cx: Cx,
+    view: &View,
+    released: &[(Position, Position)],
+) -> Result<bool, PeerError> {
+    for chunk in released.chunks(RANGES_PER_READ) {
+        let of = |table: Table| chunk.iter().map(move |(first, last)| (table, *first, *last));
+        let question = CompareQuery::Positions(SHARDED_TABLES.into_iter().flat_map(of).collect());
+        let answer = quorum::read_local(cx, view, Read::Compare(question)).await?;
+        let fingerprints = answer.into_compared().into_fingerprints();
+        let fingerprints = fingerprints.expect("the node answers what it was asked");
+        if fingerprints.iter().any(|each| *each != Fingerprint::default()) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Continues the pass over references.
+async fn release_references(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    released: &[RowRange],
+    row: &mut OffloadRow,
+) -> Result<JobOutcome, PeerError> {
+    for (first, until) in released {
+        if until.as_ref().is_some_and(|until| *until <= row.after) {
+            continue;
+        }
+        let range = (first.clone().max(row.after.clone()), until.clone());
+        let mut pager = Pager::local(cx, view, Table::BlockRef, range);
+        while let Some(rows) = pager.next_page().await? {
+            row.kept += release_page(cx, view, rows).await?;
+            let Some(next) = &pager.next else { break };
+            row.after.clone_from(next);
+            if slice.is_over(cx) {
+                return Ok(JobOutcome::Paused);
+            }
+            rest_after_page(&pager, WorkKind::Maintenance).await;
+        }
+    }
+    let kept = std::mem::take(&mut row.kept);
+    row.after.clear();
+    if kept > 0 {
+        log::info!("offload: keeping {kept} references until the new nodes have their blocks");
+        return Ok(JobOutcome::Failed);
+    }
+    row.ended = Some(cx.now().wall);
+    Ok(JobOutcome::Done)
+}
+
+/// A block of a page, with the answers of its holders.
+#[derive(Default)]
+struct ReleasedBlock {
+    /// The keys of its references.
+    reference_keys: Vec<Vec<u8>>,
+    /// Holders that need the block.
+    needed_by: usize,
+    /// Holders that need the block and have its file.
+    stored_by: usize,
+    lacks_answer: bool,
+}
+
+impl ReleasedBlock {
+    /// Whether no holder depends on this copy. By now, the holders have the references: if none needs the block, its
+    /// references have been dropped.
+    fn is_removable(&self) -> bool {
+        !self.lacks_answer && self.stored_by == self.needed_by
+    }
+}
+
+/// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
+/// stay.
+async fn release_page(cx: Cx, view: &View, rows: Rows) -> Result<u64, PeerError> {
+    let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
+    for (row_key, _) in rows {
+        let hash =
+            key::block_of(&row_key).ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
+        blocks.entry(hash).or_default().reference_keys.push(row_key);
+    }
+    ask_holders(cx, view, &mut blocks).await;
+    let (gone, kept): (Vec<_>, Vec<_>) =
+        blocks.into_values().partition(ReleasedBlock::is_removable);
+    let keys = gone.into_iter().flat_map(|block| block.reference_keys);
+    let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
+    commit_local(cx, view, ops).await?;
+    Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
+}
+
+/// Asks each holder once about all its blocks.
+async fn ask_holders(cx: Cx, view: &View, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+    let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
+    for hash in blocks.keys() {
+        for holder in view.ring.holders(Position::of_block(*hash)) {
+            by_holder.entry(holder).or_default().push(*hash);
+        }
+    }
+    for (holder, hashes) in by_holder {
+        if let Err(error) = ask_holder(cx, holder, &hashes, blocks).await {
+            log::debug!("offload: cannot compare blocks with {holder:?}: {error}");
+            for hash in &hashes {
+                blocks.get_mut(hash).expect("made from the same blocks").lacks_answer = true;
+            }
+        }
+    }
+}
+
+/// Asks a holder which of the blocks it needs, and which of these it stores.
+async fn ask_holder(
+    cx: Cx,
+    node: NodeId,
+    hashes: &[Hash],
+    blocks: &mut BTreeMap<Hash, ReleasedBlock>,
+) -> Result<(), PeerError> {
+    let counts = hashes.iter().map(|hash| (Table::BlockCount, key::block_count(*hash)));
+    let rows = cx.read(node, Read::Get(counts.collect()));
+    let held = cx.has_blocks(node, hashes.to_vec());
+    let (rows, held) = flow::join(rows, held).await;
+    let (rows, held) = (rows?.into_values(), held?);
+    if rows.len() != hashes.len() || held.len() != hashes.len() {
+        return Err(PeerError::Malformed);
+    }
+    for (hash, (count, held)) in hashes.iter().zip(rows.into_iter().zip(held)) {
+        let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
+        let needed = count.is_some_and(|row| row.refs > 0);
+        let block = blocks.get_mut(hash).expect("made from the same blocks");
+        block.needed_by += usize::from(needed);
+        block.stored_by += usize::from(needed && held);
+    }
+    Ok(())
+}
+
+async fn load_progress(cx: Cx, view: &View) -> Result<OffloadRow, PeerError> {
+    let warning = "offload: cannot read the saved progress, starting over";
+    Ok(load_progress_row(cx, view, PROGRESS_KEY, warning).await?.unwrap_or_default())
+}

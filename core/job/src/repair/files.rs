@@ -1,0 +1,119 @@
+//! Repairs of block files: missing ones, and those in the wrong directory.
+
+use mews_base::id::Hash;
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Op, Table,
+    block::chore::{BlockChore, ChoreReport},
+    table::{self, block::BlockCountRow, key, queue::QueueItem},
+};
+
+use super::{Repair, RepairRow, launch};
+use crate::{commit_local, is_referenced, parse_block, scan_from};
+
+/// Blocks per [`check_sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
+const SAMPLE_SIZE: usize = 32;
+
+/// Files that are moved between two rests. Each is read and written as a whole, and each step lists a whole folder.
+const MOVES_PER_STEP: usize = 64;
+
+/// Failed moves that a rebalance logs as errors.
+const ERRORS_LOGGED: u64 = 10;
+
+/// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
+pub(super) async fn queue_missing(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    let page = scan_from(cx, view, Table::BlockCount, &row.after).await?;
+    let blocks = list_referenced(page.rows)?;
+    row.checked += blocks.len() as u64;
+    let due = cx.now().wall;
+    let missing = list_missing(cx, view, blocks).await?.into_iter();
+    let ops = missing.map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block } });
+    let ops: Vec<Op> = ops.collect();
+    row.repaired += ops.len() as u64;
+    commit_local(cx, view, ops).await?;
+    Ok(row.advance_to(page.next))
+}
+
+/// Checks that a few random blocks have files. If one is missing and not queued to be fetched, launches
+/// [`Repair::Blocks`]. A reference without a file is never normal and rarely alone: a data directory is new, emptied,
+/// or on a dead disk.
+pub(crate) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let from = cx.random::<32>().to_vec();
+    let scan =
+        |range, limit| Pager::local(cx, view, Table::BlockCount, range).limit(limit).first_page();
+    let mut rows = scan((from.clone(), None), SAMPLE_SIZE).await?.rows;
+    if rows.len() < SAMPLE_SIZE {
+        // Continue from the first hash, so that a small store is checked completely.
+        let first = scan((Vec::new(), Some(from)), SAMPLE_SIZE - rows.len()).await?;
+        rows.extend(first.rows);
+    }
+    for block in list_missing(cx, view, list_referenced(rows)?).await? {
+        let tables = [Table::Fetch, Table::BlockError];
+        let keys = tables.map(|table| (table, key::block_count(block))).to_vec();
+        let queued = quorum::get_local(cx, view, keys).await?.iter().any(Option::is_some);
+        // The block may have been dropped and deleted since the rows were read.
+        if !queued && is_referenced(cx, view, block).await? {
+            if launch(cx, view, Repair::Blocks).await? {
+                log::error!(
+                    "block {block} is in use but has no file. Check for a new data directory or a failed disk. Checking all blocks now and fetching missing ones from other nodes"
+                );
+            }
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// The blocks with references among these rows of [`Table::BlockCount`].
+fn list_referenced(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Vec<Hash>, PeerError> {
+    let mut blocks = Vec::new();
+    for (row_key, value) in rows {
+        if table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0 {
+            blocks.push(parse_block(Table::BlockCount, &row_key)?);
+        }
+    }
+    Ok(blocks)
+}
+
+/// The blocks without a file on this node. If a disk fails, returns all blocks: a fetch reads the local file first.
+async fn list_missing(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash>, PeerError> {
+    if blocks.is_empty() {
+        return Ok(blocks);
+    }
+    let held = match cx.has_blocks(view.node, blocks.clone()).await {
+        Ok(held) => held,
+        Err(PeerError::Disk(reason)) => {
+            log::error!("{reason}");
+            return Ok(blocks);
+        }
+        Err(error) => return Err(error),
+    };
+    Ok(blocks.into_iter().zip(held).filter(|(_, held)| !held).map(|(block, _)| block).collect())
+}
+
+/// Moves the next files to the directories where they belong.
+pub(super) async fn rebalance_page(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerError> {
+    let after = Hash::from_slice(&row.after);
+    let files = cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await?.into_files();
+    for file in &cx.run_chore(BlockChore::Sort(files.clone())).await?.into_files() {
+        row.checked += 1;
+        match cx.run_chore(BlockChore::Rebalance(*file)).await {
+            Ok(ChoreReport::Moved(moved)) => row.repaired += u64::from(moved),
+            Ok(other) => panic!("the block store answered Rebalance with {other:?}"),
+            // The file stays in place, where reads still find it.
+            Err(error) => {
+                // A full or dead disk would fill the log with a line for each block.
+                let level =
+                    if row.failed < ERRORS_LOGGED { log::Level::Error } else { log::Level::Debug };
+                log::log!(level, "rebalance: cannot move block {file}: {error}");
+                row.failed += 1;
+            }
+        }
+    }
+    Ok(row.advance_to(files.last().map(|last| last.0.to_vec())))
+}

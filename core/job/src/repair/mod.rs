@@ -1,0 +1,396 @@
+//! Repairs: complete checks of data that is otherwise assumed to be right, launched by an operator or periodically.
+//!
+//! Launching a repair writes a row. The job continues from the position in that row, one time slice at a time, and
+//! removes the row at the end. So a repair survives a restart, and delays a change of the layout by no more than a
+//! slice. Any node can watch and cancel it.
+
+mod counts;
+pub mod encryption_keys;
+mod files;
+mod objects;
+mod orphaned_data;
+pub(super) mod refs;
+mod rows;
+
+use std::time::Duration;
+
+pub(super) use files::check_sample;
+use mews_base::{id::Position, time::Timestamp};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_store::{
+    Batch, DAMAGED_COUNT_KEY, Guard, Op, Outcome, Table,
+    table::{self, key},
+};
+pub(super) use rows::{describe_row, read_damage_count, report_lost};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, read_meta, remove_op, save_meta,
+    scan_meta, set_meta_op, yield_to_requests,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Repair {
+    /// Verifies the checksum of every row, and fetches damaged rows from other replicas. Then recomputes the
+    /// fingerprints, and compares every table with the other replicas.
+    Tables,
+    /// Looks for the file of every referenced block, and fetches missing blocks.
+    Blocks,
+    /// Drops data that no object and no part refers to.
+    Versions,
+    /// Drops parts whose upload is gone.
+    Uploads,
+    /// Restores missing references of listed blocks, and drops references whose data is gone.
+    BlockRefs,
+    /// Recounts the objects and bytes of buckets, and the references of blocks.
+    Counters,
+    /// Moves every block file to the data directory where it belongs.
+    Rebalance,
+    /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and finds the encryption keys in use.
+    Objects,
+    /// Encrypts objects with the current key of the cluster that have an older one.
+    Encryption,
+}
+
+impl Repair {
+    pub const ALL: [Self; 9] = [
+        Self::Tables,
+        Self::Blocks,
+        Self::Versions,
+        Self::Uploads,
+        Self::BlockRefs,
+        Self::Counters,
+        Self::Rebalance,
+        Self::Objects,
+        Self::Encryption,
+    ];
+
+    /// The name on the command line and in the keys of its rows.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Tables => "tables",
+            Self::Blocks => "blocks",
+            Self::Versions => "versions",
+            Self::Uploads => "uploads",
+            Self::BlockRefs => "block-refs",
+            Self::Counters => "counters",
+            Self::Rebalance => "rebalance",
+            Self::Objects => "objects",
+            Self::Encryption => "encryption",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|repair| repair.name() == name)
+    }
+
+    /// Whether it drops data without references.
+    fn drops_data(self) -> bool {
+        matches!(self, Self::Versions | Self::Uploads | Self::BlockRefs)
+    }
+
+    fn key(self) -> Vec<u8> {
+        [PREFIX, self.name().as_bytes()].concat()
+    }
+
+    /// The key in [`Table::Meta`] of the [`Unrepaired`] of its last run.
+    pub(super) fn unrepaired_key(self) -> Vec<u8> {
+        [b"unrepaired/", self.name().as_bytes()].concat()
+    }
+
+    fn ended_key(self) -> Vec<u8> {
+        [ENDED_PREFIX, self.name().as_bytes()].concat()
+    }
+}
+
+/// Periodic repairs, with the interval between the end of one and the start of the next. A row that is never read may
+/// rot unnoticed. A lost disk may take the only row that refers to some data: that of a write that was not
+/// acknowledged.
+const PERIODIC_REPAIRS: [(Repair, Duration); 6] = [
+    (Repair::Objects, MONTH),
+    (Repair::Tables, MONTH),
+    (Repair::Versions, MONTH),
+    (Repair::Uploads, MONTH),
+    (Repair::BlockRefs, MONTH),
+    (Repair::Rebalance, MONTH),
+];
+
+const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Younger data is skipped, because its writer may still be active. Final commits are refused a day after the data was
+/// begun. The second day is for clocks that differ.
+const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
+
+/// The key prefix in [`Table::Meta`] of the times at which repairs last ended.
+const ENDED_PREFIX: &[u8] = b"repaired/";
+
+pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
+
+/// Unrepaired items whose names are kept. The log has all.
+const NAMES_MAX: usize = 100;
+
+/// The items that the last run of a repair could not repair.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unrepaired {
+    /// Zero if that is unknown, because the run was cancelled.
+    pub count: u64,
+    /// The names of the first items, if they are objects.
+    pub names: Vec<String>,
+}
+
+/// The key prefix of [`RepairRow`]s in [`Table::Meta`].
+pub(super) const PREFIX: &[u8] = b"repair/";
+
+/// The progress of a repair: the value of its row.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairRow {
+    #[serde(rename = "s")]
+    pub started: Timestamp,
+    /// The current pass. Some repairs have several.
+    #[serde(rename = "p")]
+    pub pass: u8,
+    /// The key up to which this pass has come.
+    #[serde(rename = "a", with = "serde_bytes")]
+    pub after: Vec<u8>,
+    #[serde(rename = "c")]
+    pub checked: u64,
+    #[serde(rename = "r")]
+    pub repaired: u64,
+    #[serde(rename = "f", default)]
+    pub failed: u64,
+    /// See [`Unrepaired::names`].
+    #[serde(rename = "n", default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+}
+
+impl RepairRow {
+    pub fn new(started: Timestamp) -> Self {
+        Self { started, ..Self::default() }
+    }
+
+    /// Counts an object that stays unrepaired.
+    pub(super) fn record_unrepaired(&mut self, name: String) {
+        self.failed += 1;
+        if self.names.len() < NAMES_MAX {
+            self.names.push(name);
+        }
+    }
+
+    /// Stores the start of the next page. Returns false if there is none.
+    pub(super) fn advance_to(&mut self, next: Option<Vec<u8>>) -> bool {
+        let more = next.is_some();
+        self.after = next.unwrap_or_default();
+        more
+    }
+
+    /// The progress of this pass in thousandths.
+    pub fn thousandths(&self) -> u16 {
+        key::thousandths_before(&self.after)
+    }
+
+    /// The remaining time of this pass, extrapolated; `None` while it cannot be estimated.
+    pub fn time_left(&self, now: Timestamp) -> Option<Duration> {
+        let done = u64::from(self.thousandths());
+        let taken = now.0.checked_sub(self.started.0)?;
+        (self.pass == 0 && done > 0).then(|| Duration::from_millis(taken * (1000 - done) / done))
+    }
+}
+
+/// Launches a repair on this node. Returns false if it is already running.
+pub async fn launch(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
+    if is_running(cx, view, repair).await? {
+        return Ok(false);
+    }
+    save_meta(cx, view, &repair.key(), &RepairRow::new(cx.now().wall)).await?;
+    Ok(true)
+}
+
+/// Cancels a repair. Returns false if it is not running. What it has repaired stays repaired.
+pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
+    let running = is_running(cx, view, repair).await?;
+    if running {
+        let mut ops = vec![remove_op(Table::Meta, repair.key())];
+        if read_unrepaired(cx, view, repair).await?.is_none() {
+            ops.push(set_meta_op(repair.unrepaired_key(), &(0, Vec::<String>::new())));
+        }
+        commit_local(cx, view, ops).await?;
+    }
+    Ok(running)
+}
+
+/// The repairs that are running on this node.
+pub async fn list_running(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
+    let mut repairs = Vec::new();
+    for (key, value) in scan_meta(cx, view, PREFIX, Repair::ALL.len()).await?.rows {
+        let repair = Repair::ALL.into_iter().find(|repair| repair.key() == key);
+        match (repair, table::decode(Table::Meta, &value)) {
+            (Some(repair), Ok(row)) => repairs.push((repair, row)),
+            // The row is damaged or from another release. It contains only progress, so it can go.
+            (_, row) => {
+                let name = String::from_utf8_lossy(&key).into_owned();
+                let row: Result<RepairRow, _> = row;
+                log::warn!("cancelling the unknown or damaged repair {name}: {row:?}");
+                commit_local(cx, view, vec![remove_op(Table::Meta, key)]).await?;
+            }
+        }
+    }
+    Ok(repairs)
+}
+
+/// The repairs whose last run on this node left something unrepaired.
+pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, Unrepaired)>, PeerError> {
+    let mut failures = Vec::new();
+    for repair in Repair::ALL {
+        failures.extend(read_unrepaired(cx, view, repair).await?.map(|left| (repair, left)));
+    }
+    Ok(failures)
+}
+
+pub(super) async fn read_unrepaired(
+    cx: Cx,
+    view: &View,
+    repair: Repair,
+) -> Result<Option<Unrepaired>, PeerError> {
+    // A damaged row proves no success, and must not hide the other jobs.
+    if repair == Repair::Tables
+        && let Some(count) = read_meta::<u64>(cx, view, DAMAGED_COUNT_KEY).await?
+    {
+        return Ok(Some(Unrepaired { count: count.unwrap_or(0), names: Vec::new() }));
+    }
+    let row = read_meta(cx, view, &repair.unrepaired_key()).await?.map(Option::unwrap_or_default);
+    Ok(row.map(|(count, names)| Unrepaired { count, names }))
+}
+
+/// Whether a repair that begins with the first start has ended once.
+pub(super) async fn has_ended(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
+    Ok(read_meta::<Timestamp>(cx, view, &repair.ended_key()).await?.is_some())
+}
+
+fn unrepaired_ops(repair: Repair, row: &RepairRow) -> Vec<Op> {
+    let mut ops = vec![remove_op(Table::Meta, repair.unrepaired_key())];
+    match (repair == Repair::Tables, row.failed) {
+        (true, 0) => ops.push(remove_op(Table::Meta, DAMAGED_COUNT_KEY.to_vec())),
+        (true, count) => ops.push(set_meta_op(DAMAGED_COUNT_KEY, &count)),
+        (false, 0) => {}
+        (false, count) => ops.push(set_meta_op(repair.unrepaired_key(), &(count, &row.names))),
+    }
+    ops
+}
+
+/// Continues the launched repairs for one time slice.
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let slice = TimeSlice::begin(cx, view);
+    launch_due(cx, view).await?;
+    let damage = rows::read_damage_count(cx, view).await?;
+    if damage == Some(0) {
+        launch(cx, view, Repair::Tables).await?;
+    }
+    let mut verdict = JobOutcome::Done;
+    let mut repairs = list_running(cx, view).await?;
+    // The repair of tables reads every row, which may take days. The others run first: they stop at a damaged row
+    // themselves.
+    repairs.sort_by_key(|(repair, _)| *repair == Repair::Tables);
+    for (repair, row) in repairs {
+        // A row with a damaged key exists, but no lookup finds it. Its data would look orphaned.
+        if damage.is_some() && repair.drops_data() {
+            verdict = verdict.and(JobOutcome::Stalled(DAMAGED_ROWS));
+            continue;
+        }
+        // Without an agreed time, no data would count as old, and the repair would end without checking any.
+        if repair.drops_data() && view.agreed_time(cx.now()).is_none() {
+            verdict = verdict.and(JobOutcome::Stalled(NO_AGREED_TIME));
+            continue;
+        }
+        match continue_repair(cx, view, slice, repair, row).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(JobOutcome::Paused),
+            // A repair that fails does not block the others, and continues from the same position.
+            Err(error) => {
+                log::error!("repair {}: {error}", repair.name());
+                verdict = JobOutcome::Failed;
+            }
+        }
+    }
+    Ok(verdict)
+}
+
+/// Continues a repair. Returns false if the time slice ends first.
+async fn continue_repair(
+    cx: Cx,
+    view: &View,
+    slice: TimeSlice,
+    repair: Repair,
+    mut row: RepairRow,
+) -> Result<bool, PeerError> {
+    loop {
+        let began = cx.now().mono;
+        let before = row.clone();
+        let more = match repair {
+            Repair::Tables => counts::repair_tables(cx, view, &mut row).await?,
+            Repair::Counters => counts::repair_counters(cx, view, &mut row).await?,
+            Repair::Blocks => files::queue_missing(cx, view, &mut row).await?,
+            Repair::Rebalance => files::rebalance_page(cx, &mut row).await?,
+            Repair::BlockRefs => refs::repair_page(cx, view, &mut row).await?,
+            Repair::Versions => orphaned_data::drop_orphaned_data(cx, view, &mut row).await?,
+            Repair::Uploads => orphaned_data::drop_orphaned_uploads(cx, view, &mut row).await?,
+            Repair::Objects => objects::check_page(cx, view, &mut row).await?,
+            Repair::Encryption => encryption_keys::rewrite_next(cx, view, &mut row).await?,
+        };
+        let ops = if more {
+            vec![set_meta_op(repair.key(), &row)]
+        } else {
+            let RepairRow { checked, repaired, .. } = row;
+            log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
+            let ended = set_meta_op(repair.ended_key(), &cx.now().wall);
+            [vec![remove_op(Table::Meta, repair.key()), ended], unrepaired_ops(repair, &row)]
+                .concat()
+        };
+        // If the row has changed, the repair was cancelled.
+        let value = table::encode(&before);
+        let unchanged = Guard::Unchanged { table: Table::Meta, key: repair.key(), value };
+        let batch = Batch::new(cx.now().wall, ops).with_guard(unchanged);
+        let is_saved = matches!(cx.commit(view.node, batch).await?, Outcome::Applied(_));
+        if !more || !is_saved {
+            return Ok(true);
+        }
+        if slice.is_over(cx) {
+            return Ok(false);
+        }
+        // After the loss of a disk, this repair finds the missing copies.
+        let work =
+            if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
+        yield_to_requests(cx, work, began, 1).await;
+    }
+}
+
+/// Launches the periodic repairs that are due.
+async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_key())).to_vec();
+    let ended = quorum::get_local(cx, view, keys).await?;
+    let now = cx.now().wall;
+    for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
+        match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {
+            Some(Ok(ended)) if ended <= now => {
+                if now >= ended.after(every) {
+                    launch(cx, view, repair).await?;
+                }
+            }
+            // An earlier release may have stored the rows.
+            None if repair == Repair::Objects => drop(launch(cx, view, repair).await?),
+            // The node is new, and its first interval begins now. Or a clock was wrong.
+            Some(Ok(_) | Err(_)) | None => {
+                save_meta(cx, view, &repair.ended_key(), &now).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether this node is responsible among the holders of a position. The others need not repeat its checks.
+pub(super) fn is_first_holder(view: &View, position: Position) -> bool {
+    view.ring.holders(position).into_iter().min() == Some(view.node)
+}
+
+async fn is_running(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
+    Ok(list_running(cx, view).await?.iter().any(|(each, _)| *each == repair))
+}

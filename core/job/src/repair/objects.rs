@@ -1,0 +1,205 @@
+//! Checks the rows of objects, versions and uploads: what is listed must be readable, and its encryption key recorded.
+//!
+//! It also runs after an upgrade, because earlier releases have left unreadable versions and unfinished undeletes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mews_base::id::{Position, VersionId};
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_s3::{
+    body_stream::{BlockSlices, DataSource},
+    manifest::Manifest,
+};
+use mews_store::{
+    Batch, Guard, Op, Read, StoreError, Table,
+    key_use::{self, KeyId},
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+        queue::QueueItem,
+        upload::{ManifestRow, UploadRow},
+    },
+};
+
+use super::{RepairRow, is_first_holder, read_damage_count};
+use crate::{
+    PAGE_ROWS, commit_local, parse_position, remove_op, repair::encryption_keys, scan_from,
+    scan_meta, set_meta_op, sync::held_rows,
+};
+
+/// Checks the next rows: objects in the first pass, uploads in the second.
+pub(super) async fn check_page(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    if row.pass == 0 && row.after.is_empty() {
+        let known = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
+        let ops = known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect();
+        commit_local(cx, view, ops).await?;
+    }
+    let table = if row.pass == 0 { Table::Object } else { Table::Upload };
+    let page = scan_from(cx, view, table, &row.after).await?;
+    row.checked += page.rows.len() as u64;
+    // The repair of tables replaces damaged rows.
+    let used: BTreeSet<KeyId> = if table == Table::Object {
+        let decode =
+            |(row_key, value): (_, Vec<u8>)| Some((row_key, table::decode(table, &value).ok()?));
+        let objects: Vec<(Vec<u8>, ObjectRow)> = page.rows.into_iter().filter_map(decode).collect();
+        check_objects(cx, view, &objects, row).await?;
+        objects
+            .iter()
+            .filter_map(|(_, object)| key_use::find_cluster_key(object.content.meta()?.sse))
+            .collect()
+    } else {
+        let uploads =
+            page.rows.iter().filter_map(|(_, value)| table::decode::<UploadRow>(table, value).ok());
+        uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
+    };
+    let ops = used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect();
+    commit_local(cx, view, ops).await?;
+    if row.advance_to(page.next) {
+        return Ok(true);
+    }
+    row.pass += 1;
+    if table == Table::Upload {
+        forget_unused_keys(cx, view).await?;
+    }
+    Ok(table == Table::Object)
+}
+
+/// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
+async fn forget_unused_keys(cx: Cx, view: &View) -> Result<(), PeerError> {
+    // These rows may need any key.
+    if read_damage_count(cx, view).await?.is_some() || held_rows::count_rows(cx, view).await? > 0 {
+        return Ok(());
+    }
+    for (key, _) in scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
+        let batch = Batch::new(cx.now().wall, vec![remove_op(Table::Meta, key.clone())]);
+        let is_unused = Guard::Unchanged { table: Table::Meta, key, value: table::encode(&false) };
+        cx.commit(view.node, batch.with_guard(is_unused)).await?;
+    }
+    Ok(())
+}
+
+async fn check_objects(
+    cx: Cx,
+    view: &View,
+    objects: &[(Vec<u8>, ObjectRow)],
+    progress: &mut RepairRow,
+) -> Result<(), PeerError> {
+    // The newest version of each object on this page.
+    let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
+    for (row_key, row) in objects {
+        let position = parse_position(Table::Object, row_key)?;
+        if !is_first_holder(view, position) || row.content == Content::Deleted {
+            continue;
+        }
+        if let Some(current) = key::current_of_version(row_key).filter(|_| key::is_version(row_key))
+        {
+            let known = newest.entry(current).or_insert(row);
+            *known = if row.version > known.version { row } else { known };
+        } else if row.slot.is_some() {
+            // The row that keeps this version is checked.
+            continue;
+        }
+        if !has_local_lists(cx, view, position, row).await?
+            && !is_readable(cx, view, position, row_key, row.version).await?
+            && let Some(name) =
+                encryption_keys::name_version(cx, view, Table::Object, row_key).await?
+        {
+            log::error!("{name} cannot be read: the list of its blocks or parts is lost");
+            progress.record_unrepaired(name.to_string());
+        }
+    }
+    newest.retain(|_, row| row.content.meta().is_some());
+    progress.repaired += queue_promotions(cx, view, newest.into_keys().collect()).await?;
+    Ok(())
+}
+
+/// Queues a promotion for those of these objects that have a version and no object row. Returns their number.
+async fn queue_promotions(cx: Cx, view: &View, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerError> {
+    let lookups = row_keys.iter().map(|row_key| (Table::Object, row_key.clone())).collect();
+    let mut ops = Vec::new();
+    for (key, value) in row_keys.iter().zip(quorum::get_local(cx, view, lookups).await?) {
+        if value.is_none()
+            && encryption_keys::name_version(cx, view, Table::Object, key).await?.is_some()
+        {
+            let job = QueueItem::Promote { key: key.clone() };
+            ops.push(Op::Enqueue { due: cx.now().wall, job });
+        }
+    }
+    let count = ops.len() as u64;
+    commit_local(cx, view, ops).await.map(|()| count)
+}
+
+/// Whether this node has the object's own manifest and a block list for all its data. This spares the questions to a quorum.
+async fn has_local_lists(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row: &ObjectRow,
+) -> Result<bool, PeerError> {
+    let mut data = Vec::new();
+    match &row.content {
+        Content::Deleted | Content::Marker | Content::Inline(_) => return Ok(true),
+        Content::Blocks(meta, listed) => data.extend((meta.size > 0).then_some(listed.data)),
+        Content::Parts(_, parts) => {
+            let pages = parts.page_keys(position).map(|key| (Table::Manifest, key)).collect();
+            for value in quorum::get_local(cx, view, pages).await? {
+                let page = value
+                    .and_then(|value| table::decode::<ManifestRow>(Table::Manifest, &value).ok());
+                let Some(page) = page.filter(|page| page.completion == parts.completion) else {
+                    return Ok(false);
+                };
+                let parts = page.parts.iter().filter(|part| part.part.size > 0);
+                data.extend(parts.map(|part| part.part.data));
+            }
+        }
+    }
+    let firsts =
+        data.into_iter().map(|data| (Table::BlockList, key::block_list(position, data, 0)));
+    Ok(quorum::get_local(cx, view, firsts.collect()).await?.iter().all(Option::is_some))
+}
+
+/// Whether a quorum lists all blocks of a version, or has another one by now.
+async fn is_readable(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_key: &[u8],
+    version: VersionId,
+) -> Result<bool, PeerError> {
+    let Some(row) = read_version(cx, view, position, row_key, version).await? else {
+        return Ok(true);
+    };
+    let (size, source) = match &row.content {
+        Content::Deleted | Content::Marker | Content::Inline(_) => return Ok(true),
+        Content::Blocks(meta, data) => (meta.size, DataSource::Blocks(*data, None)),
+        Content::Parts(meta, parts) => (meta.size, DataSource::Parts(Manifest::new(meta, parts))),
+    };
+    let mut pieces = BlockSlices::new(position, &source, size, 0..size, &[]);
+    loop {
+        match pieces.next(cx, view).await {
+            Ok(Some(_)) => {}
+            Ok(None) => return Ok(true),
+            Err(PeerError::Store(StoreError::Damaged { .. })) => {
+                return Ok(read_version(cx, view, position, row_key, version).await?.is_none());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+async fn read_version(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_key: &[u8],
+    version: VersionId,
+) -> Result<Option<ObjectRow>, PeerError> {
+    let read = Read::Object { key: row_key.to_vec(), payload: false };
+    let found = quorum::read(cx, view, position, read).await?.into_object();
+    let row = table::decode_optional::<ObjectRow>(Table::Object, found.map(|found| found.row))?;
+    Ok(row.filter(|row| row.version == version))
+}

@@ -1,0 +1,218 @@
+//! Repairs of references: drops those whose data is gone, and restores those that listed blocks lack.
+//!
+//! A reference is garbage if its data is two days old and does not list any block: data is dropped as a whole, its list
+//! last. So checking a reference costs one row, however long the list is.
+//!
+//! An interrupted write may leave a reference to a block that the data does not list. A job that drops the data follows
+//! the list, and would miss that reference. So this repair itself decides whether to drop unfinished data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mews_base::id::{Hash, NodeId, Position, VersionId};
+use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx, view::View};
+use mews_domain::{data::drop_reference_op, pager::Pager};
+use mews_store::{
+    Op, Read, Table, is_damaged,
+    table::{
+        self,
+        block::{BlockListRow, BlockRefRow},
+        key,
+        upload::IntentRow,
+    },
+};
+
+use super::{ORPHAN_AGE_MIN, RepairRow, is_first_holder};
+use crate::{
+    commit_quorum,
+    gc::{
+        drop_replicated::{self, DataKind, DataRef},
+        intents, reference_check,
+    },
+    malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
+    sync::held_rows,
+};
+
+const CONCURRENT_READS: usize = 16;
+
+/// Checks the next page: references in the first pass, lists in the second.
+pub(super) async fn repair_page(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    if row.pass == 0 {
+        if !drop_orphaned_references(cx, view, row).await? {
+            row.pass = 1;
+        }
+        return Ok(true);
+    }
+    restore_missing_references(cx, view, row).await
+}
+
+/// Drops the next references whose data is gone.
+async fn drop_orphaned_references(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    let page = scan_from(cx, view, Table::BlockRef, &row.after).await?;
+    let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
+    // The repair of tables replaces damaged rows.
+    for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1)) {
+        let (block, data) = parse_block_ref(row_key)?;
+        let reference = table::decode(Table::BlockRef, value)?;
+        let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+        if let BlockRefRow::Live { owner: Some(owner) } = reference
+            && old
+            && is_first_holder(view, Position::of_block(block))
+        {
+            row.checked += 1;
+            by_data.entry((owner, data)).or_default().push(block);
+        }
+    }
+    let checks = by_data
+        .keys()
+        .map(|&(position, id)| is_dropped(cx, view, DataRef { position, id }))
+        .collect();
+    let are_dropped = run_concurrently(CONCURRENT_READS, checks).await?;
+    let gone: BTreeSet<VersionId> = by_data
+        .keys()
+        .zip(are_dropped)
+        .filter_map(|((_, id), is_gone)| is_gone.then_some(*id))
+        .collect();
+    for ((_, data), blocks) in by_data {
+        if gone.contains(&data) {
+            for block in blocks {
+                let ops = vec![drop_reference_op(view, block, data)];
+                commit_quorum(cx, view, Position::of_block(block), ops).await?;
+                row.repaired += 1;
+            }
+        }
+    }
+    Ok(row.advance_to(page.next))
+}
+
+/// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
+async fn is_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
+    let DataRef { position, id } = listed;
+    match read_remains(cx, view, &view.ring.possible_holders(position), position, id).await? {
+        // A node that is no holder may have the list of a held row.
+        DataRemains::Nothing => Ok(!held_rows::has_rows_at(cx, view, position).await?),
+        DataRemains::Unfinished(intent) => {
+            let referrer = intents::find_stale_referrer(view, cx.now(), id, intent);
+            let Some(referrer) = referrer else { return Ok(false) };
+            drop_replicated::drop_if_unused(cx, view, listed, DataKind::Data(referrer.as_ref()))
+                .await
+        }
+        DataRemains::List => Ok(false),
+    }
+}
+
+/// The rows of a piece of data, apart from references.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum DataRemains {
+    /// No rows, or rows that are void because the data is dropped.
+    Nothing,
+    /// An intent that is neither done nor dropped.
+    Unfinished(IntentRow),
+    List,
+}
+
+/// The rows of the data on these holders.
+pub(crate) async fn read_remains(
+    cx: Cx,
+    view: &View,
+    holders: &[NodeId],
+    owner: Position,
+    data: VersionId,
+) -> Result<DataRemains, PeerError> {
+    for holder in holders.iter().copied() {
+        match reference_check::read_intent_at(cx, view, holder, owner, data).await? {
+            Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
+                return Ok(DataRemains::Unfinished(intent));
+            }
+            Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
+            Some(IntentRow::Done) | None => {}
+        }
+        let list = Pager::holder(cx, view, holder, Table::BlockList, key::data_range(owner, data));
+        if list.has_rows().await? {
+            return Ok(DataRemains::List);
+        }
+    }
+    Ok(DataRemains::Nothing)
+}
+
+/// Whether the holders list the data of a live reference.
+pub(crate) async fn is_listed(
+    cx: Cx,
+    view: &View,
+    row_key: &[u8],
+    value: &[u8],
+) -> Result<bool, PeerError> {
+    let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)? else {
+        return Ok(false);
+    };
+    let (_, data) = parse_block_ref(row_key)?;
+    Ok(read_remains(cx, view, &view.ring.holders(owner), owner, data).await? == DataRemains::List)
+}
+
+/// Checks the next page of block lists.
+async fn restore_missing_references(
+    cx: Cx,
+    view: &View,
+    row: &mut RepairRow,
+) -> Result<bool, PeerError> {
+    let page = scan_from(cx, view, Table::BlockList, &row.after).await?;
+    let mut window = Window::new(CONCURRENT_READS);
+    for (row_key, value) in page.rows {
+        if is_damaged(Table::BlockList, &value) {
+            continue;
+        }
+        let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
+        let position = parse_position(Table::BlockList, &row_key)?;
+        let data =
+            key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
+        let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+        if !old || !is_first_holder(view, position) {
+            continue;
+        }
+        row.checked += 1;
+        if window.is_full() {
+            let repaired = window.next().await.expect("a full window is not empty")?;
+            row.repaired += u64::from(repaired);
+        }
+        window.push(restore_reference(cx, view, position, row_key, data, block));
+    }
+    while let Some(repaired) = window.next().await {
+        row.repaired += u64::from(repaired?);
+    }
+    Ok(row.advance_to(page.next))
+}
+
+/// Restores the reference of a listed block. Returns false if it was not missing.
+async fn restore_reference(
+    cx: Cx,
+    view: &View,
+    owner: Position,
+    list_key: Vec<u8>,
+    data: VersionId,
+    block: Hash,
+) -> Result<bool, PeerError> {
+    let (at, ref_key) = (Position::of_block(block), key::block_ref(block, data));
+    let there = Read::Get(vec![(Table::BlockRef, ref_key.clone())]);
+    if quorum::read(cx, view, at, there).await?.into_values() != [None] {
+        return Ok(false);
+    }
+    // References are dropped before the list. If the list still exists, the data is not being dropped.
+    let keys = vec![(Table::BlockList, list_key), (Table::Intent, key::intent(owner, data))];
+    let rows = quorum::read(cx, view, owner, Read::Get(keys)).await?.into_values();
+    let [Some(_), intent] = &rows[..] else { return Ok(false) };
+    let intent: Option<IntentRow> = table::decode_optional(Table::Intent, intent.as_ref())?;
+    if intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
+        return Ok(false);
+    }
+    log::warn!("restored the missing reference of data {data} to block {block}");
+    let row = BlockRefRow::Live { owner: Some(owner) };
+    commit_quorum(cx, view, at, vec![Op::merge(ref_key, &row)]).await?;
+    Ok(true)
+}

@@ -1,0 +1,418 @@
+//! Moves the index of a large bucket to more shards once the cluster has outgrown its old ones.
+//!
+//! Keys move in slices, in their order. A slice is *frozen*, *copied* and *moved*: each step is a bound in the bucket's
+//! row ([`Reshard`]). Bounds only grow and copies merge like any rows, so a run may stop anywhere, and two nodes may
+//! run at once. [`s3::resharding`](mews_s3::resharding) has the checks that requests make during a move.
+//!
+//! Copies have data IDs of their own. So the old rows are deleted like any others, and no proof for the deletion of data
+//! has to know of a move.
+
+mod clean;
+mod copy;
+mod source;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use copy::{CopyPhase, ShardCopier};
+use mews_base::{
+    id::{BucketId, Position, VersionId},
+    time::{Stamp, Timestamp},
+};
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    quorum,
+    task::{Cx, Reason},
+    view::{Consistency, Resharding, View},
+};
+use mews_domain::{
+    bucket::seal::{self, LiftError},
+    data::intent_op,
+    index::{self, ListKind},
+    pager::Pager,
+};
+use mews_store::{
+    Batch, Guard, Op, Table,
+    table::{
+        self, CounterRow,
+        access::{BucketRow, Quotas},
+        key,
+        reshard::{KeyBound, Reshard, UNFINISHED_PREFIX},
+        upload::IntentRow,
+    },
+};
+
+use crate::{
+    JobOutcome, PAGE_ROWS, TimeSlice, order_for_turn, run_concurrently, scan_meta,
+    yield_to_requests,
+};
+
+/// Old shards that are read or copied at a time.
+const CONCURRENT_SHARDS: usize = 16;
+
+/// Nodes that take over a frozen slice, one after the other, if the first node does not finish it.
+const DEPUTIES: usize = 2;
+
+/// Old rows stay for this many times as long as replaced data, because downloads in progress still read their lists.
+const OLD_ROW_DELAY_FACTOR: u32 = 6;
+
+/// If the preparation of a slice takes longer, it is repeated once, for the objects that clients have added meanwhile.
+const PREPARE_AGAIN_AFTER: Duration = Duration::from_secs(10);
+
+/// A move is stalled once it has frozen no slice for this long. By then, anti-entropy has repaired what it can.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Continues the unfinished moves, or begins one.
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let Some(config) = &view.config.resharding else { return Ok(JobOutcome::Done) };
+    let unfinished = scan_meta(cx, view, UNFINISHED_PREFIX, PAGE_ROWS).await?;
+    // In weaker modes, a read quorum may lack acknowledged writes.
+    let may_freeze = view.config.consistency == Consistency::Consistent && is_cluster_stable(view);
+    let (slice, mut failure, mut is_moving) = (TimeSlice::begin(cx, view), None, false);
+    for (row_key, _) in unfinished.rows {
+        let id = row_key.strip_prefix(UNFINISHED_PREFIX).and_then(BucketId::from_slice);
+        let Some(id) = id else { continue };
+        let Some(row) = index::read_local_row(cx, view, id).await? else { continue };
+        // Buckets move one after the other, unless one makes no progress.
+        let active =
+            row.active_reshard().map(|reshard| reshard.frozen_at.max(reshard.since.wall()));
+        is_moving |= active
+            .is_some_and(|at| view.is_pending(at.after(STALL_TIMEOUT), cx.now(), STALL_TIMEOUT));
+        let Some(reshard) = row.reshard.clone() else { continue };
+        let mut mover = BucketMove { cx, view, config, id, row, reshard: *reshard };
+        // One bucket that cannot move does not hold up the others.
+        failure = mover.run(slice, may_freeze).await.err().or(failure);
+    }
+    if may_freeze && !is_moving {
+        begin_move(cx, view, config).await?;
+    }
+    failure.map_or(Ok(if slice.is_over(cx) { JobOutcome::Paused } else { JobOutcome::Done }), Err)
+}
+
+/// Whether all nodes are up, and no layout change is in progress. Otherwise, frozen keys might stay so for long.
+fn is_cluster_stable(view: &View) -> bool {
+    view.ring.oldest() == view.ring.version()
+        && view.ring.members().iter().all(|node| view.is_up(*node))
+}
+
+/// Begins the move of a bucket that has many objects on this node, if the cluster has outgrown its shards.
+async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), PeerError> {
+    let may_move = |row: &BucketRow| {
+        // With a quota, each upload asks all holders of the bucket, and old rows would count towards it.
+        let is_free =
+            !row.deleted && row.reshard.is_none() && row.quotas.value == Quotas::default();
+        is_free && index::is_outgrown(view, row.shards)
+    };
+    if !index::is_outgrown(view, view.config.index_shards) {
+        return Ok(());
+    }
+    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
+    while let Some(rows) = pager.next_page().await? {
+        for (id, value) in rows {
+            // The repair of counters replaces damaged rows.
+            let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
+            let is_large = counts.objects.max(counts.versions) >= config.objects_min;
+            let Some(id) = BucketId::from_slice(&id).filter(|_| is_large) else { continue };
+            if index::read_local_row(cx, view, id).await?.filter(may_move).is_none() {
+                continue;
+            }
+            probe_nodes(cx, view, id).await?;
+            // The time of the move would hide a change of the rules that this node has missed.
+            let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+            let Some(mut row) = row.filter(may_move) else { continue };
+            let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
+            let (since, shards) =
+                (Stamp::later_than(cx.now().wall, row.rules_changed_at()), config.shards);
+            row.reshard =
+                Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
+            let batch = Batch::new(cx.now().wall, vec![Op::merge(id.0, &row)]);
+            quorum::write_full_copy_to_majority(cx, view, batch).await?;
+            log::info!("resharding bucket {id} from {} to {shards} index shards", row.shards);
+            return Ok(());
+        }
+    }
+    Ok(())
+}
+
+/// The first number from which `new` shards have other positions than the `old` ones. Payloads and manifests keep their
+/// IDs, so at the same position they would be deleted with the old rows.
+fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
+    let position = |shard| Position::of_shard(bucket, shard);
+    let taken: BTreeSet<Position> = (0..old).map(position).collect();
+    let mut firsts = (Position::FIRST_EVEN_SHARD..Position::VERSIONS_FLAG)
+        .step_by(usize::from(Position::FIRST_EVEN_SHARD));
+    firsts.find(|first| (*first..first + new).all(|shard| !taken.contains(&position(shard))))
+}
+
+/// Checks that every node answers, has room for rows, and runs a release that knows of moves. Changes nothing, because
+/// the batch is always too late.
+async fn probe_nodes(cx: Cx, view: &View, bucket: BucketId) -> Result<(), PeerError> {
+    let stores = IntentRow::writing(view.boot, view.node, None);
+    let batch =
+        Batch::new(cx.now().wall, vec![intent_op(Position(0), VersionId::default(), stores)])
+            .with_guard(Guard::Before { deadline: Timestamp(0) })
+            .with_guard(Guard::Uncopied { bucket, key: Vec::new() });
+    commit_on_all(cx, view, batch).await
+}
+
+/// Commits a batch on every node with a role.
+async fn commit_on_all(cx: Cx, view: &View, batch: Batch) -> Result<(), PeerError> {
+    let nodes = view.ring.members().iter();
+    let calls: Vec<_> = nodes.map(|node| (node, cx.commit(*node, batch.clone()))).collect();
+    for (node, call) in calls {
+        call.await.inspect_err(|error| log::warn!("resharding waits for node {node}: {error}"))?;
+    }
+    Ok(())
+}
+
+/// The keys after the first bound, up to the second.
+type KeySlice<'a> = (&'a KeyBound, &'a KeyBound);
+
+/// The first row key, and the first one after the range.
+type ShardRange = (Vec<u8>, Vec<u8>);
+
+/// The move of one bucket.
+struct BucketMove<'a> {
+    cx: Cx,
+    view: &'a View,
+    config: &'a Resharding,
+    id: BucketId,
+    row: BucketRow,
+    reshard: Reshard,
+}
+
+impl BucketMove<'_> {
+    async fn run(&mut self, slice: TimeSlice, may_freeze: bool) -> Result<(), PeerError> {
+        let Some(rank) = self.rank() else { return Ok(()) };
+        let takeover_delay =
+            self.config.interval * 2 * u32::try_from(rank).expect("a few deputies");
+        let is_overdue = self.has_passed(takeover_delay, self.reshard.frozen_at);
+        if self.reshard.frozen > self.reshard.moved && (rank == 0 || is_overdue) {
+            self.refresh_from_majority().await?;
+            self.transfer_slice(self.reshard.frozen.clone(), self.create_copiers()).await?;
+        }
+        while rank == 0 && !slice.is_over(self.cx) {
+            let began = self.cx.now().mono;
+            let has_cleaned = self.delete_old_rows().await?;
+            let has_keys = may_freeze && self.reshard.moved != KeyBound::All;
+            if has_keys {
+                self.move_next_slice().await?;
+            } else if !has_cleaned {
+                break;
+            }
+            // Until the move ends, requests take a round trip more.
+            yield_to_requests(self.cx, WorkKind::Backlog, began, 1).await;
+        }
+        Ok(())
+    }
+
+    /// Whether `wait` has passed since a time in the bucket's row.
+    fn has_passed(&self, wait: Duration, since: Timestamp) -> bool {
+        !self.view.is_pending(since.after(wait), self.cx.now(), wait)
+    }
+
+    /// The place of this node among the storage nodes that are up, in an order of the bucket's own. `None` if it is
+    /// neither the first nor a deputy.
+    fn rank(&self) -> Option<usize> {
+        let nodes = order_for_turn(self.view.ring.full_copy().nodes.to_vec(), self.id.0[0].into());
+        let up = nodes.into_iter().filter(|node| self.view.is_up(*node));
+        up.take(1 + DEPUTIES).position(|node| node == self.view.node)
+    }
+
+    /// Merges a majority's row of the bucket. Later steps write it to all shards, including its seals and rules.
+    async fn refresh_from_majority(&mut self) -> Result<(), PeerError> {
+        let row: Option<BucketRow> =
+            quorum::get_confirmed_row(self.cx, self.view, &self.id.0).await?;
+        if let Some(row) = row {
+            self.row = table::merge::Row::merge(self.current_row(), row);
+            self.reshard = *self.row.reshard.clone().expect("it was merged with a move");
+        }
+        Ok(())
+    }
+
+    fn current_row(&self) -> BucketRow {
+        BucketRow { reshard: Some(Box::new(self.reshard.clone())), ..self.row.clone() }
+    }
+
+    fn progress_batch(&self) -> Batch {
+        Batch::new(self.cx.now().wall, vec![Op::merge(self.id.0, &self.current_row())])
+    }
+
+    /// Brings the progress to a majority, and to a write quorum of each shard.
+    async fn publish_progress(&self) -> Result<(), PeerError> {
+        let positions = seal::shard_positions(self.id, &self.current_row());
+        quorum::write_full_copy_at(self.cx, self.view, &positions, self.progress_batch())
+            .await
+            .map(drop)
+    }
+
+    fn create_copiers(&self) -> Vec<ShardCopier> {
+        (0..self.row.shards).map(ShardCopier::new).collect()
+    }
+
+    /// Moves the next slice. Its block lists are copied before it is frozen, because that may take long. This also finds
+    /// damaged objects while clients can still delete them.
+    async fn move_next_slice(&mut self) -> Result<(), PeerError> {
+        let Self { cx, view, id, .. } = *self;
+        self.refresh_from_majority().await?;
+        if self.reshard.frozen == KeyBound::Nothing {
+            commit_on_all(cx, view, self.progress_batch()).await?;
+            cx.sleep(self.config.start_delay(), Reason("letting requests notice a move")).await;
+            self.refresh_from_majority().await?;
+        }
+        let mut copiers = self.create_copiers();
+        let mut end = self.reshard.frozen.clone();
+        if self.row.deleted {
+            end = KeyBound::All;
+        } else if end == self.reshard.moved && end != KeyBound::All {
+            let began = cx.now().mono;
+            end = self.slice_end((&self.reshard.moved, &KeyBound::All)).await?;
+            let mut prepared = self.copy_shards(&mut copiers, &end, CopyPhase::Prepare).await;
+            if prepared.is_ok() && cx.now().mono.since(began) > PREPARE_AGAIN_AFTER {
+                end = self.slice_end((&self.reshard.moved, &end)).await?;
+                prepared = self.copy_shards(&mut copiers, &end, CopyPhase::Prepare).await;
+            }
+            if prepared.is_ok() {
+                prepared = probe_nodes(cx, view, id).await;
+            }
+            if prepared.is_err() {
+                self.drop_unused_lists(copiers).await;
+                return prepared;
+            }
+        }
+        self.transfer_slice(end, copiers).await
+    }
+
+    /// Freezes the keys up to `end`, copies them, and sends requests to the copies. It repeats an earlier freeze, which
+    /// may have reached too few nodes.
+    async fn transfer_slice(
+        &mut self,
+        end: KeyBound,
+        mut copiers: Vec<ShardCopier>,
+    ) -> Result<(), PeerError> {
+        if end <= self.reshard.moved {
+            return Ok(());
+        }
+        if end > self.reshard.frozen {
+            (self.reshard.frozen, self.reshard.frozen_at) = (end.clone(), self.cx.now().wall);
+        }
+        self.publish_progress().await?;
+        // A deleted bucket has no keys left in its old shards.
+        while self.reshard.copied < end && !self.row.deleted {
+            let part = self.slice_end((&self.reshard.copied, &end)).await?;
+            self.copy_shards(&mut copiers, &part, CopyPhase::Write).await?;
+            self.reshard.copied = part;
+        }
+        self.reshard.copied = end.clone();
+        self.publish_progress().await?;
+        self.reshard.moved = end;
+        self.publish_progress().await?;
+        if self.reshard.moved == KeyBound::All {
+            log::info!("bucket {} has {} index shards now", self.id, self.reshard.shards);
+        }
+        self.drop_unused_lists(copiers).await;
+        Ok(())
+    }
+
+    /// Copies the keys after those that are copied already, up to `end`.
+    async fn copy_shards(
+        &self,
+        copiers: &mut [ShardCopier],
+        end: &KeyBound,
+        phase: CopyPhase,
+    ) -> Result<(), PeerError> {
+        let keys = (&self.reshard.copied, end);
+        let shards =
+            copiers.iter_mut().map(|copier| copier.copy_slice(self, keys, phase)).collect();
+        run_concurrently(CONCURRENT_SHARDS, shards).await.map(drop)
+    }
+
+    /// Drops the copied block lists that no row has named.
+    async fn drop_unused_lists(&self, copiers: Vec<ShardCopier>) {
+        for copier in copiers {
+            copier.drop_unused_lists(self).await;
+        }
+    }
+
+    /// The end of the first slice of these keys, in which each old shard has at most a page of each kind of rows. The rows
+    /// of one key are never divided.
+    async fn slice_end(&self, keys: KeySlice<'_>) -> Result<KeyBound, PeerError> {
+        let mut ends = Vec::new();
+        for shard in 0..self.row.shards {
+            ends.extend(ListKind::ALL.map(|listed| self.page_end(shard, listed, keys)));
+        }
+        let ends = run_concurrently(CONCURRENT_SHARDS * ListKind::ALL.len(), ends).await?;
+        Ok(ends.into_iter().flatten().min().unwrap_or_else(|| keys.1.clone()))
+    }
+
+    /// The last key of a full page.
+    async fn page_end(
+        &self,
+        shard: u16,
+        listed: ListKind,
+        keys: KeySlice<'_>,
+    ) -> Result<Option<KeyBound>, PeerError> {
+        let (table, (from, until)) = (listed.table(), self.row_range(shard, listed, keys));
+        let (position, range) = (Position::of_shard(self.id, shard), (from, Some(until)));
+        let pager = Pager::quorum(self.cx, self.view, position, table, range);
+        let page = pager.limit(self.config.page_rows).first_page().await?;
+        let Some((row_key, _)) = page.next.and(page.rows.last()) else { return Ok(None) };
+        Ok(Some(KeyBound::Through(s3_key(table, row_key)?)))
+    }
+
+    /// The rows of these keys in an old shard.
+    fn row_range(
+        &self,
+        shard: u16,
+        listed: ListKind,
+        (after, through): KeySlice<'_>,
+    ) -> ShardRange {
+        let prefix = key::shard_prefix(self.id, listed.shard(shard));
+        let past = |prefix: &[u8]| key::after_prefix(prefix).expect("no shard has only 0xff");
+        let edge = |bound: &KeyBound| match bound {
+            KeyBound::Nothing => prefix.clone(),
+            KeyBound::Through(last) if listed == ListKind::Objects => {
+                [&prefix[..], last, &[0]].concat()
+            }
+            KeyBound::Through(last) => past(&[&prefix[..], &key::escape(last)].concat()),
+            KeyBound::All => past(&prefix),
+        };
+        (edge(after), edge(through))
+    }
+
+    /// Deletes a slice of the old rows that have expired. Returns whether there was one.
+    async fn delete_old_rows(&mut self) -> Result<bool, PeerError> {
+        let now = self.cx.now().wall;
+        let Reshard { moved, expiring: (expiring, since), cleaned, .. } = self.reshard.clone();
+        if expiring == cleaned && moved > cleaned {
+            self.reshard.expiring = (moved, now);
+            return self.publish_progress().await.map(|()| false);
+        }
+        // An absent replica may have rows that the others lack.
+        let is_due = self.has_passed(self.view.config.block_delay * OLD_ROW_DELAY_FACTOR, since);
+        if expiring <= cleaned || !is_due || !is_cluster_stable(self.view) {
+            return Ok(false);
+        }
+        let end = self.slice_end((&cleaned, &expiring)).await?;
+        let shards =
+            (0..self.row.shards).map(|shard| clean::clean_shard(self, shard, (&cleaned, &end)));
+        run_concurrently(CONCURRENT_SHARDS, shards.collect()).await?;
+        self.reshard.cleaned = end;
+        self.publish_progress().await.map(|()| true)
+    }
+}
+
+/// The S3 key in the key of a row of an object, a version or an upload.
+fn s3_key(table: Table, row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
+    let located = key::parse_shard_and_key(table, row_key)
+        .ok_or_else(|| crate::malformed_key(table, row_key))?;
+    Ok(located.1)
+}
+
+/// Lifts a seal that has refused a write. Returns the error with which the run ends; the next one writes again.
+async fn lift_seal(mover: &BucketMove<'_>, position: Position) -> PeerError {
+    match seal::lift_seal(mover.cx, mover.view, mover.id, &[position]).await {
+        Ok(()) | Err(LiftError::Deleted { .. }) => PeerError::Busy,
+        Err(LiftError::Peer(error)) => error,
+    }
+}

@@ -1,0 +1,201 @@
+//! Snapshots of the metadata: copies of the database, made while the node serves.
+//!
+//! The daily snapshot is for the loss of the database, and holds no blocks. The others, requested by an operator or by
+//! the configuration, also undo deletions: see [`hold`].
+//!
+//! **Invariant:** a database removes only snapshots that it has made, in the order in which it has made them. Any other
+//! snapshot may be the last copy of a lost database, and the time in a name may be from a wrong clock.
+
+pub mod hold;
+
+use std::time::Duration;
+
+use mews_cluster::{
+    effect::{PeerError, SnapshotCommand, SnapshotId},
+    problem::{self, Problem, Subject, code},
+    task::Cx,
+    view::{Pace, Tuning, View},
+};
+use mews_store::{
+    Batch, Guard, Outcome, Table,
+    snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
+    table,
+};
+
+use crate::{Job, JobOutcome, get_value, repair, set_meta_op};
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Makes the snapshots that are due.
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let tuning = view.config.tuning;
+    // Before its first layout, and while it fetches lost rows, a node has nothing worth restoring.
+    let wants_daily = tuning.daily_snapshot && view.ring.version() > 0 && !view.recovering;
+    let schedules = [(false, view.config.snapshot_interval), (true, wants_daily.then_some(DAY))];
+    let mut failure = None;
+    for (is_daily, every) in schedules {
+        let Some(every) = every.filter(|_| tuning.snapshots_kept > 0) else { continue };
+        let (own, _) = load_own(cx, view).await?;
+        let last = own.iter().rfind(|own| own.is_daily == is_daily && own.is_complete);
+        if last.is_some_and(|last| last.at.after(every).is_pending(cx.now().wall, every)) {
+            continue;
+        }
+        // The two kinds may be on different disks, so one may still work.
+        let error = take(cx, view, is_daily).await.err();
+        failure = failure
+            .or(error.filter(|error| *error != PeerError::Busy).map(|error| (is_daily, error)));
+    }
+    let problem =
+        failure.as_ref().map(|(is_daily, error)| describe_failure(view, *is_daily, error));
+    problem::report(cx, code::SNAPSHOT_FAILING, problem).await;
+    failure.map_or(Ok(JobOutcome::Done), |(_, error)| Err(error))
+}
+
+fn describe_failure(view: &View, is_daily: bool, error: &PeerError) -> Problem {
+    let mut advice = "Check the disk and its free space, or set metadata_snapshots_dir to another disk. The node retries within ten minutes.".to_owned();
+    if is_daily {
+        let node = problem::format_id(view.node);
+        advice += &format!(
+            " To do without it, and remove the last one: `mews worker set metadata-daily-snapshot off --node {node}`."
+        );
+    }
+    let kind = if is_daily { "daily" } else { "configured" };
+    let seen = format!("The {kind} snapshot of the metadata has failed: {error}.");
+    code::SNAPSHOT_FAILING.report(Subject::Job(Job::Snapshot.name().to_owned()), seen, advice)
+}
+
+/// Makes a snapshot, and removes the oldest ones of its kind beyond the limit. Fails with [`PeerError::Busy`] while
+/// another one of its kind is being made.
+pub async fn take(cx: Cx, view: &View, is_daily: bool) -> Result<SnapshotId, PeerError> {
+    let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?;
+    let (own, _) = load_own(cx, view).await?;
+    let mut id = SnapshotId { at: cx.now().wall, is_daily };
+    while on_disk.contains(&id) || own.iter().any(|own| to_id(own) == id) {
+        id.at = id.at.after(Duration::from_millis(1));
+    }
+    // Recorded first, so that a snapshot is rotated even if a crash follows it at once.
+    let begun = OwnSnapshot { at: id.at, is_daily, is_complete: false };
+    edit_own(cx, view, |own| own.push(begun)).await?;
+    let held = if is_daily { None } else { Some(hold::begin(cx, view, id.at).await?) };
+    let rest = match view.config.tuning.pace {
+        Pace::Idle => 9,
+        Pace::Normal => 1,
+        Pace::Fast => 0,
+    };
+    let on_disk = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
+        Ok(on_disk) => on_disk,
+        Err(error) => {
+            forget_snapshot(cx, view, id).await?;
+            return Err(error);
+        }
+    };
+    if let Some(held) = held {
+        hold::finish(cx, view, id.at, held).await?;
+    }
+    edit_own(cx, view, |own| {
+        own.retain(|own| to_id(own) != id);
+        own.push(OwnSnapshot { is_complete: true, ..begun });
+    })
+    .await?;
+    // An operator has deleted these, or a crash has interrupted them.
+    for gone in own.iter().map(to_id).filter(|id| id.is_daily == is_daily && !on_disk.contains(id))
+    {
+        forget_snapshot(cx, view, gone).await?;
+    }
+    remove_surplus(cx, view, view.config.tuning, is_daily).await?;
+    Ok(id)
+}
+
+/// Applies changed settings at once: removes snapshots, and releases blocks. `view` has the settings from before.
+/// Returns the removed snapshots.
+pub async fn apply_settings(
+    cx: Cx,
+    view: &View,
+    tuning: Tuning,
+) -> Result<Vec<SnapshotId>, PeerError> {
+    let (before, mut removed) = (view.config.tuning, Vec::new());
+    for is_daily in [false, true] {
+        if count_kept(tuning, is_daily) < count_kept(before, is_daily) {
+            removed.extend(remove_surplus(cx, view, tuning, is_daily).await?);
+        }
+    }
+    if tuning.snapshot_hold < before.snapshot_hold {
+        hold::recheck_all(cx, view).await?;
+    }
+    Ok(removed)
+}
+
+fn count_kept(tuning: Tuning, is_daily: bool) -> usize {
+    let kept = usize::try_from(tuning.snapshots_kept).unwrap_or(usize::MAX);
+    if is_daily { kept.min(tuning.daily_snapshot.into()) } else { kept }
+}
+
+/// Removes this database's oldest snapshots of one kind beyond the limit, and returns them.
+async fn remove_surplus(
+    cx: Cx,
+    view: &View,
+    tuning: Tuning,
+    is_daily: bool,
+) -> Result<Vec<SnapshotId>, PeerError> {
+    let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?;
+    let (own, _) = load_own(cx, view).await?;
+    let mut surplus: Vec<SnapshotId> =
+        own.iter().map(to_id).filter(|id| on_disk.contains(id)).collect();
+    let kept = count_kept(tuning, is_daily);
+    surplus.truncate(surplus.len().saturating_sub(kept));
+    if kept > 0 && !surplus.is_empty() && repair::read_damage_count(cx, view).await?.is_some() {
+        // The later snapshots have copied the damage. The oldest may have the last sound copy of those rows.
+        surplus.remove(0);
+    }
+    for id in &surplus {
+        cx.snapshot(SnapshotCommand::Remove { id: *id }).await?;
+        forget_snapshot(cx, view, *id).await?;
+    }
+    Ok(surplus)
+}
+
+/// Removes the rows of a snapshot that is not on disk.
+async fn forget_snapshot(cx: Cx, view: &View, id: SnapshotId) -> Result<(), PeerError> {
+    edit_own(cx, view, |own| own.retain(|own| to_id(own) != id)).await?;
+    if id.is_daily { Ok(()) } else { hold::release(cx, view, id.at).await }
+}
+
+fn to_id(own: &OwnSnapshot) -> SnapshotId {
+    SnapshotId { at: own.at, is_daily: own.is_daily }
+}
+
+/// The snapshots that this database has made, oldest first, and the value of their row.
+async fn load_own(cx: Cx, view: &View) -> Result<(Vec<OwnSnapshot>, Option<Vec<u8>>), PeerError> {
+    let value = get_value(cx, view, Table::Meta, OWN_SNAPSHOTS_KEY).await?;
+    let own = match &value {
+        // With a damaged row, all snapshots stay.
+        Some(value) => table::decode(Table::Meta, value).unwrap_or_default(),
+        // Releases before 0.4.0 have recorded only the holds.
+        None => {
+            let times = hold::list_rotated(cx, view).await?.into_iter();
+            times.map(|at| OwnSnapshot { at, is_daily: false, is_complete: true }).collect()
+        }
+    };
+    Ok((own, value))
+}
+
+/// The job and the calls of operators may change the list at the same time.
+async fn edit_own(
+    cx: Cx,
+    view: &View,
+    change: impl Fn(&mut Vec<OwnSnapshot>),
+) -> Result<(), PeerError> {
+    loop {
+        let (mut own, before) = load_own(cx, view).await?;
+        change(&mut own);
+        let (table, key) = (Table::Meta, OWN_SNAPSHOTS_KEY.to_vec());
+        let guard = match before {
+            Some(value) => Guard::Unchanged { table, key, value },
+            None => Guard::Absent { table, key },
+        };
+        let batch = Batch::new(cx.now().wall, vec![set_meta_op(OWN_SNAPSHOTS_KEY, &own)]);
+        if let Outcome::Applied(_) = cx.commit(view.node, batch.with_guard(guard)).await? {
+            return Ok(());
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The hold of snapshots on blocks.
+//!
+//! A copy of rows is worth as much as the blocks that they refer to. So an unreferenced block stays while a snapshot can
+//! refer to it, until that is removed or its hold has expired. The [`HoldRow`] is written before the copy begins.
+
+use std::time::Duration;
+
+use mews_base::time::Timestamp;
+use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Op, Table, is_damaged,
+    snapshots::{EPOCH_KEY, HoldRow},
+    table::{self, block::BlockCountRow, key, queue::QueueItem},
+};
+
+use crate::{commit_local, read_meta, remove_op, scan_meta, set_meta_op};
+
+/// The limit of a scan: more snapshots than are ever kept.
+const SNAPSHOTS_MAX: usize = 2000;
+
+/// The wait of a block whose hold has ended by this node's clock, but not by the agreed time.
+const RECHECK_DELAY: Duration = Duration::from_secs(600);
+
+/// All holds, with the keys of their rows.
+async fn list_holds(cx: Cx, view: &View) -> Result<Vec<(Vec<u8>, HoldRow)>, PeerError> {
+    let rows = scan_meta(cx, view, key::SNAPSHOT_PREFIX, SNAPSHOTS_MAX).await?.rows;
+    let parse = |(row_key, value): (Vec<u8>, Vec<u8>)| {
+        let (at, _) = key::parse_snapshot(&row_key)?;
+        // The rows of releases before 0.4.0 are empty, and from epoch 0. A damaged row may be from any epoch.
+        let last_epoch = if is_damaged(Table::Meta, &value) { u64::MAX } else { 0 };
+        let unknown = HoldRow { last_epoch, ..HoldRow::new(0, at) };
+        Some((row_key, table::decode(Table::Meta, &value).unwrap_or(unknown)))
+    };
+    Ok(rows.into_iter().filter_map(parse).collect())
+}
+
+/// The times of the snapshots with a hold, except for those from before upgrades.
+pub(super) async fn list_rotated(cx: Cx, view: &View) -> Result<Vec<Timestamp>, PeerError> {
+    let holds = list_holds(cx, view).await?;
+    let snapshots = holds.iter().filter_map(|(row_key, _)| key::parse_snapshot(row_key));
+    Ok(snapshots.filter(|(_, is_upgrade)| !is_upgrade).map(|(at, _)| at).collect())
+}
+
+async fn read_epoch(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    if let Some(Some(epoch)) = read_meta(cx, view, EPOCH_KEY).await? {
+        return Ok(epoch);
+    }
+    // If the row is damaged, the holds tell how far it had come.
+    let holds = list_holds(cx, view).await?;
+    Ok(holds.iter().map(|(_, hold)| hold.first_epoch + 1).max().unwrap_or(0))
+}
+
+/// Begins the epoch and the hold of the snapshot named `at`.
+pub(super) async fn begin(cx: Cx, view: &View, at: Timestamp) -> Result<HoldRow, PeerError> {
+    let epoch = read_epoch(cx, view).await? + 1;
+    let hold = HoldRow::new(epoch, view.corrected_time(cx.now()));
+    let ops = vec![set_meta_op(EPOCH_KEY, &epoch), set_meta_op(key::snapshot(at), &hold)];
+    commit_local(cx, view, ops).await.map(|()| hold)
+}
+
+/// Ends the epoch of a complete snapshot, so that it holds no later block.
+pub(super) async fn finish(
+    cx: Cx,
+    view: &View,
+    at: Timestamp,
+    hold: HoldRow,
+) -> Result<(), PeerError> {
+    let hold = HoldRow { last_epoch: read_epoch(cx, view).await?, ..hold };
+    let next = hold.last_epoch + 1;
+    let ops = vec![set_meta_op(EPOCH_KEY, &next), set_meta_op(key::snapshot(at), &hold)];
+    commit_local(cx, view, ops).await
+}
+
+/// Ends the hold of the snapshot named `at`.
+pub(super) async fn release(cx: Cx, view: &View, at: Timestamp) -> Result<(), PeerError> {
+    let hold = read_meta::<HoldRow>(cx, view, &key::snapshot(at)).await?.flatten();
+    commit_local(cx, view, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
+    recheck_blocks(cx, view, hold.map_or(at, |hold| hold.since)).await
+}
+
+/// Lets the queue judge all held blocks again, after the operator has shortened the hold that `view` has.
+pub(super) async fn recheck_all(cx: Cx, view: &View) -> Result<(), PeerError> {
+    for (_, hold) in list_holds(cx, view).await? {
+        recheck_blocks(cx, view, hold.since).await?;
+    }
+    Ok(())
+}
+
+/// Makes the blocks due that wait for the end of the hold that began at `since`. They all have the same due time.
+async fn recheck_blocks(cx: Cx, view: &View, since: Timestamp) -> Result<(), PeerError> {
+    let end = since.after(view.config.tuning.snapshot_hold);
+    let range = (key::queue_from(end), Some(key::queue_from(end.after(Duration::from_millis(1)))));
+    // Not at once: a block that is due at that time by chance keeps its delay for reads in flight.
+    let due = cx.now().wall.after(view.config.block_delay);
+    if end <= due {
+        return Ok(());
+    }
+    let mut pager = Pager::local(cx, view, Table::Queue, range);
+    while let Some(rows) = pager.next_page().await? {
+        let mut ops = Vec::new();
+        for (row_key, value) in rows {
+            if let Ok(job @ QueueItem::Reap { .. }) = table::decode(Table::Queue, &value) {
+                ops.extend([remove_op(Table::Queue, row_key), Op::Enqueue { due, job }]);
+            }
+        }
+        commit_local(cx, view, ops).await?;
+    }
+    Ok(())
+}
+
+/// The snapshots that keep blocks from being deleted.
+pub(crate) struct SnapshotHold {
+    holds: Vec<HoldRow>,
+    duration: Duration,
+    now: Timestamp,
+}
+
+impl SnapshotHold {
+    /// A hold that a wrong clock has dated in the future begins again.
+    pub(crate) async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
+        let (now, duration) = (cx.now(), view.config.tuning.snapshot_hold);
+        let (corrected, mut holds, mut ops) = (view.corrected_time(now), Vec::new(), Vec::new());
+        for (row_key, mut hold) in list_holds(cx, view).await? {
+            if hold.since.is_ahead_of(corrected) {
+                hold.since = corrected;
+                ops.push(set_meta_op(row_key, &hold));
+            }
+            if !duration.is_zero() && !view.has_reached(hold.since.after(duration), now) {
+                holds.push(hold);
+            }
+        }
+        commit_local(cx, view, ops).await?;
+        Ok(Self { holds, duration, now: now.wall })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.holds.is_empty()
+    }
+
+    /// When to judge a block again; `None` if no snapshot holds it.
+    pub(crate) fn held_until(&self, count: &BlockCountRow) -> Option<Timestamp> {
+        let holds = self.holds.iter().filter(|hold| hold.covers(count));
+        let end = holds.map(|hold| hold.since).max()?.after(self.duration);
+        // If this node's clock is behind, the queue would take the end for a wrong date.
+        let is_near = end.is_pending(self.now, self.duration);
+        let soon = self.now.after(RECHECK_DELAY);
+        Some(if is_near { end.max(soon) } else { soon })
+    }
+}

@@ -1,0 +1,487 @@
+//! Narrows down the differences between this node and a peer to single rows.
+
+use std::time::Duration;
+
+use mews_base::id::{NodeId, Position};
+use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum};
+use mews_store::{
+    Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, StoreError, Table,
+    digest::{
+        CompareQuery, CompareResult, FULL_COPY_TABLES, Fingerprint, FullRow, KeyRange, RowHash,
+        RowKey, to_inline_bytes,
+    },
+    table::{
+        self, key,
+        object::{Content, ObjectRow},
+    },
+};
+
+use super::{SyncError, SyncRun};
+use crate::{get_value, yield_to_requests};
+
+/// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
+const FAN_OUT: u32 = 16;
+
+/// Ranges per question: some 10 KiB each way.
+const RANGES_PER_READ: usize = 512;
+
+/// A range with at most this many rows is not split further: their keys and hashes take a few KiB.
+const LEAF_ROWS: u64 = 64;
+
+/// Positions with at most [`LEAF_ROWS`] rows on the peer that are compared concurrently. Most positions are so small, and
+/// each takes several round trips. Together, they cost the peer no more reads than the first question about a large
+/// position. With payloads of 8 KiB, they take 8 MiB.
+const CONCURRENT_POSITIONS: usize = 16;
+
+const PIECES_PER_SPLIT: usize = 64;
+
+/// Rows that a peer hashes for the first question about a position. With cold caches on a busy hard disk, each page of
+/// some 16 rows takes a seek. That makes 64 seeks, far below [`RPC_TIMEOUT`](mews_cluster::rpc::RPC_TIMEOUT).
+pub(super) const FIRST_WINDOW: u64 = 1024;
+
+/// Maximum rows per question. A peer with twice as many still reads them all.
+const WINDOW_MAX: u64 = CompareQuery::HASHED_ROWS_MAX / 2;
+
+/// After a faster answer, the next question to a peer is larger. After an answer that takes four times as long, it is
+/// smaller.
+const FAST_RESPONSE: Duration = Duration::from_secs(1);
+
+/// Hashes per question: some 256 KiB with keys of 1 KiB, usually a tenth of that.
+const HASHES_PER_READ: usize = 256;
+
+/// The approximate size of a page of rows that is fetched and committed. Its commit occupies the writer for some ten
+/// milliseconds.
+const PAGE_BYTES: usize = 1 << 20;
+
+pub(super) type PositionRange = (Table, Position, Position);
+
+/// A range of rows, and its fingerprint on this node.
+type HashedRange = (KeyRange, Fingerprint);
+
+struct PulledPage {
+    rows: u64,
+    /// Whether the peer has damaged rows among them.
+    is_damaged: bool,
+    /// The start of the next page, if there may be one.
+    next: Option<RowKey>,
+}
+
+/// Joins the ranges that follow each other.
+fn join_ranges(ranges: &[PositionRange]) -> Vec<PositionRange> {
+    let runs = ranges.chunk_by(|(table, _, last), (next_table, first, _)| {
+        table == next_table && last.0.checked_add(1) == Some(first.0)
+    });
+    runs.map(|run| (run[0].0, run[0].1, run[run.len() - 1].2)).collect()
+}
+
+impl SyncRun<'_> {
+    /// Fetches the rows that `peer` has and this node lacks in these ranges of positions.
+    pub(super) async fn pull_ranges(
+        &mut self,
+        peer: NodeId,
+        ranges: &[PositionRange],
+    ) -> Result<(), SyncError> {
+        let lacks = |theirs: &Fingerprint, ours: &Fingerprint| theirs.rows > 0 && theirs != ours;
+        let (joined, mut ranges) = (join_ranges(ranges), ranges.to_vec());
+        if joined.len() < ranges.len() {
+            // Most replicas are equal, and then one fingerprint for each table will do.
+            let unequal = self.find_differing(peer, &joined, lacks).await?;
+            ranges.retain(|(table, first, _)| {
+                unequal
+                    .iter()
+                    .any(|((of, from, to), _)| of == table && (from..=to).contains(&first))
+            });
+        }
+        let mut level = self.find_differing(peer, &ranges, lacks).await?;
+        while !level.is_empty() {
+            let (mut narrower, mut small) = (Vec::new(), Vec::new());
+            for (range, theirs) in level {
+                match split_positions(range) {
+                    Some(parts) => narrower.extend(parts),
+                    None if theirs <= LEAF_ROWS => small.push(range),
+                    None => self.pull_position(peer, range).await?,
+                }
+            }
+            for chunk in small.chunks(CONCURRENT_POSITIONS) {
+                self.pull_small_positions(peer, chunk).await?;
+            }
+            level = self.find_differing(peer, &narrower, lacks).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches missing rows at positions where the peer has few.
+    async fn pull_small_positions(
+        &mut self,
+        peer: NodeId,
+        positions: &[PositionRange],
+    ) -> Result<(), SyncError> {
+        let began = self.cx.now().mono;
+        let mut larger = Vec::new();
+        let mut window = Window::new(CONCURRENT_POSITIONS);
+        for (table, position, _) in positions {
+            window.push(self.pull_page(peer, *table, key_range(*table, *position)));
+        }
+        let (mut pulled, mut damaged) = (0, false);
+        for (table, position, _) in positions {
+            let PulledPage { rows, is_damaged, next } =
+                window.next().await.expect("one for each position")?;
+            pulled += rows;
+            damaged |= is_damaged;
+            // The position has grown meanwhile.
+            larger.extend(next.map(|next| (*table, (next, key_range(*table, *position).1))));
+        }
+        drop(window);
+        self.pulled += pulled;
+        self.damaged_peers.extend(damaged.then_some(peer));
+        yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+        for (table, range) in larger {
+            self.pull_range(peer, table, range).await?;
+        }
+        Ok(())
+    }
+
+    /// The ranges in which the peer's rows differ from this node's, each with the peer's number of rows.
+    pub(super) async fn find_differing(
+        &self,
+        peer: NodeId,
+        ranges: &[PositionRange],
+        differ: impl Fn(&Fingerprint, &Fingerprint) -> bool,
+    ) -> Result<Vec<(PositionRange, u64)>, SyncError> {
+        let mut differing = Vec::new();
+        for chunk in ranges.chunks(RANGES_PER_READ) {
+            let theirs = self.send_question(peer, CompareQuery::Positions(chunk.to_vec())).await?;
+            let theirs = expect_fingerprints(theirs, chunk.len()).map_err(SyncError::Peer)?;
+            let ours =
+                self.send_question(self.view.node, CompareQuery::Positions(chunk.to_vec())).await?;
+            let ours = expect_fingerprints(ours, chunk.len())?;
+            let pairs = chunk.iter().zip(theirs.into_iter().zip(ours));
+            let differ = pairs.filter(|(_, (theirs, ours))| differ(theirs, ours));
+            differing.extend(differ.map(|(range, (theirs, _))| (*range, theirs.rows)));
+        }
+        Ok(differing)
+    }
+
+    /// Compares the rows of a table at one position, in windows that a peer hashes in about a second.
+    async fn pull_position(
+        &mut self,
+        peer: NodeId,
+        (table, position, _): PositionRange,
+    ) -> Result<(), SyncError> {
+        let (mut from, until) = key_range(table, position);
+        loop {
+            let began = self.cx.now().mono;
+            let window = self.split_rows(table, (from, until.clone()), self.window_rows, 1).await?;
+            let end = window.last().and_then(|((_, end), _)| end.clone());
+            let mut open = self.compare_pieces(peer, table, window).await?;
+            // Depth first, which bounds `open`: a range has at most PIECES parts, and 64³ rows are more than a window.
+            while let Some((range, rows)) = open.pop() {
+                let rows = LEAF_ROWS.max(rows.div_ceil(PIECES_PER_SPLIT as u64));
+                let pieces = self.split_rows(table, range, rows, PIECES_PER_SPLIT).await?;
+                open.extend(self.compare_pieces(peer, table, pieces).await?);
+            }
+            yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+            match end {
+                Some(end) if until.as_ref() != Some(&end) => from = end,
+                Some(_) | None => return Ok(()),
+            }
+        }
+    }
+
+    /// Splits the beginning of a range of this node's rows into pieces, with their fingerprints.
+    async fn split_rows(
+        &self,
+        table: Table,
+        range: KeyRange,
+        rows: u64,
+        pieces: usize,
+    ) -> Result<Vec<HashedRange>, SyncError> {
+        let mut from = range.0.clone();
+        let question = CompareQuery::Cut { table, range, rows, pieces };
+        let cut = self.send_question(self.view.node, question).await?.into_pieces();
+        let cut = cut.ok_or_else(|| SyncError::Local(unexpected_response()))?;
+        let piece = |(until, ours): (Option<RowKey>, Fingerprint)| {
+            let next = until.clone().unwrap_or_default();
+            ((std::mem::replace(&mut from, next), until), ours)
+        };
+        Ok(cut.into_iter().map(piece).collect())
+    }
+
+    /// Compares pieces with those of a peer. Fetches missing rows in small pieces. Returns the larger pieces that
+    /// differ, with this node's number of rows.
+    async fn compare_pieces(
+        &mut self,
+        peer: NodeId,
+        table: Table,
+        mut pieces: Vec<HashedRange>,
+    ) -> Result<Vec<(KeyRange, u64)>, SyncError> {
+        let mut differing = Vec::new();
+        while !pieces.is_empty() {
+            let theirs = match &pieces[..] {
+                [(_, ours)] if ours.rows <= LEAF_ROWS => Vec::new(),
+                _ => self.read_fingerprints(peer, table, &pieces).await?,
+            };
+            if theirs.is_empty() {
+                // This node has few rows, or the peer more than twice as many: all of its hashes are needed.
+                let (range, _) = pieces.remove(0);
+                self.pull_range(peer, table, range).await?;
+                continue;
+            }
+            let compared: Vec<HashedRange> = pieces.drain(..theirs.len()).collect();
+            for ((range, ours), theirs) in compared.into_iter().zip(theirs) {
+                if theirs.rows == 0 || theirs == ours {
+                    continue;
+                }
+                if ours.rows <= LEAF_ROWS {
+                    self.pull_range(peer, table, range).await?;
+                } else {
+                    differing.push((range, ours.rows));
+                }
+            }
+        }
+        Ok(differing)
+    }
+
+    /// A peer's fingerprints of these pieces. If the peer has more than twice as many rows as this node, only those of
+    /// the first pieces.
+    async fn read_fingerprints(
+        &mut self,
+        peer: NodeId,
+        table: Table,
+        pieces: &[HashedRange],
+    ) -> Result<Vec<Fingerprint>, SyncError> {
+        let ranges = pieces.iter().map(|(range, _)| range.clone()).collect();
+        let rows: u64 = pieces.iter().map(|(_, ours)| ours.rows).sum();
+        let rows = Some(rows.saturating_mul(2).min(CompareQuery::HASHED_ROWS_MAX));
+        let asked = self.cx.now().mono;
+        let findings =
+            self.send_question(peer, CompareQuery::Ranges { table, ranges, rows }).await?;
+        // Only a whole window is timed. For its parts, the peer still has the rows in memory.
+        if let [_] = pieces {
+            let took = self.cx.now().mono.since(asked);
+            if took <= FAST_RESPONSE {
+                self.window_rows = (self.window_rows * 2).min(WINDOW_MAX);
+            } else if took > FAST_RESPONSE * 4 {
+                self.window_rows = (self.window_rows / 2).max(LEAF_ROWS);
+            }
+        }
+        let each = findings.into_fingerprints().filter(|each| each.len() <= pieces.len());
+        each.ok_or_else(|| SyncError::Peer(unexpected_response()))
+    }
+
+    /// Fetches the rows of a range that this node lacks or has differently.
+    async fn pull_range(
+        &mut self,
+        peer: NodeId,
+        table: Table,
+        (mut from, until): KeyRange,
+    ) -> Result<(), SyncError> {
+        loop {
+            let began = self.cx.now().mono;
+            let PulledPage { rows, is_damaged, next } =
+                self.pull_page(peer, table, (from, until.clone())).await?;
+            self.pulled += rows;
+            self.damaged_peers.extend(is_damaged.then_some(peer));
+            if rows > 0 {
+                yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+            }
+            let Some(next) = next else { return Ok(()) };
+            from = next;
+        }
+    }
+
+    /// Fetches the missing or different rows of the first page of a range.
+    async fn pull_page(
+        &self,
+        peer: NodeId,
+        table: Table,
+        range: KeyRange,
+    ) -> Result<PulledPage, SyncError> {
+        let question = CompareQuery::Hashes { table, range, limit: HASHES_PER_READ };
+        let hashes = self.send_question(peer, question).await?.into_hashes();
+        let hashes = hashes.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
+        let next = hashes.last().filter(|_| hashes.len() >= HASHES_PER_READ);
+        let next = next.map(|(last, _)| RowKey::from(key::successor(last)));
+        let lacking = self.find_missing(table, hashes.clone()).await?;
+        let (rows, withheld) = self.fetch_rows(peer, table, lacking).await?;
+        let is_damaged = !withheld.is_empty() && {
+            let rows = hashes.into_iter().filter(|(key, _)| withheld.contains(key)).collect();
+            let still =
+                self.send_question(peer, CompareQuery::Same { table, rows }).await?.into_flags();
+            // A withheld row that the peer still has is damaged. Otherwise, it was deleted meanwhile.
+            still.ok_or_else(|| SyncError::Peer(unexpected_response()))?.contains(&true)
+        };
+        Ok(PulledPage { rows, is_damaged, next })
+    }
+
+    /// The keys of rows that this node lacks or has differently, except those damaged here. A damaged row may have been
+    /// newer than a single peer's, so a read quorum replaces it.
+    async fn find_missing(
+        &self,
+        table: Table,
+        rows: Vec<(RowKey, RowHash)>,
+    ) -> Result<Vec<RowKey>, SyncError> {
+        let differing = self.find_mismatches(table, rows).await?;
+        if differing.is_empty() {
+            return Ok(differing);
+        }
+        // A damaged row reads as empty.
+        let empty = |key: RowKey| (key.clone(), RowHash::of(&key, &[]));
+        self.find_mismatches(table, differing.into_iter().map(empty).collect()).await
+    }
+
+    /// The keys at which this node has no row or a different one.
+    async fn find_mismatches(
+        &self,
+        table: Table,
+        rows: Vec<(RowKey, RowHash)>,
+    ) -> Result<Vec<RowKey>, SyncError> {
+        let keys: Vec<RowKey> = rows.iter().map(|(key, _)| key.clone()).collect();
+        let same = self.send_question(self.view.node, CompareQuery::Same { table, rows }).await?;
+        let same = same.into_flags().ok_or_else(|| SyncError::Local(unexpected_response()))?;
+        let pairs = keys.into_iter().zip(same);
+        Ok(pairs.filter(|(_, same)| !same).map(|(key, _)| key).collect())
+    }
+
+    /// Fetches these rows. Returns their number, and the keys for which the peer has no sound row.
+    pub(super) async fn fetch_rows(
+        &self,
+        peer: NodeId,
+        table: Table,
+        mut keys: Vec<RowKey>,
+    ) -> Result<(u64, Vec<RowKey>), SyncError> {
+        let (mut pulled, mut withheld) = (0, Vec::new());
+        while !keys.is_empty() {
+            let guard = self.collection_guard().await?;
+            let question = CompareQuery::Rows { table, keys: keys.clone(), bytes: PAGE_BYTES };
+            let rows = self.send_question(peer, question).await?.into_rows();
+            let rows = rows.filter(|rows| !rows.is_empty() && rows.len() <= keys.len());
+            let rows = rows.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
+            let pairs = keys.iter().cloned().zip(rows.iter().cloned());
+            let ops: Vec<Op> =
+                pairs.filter_map(|(key, row)| Some(merge_op(table, key, row?))).collect();
+            let count = ops.len() as u64;
+            if table == Table::Object {
+                Box::pin(self.fetch_manifests(peer, &ops)).await?;
+            }
+            if self.merge_rows(peer, ops, guard).await? {
+                pulled += count;
+                self.view.metrics.table(table).received.add(count);
+                let answered = keys.drain(..rows.len()).zip(&rows);
+                withheld.extend(answered.filter(|(_, row)| row.is_none()).map(|(key, _)| key));
+            }
+        }
+        Ok((pulled, withheld))
+    }
+
+    /// Fetches the missing manifests of these objects. One that was completed after the manifests were compared would be
+    /// unreadable here, and reads would spread its row alone.
+    async fn fetch_manifests(&self, peer: NodeId, objects: &[Op]) -> Result<(), SyncError> {
+        let list_pages = |op: &Op| {
+            let Op::Merge { key, value, .. } = op else { return None };
+            let row: ObjectRow = table::decode(Table::Object, value).ok()?;
+            let Content::Parts(_, parts) = row.content else { return None };
+            let position = key::position_of(key)?;
+            Some(parts.page_keys(position).map(|key| (Table::Manifest, key)).collect::<Vec<_>>())
+        };
+        let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
+        for chunk in pages.chunks(HASHES_PER_READ) {
+            let own = quorum::get_local(self.cx, self.view, chunk.to_vec()).await?;
+            let absent = chunk.iter().zip(own).filter(|(_, value)| value.is_none());
+            let keys = absent.map(|((_, key), _)| key.clone().into()).collect();
+            self.fetch_rows(peer, Table::Manifest, keys).await?;
+        }
+        Ok(())
+    }
+
+    /// The guard for rows that are requested from now on: this node has collected no tombstones since. A peer may send
+    /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
+    /// collected it, nothing rejects the old row.
+    async fn collection_guard(&self) -> Result<Guard, PeerError> {
+        let (table, key) = (Table::Meta, COLLECTED_COUNT_KEY.to_vec());
+        Ok(match get_value(self.cx, self.view, table, &key).await? {
+            Some(value) => Guard::Unchanged { table, key, value },
+            None => Guard::Absent { table, key },
+        })
+    }
+
+    /// Merges rows into this node's tables. A row that does not decode does not block the others. Returns false if the
+    /// rows have to be requested again.
+    async fn merge_rows(
+        &self,
+        peer: NodeId,
+        ops: Vec<Op>,
+        guard: Guard,
+    ) -> Result<bool, PeerError> {
+        if ops.is_empty() {
+            return Ok(true);
+        }
+        match self.commit_guarded(ops.clone(), guard.clone()).await {
+            Err(PeerError::Store(StoreError::Damaged { .. })) => {}
+            done => return done,
+        }
+        for op in ops {
+            match self.commit_guarded(vec![op], guard.clone()).await {
+                Ok(true) => {}
+                Ok(false) => return Ok(false),
+                Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
+                    log::error!("sync: cannot merge a row of {peer}: {error}");
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    async fn commit_guarded(&self, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
+        let batch = Batch::new(self.cx.now().wall, ops).with_guard(guard);
+        Ok(matches!(self.cx.commit(self.view.node, batch).await?, Outcome::Applied(_)))
+    }
+}
+
+/// Splits a range of positions. `None` for a single position.
+pub(super) fn split_positions(
+    (table, first, last): PositionRange,
+) -> Option<impl Iterator<Item = PositionRange>> {
+    if first == last {
+        return None;
+    }
+    let (start, end) = (u32::from(first.0), u32::from(last.0) + 1);
+    debug_assert!(start < end, "position ranges are ordered");
+    let width = (end - start).div_ceil(FAN_OUT);
+    let narrow = |position: u32| u16::try_from(position).expect("between two positions");
+    Some((0..FAN_OUT).map(move |part| start + part * width).take_while(move |at| *at < end).map(
+        move |at| {
+            let last = (at + width).min(end) - 1;
+            (table, Position(narrow(at)), Position(narrow(last)))
+        },
+    ))
+}
+
+/// The rows of a table at a position. Full copies are at position 0 as a whole.
+pub(super) fn key_range(table: Table, position: Position) -> KeyRange {
+    if FULL_COPY_TABLES.contains(&table) {
+        return (RowKey::new(), None);
+    }
+    let (from, until) = key::partition_range((position, position));
+    (from.into(), until.map(RowKey::from))
+}
+
+fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
+    let (key, value) = (key.into_vec(), value.into_vec());
+    Op::Merge { table, key, value, inline: to_inline_bytes(inline) }
+}
+
+fn expect_fingerprints(
+    findings: CompareResult,
+    count: usize,
+) -> Result<Vec<Fingerprint>, PeerError> {
+    let each = findings.into_fingerprints().filter(|each| each.len() == count);
+    each.ok_or_else(unexpected_response)
+}
+
+/// An answer that does not fit the question. From this node, it would be a bug. A peer may run another release.
+fn unexpected_response() -> PeerError {
+    log::error!("sync: unexpected answer");
+    PeerError::Malformed
+}

@@ -1,0 +1,241 @@
+//! Holds back rows that are in doubt (`judge`): they were deleted elsewhere, or are the last copies.
+//!
+//! Such a row moves to [`Table::Meta`], where no client and no other node finds it. A reference to a block also stays in
+//! its table, where it keeps the file. All their data stays: the node erases nothing that it has handed over, and no node
+//! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
+
+use mews_base::id::Position;
+use mews_cluster::{effect::PeerError, node::control::Command, quorum, task::Cx, view::View};
+use mews_domain::pager::Pager;
+use mews_store::{
+    Batch, Guard, Op, Outcome, Read, Table,
+    digest::{self, CompareQuery, FullRow, RowKey},
+    table::{self, key},
+};
+use serde_bytes::ByteBuf;
+
+use super::origin;
+use crate::{
+    commit_local, get_value, malformed_key, parse_position, read_meta, remove_op,
+    repair::{
+        encryption_keys::{VersionName, name_version},
+        refs,
+    },
+    save_meta, set_meta_op,
+};
+
+/// The key of the number of held rows.
+const COUNT_KEY: &[u8] = b"held";
+
+/// The key of a row that exists from the operator's request to publish the rows until the last one is back in its table.
+const PUBLISH_KEY: &[u8] = b"publish";
+
+/// Rows per batch: at most some 1 MiB with their payloads.
+const ROWS_PER_BATCH: usize = 64;
+
+/// The stored number of held rows. Each change of these rows checks that no other one has come between.
+struct HeldCount(Option<Vec<u8>>);
+
+impl HeldCount {
+    async fn read(cx: Cx, view: &View) -> Result<Self, PeerError> {
+        get_value(cx, view, Table::Meta, COUNT_KEY).await.map(Self)
+    }
+
+    /// A damaged number counts as one, so that the data stays.
+    fn rows(&self) -> u64 {
+        self.0.as_ref().map_or(0, |value| table::decode(Table::Meta, value).unwrap_or(1))
+    }
+
+    /// Commits a batch after which so many rows are held.
+    async fn commit(
+        self,
+        cx: Cx,
+        view: &View,
+        mut batch: Batch,
+        rows: u64,
+    ) -> Result<(), PeerError> {
+        let (table, key) = (Table::Meta, COUNT_KEY.to_vec());
+        batch.ops.push(match rows {
+            0 => remove_op(table, key.clone()),
+            rows => set_meta_op(key.clone(), &rows),
+        });
+        batch.guards.push(match self.0 {
+            Some(value) => Guard::Unchanged { table, key, value },
+            None => Guard::Absent { table, key },
+        });
+        match cx.commit(view.node, batch).await? {
+            Outcome::Applied(_) => Ok(()),
+            // A client or the operator has changed one of them just now.
+            Outcome::Refused { .. } => Err(PeerError::Busy),
+        }
+    }
+}
+
+/// Holds back the rows of a table at these keys, unless they have other values by now.
+pub(crate) async fn hold_back(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    rows: &[(&[u8], &[u8])],
+) -> Result<(), PeerError> {
+    for rows in rows.chunks(ROWS_PER_BATCH) {
+        let count = HeldCount::read(cx, view).await?;
+        let keys = rows.iter().map(|(row_key, _)| RowKey::from(row_key.to_vec())).collect();
+        let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
+        let found = quorum::read_local(cx, view, Read::Compare(question)).await?;
+        let found = found.into_compared().into_rows().unwrap_or_default();
+        let keys = rows.iter().map(|(row_key, _)| (Table::Meta, key::held_row(table, row_key)));
+        let held = quorum::get_local(cx, view, keys.collect()).await?;
+        let (mut batch, mut total) = (Batch::new(cx.now().wall, Vec::new()), count.rows());
+        for (((row_key, value), row), held) in rows.iter().zip(found).zip(held) {
+            let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
+            total += u64::from(held.is_none());
+            batch.ops.push(set_meta_op(key::held_row(table, row_key), &row));
+            if table != Table::BlockRef {
+                batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
+            }
+            let (key, value) = (row_key.to_vec(), value.to_vec());
+            batch.guards.push(Guard::Unchanged { table, key, value });
+        }
+        if total > count.rows() {
+            // A request to publish was about the rows that were held then.
+            batch.ops.push(remove_op(Table::Meta, PUBLISH_KEY.to_vec()));
+        }
+        count.commit(cx, view, batch, total).await?;
+    }
+    Ok(())
+}
+
+pub async fn count_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    Ok(HeldCount::read(cx, view).await?.rows())
+}
+
+/// Whether any node holds back rows at this position. They may name any data there.
+pub(crate) async fn has_rows_at(
+    cx: Cx,
+    view: &View,
+    position: Position,
+) -> Result<bool, PeerError> {
+    let mut nodes = view.ring.possible_holders(position);
+    let others: Vec<_> = view.list_keepers().filter(|node| !nodes.contains(node)).collect();
+    nodes.extend(others);
+    for node in nodes {
+        let range = key::held_range(&key::position_range(position).0);
+        if Pager::holder(cx, view, node, Table::Meta, range).has_rows().await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The names of the objects and uploads on a page of held rows, and the key at which the next page begins.
+pub async fn list_names(
+    cx: Cx,
+    view: &View,
+    from: &[u8],
+) -> Result<(Vec<VersionName>, Option<Vec<u8>>), PeerError> {
+    let (first, until) = key::held_range(&[]);
+    let range = (first.max(from.to_vec()), until);
+    let page = Pager::local(cx, view, Table::Meta, range).first_page().await?;
+    let mut names = Vec::new();
+    for (held_key, _) in &page.rows {
+        if let (table @ (Table::Object | Table::Upload), row_key) = parse_key(held_key)? {
+            names.extend(name_version(cx, view, table, row_key).await?);
+        }
+    }
+    Ok((names, page.next))
+}
+
+/// Lets [`Job::Offload`](crate::Job::Offload) publish the rows. Returns false if there are none.
+pub async fn request_publication(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let has_rows = count_rows(cx, view).await? > 0;
+    if has_rows {
+        save_meta(cx, view, PUBLISH_KEY, &()).await?;
+    }
+    Ok(has_rows)
+}
+
+/// If the operator has asked for it, puts a page of rows back into their tables, in one batch with `progress`. Other
+/// nodes fetch them from there, or get them in the next hand-over. Returns false if there was nothing to do.
+pub(crate) async fn publish_page(cx: Cx, view: &View, progress: Op) -> Result<bool, PeerError> {
+    if read_meta::<()>(cx, view, PUBLISH_KEY).await?.is_none() {
+        return Ok(false);
+    }
+    let ops = vec![progress, origin::mark_foreign_op(cx, view)];
+    let (_, is_last) = release_page(cx, view, ops, Decision::Publish).await?;
+    if is_last {
+        cx.control(Command::AskPeersToSync).await.expect("the node refuses no report");
+    }
+    Ok(true)
+}
+
+/// Deletes the rows. The offload or the monthly repairs then drop their data. Returns their number.
+pub async fn discard_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    commit_local(cx, view, vec![remove_op(Table::Meta, PUBLISH_KEY.to_vec())]).await?;
+    let mut discarded = 0;
+    loop {
+        let (rows, is_last) = release_page(cx, view, Vec::new(), Decision::Discard).await?;
+        discarded += rows;
+        if is_last {
+            return Ok(discarded);
+        }
+    }
+}
+
+/// What the operator has decided about the held rows.
+#[derive(Clone, Copy)]
+enum Decision {
+    Publish,
+    Discard,
+}
+
+/// What the decision changes in the table that a held row came from.
+async fn plan_release(
+    cx: Cx,
+    view: &View,
+    decision: Decision,
+    held_key: &[u8],
+    held_value: &[u8],
+) -> Result<Option<Op>, PeerError> {
+    let (table, row_key) = parse_key(held_key)?;
+    let key = row_key.to_vec();
+    if let Decision::Publish = decision {
+        let (value, inline): FullRow = table::decode(Table::Meta, held_value)?;
+        let (value, inline) = (ByteBuf::into_vec(value), digest::to_inline_bytes(inline));
+        return Ok(Some(Op::Merge { table, key, value, inline }));
+    }
+    // A holder's reference has spread, and is the repairs' business.
+    if table != Table::BlockRef || view.ring.holds(view.node, parse_position(table, row_key)?) {
+        return Ok(None);
+    }
+    // If another node has published its object meanwhile, the next hand-over sends it.
+    let (reference, _): FullRow = table::decode(Table::Meta, held_value)?;
+    let is_needed = refs::is_listed(cx, view, row_key, &reference).await?;
+    Ok((!is_needed).then_some(Op::Forget { table, key }))
+}
+
+/// Carries out the decision for the first page of held rows, in one batch with `ops`. Returns their number, and whether
+/// they were the last.
+async fn release_page(
+    cx: Cx,
+    view: &View,
+    mut ops: Vec<Op>,
+    decision: Decision,
+) -> Result<(u64, bool), PeerError> {
+    let count = HeldCount::read(cx, view).await?;
+    let pager = Pager::local(cx, view, Table::Meta, key::held_range(&[]));
+    let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
+    let (released, is_last) = (page.rows.len() as u64, page.next.is_none());
+    for (held_key, value) in page.rows {
+        ops.extend(plan_release(cx, view, decision, &held_key, &value).await?);
+        ops.push(remove_op(Table::Meta, held_key));
+    }
+    ops.extend(is_last.then(|| remove_op(Table::Meta, PUBLISH_KEY.to_vec())));
+    let left = if is_last { 0 } else { count.rows().saturating_sub(released).max(1) };
+    count.commit(cx, view, Batch::new(cx.now().wall, ops), left).await?;
+    Ok((released, is_last))
+}
+
+fn parse_key(held_key: &[u8]) -> Result<(Table, &[u8]), PeerError> {
+    key::parse_held_row(held_key).ok_or_else(|| malformed_key(Table::Meta, held_key))
+}

@@ -1,0 +1,109 @@
+//! Decides whether a row that its holders lack was deleted, or is the last copy. Both a [recovery](super::deleted) and a
+//! [hand-over](crate::rebalance::hand_over) ask this judge, and [hold back](super::held_rows) the rows in doubt.
+//!
+//! A tombstone is later than the row that it deletes, and lives for a day. So a younger row was not deleted: the holders
+//! would have its tombstone.
+//!
+//! Each acknowledged row is on a write quorum. So without a deletion, one of a read quorum of [witnesses](Witness) would have
+//! the row, or a later one. That proof needs a row that a write quorum of these holders once had. It fails if:
+//!
+//! * the row may be [from another cluster](super::origin);
+//! * the others have continued without a write quorum, which may have acknowledged the row without them;
+//! * one node acknowledges writes alone, with `consistency_mode = "dangerous"`.
+
+use mews_base::{
+    id::{NodeId, Position},
+    time::Timestamp,
+};
+use mews_cluster::{
+    effect::PeerError,
+    task::Cx,
+    view::{Consistency, View},
+};
+use mews_store::{Answer, Read, Table};
+
+use super::{
+    origin,
+    witness::{self, WITNESS_KEY, Witness},
+};
+use crate::rebalance::offload;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The row was deleted, or never acknowledged.
+    Deleted,
+    /// It may be the last copy.
+    InDoubt,
+}
+
+/// The rows that a holder has at some keys, and since when it has lost nothing.
+pub(crate) struct Testimony {
+    witness: Option<Witness>,
+    pub values: Vec<Option<Vec<u8>>>,
+}
+
+impl Testimony {
+    /// The question to a holder. It is one read, so the witness record is that of these rows.
+    pub fn ask_about(table: Table, keys: impl Iterator<Item = Vec<u8>>) -> Read {
+        let keys = keys.map(|key| (table, key));
+        Read::Get([(Table::Meta, WITNESS_KEY.to_vec())].into_iter().chain(keys).collect())
+    }
+
+    pub fn from_answer(answer: Answer) -> Self {
+        let mut values = answer.into_values().into_iter();
+        let witness = Witness::decode(values.next().flatten().as_ref());
+        Self { witness, values: values.collect() }
+    }
+}
+
+/// The facts about this node's database on which a verdict depends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Judge {
+    /// Whether the database has rows that this cluster may never have had.
+    pub has_foreign_rows: bool,
+    /// Whether a write quorum was skipped since this node last had no rows to hand over.
+    pub has_skipped_quorum: bool,
+    /// See [`witness::read_compared_time`].
+    compared: Timestamp,
+}
+
+impl Judge {
+    pub async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
+        let clean_version = offload::read_clean_version(cx, view).await?;
+        Ok(Self {
+            has_foreign_rows: origin::has_foreign_rows(cx, view).await?,
+            has_skipped_quorum: view.ring.forced_version() > clean_version,
+            compared: witness::read_compared_time(cx, view).await?,
+        })
+    }
+
+    /// Judges a row that was written at this time, and that none of these holders has.
+    pub fn judge_missing_row<'a>(
+        self,
+        view: &View,
+        position: Position,
+        written: Timestamp,
+        holders: impl IntoIterator<Item = (&'a NodeId, &'a Testimony)>,
+    ) -> Verdict {
+        let replicas = view.ring.replicas(position);
+        let witnesses = holders.into_iter().filter(|(node, testimony)| {
+            replicas.nodes.contains(node)
+                && testimony.witness.is_some_and(|it| it.covers(view, written, self.compared))
+        });
+        let was_on_quorum = !self.has_foreign_rows
+            && !self.has_skipped_quorum
+            && view.config.consistency != Consistency::Dangerous;
+        if was_on_quorum && witnesses.count() >= replicas.sync_quorum() {
+            Verdict::Deleted
+        } else {
+            Verdict::InDoubt
+        }
+    }
+}
+
+/// Whether no tombstone of a row that was written at this time can have been collected yet.
+pub(crate) fn is_young(cx: Cx, view: &View, written: Timestamp) -> bool {
+    let delay = view.config.tombstone_delay;
+    // An eighth less, because clocks differ.
+    written.after(delay - delay / 8) > view.median_time(cx.now())
+}

@@ -1,0 +1,292 @@
+//! Anti-entropy: fetches the rows that other replicas have and this node lacks.
+//!
+//! Nodes only pull. A run compares every partition that this node holds, in any layout in force, with each of the other
+//! holders. Equal partitions cost a fingerprint. Differences are narrowed down (see [`mews_store::digest`]), and only
+//! rows that differ are sent. Rows merge by the rules of their tables, so the order of pulls, repetitions and
+//! interruptions do not matter.
+//!
+//! A node may have an empty database, or be new to a partition. It vouches for the partition once it has pulled from a
+//! read quorum of the former holders: every acknowledged write is on one of them. In all consistency modes, this means
+//! the quorum that overlaps with that of writes.
+//!
+//! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull from it, until it has
+//! removed those (see `deleted`).
+
+mod compare;
+mod deleted;
+pub mod held_rows;
+pub(super) mod judge;
+mod origin;
+mod witness;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use compare::FIRST_WINDOW;
+use mews_base::{
+    id::{NodeId, Position},
+    time::Timestamp,
+};
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    task::Cx,
+    view::{Replicas, View},
+};
+use mews_store::{
+    Read, Table,
+    digest::{CompareQuery, CompareResult, FULL_COPY_TABLES, SHARDED_TABLES},
+};
+pub(super) use witness::{WITNESS_KEY, Witness};
+
+use crate::{JobOutcome, keep::catch_up, yield_to_requests};
+
+/// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
+/// 12 KiB.
+const PARTITIONS_PER_READ: usize = 64;
+
+/// Compares this node's rows with those of all other replicas, and fetches those that it lacks.
+///
+/// A run has no time limit, but the node stops it for a new layout. With a limit of some minutes, each run would begin
+/// again with the first partitions. It would never reach the last ones of a store where large buckets change all the
+/// time.
+pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    if view.ring.version() == 0 {
+        return Ok(JobOutcome::Done);
+    }
+    if view.recovering && view.lacks_clocks() {
+        // Rows that are old by the other clocks might look new by this node's.
+        log::info!("sync: waiting for the clocks of other nodes");
+        return Ok(JobOutcome::Failed);
+    }
+    origin::record_cluster(cx, view).await?;
+    let round = catch_up::Step::begin_sync(cx, view).await?;
+    let mut run = SyncRun {
+        cx,
+        view,
+        began: cx.now().wall,
+        complete_peers: BTreeMap::new(),
+        incomplete_peers: BTreeSet::new(),
+        damaged_peers: BTreeSet::new(),
+        failed_peers: BTreeSet::new(),
+        skipped_reachable: false,
+        has_read_quorums: true,
+        pulled: 0,
+        window_rows: FIRST_WINDOW,
+    };
+    let copies = run.sync_full_copies().await?;
+    let mut coverage = Coverage::Quorum;
+    let held = |partition: &(Position, Position)| view.ring.holds(view.node, partition.0);
+    // At most 4096 partitions of four bytes each.
+    let partitions: Vec<_> = view.ring.partitions().filter(held).collect();
+    for chunk in partitions.chunks(PARTITIONS_PER_READ) {
+        coverage = coverage.min(run.sync_partitions(chunk).await?);
+    }
+    if run.pulled > 0 {
+        log::info!("sync: fetched {} rows from other replicas", run.pulled);
+    }
+    if copies.min(coverage) == Coverage::TooFew {
+        return Ok(JobOutcome::Failed);
+    }
+    // Also where this node holds nothing any more: a later layout may give it back what it has not offloaded yet.
+    if view.recovering && !run.remove_deleted(view.ring.partitions()).await? {
+        return Ok(JobOutcome::Failed);
+    }
+    if view.has_role() || view.recovering {
+        run.record_synced(coverage).await?;
+    }
+    if run.has_read_quorums {
+        round.end_sync(cx, view).await?;
+    }
+    let version = view.ring.version();
+    Ok(if run.skipped_reachable {
+        JobOutcome::SyncedByQuorum { version }
+    } else {
+        JobOutcome::Synced { version }
+    })
+}
+
+/// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the run.
+enum SyncError {
+    Peer(PeerError),
+    Local(PeerError),
+}
+
+/// Errors are this node's, unless a call to a peer marks them.
+impl From<PeerError> for SyncError {
+    fn from(error: PeerError) -> Self {
+        Self::Local(error)
+    }
+}
+
+/// How many holders have reported their rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Coverage {
+    /// Too few for this node to vouch for its rows.
+    TooFew,
+    /// All that exist. Some lack rows themselves, so acknowledged rows may be lost.
+    All,
+    /// A read quorum of holders that lack nothing.
+    Quorum,
+}
+
+#[derive(Default)]
+struct Responders {
+    all: BTreeSet<NodeId>,
+    /// Those that have all rows that they should have. The others are recovering lost rows.
+    complete: BTreeSet<NodeId>,
+}
+
+struct SyncRun<'a> {
+    cx: Cx,
+    view: &'a View,
+    began: Timestamp,
+    /// Peers that have all rows that they should have, and since when they have lost nothing.
+    complete_peers: BTreeMap<NodeId, Option<Witness>>,
+    /// Peers that have lacked rows at some time of this run.
+    incomplete_peers: BTreeSet<NodeId>,
+    /// Peers with damaged rows that this node lacks. Other replicas may have sound ones.
+    damaged_peers: BTreeSet<NodeId>,
+    /// Peers that have failed to answer in this run.
+    failed_peers: BTreeSet<NodeId>,
+    /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is back.
+    skipped_reachable: bool,
+    /// Whether each partition was compared with a read quorum, so that this node has all acknowledged rows.
+    has_read_quorums: bool,
+    pulled: u64,
+    /// Rows per question about a large position.
+    window_rows: u64,
+}
+
+impl SyncRun<'_> {
+    /// Compares the tables of which every node has a full copy.
+    async fn sync_full_copies(&mut self) -> Result<Coverage, PeerError> {
+        let ring = &self.view.ring;
+        let ranges: Vec<_> =
+            FULL_COPY_TABLES.iter().map(|table| (*table, Position(0), Position(0))).collect();
+        let mut responders = Responders::default();
+        for peer in ring.members() {
+            if *peer != self.view.node {
+                self.pull_from_peer(*peer, &ranges, &mut responders).await?;
+            }
+        }
+        Ok(assess_coverage(self.view, &ring.full_copy_write_sets(), &responders))
+    }
+
+    /// Compares partitions with all their other holders. The partition with the fewest answers determines the result.
+    async fn sync_partitions(
+        &mut self,
+        chunk: &[(Position, Position)],
+    ) -> Result<Coverage, PeerError> {
+        let began = self.cx.now().mono;
+        let ring = &self.view.ring;
+        let mut peers: BTreeSet<NodeId> =
+            chunk.iter().flat_map(|(first, _)| ring.holders(*first)).collect();
+        peers.remove(&self.view.node);
+        let mut responders = Responders::default();
+        for peer in peers {
+            let shared = chunk.iter().filter(|(first, _)| ring.holds(peer, *first));
+            let ranges: Vec<_> = SHARDED_TABLES
+                .iter()
+                .flat_map(|table| shared.clone().map(|(first, last)| (*table, *first, *last)))
+                .collect();
+            self.pull_from_peer(peer, &ranges, &mut responders).await?;
+        }
+        let complete = self.view.complete_version >= ring.version();
+        let work = if complete { WorkKind::Backlog } else { WorkKind::Recovery };
+        yield_to_requests(self.cx, work, began, 1).await;
+        let has_all = |node: &&NodeId| {
+            responders.complete.contains(node)
+                || (**node == self.view.node && !self.view.recovering)
+        };
+        let mut sets = chunk.iter().flat_map(|(first, _)| ring.write_sets(*first));
+        self.has_read_quorums &=
+            sets.all(|set| set.nodes.iter().filter(has_all).count() >= set.sync_quorum());
+        let each = chunk
+            .iter()
+            .map(|(first, _)| assess_coverage(self.view, &ring.write_sets(*first), &responders));
+        Ok(each.min().unwrap_or(Coverage::Quorum))
+    }
+
+    /// Fetches differing rows in these ranges of positions from `peer`, and records whether it has answered.
+    async fn pull_from_peer(
+        &mut self,
+        peer: NodeId,
+        ranges: &[(Table, Position, Position)],
+        responders: &mut Responders,
+    ) -> Result<(), PeerError> {
+        if self.failed_peers.contains(&peer) {
+            return Ok(());
+        }
+        // Ask this before fetching rows: a peer that is complete later may have lacked some of the requested rows.
+        let pulled = match self.is_peer_complete(peer).await {
+            Ok(false) if !self.view.recovering => return Ok(()),
+            Ok(whole) => Box::pin(self.pull_ranges(peer, ranges)).await.map(|()| whole),
+            Err(error) => Err(SyncError::Peer(error)),
+        };
+        match pulled {
+            Ok(whole) => {
+                responders.all.insert(peer);
+                let whole = whole && !self.damaged_peers.contains(&peer);
+                responders.complete.extend(whole.then_some(peer));
+                Ok(())
+            }
+            Err(SyncError::Local(error)) => Err(error),
+            Err(SyncError::Peer(error)) => {
+                log::info!("sync: skipped unreachable node {peer}: {error}");
+                self.skipped_reachable |= error != PeerError::Unreachable;
+                self.failed_peers.insert(peer);
+                Ok(())
+            }
+        }
+    }
+
+    /// Whether a peer has all rows that it should have. Only then does it answer reads.
+    async fn is_peer_complete(&mut self, peer: NodeId) -> Result<bool, PeerError> {
+        let read = Read::Get(vec![(Table::Meta, WITNESS_KEY.to_vec())]);
+        match self.cx.read(peer, read).await {
+            Ok(answer) => {
+                let value = answer.into_values().into_iter().next().flatten();
+                self.complete_peers.insert(peer, Witness::decode(value.as_ref()));
+                Ok(true)
+            }
+            Err(PeerError::Syncing) => {
+                self.incomplete_peers.insert(peer);
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn send_question(
+        &self,
+        at: NodeId,
+        question: CompareQuery,
+    ) -> Result<CompareResult, SyncError> {
+        let answer = self.cx.read(at, Read::Compare(question)).await;
+        let fault = if at == self.view.node { SyncError::Local } else { SyncError::Peer };
+        answer.map(mews_store::Answer::into_compared).map_err(fault)
+    }
+}
+
+/// Whether this node may vouch for the rows of these replica sets (oldest first), after pulling from the peers that
+/// have answered.
+///
+/// For a set of an older layout, it needs a read quorum, which may include itself. In the newest set, it has held its
+/// own share since that layout came into force. Rows that it lacks were written to a quorum of the others. A node whose
+/// database has lost rows does not count, be it this one or another. But once every other member has answered, there is
+/// nothing more to wait for.
+fn assess_coverage(view: &View, sets: &[Replicas<'_>], responders: &Responders) -> Coverage {
+    let each = sets.iter().enumerate().map(|(age, set)| {
+        let here = set.nodes.contains(&view.node) && !view.recovering;
+        let others = || set.nodes.iter().filter(|node| **node != view.node);
+        let whole = others().filter(|node| responders.complete.contains(node)).count();
+        if whole + usize::from(here) >= set.sync_quorum() || (here && age + 1 == sets.len()) {
+            Coverage::Quorum
+        } else if others().all(|node| responders.all.contains(node)) {
+            Coverage::All
+        } else {
+            Coverage::TooFew
+        }
+    });
+    each.min().unwrap_or(Coverage::Quorum)
+}

@@ -1,0 +1,78 @@
+//! Records in the database which cluster it belongs to. The cluster's ID comes with its first layout.
+//!
+//! A snapshot may be restored into a cluster that was founded anew, after the loss of all metadata. Its founders have lost
+//! nothing, and yet have never had the snapshot's rows. So these rows are *foreign* until the other nodes have fetched them,
+//! and no [judge](super::judge) takes their absence for a deletion.
+
+use mews_base::time::Timestamp;
+use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_store::{
+    Batch, Guard, Op, Table,
+    table::{
+        self,
+        origin::{ORIGIN_KEY, OriginRow},
+    },
+};
+
+use crate::{commit_local, read_meta, rebalance::offload, set_meta_op};
+
+/// `None` for a new database. A damaged row reads as an unknown origin.
+async fn read_origin(cx: Cx, view: &View) -> Result<Option<OriginRow>, PeerError> {
+    Ok(read_meta(cx, view, ORIGIN_KEY).await?.map(Option::unwrap_or_default))
+}
+
+/// Makes the database a part of this node's cluster, and records whether it brings rows from elsewhere.
+pub(super) async fn record_cluster(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let is_foreign = match read_origin(cx, view).await? {
+        Some(stored) if stored.cluster == view.cluster => return Ok(()),
+        None => false,
+        // A database of an earlier release that has stayed in its place belongs to the layout beside it.
+        Some(OriginRow { cluster: None, .. }) => view.complete_version == 0,
+        Some(_) => true,
+    };
+    let ops = if is_foreign {
+        log::warn!(
+            "sync: the database is from another cluster, or from an earlier release; objects that the other nodes lack are held back"
+        );
+        // Its progress counts the layouts of that cluster.
+        vec![mark_foreign_op(cx, view), offload::forget_progress_op()]
+    } else {
+        vec![set_meta_op(ORIGIN_KEY, &OriginRow { cluster: view.cluster, foreign_since: None })]
+    };
+    commit_local(cx, view, ops).await
+}
+
+/// Records that the database has rows from now on that no write quorum has.
+pub(super) fn mark_foreign_op(cx: Cx, view: &View) -> Op {
+    let foreign_since = Some(view.median_time(cx.now()));
+    set_meta_op(ORIGIN_KEY, &OriginRow { cluster: view.cluster, foreign_since })
+}
+
+pub(super) async fn has_foreign_rows(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let native = OriginRow { cluster: view.cluster, foreign_since: None };
+    Ok(read_origin(cx, view).await?.is_some_and(|stored| stored != native))
+}
+
+/// Ends the time of foreign rows, if `are_fetched` says that the other nodes have fetched all rows since it began.
+pub(super) async fn end_foreign_time(
+    cx: Cx,
+    view: &View,
+    are_fetched: impl FnOnce(Timestamp) -> bool,
+) -> Result<(), PeerError> {
+    let Some(stored) = read_origin(cx, view).await? else { return Ok(()) };
+    let Some(since) = stored.foreign_since else { return Ok(()) };
+    let now = view.median_time(cx.now());
+    let foreign_since = if are_fetched(since) {
+        None
+    } else if since > now {
+        // A clock that was ahead would make it last until then.
+        Some(now)
+    } else {
+        return Ok(());
+    };
+    let ops = vec![set_meta_op(ORIGIN_KEY, &OriginRow { foreign_since, ..stored })];
+    // If rows were published meanwhile, a later sync looks again.
+    let (key, value) = (ORIGIN_KEY.to_vec(), table::encode(&stored));
+    let unchanged = Guard::Unchanged { table: Table::Meta, key, value };
+    cx.commit(view.node, Batch::new(cx.now().wall, ops).with_guard(unchanged)).await.map(drop)
+}

@@ -1,0 +1,178 @@
+//! Records since when the database of a node has lost nothing. Only then does a missing row prove a deletion.
+
+use mews_base::time::Timestamp;
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
+use serde::{Deserialize, Serialize};
+
+use super::{Coverage, SyncRun, held_rows, origin};
+use crate::{commit_local, read_meta, rebalance::offload, watch};
+
+/// The key of this node's [`Witness`] in [`Table::Meta`].
+pub(crate) const WITNESS_KEY: &[u8] = b"witness";
+
+/// Since when a database has lost nothing. If it lacks a later row, the row was deleted, or is on a write quorum of the
+/// other holders. The same applies to all rows of a node that has [compared](Self::compared) them since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Witness {
+    #[serde(rename = "s")]
+    since: Timestamp,
+    /// The [forced](mews_cluster::view::Ring::forced_version) version that this takes into account.
+    #[serde(rename = "f")]
+    forced: u64,
+    /// The greatest `since` of the other members when they had last fetched all rows of this node. They had these rows
+    /// after that loss.
+    #[serde(rename = "c", default)]
+    compared: Timestamp,
+    /// Since when others fetch all its rows: its last recovery or layout change.
+    #[serde(rename = "w", default)]
+    complete_since: Timestamp,
+    /// The beginning of the last run that has fetched the rows of all storage nodes.
+    #[serde(rename = "a", default)]
+    last_full_sync: Timestamp,
+}
+
+impl Witness {
+    pub(crate) fn decode(value: Option<&Vec<u8>>) -> Option<Self> {
+        value.and_then(|value| table::decode(Table::Meta, value).ok())
+    }
+
+    /// Whether the database has lost no row that was written at this time. An eighth of the tombstone delay is for
+    /// clocks that differ.
+    pub(super) fn covers(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
+        self.forced >= view.ring.forced_version()
+            && (self.since <= compared
+                || self.since.after(view.config.tombstone_delay / 8) <= written)
+    }
+}
+
+/// See [`Witness::compared`].
+pub(super) async fn read_compared_time(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
+    let witness = read_meta::<Witness>(cx, view, WITNESS_KEY).await?.flatten();
+    Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
+}
+
+const LOSS_CAUSE: &str = "this node has lost rows, and too few other nodes had complete copies. Acknowledged writes may be missing";
+
+/// The database has never lost anything.
+const NEVER_LOST: Timestamp = Timestamp(0);
+
+impl SyncRun<'_> {
+    /// Records in the database that it has all rows that this node should have under this layout version, and since
+    /// when.
+    pub(super) async fn record_synced(&self, coverage: Coverage) -> Result<(), PeerError> {
+        let keys = [SYNCED_LAYOUT_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
+        let stored = quorum::get_local(self.cx, self.view, keys.to_vec()).await?;
+        let witness = Witness::decode(stored.get(1).and_then(Option::as_ref));
+        let before = witness.unwrap_or_default();
+        let mut compared = before.compared;
+        if self.is_settled().await? {
+            let are_fetched =
+                |since: Timestamp| self.have_others_fetched(since.max(before.complete_since));
+            origin::end_foreign_time(self.cx, self.view, are_fetched).await?;
+            if self.have_others_fetched(before.complete_since) {
+                compared = self.list_witnesses().map(|other| other.since).fold(compared, Ord::max);
+            }
+        }
+        let witness = Witness {
+            since: self.lossless_since(coverage, witness),
+            forced: self.view.ring.forced_version(),
+            compared,
+            complete_since: if self.is_complete() { before.complete_since } else { self.now() },
+            last_full_sync: if self.has_pulled_from_all() {
+                self.began
+            } else {
+                before.last_full_sync
+            },
+        };
+        let rows = [self.view.ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
+        let rows = keys.into_iter().zip(rows).zip(stored);
+        let changed = rows.filter(|((_, value), stored)| Some(value) != stored.as_ref());
+        let ops =
+            changed.map(|(((table, key), value), _)| Op::Merge { table, key, value, inline: None });
+        // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
+        // member has lost nothing, but cannot be told apart.
+        let lost = self.view.recovering && self.view.complete_version == 0;
+        // Without other members, all writers have ended with the last process.
+        let has_writers = self.view.ring.members().len() > 1;
+        let suspension = (lost && has_writers).then(|| claim::suspend_claims(self.cx.now().wall));
+        let loss = (lost && coverage < Coverage::Quorum)
+            .then(|| watch::record_loss(self.now(), LOSS_CAUSE));
+        let ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
+        commit_local(self.cx, self.view, ops).await
+    }
+
+    /// See [`View::median_time`].
+    pub(super) fn now(&self) -> Timestamp {
+        self.view.median_time(self.cx.now())
+    }
+
+    /// Whether this node had all rows of the newest layout before this run.
+    fn is_complete(&self) -> bool {
+        !self.view.recovering && self.view.complete_version >= self.view.ring.version()
+    }
+
+    /// Whether this run has fetched the rows of all other storage nodes, and none of these has lacked any.
+    fn has_pulled_from_all(&self) -> bool {
+        let sets = self.view.ring.full_copy_write_sets();
+        let mut others =
+            sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.view.node);
+        others.all(|node| {
+            self.complete_peers.contains_key(node)
+                && !self.incomplete_peers.contains(node)
+                && !self.failed_peers.contains(node)
+        })
+    }
+
+    /// Whether this node has compared all its rows with all their holders: it neither holds back nor hands over any.
+    async fn is_settled(&self) -> Result<bool, PeerError> {
+        Ok(self.is_complete()
+            && self.has_pulled_from_all()
+            && offload::read_clean_version(self.cx, self.view).await? >= self.view.ring.version()
+            && held_rows::count_rows(self.cx, self.view).await? == 0)
+    }
+
+    /// The records of the other members. A time in the future is from a wrong clock, and would cover future losses.
+    fn list_witnesses(&self) -> impl Iterator<Item = &Witness> {
+        let now = self.now();
+        self.complete_peers.values().flatten().filter(move |other| other.since <= now)
+    }
+
+    /// Whether the other members have fetched all rows of this node after this time, and have lost nothing since.
+    fn have_others_fetched(&self, since: Timestamp) -> bool {
+        // For clocks that differ.
+        let slack = self.view.config.tombstone_delay / 8;
+        self.list_witnesses().all(|other| {
+            let whole = since.after(slack).max(other.since);
+            (whole..=self.now().after(slack)).contains(&other.last_full_sync)
+        })
+    }
+
+    /// Since when this node has lost nothing, as of the end of a run.
+    fn lossless_since(&self, coverage: Coverage, stored: Option<Witness>) -> Timestamp {
+        let (view, ring, now) = (self.view, &self.view.ring, self.now());
+        let is_new = !view.recovering && view.complete_version == 0;
+        if is_new && ring.version() == 1 {
+            // Nothing was written before the first layout.
+            return NEVER_LOST;
+        }
+        if coverage < Coverage::Quorum {
+            return now;
+        }
+        // The rows that this node has fetched are as complete as those of the others. During a layout change, it may
+        // have been complete for a layout that lost a conflict, and fetch those of other partitions now.
+        let changes = ring.oldest() < ring.version();
+        let fetched = view.recovering || view.complete_version < ring.version() || changes;
+        let storage = ring.full_copy().nodes;
+        let others =
+            self.complete_peers.iter().filter(|(node, _)| fetched && storage.contains(node));
+        let own = (!view.recovering && !is_new).then_some(stored);
+        let known = others.map(|(_, witness)| *witness).chain(own).map(|witness| {
+            // A database of an earlier release has no record, so it counts from now.
+            witness
+                .filter(|each| each.forced >= ring.forced_version())
+                .map_or(now, |each| each.since)
+        });
+        known.max().unwrap_or(now)
+    }
+}

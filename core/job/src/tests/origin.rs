@@ -1,0 +1,137 @@
+//! A snapshot is restored into a cluster that was founded after it. The founders' lack of its rows proves nothing.
+
+use mews_base::id::ClusterId;
+use mews_domain::bucket::delete::{DeleteOutcome, delete_bucket};
+use mews_store::table::{
+    access::BucketRow,
+    origin::{ORIGIN_KEY, OriginRow},
+};
+
+use super::{
+    returning_node::{cluster_with_old_object, inline_object_op},
+    tombstones::{BUCKET, object_op},
+    *,
+};
+use crate::repair::Repair;
+
+/// The database of a node with an old object of blocks and a new inline one.
+fn take_snapshot() -> MapStore {
+    let mut cluster = cluster_with_old_object();
+    let bucket = Op::merge(BUCKET.0, &BucketRow { shards: 1, ..BucketRow::default() });
+    cluster.apply_on_replicas(vec![bucket, inline_object_op(b"new", cluster.now.wall)]);
+    cluster.hosts[2].store.clone()
+}
+
+/// Marks a database as the migration from an earlier release does.
+fn forget_origin(host: &mut Host) {
+    host.apply_ops(vec![set_meta_op(ORIGIN_KEY, &OriginRow::default())]);
+}
+
+/// Three nodes with empty databases, some days after [`take_snapshot`] began.
+fn found_cluster() -> Cluster {
+    let layout = layout_held_by(1, &[0, 1, 2]);
+    let mut cluster = Cluster::without_rows(6, &layout);
+    cluster.elapse(Duration::from_secs(3 * 24 * 3600));
+    for host in &mut cluster.hosts {
+        let view = host.view_mut();
+        (view.cluster, view.complete_version) = (Some(ClusterId([9; 16])), 0);
+    }
+    cluster.sync_all();
+    cluster.activate_layouts(&[layout]);
+    cluster
+}
+
+/// Node 2 recovers after a restore.
+fn recover(cluster: &mut Cluster) {
+    let view = cluster.hosts[2].view_mut();
+    (view.recovering, view.complete_version) = (true, 0);
+    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    let view = cluster.hosts[2].view_mut();
+    (view.recovering, view.complete_version) = (false, 1);
+}
+
+fn restore_into_new_cluster(has_origin: bool) -> Cluster {
+    let mut cluster = found_cluster();
+    cluster.hosts[2].store = take_snapshot();
+    if !has_origin {
+        forget_origin(&mut cluster.hosts[2]);
+    }
+    recover(&mut cluster);
+    cluster
+}
+
+#[test]
+fn objects_of_a_snapshot_with_no_or_another_cluster_are_held_with_their_blocks() {
+    for has_origin in [false, true] {
+        let mut cluster = restore_into_new_cluster(has_origin);
+        assert_eq!(cluster.count_held(2), 2, "{has_origin}");
+        cluster.run_jobs_for_days();
+        for repair in [Repair::Versions, Repair::BlockRefs] {
+            (0..3).for_each(|at| super::repair::run_repair(&mut cluster, at, repair));
+        }
+        cluster.run_jobs_for_days();
+        cluster.publish_held(2);
+        cluster.sync_all();
+        for table in [Table::Object, Table::BlockList, Table::BlockRef] {
+            cluster.assert_rows(table, 2);
+        }
+    }
+}
+
+#[test]
+fn published_objects_stay_in_doubt_until_the_other_nodes_have_fetched_them() {
+    let mut cluster = restore_into_new_cluster(true);
+    cluster.run_jobs_for_days();
+    cluster.publish_held(2);
+    assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
+    recover(&mut cluster);
+    assert_eq!(cluster.count_held(2), 2);
+}
+
+#[test]
+fn deletions_are_proven_again_once_the_other_nodes_have_fetched_the_objects() {
+    let mut cluster = restore_into_new_cluster(true);
+    cluster.publish_held(2);
+    cluster.run_jobs_for_days();
+    let snapshot = cluster.hosts[2].store.clone();
+    cluster.apply_on_replicas(vec![object_op(2, Content::Deleted)]);
+    cluster.run_jobs_for_days();
+    cluster.hosts[2].store = snapshot;
+    recover(&mut cluster);
+    assert_eq!((cluster.hosts[2].count(Table::Object), cluster.count_held(2)), (1, 0));
+}
+
+#[test]
+fn an_upgraded_database_takes_the_cluster_of_its_layout() {
+    let mut cluster = cluster_with_old_object();
+    forget_origin(&mut cluster.hosts[2]);
+    cluster.sync_all();
+    let snapshot = cluster.hosts[2].store.clone();
+    cluster.apply_on_replicas(vec![object_op(2, Content::Deleted)]);
+    cluster.run_jobs_for_days();
+    cluster.hosts[2].store = snapshot;
+    recover(&mut cluster);
+    assert_eq!((cluster.hosts[2].count(Table::Object), cluster.count_held(2)), (0, 0));
+}
+
+#[test]
+fn a_bucket_with_held_objects_is_not_empty() {
+    let mut cluster = restore_into_new_cluster(true);
+    cluster.sync_all();
+    cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().holds_rows_back = true;
+    for at in [0, 2] {
+        let outcome =
+            cluster.run_flow(at, |cx, view| async move { delete_bucket(cx, &view, BUCKET).await });
+        assert_eq!(outcome, Ok(DeleteOutcome::HasHeldObjects), "{at}");
+    }
+}
+
+#[test]
+fn held_objects_are_listed_by_bucket_and_key() {
+    let mut cluster = restore_into_new_cluster(true);
+    let listed =
+        cluster.run_flow(2, |cx, view| async move { held_rows::list_names(cx, &view, &[]).await });
+    let (names, next) = listed.unwrap();
+    let keys: Vec<&str> = names.iter().map(|name| name.key.as_str()).collect();
+    assert_eq!((keys, next), (vec!["key", "new"], None));
+}

@@ -1,0 +1,210 @@
+//! Nodes are lost for good, and the others go on without them.
+
+use mews_base::id::{BucketId, ClusterId};
+use mews_cluster::placement::{
+    history::History, layout::Layout, survivors::Survivors, trackers::Step as Tracker,
+};
+use mews_store::table::{
+    self,
+    block::BlockRefRow,
+    object::{Content, Meta, ObjectRow},
+};
+
+use super::*;
+
+/// Four nodes in two pairs. Each pair holds half of the partitions.
+fn paired_layout() -> Layout {
+    build_layout(1, 4, |partition| if partition < 128 { vec![0, 1] } else { vec![2, 3] })
+}
+
+fn synced_history(layout: &Layout) -> History {
+    let mut history = History::new(ClusterId([1; 16]), layout.clone());
+    for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
+        (0..4).for_each(|index| assert!(history.record_step(step, node_id(index), 1)));
+    }
+    history
+}
+
+fn adopt_history(host: &mut Host, history: &History) {
+    let view = host.view_mut();
+    let me = view.node;
+    let active: Vec<&Layout> = history.active().map(AsRef::as_ref).collect();
+    let near = |other: NodeId| (u64::from(other != me), other);
+    let ring = Ring::new(&active, history.read_version(), &[], Default::default(), &near);
+    view.ring =
+        ring.without_lost(&|node, version| history.is_lost(node, version), &history.members());
+    view.complete_version = view.ring.read_version();
+    (view.is_left_out, view.keeps_copies) =
+        (history.is_left_out(me), history.lacks_copies_without(me));
+}
+
+/// Three nodes with a copy of everything, which go on without those that are lost.
+fn cluster_without(lost: &[usize]) -> (Cluster, History) {
+    let mut cluster = fully_replicated(3);
+    let mut history = History::new(ClusterId([1; 16]), build_layout(1, 3, |_| vec![0, 1, 2]));
+    for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
+        (0..3).for_each(|index| assert!(history.record_step(step, node_id(index), 1)));
+    }
+    let draft = history.draft_without(lost.iter().copied().map(node_id).collect()).unwrap();
+    history.apply(draft, ClusterId([1; 16]), Timestamp(1)).unwrap();
+    cluster.hosts.iter_mut().for_each(|host| adopt_history(host, &history));
+    cluster.set_down(lost);
+    (cluster, history)
+}
+
+/// Nodes 0 and 2 have acknowledged an object while node 1 was away. Then node 0 is lost.
+#[test]
+fn an_acknowledged_write_is_read_after_one_of_its_nodes_was_lost() {
+    let (mut cluster, _) = cluster_without(&[0]);
+    let (bucket, row) = (
+        BucketId([7; 16]),
+        ObjectRow::new(test_id(1), Content::Inline(Meta { size: 1, ..Meta::default() })),
+    );
+    let (table, key) = (Table::Object, key::object(bucket, 0, b"key"));
+    let value = table::encode(&row);
+    let inline = Some(b"x".to_vec().into());
+    cluster.hosts[2].apply_ops(vec![Op::Merge { table, key: key.clone(), value, inline }]);
+    let read = |cluster: &mut Cluster| {
+        let (position, key) = (Position::of_shard(bucket, 0), key.clone());
+        let read = Read::Object { key, payload: false };
+        cluster.run_flow(1, |cx, view| async move { quorum::read(cx, &view, position, read).await })
+    };
+    cluster.set_down(&[0, 2]);
+    assert_eq!(read(&mut cluster), Err(PeerError::Unreachable), "node 1 does not know it");
+    assert_eq!(cluster.run(1, Job::Sync), JobOutcome::Failed, "nor may it vouch for its rows");
+    cluster.set_down(&[0]);
+    assert!(read(&mut cluster).expect("it is read").into_object().is_some());
+    assert_eq!(cluster.run(1, Job::Sync), JobOutcome::Synced { version: 2 });
+    assert_eq!(cluster.hosts[1].count(Table::Object), 1);
+}
+
+/// Nodes 0 and 2 are back after node 1 has continued alone.
+fn cluster_after_return() -> Cluster {
+    let (mut cluster, mut history) = cluster_without(&[0, 2]);
+    for step in [Tracker::Ack, Tracker::Sync, Tracker::Read] {
+        history.record_step(step, node_id(1), 2);
+    }
+    assert!(history.retire_versions());
+    cluster.hosts.iter_mut().for_each(|host| adopt_history(host, &history));
+    cluster.set_down(&[]);
+    cluster
+}
+
+#[test]
+fn a_lost_node_hands_over_but_erases_nothing_while_copies_are_missing() {
+    let mut cluster = cluster_after_return();
+    let version = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+    let row = ObjectRow::new(version, Content::Inline(Meta { size: 1, ..Meta::default() }));
+    let (key, value) = (key::object(BucketId([7; 16]), 0, b"key"), table::encode(&row));
+    let inline = Some(b"x".to_vec().into());
+    cluster.hosts[0].apply_ops(vec![Op::Merge { table: Table::Object, key, value, inline }]);
+    for (keeps_copies, rows) in [(true, 1), (true, 1), (false, 0)] {
+        assert!(cluster.hosts[0].view.keeps_copies);
+        cluster.hosts[0].view_mut().keeps_copies = keeps_copies;
+        let JobResult { outcome, offloaded, .. } = cluster.run_to_end(0, Job::Offload);
+        assert_eq!((outcome, offloaded.map(|it| it.handed_over)), (JobOutcome::Done, Some(2)));
+        assert_eq!([0, 1].map(|index| cluster.hosts[index].count(Table::Object)), [rows, 1]);
+    }
+}
+
+/// The other side of a fork had missed the object that names the data, and took it for that of a failed upload.
+#[test]
+fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
+    let mut cluster = cluster_after_return();
+    let data = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
+    let (position, block) = (Position(7), test_block(7));
+    cluster.hosts[1]
+        .apply_ops(vec![ref_row(data, &block), block_list_op(position, data, 0, &block)]);
+    let (key, value) = (key::block_ref(block.hash(), data), table::encode(&BlockRefRow::Dropped));
+    let reference = Op::Merge { table: Table::BlockRef, key, value, inline: None };
+    cluster.hosts[0].apply_ops(vec![reference, intent_op(position, data, IntentRow::Dropped)]);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    let count = |index: usize, tables: [Table; 2]| tables.map(|it| cluster.hosts[index].count(it));
+    assert_eq!(
+        count(0, [Table::Intent, Table::BlockRef]),
+        [0, 0],
+        "a later role would spread them"
+    );
+    assert_eq!(count(1, [Table::Intent, Table::BlockList]), [0, 1]);
+    let mut references = cluster.hosts[1].store.rows(Table::BlockRef);
+    assert!(
+        references
+            .all(|(_, row)| table::decode(Table::BlockRef, row).is_ok_and(BlockRefRow::is_live))
+    );
+}
+
+#[test]
+fn the_last_of_three_nodes_serves_alone() {
+    let (cluster, history) = cluster_without(&[0, 2]);
+    let ring = &cluster.hosts[1].view.ring;
+    for replicas in [ring.replicas(Position(0)), ring.full_copy()] {
+        assert_eq!((replicas.read_quorum(), replicas.write_quorum()), (1, 1));
+    }
+    assert_eq!(history.members(), BTreeSet::from([node_id(1)]));
+}
+
+#[test]
+fn surviving_copies_are_counted_per_partition() {
+    let history = synced_history(&paired_layout());
+    let count = |lost: &[usize], recovering: Option<usize>| {
+        let lost: Vec<NodeId> = lost.iter().map(|index| node_id(*index)).collect();
+        let left = Survivors::count(&history, &lost, |id| recovering.map(node_id) != Some(id));
+        (left.copies, left.stale)
+    };
+    assert_eq!(count(&[1], None), (vec![0, 128, 128], 0));
+    assert_eq!(count(&[2, 3], None), (vec![128, 0, 128], 0));
+    assert_eq!(count(&[1], Some(0)), (vec![128, 0, 128], 0), "it has lost its rows");
+}
+
+#[test]
+fn last_of_three_copies_is_reported_as_stale() {
+    let history = synced_history(&build_layout(1, 4, |_| vec![0, 1, 2]));
+    let left = Survivors::count(&history, &[node_id(0), node_id(1)], |_| true);
+    assert_eq!((left.copies, left.stale), (vec![0, 256, 0, 0], 256));
+}
+
+/// Three of four nodes are lost: one half of the partitions has a copy left, the other half none. What is left is read at once, moves
+/// to where the new layout wants it, and the rest is empty and takes writes.
+#[test]
+fn layout_recovery_keeps_surviving_partitions_and_empties_lost_ones() {
+    let old = paired_layout();
+    let mut cluster = Cluster::without_rows(4, &old);
+    let buckets: Vec<BucketId> = (0..16).map(|number| BucketId([number; 16])).collect();
+    let mut kept = 0;
+    for bucket in &buckets {
+        let row = ObjectRow::new(test_id(1), Content::Inline(Meta { size: 1, ..Meta::default() }));
+        let op = Op::Merge {
+            table: Table::Object,
+            key: key::object(*bucket, 0, b"key"),
+            value: table::encode(&row),
+            inline: Some(b"x".to_vec().into()),
+        };
+        let first = Position::of_shard(*bucket, 0).0 < 0x8000;
+        kept += usize::from(first);
+        for index in if first { [0, 1] } else { [2, 3] } {
+            cluster.hosts[index].apply_ops(vec![op.clone()]);
+        }
+    }
+    assert!((1..16).contains(&kept), "{kept} of 16");
+
+    let mut history = synced_history(&old);
+    let draft = history.draft_without([0, 2, 3].map(node_id).to_vec()).unwrap();
+    assert_eq!(draft.layout.storage, [node_id(1)]);
+    assert_eq!(draft.layout.parameters.replication, 1);
+    history.apply(draft, ClusterId([1; 16]), Timestamp(1)).unwrap();
+    assert_eq!(history.members(), BTreeSet::from([node_id(1)]));
+    adopt_history(&mut cluster.hosts[1], &history);
+    let ring = &cluster.hosts[1].view.ring;
+    for position in [Position(0), Position(0xffff)] {
+        assert_eq!(ring.replicas(position).nodes, [node_id(1)]);
+        assert_eq!(ring.write_sets(position).len(), 1);
+    }
+    cluster.set_down(&[0, 2, 3]);
+    assert_eq!(cluster.run(1, Job::Sync), JobOutcome::Synced { version: 2 });
+    assert_eq!(cluster.hosts[1].count(Table::Object), kept);
+    history.record_step(Tracker::Ack, node_id(1), 2);
+    history.record_step(Tracker::Sync, node_id(1), 2);
+    history.record_step(Tracker::Read, node_id(1), 2);
+    assert!(history.retire_versions());
+    assert_eq!(history.oldest(), 2);
+}

@@ -1,0 +1,146 @@
+//! The scrub: its schedule, its saved progress, and the damage that it finds.
+
+use super::*;
+use crate::block::scrub::{self, DEFAULT_INTERVAL, PROGRESS_KEY, ScrubRow};
+
+fn read_scrub_row(host: &Host) -> ScrubRow {
+    let value = host.store.get(Table::Meta, PROGRESS_KEY).unwrap().unwrap();
+    table::decode(Table::Meta, &value).unwrap()
+}
+
+#[test]
+fn scrub_checks_each_block_once_spread_over_its_interval() {
+    let mut host = bare_host(1);
+    let blocks: Vec<Payload> = (0..1000).map(test_block).collect();
+    host.put_data(POSITION, test_id(1), &blocks);
+    for day in 0..30 {
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+        let expected = 1000 * day / 30;
+        let checked = read_scrub_row(&host).checked;
+        assert!(checked.abs_diff(expected) < 50, "day {day}: {checked}, about {expected}");
+        host.elapse(DEFAULT_INTERVAL / 30);
+        if day == 13 {
+            host.crash();
+        }
+    }
+    host.run(Job::Scrub);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).ended), (1000, true));
+    let first = read_scrub_row(&host);
+    host.elapse(DEFAULT_INTERVAL);
+    host.run(Job::Scrub);
+    assert!(
+        read_scrub_row(&host).started > first.started && !read_scrub_row(&host).ended,
+        "a second pass"
+    );
+}
+
+#[test]
+fn scrub_catches_up_after_downtime() {
+    let mut host = bare_host(2);
+    host.put_data(POSITION, test_id(1), &(0..100).map(test_block).collect::<Vec<_>>());
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL * 2);
+    host.run(Job::Scrub);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).ended), (100, true));
+}
+
+#[test]
+fn scrub_counts_bad_blocks_and_quarantines_damaged_files() {
+    let mut host = bare_host(3);
+    host.put_data(POSITION, test_id(1), &(0..5).map(test_block).collect::<Vec<_>>());
+    let file_of = |host: &Host, n: u64| {
+        let name = test_block(n).hash().to_string();
+        host.disk.list_files().into_iter().find(|file| file.contains(&name)).unwrap()
+    };
+    host.disk.damage_file(&file_of(&host, 1), |bytes| bytes[0] ^= 1);
+    mews_store::block::disk::Disk::unlink(&*host.disk, &file_of(&host, 2)).unwrap();
+    // A missing block without references does not count as bad.
+    host.put_data(POSITION, test_id(2), &[test_block(6)]);
+    host.apply_ops(vec![drop_data_op(host.now.wall, test_id(2))]);
+    host.run(Job::Queue);
+    mews_store::block::disk::Disk::unlink(&*host.disk, &file_of(&host, 6)).unwrap();
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL);
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).bad_blocks), (6, 2));
+    assert!(file_of(&host, 1).ends_with(".corrupted"));
+}
+
+#[test]
+fn scrub_restarts_if_progress_is_unreadable_or_in_the_future() {
+    let mut host = bare_host(4);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    mews_store::Writer::put(&mut host.store, Table::Meta, PROGRESS_KEY, b"\x07").unwrap();
+    host.run(Job::Scrub);
+    assert_eq!(read_scrub_row(&host).started, host.now.wall);
+    let future =
+        ScrubRow { started: host.now.wall.after(DEFAULT_INTERVAL), ..read_scrub_row(&host) };
+    let value = table::encode(&future);
+    mews_store::Writer::put(&mut host.store, Table::Meta, PROGRESS_KEY, &value).unwrap();
+    host.run(Job::Scrub);
+    assert_eq!(read_scrub_row(&host).started, host.now.wall);
+}
+
+fn send_command(host: &mut Host, command: scrub::ScrubRequest) -> scrub::ScrubStatus {
+    host.run_flow(
+        |cx, view| async move { scrub::store_command(cx, &view, command).await.unwrap() },
+    );
+    host.run_flow(|cx, view| async move { scrub::read_status(cx, &view).await.unwrap() })
+}
+
+#[test]
+fn scrub_can_be_started_paused_resumed_and_cancelled() {
+    use scrub::ScrubRequest::{Cancel, Pause, Resume, Start};
+    let mut host = bare_host(5);
+    host.put_data(POSITION, test_id(1), &(0..100).map(test_block).collect::<Vec<_>>());
+    host.run(Job::Scrub);
+    host.elapse(Duration::from_secs(10));
+    send_command(&mut host, Start);
+    assert!(send_command(&mut host, Pause(scrub::DEFAULT_PAUSE)).paused_until.is_some());
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(read_scrub_row(&host).checked, 0, "it pauses");
+    send_command(&mut host, Resume);
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(
+        (read_scrub_row(&host).checked, read_scrub_row(&host).ended),
+        (100, true),
+        "all at once"
+    );
+    // The next pass goes at its own pace again.
+    host.elapse(DEFAULT_INTERVAL);
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL / 2);
+    host.run(Job::Scrub);
+    assert!((20..80).contains(&read_scrub_row(&host).checked), "{:?}", read_scrub_row(&host));
+    assert!(!read_scrub_row(&host).ended);
+    send_command(&mut host, Cancel);
+    host.run(Job::Scrub);
+    assert!(read_scrub_row(&host).ended && read_scrub_row(&host).checked < 100);
+    host.elapse(DEFAULT_INTERVAL);
+    host.run(Job::Scrub);
+    assert!(!read_scrub_row(&host).ended, "the next one begins in its time");
+    let day = Duration::from_secs(25 * 3600);
+    send_command(&mut host, Pause(scrub::DEFAULT_PAUSE));
+    host.elapse(day);
+    let before = read_scrub_row(&host).checked;
+    host.elapse(DEFAULT_INTERVAL / 4);
+    host.run(Job::Scrub);
+    assert!(read_scrub_row(&host).checked > before, "a pause ends by itself");
+}
+
+#[test]
+fn scrub_commands_from_a_clock_that_was_ahead_affect_no_later_pass() {
+    use mews_core::testing::{START, YEAR};
+    for command in scrub::ScrubRequest::ALL {
+        let mut host = bare_host(6);
+        host.put_data(POSITION, test_id(1), &(0..10).map(test_block).collect::<Vec<_>>());
+        host.set_date(START.after(YEAR));
+        host.run(Job::Scrub);
+        send_command(&mut host, command);
+        host.set_date(START);
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done, "{command:?}");
+        host.elapse(DEFAULT_INTERVAL);
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done, "{command:?}");
+        assert_eq!(read_scrub_row(&host).checked, 10, "{command:?}");
+    }
+}

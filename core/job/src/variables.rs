@@ -1,0 +1,279 @@
+//! Settings of background jobs that an operator can change while the node runs. They are stored in a row, and survive a
+//! restart.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use mews_base::{rate, span, spelling};
+use mews_cluster::{
+    effect::PeerError,
+    node::control::{Command, CommandError},
+    task::Cx,
+    view::{DailyHours, Pace, Tuning, View},
+};
+use mews_store::{Batch, Guard, Outcome, Snapshot, StoreError, Table, table};
+
+use crate::{block::scrub, get_value, set_meta_op};
+
+/// The key of the row in [`Table::Meta`] with all changed settings, as they were entered: name → value.
+const VARIABLES_KEY: &[u8] = b"variables";
+
+type SavedVariables = BTreeMap<String, String>;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+const UNLIMITED: &str = "unlimited";
+const NEVER: &str = "never";
+
+/// 100 kbit/s: about a gigabyte a day.
+const RATE_MIN: u64 = 12_500;
+
+/// A setting, or a value that can only be read. Names are those of Garage, where it has the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Variable {
+    /// How much of the machine background jobs may use.
+    Pace,
+    /// The duration of a pass of the scrub.
+    ScrubInterval,
+    /// Damaged and missing blocks that the scrub has found in this pass. Read-only.
+    ScrubCorruptions,
+    /// Whether to keep a daily snapshot of the metadata.
+    DailySnapshot,
+    /// The number of other snapshots to keep.
+    SnapshotsKept,
+    /// How long after a snapshot the blocks of deleted data are kept, so that the snapshot can be restored completely.
+    SnapshotHold,
+    /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
+    OrphansMax,
+    /// The rate limit for blocks that this node sends for the repairs and rebalancing of others.
+    BackgroundRate,
+    /// When that limit is lifted.
+    BackgroundHours,
+}
+
+impl Variable {
+    pub const ALL: [Self; 9] = [
+        Self::Pace,
+        Self::ScrubInterval,
+        Self::ScrubCorruptions,
+        Self::DailySnapshot,
+        Self::SnapshotsKept,
+        Self::SnapshotHold,
+        Self::OrphansMax,
+        Self::BackgroundRate,
+        Self::BackgroundHours,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pace => "pace",
+            Self::ScrubInterval => "scrub-interval",
+            Self::ScrubCorruptions => "scrub-corruptions_detected",
+            Self::DailySnapshot => "metadata-daily-snapshot",
+            Self::SnapshotsKept => "metadata-snapshots-kept",
+            Self::SnapshotHold => "metadata-snapshot-hold",
+            Self::OrphansMax => "orphans-max-percent",
+            Self::BackgroundRate => "background-rate",
+            Self::BackgroundHours => "background-hours",
+        }
+    }
+
+    /// The error suggests the nearest name.
+    pub fn from_name(name: &str) -> Result<Self, String> {
+        let found = Self::ALL.into_iter().find(|variable| variable.name() == name);
+        found.ok_or_else(|| {
+            let nearest = spelling::find_nearest(Self::ALL.map(Self::name), name);
+            let nearest = nearest.expect("there are some");
+            format!("unknown variable `{name}`; did you mean {nearest}?")
+        })
+    }
+
+    pub async fn get(self, cx: Cx, view: &View) -> Result<String, PeerError> {
+        let tuning = view.config.tuning;
+        Ok(match self {
+            Self::Pace => tuning.pace.name().to_owned(),
+            Self::ScrubInterval => span::format_duration(tuning.scrub_interval),
+            Self::ScrubCorruptions => scrub::read_status(cx, view).await?.bad_blocks.to_string(),
+            Self::DailySnapshot => if tuning.daily_snapshot { "on" } else { "off" }.to_owned(),
+            Self::SnapshotsKept => tuning.snapshots_kept.to_string(),
+            Self::SnapshotHold => span::format_duration(tuning.snapshot_hold),
+            Self::OrphansMax => tuning.orphans_max.to_string(),
+            Self::BackgroundRate => {
+                tuning.background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::format_exact)
+            }
+            Self::BackgroundHours => {
+                tuning.background_hours.map_or_else(|| NEVER.to_owned(), |hours| hours.to_string())
+            }
+        })
+    }
+
+    /// The error names the accepted values.
+    pub fn set_in(self, tuning: &mut Tuning, value: &str) -> Result<(), String> {
+        let name = self.name();
+        let time = |least: Duration, most: Duration| {
+            let span = span::parse(value).filter(|span| (least..=most).contains(span));
+            let (least, most) = (span::format_duration(least), span::format_duration(most));
+            span.ok_or_else(|| {
+                format!("{name} must be a duration from {least} to {most}, such as 30d or 12h")
+            })
+        };
+        match self {
+            Self::Pace => {
+                let paces = Pace::ALL.map(Pace::name).join(", ");
+                let pace = Pace::from_name(value);
+                tuning.pace = pace.ok_or_else(|| format!("{name} must be one of {paces}"))?;
+            }
+            Self::ScrubInterval => tuning.scrub_interval = time(DAY, 366 * DAY)?,
+            Self::ScrubCorruptions => return Err(format!("{name} is read-only")),
+            Self::DailySnapshot if matches!(value, "on" | "off") => {
+                tuning.daily_snapshot = value == "on";
+            }
+            Self::DailySnapshot => return Err(format!("{name} must be on or off")),
+            Self::SnapshotsKept => {
+                let kept = value.parse().ok().filter(|kept| *kept <= Self::SNAPSHOTS_KEPT_MAX);
+                let most = Self::SNAPSHOTS_KEPT_MAX;
+                tuning.snapshots_kept =
+                    kept.ok_or_else(|| format!("{name} must be a number from 0 to {most}"))?;
+            }
+            Self::SnapshotHold => tuning.snapshot_hold = time(Duration::ZERO, 366 * DAY)?,
+            Self::OrphansMax => {
+                let percent = value.parse().ok().filter(|percent| *percent <= 100);
+                tuning.orphans_max =
+                    percent.ok_or_else(|| format!("{name} must be a number from 0 to 100"))?;
+            }
+            Self::BackgroundRate if value == UNLIMITED => tuning.background_rate = None,
+            Self::BackgroundRate => {
+                let rate = rate::parse(value).filter(|rate| *rate >= RATE_MIN);
+                let least = rate::format_exact(RATE_MIN);
+                let wrong = || {
+                    format!(
+                        "{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit"
+                    )
+                };
+                tuning.background_rate = Some(rate.ok_or_else(wrong)?);
+            }
+            Self::BackgroundHours if value == NEVER => tuning.background_hours = None,
+            Self::BackgroundHours => {
+                let wrong = || {
+                    format!(
+                        "{name} must be {NEVER}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
+                    )
+                };
+                tuning.background_hours = Some(DailyHours::parse(value).ok_or_else(wrong)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Each snapshot is as large as the database.
+    const SNAPSHOTS_KEPT_MAX: u32 = 1000;
+}
+
+#[derive(Debug)]
+pub enum SetError {
+    /// The value is invalid. Contains the accepted values.
+    Value(String),
+    /// The database or the node has failed.
+    Failed(String),
+}
+
+impl From<PeerError> for SetError {
+    fn from(error: PeerError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<StoreError> for SetError {
+    fn from(error: StoreError) -> Self {
+        Self::Failed(error.to_string())
+    }
+}
+
+impl From<CommandError> for SetError {
+    fn from(refusal: CommandError) -> Self {
+        Self::Failed(refusal.to_string())
+    }
+}
+
+/// Sets a variable at once, and stores it for later starts.
+pub async fn set(cx: Cx, view: &View, variable: Variable, value: &str) -> Result<Tuning, SetError> {
+    let mut tuning = view.config.tuning;
+    variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
+    loop {
+        let (table, key) = (Table::Meta, VARIABLES_KEY.to_vec());
+        let before = get_value(cx, view, table, &key).await?;
+        let mut row: SavedVariables =
+            table::decode_optional(table, before.as_ref())?.unwrap_or_default();
+        row.insert(variable.name().to_owned(), value.to_owned());
+        let guard = match before {
+            Some(value) => Guard::Unchanged { table, key, value },
+            None => Guard::Absent { table, key },
+        };
+        let batch = Batch::new(cx.now().wall, vec![set_meta_op(VARIABLES_KEY, &row)]);
+        // It is refused if another variable was set concurrently.
+        if let Outcome::Applied(_) = cx.commit(view.node, batch.with_guard(guard)).await? {
+            apply_saved(&row, &mut tuning);
+            cx.control(Command::Tune(tuning)).await?;
+            return Ok(tuning);
+        }
+    }
+}
+
+/// Applies the settings that earlier runs of the process have stored.
+pub fn restore_saved(snapshot: &dyn Snapshot, tuning: &mut Tuning) -> Result<(), StoreError> {
+    if let Some(value) = snapshot.get(Table::Meta, VARIABLES_KEY)? {
+        apply_saved(&table::decode(Table::Meta, &value)?, tuning);
+    }
+    Ok(())
+}
+
+fn apply_saved(row: &SavedVariables, tuning: &mut Tuning) {
+    for (name, value) in row {
+        let set = Variable::from_name(name).and_then(|variable| variable.set_in(tuning, value));
+        if let Err(reason) = set {
+            // Set by another release.
+            log::warn!("ignoring the saved setting {name} = {value}: {reason}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_store::{Writer, map::MapStore};
+
+    use super::*;
+
+    #[test]
+    fn saved_variables_are_restored_after_restart() {
+        let mut store = MapStore::default();
+        let row = [("pace", "fast"), ("scrub-interval", "10d"), ("of-another-release", "1")];
+        let row: SavedVariables =
+            row.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        store.put(Table::Meta, VARIABLES_KEY, &table::encode(&row)).expect("a map");
+        let mut tuning = Tuning::default();
+        restore_saved(&store, &mut tuning).expect("it decodes");
+        let expected = Tuning { pace: Pace::Fast, scrub_interval: 10 * DAY, ..Tuning::default() };
+        assert_eq!(tuning, expected);
+    }
+
+    #[test]
+    fn invalid_values_and_names_are_rejected() {
+        for (variable, value, says) in [
+            (Variable::Pace, "quick", "idle, normal, fast"),
+            (Variable::ScrubInterval, "5min", "from 1d to 366d"),
+            (Variable::ScrubInterval, "soon", "such as 30d"),
+            (Variable::DailySnapshot, "false", "on or off"),
+            (Variable::SnapshotsKept, "-1", "0 to 1000"),
+            (Variable::BackgroundRate, "5", "such as 5Mbit"),
+            (Variable::BackgroundRate, "0Mbit", "at least 100kbit"),
+            (Variable::BackgroundHours, "night", "which is in UTC"),
+            (Variable::ScrubCorruptions, "0", "read-only"),
+        ] {
+            let before = Tuning::default();
+            let mut tuning = before;
+            let error = variable.set_in(&mut tuning, value).expect_err(says);
+            assert!(error.contains(says) && tuning == before, "{error}");
+        }
+        let error = Variable::from_name("scrub-intervall").expect_err("a slip");
+        assert!(error.contains("did you mean scrub-interval?"), "{error}");
+    }
+}

@@ -1,0 +1,103 @@
+//! Notices a jump of the clock. The only storage node of a cluster has nobody to ask for the time, so it compares its
+//! clock with the time that it has stored last.
+
+use std::time::Duration;
+
+use mews_base::{
+    date,
+    time::{Instant, Now, Timestamp},
+};
+use mews_cluster::{
+    effect::PeerError,
+    task::Cx,
+    view::{CLOCK_JUMP_MAX, PeerClock, View},
+};
+use mews_store::{Batch, Guard, Table, table};
+use serde::{Deserialize, Serialize};
+
+use crate::{read_meta, save_meta, set_meta_op};
+
+/// The key of the [`ClockRow`] in the table `Meta`.
+const CLOCK_KEY: &[u8] = b"clock";
+
+/// The uptime after which a clock counts as right without a confirmation. It adds up over restarts.
+const DOUBT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The interval between writes of the row. Each wakes the disk.
+const SAVE_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// The interval while the clock is in doubt. It is shorter, because a restart loses the uptime since the last write.
+const DOUBT_SAVE_INTERVAL: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ClockRow {
+    /// The trusted time when the row was written.
+    #[serde(rename = "t")]
+    time: Timestamp,
+    /// The process that has written it, and its monotonic clock.
+    #[serde(rename = "b")]
+    boot: u64,
+    #[serde(rename = "m")]
+    mono: u64,
+    /// For how many seconds of uptime the clock has been in doubt.
+    #[serde(rename = "d")]
+    doubted_seconds: Option<u64>,
+}
+
+impl ClockRow {
+    fn trusted_now(view: &View, now: Now) -> Self {
+        Self { time: now.wall, boot: view.boot, mono: now.mono.0, doubted_seconds: None }
+    }
+
+    /// The row as of now, and whether it is time to store it.
+    fn advance(self, view: &View, now: Now) -> (Self, bool) {
+        let is_ours = self.boot == view.boot;
+        let uptime = if is_ours { now.mono.since(Instant(self.mono)) } else { Duration::ZERO };
+        let time = self.time.after(uptime);
+        let has_jumped =
+            now.wall > time.after(CLOCK_JUMP_MAX) || time > now.wall.after(CLOCK_JUMP_MAX);
+        let doubted = self.doubted_seconds.map_or(0, |seconds| seconds + uptime.as_secs());
+        let is_new = !is_ours || has_jumped != self.doubted_seconds.is_some();
+        if has_jumped && doubted < DOUBT_MAX.as_secs() {
+            let row = Self { time, doubted_seconds: Some(doubted), ..Self::trusted_now(view, now) };
+            (row, is_new || uptime >= DOUBT_SAVE_INTERVAL)
+        } else {
+            (Self::trusted_now(view, now), is_new || has_jumped || uptime >= SAVE_INTERVAL)
+        }
+    }
+}
+
+/// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
+pub(super) async fn check_clock(
+    cx: Cx,
+    view: &View,
+) -> Result<(PeerClock, Option<String>), PeerError> {
+    let stored = read_meta::<ClockRow>(cx, view, CLOCK_KEY).await?.flatten();
+    let now = cx.now();
+    let (row, is_due) = match stored {
+        Some(stored) => stored.advance(view, now),
+        None => (ClockRow::trusted_now(view, now), true),
+    };
+    if is_due {
+        let mut batch = Batch::new(now.wall, vec![set_meta_op(CLOCK_KEY, &row)]);
+        // A confirmation since the read must stay. The next run reports it.
+        let (table, key) = (Table::Meta, CLOCK_KEY.to_vec());
+        let value = stored.map(|row| table::encode(&row));
+        batch.guards.extend(value.map(|value| Guard::Unchanged { table, key, value }));
+        cx.commit(view.node, batch).await?;
+    }
+    let jump = row.doubted_seconds.filter(|_| now.wall > row.time).map(|doubted| {
+        let hours = (DOUBT_MAX.as_secs() - doubted).div_ceil(3600);
+        format!(
+            "The clock says {}, but the last known time is {}. Nothing is deleted because of its age for another {hours} h of uptime.",
+            date::to_iso8601(now.wall),
+            date::to_iso8601(row.time)
+        )
+    });
+    Ok((PeerClock::new(row.time, now.mono), jump))
+}
+
+/// Records that the operator has confirmed the present time.
+pub async fn confirm_clock(cx: Cx, view: &View) -> Result<(), PeerError> {
+    save_meta(cx, view, CLOCK_KEY, &ClockRow::trusted_now(view, cx.now())).await
+}

@@ -1,0 +1,124 @@
+//! Reports what the rows of this node say about its data: known loss, unreadable versions, rows that are held back, the
+//! encryption keys in use, and a jump of its clock.
+
+mod clock;
+
+use std::collections::BTreeSet;
+
+pub use clock::confirm_clock;
+use mews_base::{date, time::Timestamp};
+use mews_cluster::{
+    effect::PeerError,
+    node::{WatchReport, control::Command, gossip::Notices},
+    problem::{Subject, code},
+    task::Cx,
+    view::View,
+};
+use mews_store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use};
+
+use crate::{
+    JobOutcome, PAGE_ROWS, commit_local, get_value, keep, read_meta, remove_op, repair, scan_meta,
+    set_meta_op, sync::held_rows,
+};
+
+/// The key in [`Table::Meta`] of the text about the last known loss. It stays until the operator confirms it.
+pub const LOSS_KEY: &[u8] = b"loss";
+
+/// The key in [`Table::Meta`] of the time at which this node gave up nodes that may have had the only copies of recent
+/// writes. It stays until the operator confirms it.
+const GIVEN_UP_KEY: &[u8] = b"given-up";
+
+/// Unreadable versions that the status names.
+const NAMES_SHOWN: usize = 3;
+
+/// The value of the row at [`LOSS_KEY`]. `cause` is a sentence of the log.
+pub fn describe_loss(at: Timestamp, cause: &str) -> String {
+    format!("Data loss at {}: {cause}.", date::to_iso8601(at))
+}
+
+/// The time in a text of [`describe_loss`].
+fn parse_loss_time(text: &str) -> Option<Timestamp> {
+    let (time, _) = text.strip_prefix("Data loss at ")?.split_once(": ")?;
+    date::parse_iso8601(time.as_bytes())
+}
+
+pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
+    set_meta_op(LOSS_KEY, &describe_loss(at, cause))
+}
+
+/// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
+pub async fn record_given_up(cx: Cx, view: &View, is_certain: bool) -> Result<(), PeerError> {
+    let now = cx.now().wall;
+    let op = match is_certain {
+        true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
+        false => set_meta_op(GIVEN_UP_KEY, &now),
+    };
+    commit_local(cx, view, vec![op]).await
+}
+
+/// Forgets the known loss and the unreadable versions. Returns false if there are none.
+pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
+    let is_known = read_meta::<String>(cx, view, LOSS_KEY).await?.is_some()
+        || get_value(cx, view, Table::Meta, GIVEN_UP_KEY).await?.is_some()
+        || find_unreadable(cx, view).await?.is_some();
+    let keys = [LOSS_KEY.to_vec(), GIVEN_UP_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
+    if is_known {
+        commit_local(cx, view, keys.map(|key| remove_op(Table::Meta, key)).to_vec()).await?;
+    }
+    Ok(is_known)
+}
+
+/// Reads the rows, and reports the problems to the node.
+pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let node = format!("--node {:.16}", view.node.to_string());
+    let (mut notices, mut problems) = (Notices::default(), Vec::new());
+    if let Some(loss) = read_meta::<String>(cx, view, LOSS_KEY).await? {
+        let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
+        let advice = format!(
+            "`mews lost` lists the objects that lack data; others may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
+        );
+        let since = parse_loss_time(&loss);
+        problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
+    }
+    if let Some(since) = read_meta::<Timestamp>(cx, view, GIVEN_UP_KEY).await? {
+        let seen = "The nodes that `mews layout recover` gave up may have had the only copies of recent writes.";
+        let advice = format!(
+            "`mews lost` lists the objects that lack data; recent ones may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
+        );
+        problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen, advice).since(since));
+    }
+    if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx, view).await? {
+        let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
+        let seen = format!("Objects or versions that cannot be read: {count}, such as {shown}.");
+        let advice = format!(
+            "`mews lost` lists all. Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
+        );
+        problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
+    }
+    let (trusted_clock, jump) = clock::check_clock(cx, view).await?;
+    let suspension = get_value(cx, view, Table::Meta, CLAIM_SUSPENSION_KEY).await?;
+    if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
+        commit_local(cx, view, vec![shorter]).await?;
+    }
+    if let Some(jump) = jump.filter(|_| view.ring.full_copy().nodes.len() == 1) {
+        let advice = format!("If the clock is right, run `mews node confirm clock {node}`.");
+        problems.push(code::CLOCK_JUMP.report(Subject::Node, jump, advice));
+    }
+    // Read the end of the repair first: it is written after all the key records that it covers.
+    notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
+    let keys = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
+    let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
+    let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx, view).await?).collect();
+    notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
+    let held_rows = held_rows::count_rows(cx, view).await?;
+    let reported = cx
+        .control(Command::Watched(WatchReport { notices, problems, held_rows, trusted_clock }))
+        .await;
+    reported.expect("the node refuses no report");
+    Ok(JobOutcome::Done)
+}
+
+async fn find_unreadable(cx: Cx, view: &View) -> Result<Option<repair::Unrepaired>, PeerError> {
+    let leftovers = repair::read_unrepaired(cx, view, repair::Repair::Objects).await?;
+    Ok(leftovers.filter(|leftovers| leftovers.count > 0))
+}

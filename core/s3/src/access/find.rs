@@ -1,0 +1,278 @@
+//! Finds the access key and the bucket of a request.
+
+use std::{cell::RefCell, sync::Arc, thread::LocalKey};
+
+use mews_base::id::BucketId;
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_store::{
+    Table,
+    table::{
+        self,
+        access::{AccessKeyRow, AliasRow, BucketRow, is_internal_alias},
+    },
+};
+use serde::de::DeserializeOwned;
+
+use super::{others, public::PublicAccess};
+use crate::{
+    call::ResolvedBucket,
+    error::{Code, S3Error},
+    recent_cache::RecentCache,
+    request::Request,
+};
+
+/// No access key has a longer ID.
+const KEY_ID_MAX: usize = 128;
+
+/// Decoded rows by their encoding. Most requests use the same few keys and buckets.
+type RowCache<R> = RefCell<RecentCache<Vec<u8>, Arc<R>>>;
+
+/// For each table and thread. A longer row is decoded for each request.
+const CACHE_BYTES_MAX: usize = 512 << 10;
+
+fn decode_cached<R: DeserializeOwned>(
+    recent: &'static LocalKey<RowCache<R>>,
+    table: Table,
+    value: &[u8],
+) -> Result<Arc<R>, PeerError> {
+    if let Some(row) = recent.with_borrow(|rows| rows.get(|known| known == value)) {
+        return Ok(row);
+    }
+    let row = Arc::new(table::decode(table, value).map_err(PeerError::Store)?);
+    if value.len() <= CACHE_BYTES_MAX {
+        recent.with_borrow_mut(|rows| {
+            rows.add(value.to_vec(), Arc::clone(&row));
+            rows.limit_bytes(CACHE_BYTES_MAX);
+        });
+    }
+    Ok(row)
+}
+
+/// Decodes the row of an access key; `None` if the key is deleted.
+pub(crate) fn decode_live_key(
+    value: Option<&[u8]>,
+) -> Result<Option<Arc<AccessKeyRow>>, PeerError> {
+    thread_local! {
+        static KEYS: RowCache<AccessKeyRow> = const { RefCell::new(RecentCache::new()) };
+    }
+    let row = value.map(|value| decode_cached(&KEYS, Table::AccessKey, value));
+    Ok(row.transpose()?.filter(|row| !row.deleted))
+}
+
+/// Decodes the row of an alias, and returns its bucket.
+fn decode_alias(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
+    thread_local! {
+        static ALIASES: RowCache<AliasRow> = const { RefCell::new(RecentCache::new()) };
+    }
+    let row = value.map(|value| decode_cached(&ALIASES, Table::Alias, value));
+    Ok(row.transpose()?.and_then(|row| row.bucket.value))
+}
+
+/// The source of a request's rows in the full-copy tables.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RowSource {
+    /// This node's copy, which may lag behind.
+    Local,
+    Quorum,
+}
+
+impl RowSource {
+    async fn get(
+        self,
+        cx: Cx,
+        view: &View,
+        table: Table,
+        key: Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, PeerError> {
+        Ok(self.get_all(cx, view, vec![(table, key)]).await?.into_iter().next().flatten())
+    }
+
+    pub(super) async fn get_all(
+        self,
+        cx: Cx,
+        view: &View,
+        keys: Vec<(Table, Vec<u8>)>,
+    ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
+        match self {
+            Self::Local => quorum::get_local(cx, view, keys).await,
+            Self::Quorum => quorum::get_confirmed(cx, view, keys).await,
+        }
+    }
+}
+
+/// Fails if this header of the request expects another owner of the bucket. An owner is an access key, or for unsigned
+/// requests the bucket itself. Responses show both.
+pub(crate) async fn check_owner(
+    cx: Cx,
+    view: &View,
+    (request, header): (&Request, &str),
+    bucket: Option<&ResolvedBucket>,
+    source: RowSource,
+) -> Result<(), S3Error> {
+    let (Some(expected), Some(bucket)) = (request.header(header), bucket) else { return Ok(()) };
+    if expected == bucket.id.to_string().as_bytes() {
+        return Ok(());
+    }
+    let row = match expected.len() {
+        1..=KEY_ID_MAX => source.get(cx, view, Table::AccessKey, expected.to_vec()).await?,
+        _ => None,
+    };
+    match decode_live_key(row.as_deref())? {
+        Some(key) if key.permissions(bucket.id).owner => Ok(()),
+        None if !looks_like_owner_id(expected) => Err(S3Error::new(
+            Code::InvalidBucketOwnerAWSAccountID,
+            format!("The value of {header} must be the ID of an access key."),
+        )),
+        Some(_) | None => {
+            Err(super::access_denied(&format!("the bucket has another owner than {header} says.")))
+        }
+    }
+}
+
+/// Whether a text has the form of an AWS account number, or of a generated ID.
+fn looks_like_owner_id(text: &[u8]) -> bool {
+    (text.len() == 12 && text.iter().all(u8::is_ascii_digit))
+        || (text.len() >= 16 && text.iter().all(u8::is_ascii_alphanumeric))
+}
+
+/// Reads a bucket, with the permissions of `key`; `None` if it is deleted.
+async fn read_bucket(
+    cx: Cx,
+    view: &View,
+    key: Option<&AccessKeyRow>,
+    name: &str,
+    id: BucketId,
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    thread_local! {
+        static BUCKETS: RowCache<BucketRow> = const { RefCell::new(RecentCache::new()) };
+    }
+    let read_at = cx.now().mono;
+    let Some(value) = source.get(cx, view, Table::Bucket, id.0.to_vec()).await? else {
+        return Ok(None);
+    };
+    let row = decode_cached(&BUCKETS, Table::Bucket, &value)?;
+    if row.deleted {
+        return Ok(None);
+    }
+    let permissions = key.map(|key| key.permissions(id)).unwrap_or_default();
+    let prefixes = key.map(|key| key.prefix_permissions(id)).unwrap_or_default();
+    Ok(Some(ResolvedBucket {
+        name: name.to_owned(),
+        id,
+        row,
+        read_at,
+        permissions,
+        prefixes,
+        event_context: None,
+    }))
+}
+
+/// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the row of the latter.
+pub(crate) async fn resolve_alias(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+    name: &str,
+    alias: Option<&[u8]>,
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    if let Some(id) = key.resolve_local_alias(name) {
+        let found = read_bucket(cx, view, Some(key), name, id, source).await?;
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    resolve_global_alias(cx, view, Some(key), name, alias, source).await
+}
+
+/// Resolves a global alias. `alias` is its row.
+pub(crate) async fn resolve_global_alias(
+    cx: Cx,
+    view: &View,
+    key: Option<&AccessKeyRow>,
+    name: &str,
+    alias: Option<&[u8]>,
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    match decode_alias(alias)? {
+        Some(id) if !is_internal_alias(name) => read_bucket(cx, view, key, name, id, source).await,
+        Some(_) | None => Ok(None),
+    }
+}
+
+/// Resolves the bucket name of a copy source.
+pub async fn find_source_bucket(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+    name: &str,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    find_or_confirm(cx, view, key, name, |bucket| bucket.permissions.read).await
+}
+
+/// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `is_usable`.
+pub async fn find_website(
+    cx: Cx,
+    view: &View,
+    name: &str,
+    is_usable: impl Fn(&ResolvedBucket) -> bool,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let is_website = |bucket: &ResolvedBucket| others::has_open_website(&bucket.row);
+    let is_usable = |bucket: &ResolvedBucket| is_website(bucket) && is_usable(bucket);
+    let found = find_or_confirm(cx, view, &anonymous_key(), name, is_usable).await?;
+    Ok(found.filter(is_website))
+}
+
+/// Finds a bucket with public objects or a website by its global alias.
+pub async fn find_public_bucket(
+    cx: Cx,
+    view: &View,
+    name: &str,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let is_public = |bucket: &ResolvedBucket| {
+        PublicAccess::of(&bucket.row, &view.config).is_public()
+            || others::has_open_website(&bucket.row)
+    };
+    Ok(find_or_confirm(cx, view, &anonymous_key(), name, is_public).await?.filter(is_public))
+}
+
+/// Finds a bucket by its global alias in this node's copy.
+pub(crate) async fn find_bucket_locally(
+    cx: Cx,
+    view: &View,
+    name: &str,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    find_by_name(cx, view, &anonymous_key(), name, RowSource::Local).await
+}
+
+/// Stands for unsigned requests: a key without local aliases.
+fn anonymous_key() -> AccessKeyRow {
+    AccessKeyRow::default()
+}
+
+/// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result passes `is_usable`.
+async fn find_or_confirm(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+    name: &str,
+    is_usable: impl Fn(&ResolvedBucket) -> bool,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let found = find_by_name(cx, view, key, name, RowSource::Local).await?;
+    if found.as_ref().is_some_and(is_usable) || quorum::has_single_full_copy(view) {
+        return Ok(found);
+    }
+    find_by_name(cx, view, key, name, RowSource::Quorum).await
+}
+
+async fn find_by_name(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+    name: &str,
+    source: RowSource,
+) -> Result<Option<ResolvedBucket>, PeerError> {
+    let value = source.get(cx, view, Table::Alias, name.as_bytes().to_vec()).await?;
+    resolve_alias(cx, view, key, name, value.as_deref(), source).await
+}

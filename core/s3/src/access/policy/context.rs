@@ -1,0 +1,321 @@
+//! The values of condition keys for a request.
+
+use core::net::{IpAddr, SocketAddr};
+
+use mews_base::{date, time::Timestamp};
+use mews_cluster::view::Config;
+use mews_store::table::object::Tags;
+
+use super::{
+    budget::Budget,
+    key::{ConditionKey, LockProperty, TLS_VERSION_MIN},
+};
+use crate::{
+    call::Version,
+    copy::source::{self, CopySource},
+    object::lock::{HOLD_HEADER, MODE_HEADER, UNTIL_HEADER},
+    request::{Operation, Request},
+    tagging,
+};
+
+/// Tags that a policy may refer to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum KnownTags<'a> {
+    /// The object or the body is not read yet.
+    Unread,
+    /// `None`: the key is never available for this operation.
+    Read(Option<&'a Tags>),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PolicyContext<'a> {
+    pub(crate) request: &'a Request,
+    /// The prefix of a listing that would show the request's object.
+    pub(crate) key_as_prefix: Option<&'a str>,
+    /// The operation to authorize. For the source of a copy, it is not that of the request.
+    pub(crate) op: Operation,
+    /// The version ID in the request.
+    pub(crate) version: Option<Version>,
+    pub(crate) config: &'a Config,
+    pub(crate) now: Timestamp,
+    /// The ID of the access key; `None` for unsigned requests.
+    pub(crate) sender: Option<&'a str>,
+    /// The tags of the object before the request.
+    pub(crate) existing_tags: KnownTags<'a>,
+    /// The tags in the document of PutObjectTagging, or those that a copy takes over. `Unread` as long as any
+    /// document is.
+    pub(crate) body_tags: KnownTags<'a>,
+    pub(crate) budget: &'a Budget,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum KeyValues {
+    Unread,
+    /// Empty if the request has none.
+    Known(Vec<String>),
+}
+
+impl KeyValues {
+    pub(super) fn into_known(self) -> Option<Vec<String>> {
+        match self {
+            Self::Unread => None,
+            Self::Known(values) => Some(values),
+        }
+    }
+}
+
+/// The cost of finding and copying a short value, in bytes of a [`Budget`].
+const LOOKUP_BYTES: usize = 64;
+
+const DAY_MILLIS: u64 = 86_400_000;
+
+pub(super) fn access_key_arn(key: &str) -> String {
+    format!("arn:aws:iam:::user/{key}")
+}
+
+impl PolicyContext<'_> {
+    /// The values of a key, as the operation uses them. None once the budget is exceeded.
+    pub(super) fn values(&self, key: &ConditionKey) -> KeyValues {
+        if self.budget.spend(LOOKUP_BYTES + self.source_len(key)).is_none() {
+            return KeyValues::Known(Vec::new());
+        }
+        let one = |value: Option<String>| KeyValues::Known(value.into_iter().collect());
+        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+        match key {
+            ConditionKey::SourceIp => {
+                one(resolve_client(self.request, self.config).0.map(|address| address.to_string()))
+            }
+            ConditionKey::SecureTransport => {
+                one(Some(resolve_client(self.request, self.config).1.to_string()))
+            }
+            ConditionKey::CurrentTime => one(Some(date::to_iso8601(self.now))),
+            ConditionKey::EpochTime => one(Some((self.now.0 / 1000).to_string())),
+            ConditionKey::Username => one(self.sender.map(str::to_owned)),
+            ConditionKey::PrincipalArn => one(self.sender.map(access_key_arn)),
+            ConditionKey::SignatureVersion => {
+                one(self.sender.map(|_| self.signature_version().to_owned()))
+            }
+            ConditionKey::AuthType => one(self.sender.map(|_| self.auth_type().to_owned())),
+            ConditionKey::ObjectCreation => one(Some(self.creates_object().to_string())),
+            ConditionKey::VersionId => one(self.version.map(|version| version.to_string())),
+            ConditionKey::PrincipalType => {
+                one(Some(self.sender.map_or("Anonymous", |_| "User").to_owned()))
+            }
+            ConditionKey::PrincipalAccount => {
+                one(self.sender.is_none().then(|| "anonymous".to_owned()))
+            }
+            ConditionKey::PrincipalIsService => one(self.sender.map(|_| false.to_string())),
+            ConditionKey::ViaService => one(Some(false.to_string())),
+            ConditionKey::Region => one(Some(self.config.region.clone())),
+            ConditionKey::SignatureAge => {
+                one(self.find_signing_time().map(|at| self.now.0.saturating_sub(at.0).to_string()))
+            }
+            ConditionKey::TlsVersion => {
+                let (_, is_secure) = resolve_client(self.request, self.config);
+                one(is_secure.then(|| TLS_VERSION_MIN.to_string()))
+            }
+            ConditionKey::Lock(property) => self.find_lock_value(*property),
+            ConditionKey::ListParameter("prefix") if self.key_as_prefix.is_some() => {
+                one(self.key_as_prefix.map(str::to_owned))
+            }
+            // Parameters and fields without a meaning for the operation could be made up to fulfil a condition.
+            ConditionKey::ListParameter(name)
+                if self.op.is_listing() && self.op == self.request.op =>
+            {
+                let value = self.request.query.get(name);
+                match *name {
+                    "max-keys" => {
+                        one(value.and_then(|text| Some(text.parse::<i32>().ok()?.to_string())))
+                    }
+                    _ => one(value.map(str::to_owned)),
+                }
+            }
+            ConditionKey::WriteHeader("x-amz-copy-source" | "x-amz-metadata-directive")
+                if !self.op.is_copy() =>
+            {
+                one(None)
+            }
+            // The header may be encoded in several ways.
+            ConditionKey::WriteHeader("x-amz-copy-source") => {
+                let source = self.request.header("x-amz-copy-source");
+                let source = source.map(|header| source::parse(header, self.config));
+                let path = |source: CopySource| format!("{}/{}", source.bucket, text(&source.key));
+                one(source.and_then(Result::ok).map(path))
+            }
+            ConditionKey::WriteHeader("x-amz-server-side-encryption")
+                if self.request.is_upload_encrypted =>
+            {
+                one(Some("AES256".to_owned()))
+            }
+            ConditionKey::WriteHeader(name) if !self.is_read() && self.op == self.request.op => {
+                let lines: Vec<_> = self.request.head.get_all(name).map(text).collect();
+                let value = Some(lines.join(",")).filter(|value| !value.is_empty());
+                // A condition on an entity tag does not keep an object from being overwritten.
+                one(value.filter(|value| *name != "if-none-match" || value == "*"))
+            }
+            ConditionKey::ListParameter(_)
+            | ConditionKey::WriteHeader(_)
+            | ConditionKey::ForeignSender
+            | ConditionKey::AwsOnly
+            | ConditionKey::Absent => one(None),
+            ConditionKey::Header("x-amz-content-sha256") => one(self.find_payload_hash()),
+            ConditionKey::Header(name) => one(self.request.header(name).map(text)),
+            ConditionKey::ExistingTag(tag) => match self.existing_tags {
+                KnownTags::Unread => KeyValues::Unread,
+                KnownTags::Read(tags) => one(tags.and_then(|tags| tags.get(tag)).cloned()),
+            },
+            ConditionKey::RequestTag(tag) => match self.request_tags() {
+                Some(tags) => one(tags.get(tag).cloned()),
+                None => KeyValues::Unread,
+            },
+            ConditionKey::RequestTagKeys => match self.request_tags() {
+                Some(tags) => KeyValues::Known(tags.into_keys().collect()),
+                None => KeyValues::Unread,
+            },
+        }
+    }
+
+    /// The bytes of the request from which the values of a key are made.
+    #[allow(clippy::wildcard_enum_match_arm, reason = "the others have short values")]
+    fn source_len(&self, key: &ConditionKey) -> usize {
+        let measure = |name: &str| self.request.head.get_all(name).map(<[u8]>::len).sum();
+        match key {
+            ConditionKey::Header(name) | ConditionKey::WriteHeader(name) => measure(name),
+            ConditionKey::ListParameter(name) => {
+                self.key_as_prefix.or_else(|| self.request.query.get(name)).map_or(0, str::len)
+            }
+            ConditionKey::SourceIp | ConditionKey::SecureTransport | ConditionKey::TlsVersion => {
+                measure("x-forwarded-for")
+            }
+            ConditionKey::Lock(_) => {
+                [MODE_HEADER, UNTIL_HEADER, HOLD_HEADER].map(measure).iter().sum()
+            }
+            ConditionKey::RequestTag(_) | ConditionKey::RequestTagKeys => measure("x-amz-tagging"),
+            _ => 0,
+        }
+    }
+
+    /// In a presigned URL, a parameter has precedence, and the default is not to sign the body.
+    fn find_payload_hash(&self) -> Option<String> {
+        const NAME: &str = "x-amz-content-sha256";
+        let query = &self.request.query;
+        let header = self.request.header(NAME).map(String::from_utf8_lossy);
+        if !query.is_presigned() && !query.is_sigv2() {
+            return header.map(String::from);
+        }
+        let value = query.get_any_case(NAME).or(header.as_deref());
+        Some(value.unwrap_or("UNSIGNED-PAYLOAD").to_owned())
+    }
+
+    /// `None` also for a URL or a form of Signature V2, which has no such time.
+    fn find_signing_time(&self) -> Option<Timestamp> {
+        let request = self.request;
+        let text = match &request.form {
+            _ if self.sender.is_none() || request.query.is_sigv2() => None,
+            Some(form) => form.field("x-amz-date").map(str::as_bytes),
+            None if request.query.is_presigned() => {
+                request.query.get_any_case("x-amz-date").map(str::as_bytes)
+            }
+            None => request.header("x-amz-date").or_else(|| request.header("date")),
+        }?;
+        date::parse_amz(text).or_else(|| date::parse_mail(text))
+    }
+
+    /// An operation with a document puts its values among the headers, and asks again.
+    fn find_lock_value(&self, property: LockProperty) -> KeyValues {
+        let has_document =
+            matches!(self.op, Operation::PutObjectRetention | Operation::PutObjectLegalHold);
+        if has_document && matches!(self.body_tags, KnownTags::Unread) {
+            return KeyValues::Unread;
+        }
+        let sets_lock = self.op == self.request.op && (has_document || self.op.creates_object());
+        let header =
+            |name| self.request.header(name).filter(|value| sets_lock && !value.is_empty());
+        let text = |name| header(name).map(|value| String::from_utf8_lossy(value).into_owned());
+        let until = || header(UNTIL_HEADER).and_then(date::parse_iso8601);
+        let value = match property {
+            LockProperty::Mode => text(MODE_HEADER),
+            LockProperty::LegalHold => text(HOLD_HEADER),
+            LockProperty::RetainUntil => until().map(date::to_iso8601),
+            LockProperty::RemainingDays => until()
+                .map(|until| until.0.saturating_sub(self.now.0).div_ceil(DAY_MILLIS).to_string()),
+        };
+        KeyValues::Known(value.into_iter().collect())
+    }
+
+    fn is_read(&self) -> bool {
+        matches!(self.request.head.method.as_str(), "GET" | "HEAD")
+    }
+
+    fn signature_version(&self) -> &'static str {
+        let is_version_2 = match &self.request.form {
+            Some(form) => form.field("x-amz-algorithm").is_none(),
+            None => self.request.query.is_sigv2() || self.request.has_sigv2_header(),
+        };
+        if is_version_2 { "AWS" } else { "AWS4-HMAC-SHA256" }
+    }
+
+    fn auth_type(&self) -> &'static str {
+        if self.request.form.is_some() {
+            "POST"
+        } else if self.request.query.is_presigned() || self.request.query.is_sigv2() {
+            "REST-QUERY-STRING"
+        } else {
+            "REST-HEADER"
+        }
+    }
+
+    fn creates_object(&self) -> bool {
+        !matches!(
+            self.request.op,
+            Operation::CreateMultipartUpload | Operation::UploadPart | Operation::UploadPartCopy
+        )
+    }
+
+    /// The tags in the request; `None` if they are not read yet.
+    fn request_tags(&self) -> Option<Tags> {
+        if self.request.op == Operation::PutObjectTagging {
+            return match self.body_tags {
+                KnownTags::Unread => None,
+                KnownTags::Read(tags) => Some(tags.cloned().unwrap_or_default()),
+            };
+        }
+        // A copy has the tags of its source, unless it replaces them.
+        let replaces = self.request.header("x-amz-tagging-directive") == Some(b"REPLACE");
+        if self.request.op == Operation::CopyObject && !replaces {
+            return Some(match self.body_tags {
+                KnownTags::Read(Some(tags)) => tags.clone(),
+                KnownTags::Read(None) | KnownTags::Unread => Tags::new(),
+            });
+        }
+        // Tags that cannot be parsed are refused before anything is stored.
+        Some(tagging::parse_header(self.request).unwrap_or_default())
+    }
+}
+
+/// The client's address, and whether it uses TLS. A proxy that the configuration names says so in `X-Forwarded-For`
+/// and `X-Forwarded-Proto`.
+pub(crate) fn resolve_client(request: &Request, config: &Config) -> (Option<IpAddr>, bool) {
+    let Ok(peer) = request.head.peer.parse::<SocketAddr>() else { return (None, false) };
+    let proxies = config.trusted_proxies.as_deref().unwrap_or_default();
+    let is_proxy = |address: &IpAddr| proxies.iter().any(|network| network.contains(address));
+    let peer = peer.ip().to_canonical();
+    if !is_proxy(&peer) {
+        return (Some(peer), request.head.is_secure);
+    }
+    let head = &request.head;
+    let protocol = head.get_all("x-forwarded-proto").last().unwrap_or_default();
+    let is_secure = protocol.trim_ascii().eq_ignore_ascii_case(b"https");
+    let hops = head.get_all("x-forwarded-for").flat_map(|value| value.split(|b| *b == b','));
+    let hops: Vec<Option<IpAddr>> = hops.map(parse_forwarded_ip).collect();
+    // The client is the last address that is no trusted proxy. It can forge all earlier ones.
+    let client = hops.into_iter().rev().find(|hop| !hop.as_ref().is_some_and(is_proxy));
+    (client.unwrap_or(Some(peer)), is_secure)
+}
+
+/// Parses an address in `X-Forwarded-For`. Some proxies add the port.
+fn parse_forwarded_ip(hop: &[u8]) -> Option<IpAddr> {
+    let hop = std::str::from_utf8(hop.trim_ascii()).ok()?;
+    let address = hop.parse::<SocketAddr>().map(|address| address.ip());
+    address.or_else(|_| hop.parse()).ok().map(|address| address.to_canonical())
+}

@@ -1,0 +1,274 @@
+//! Bucket policies: who may do what under which conditions.
+//!
+//! [`BucketPolicy::parse`] refuses unknown elements, so that an evaluation never meets one.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
+
+pub(super) mod action;
+mod budget;
+mod condition;
+mod context;
+pub mod denials;
+mod document;
+mod key;
+mod pattern;
+#[cfg(test)]
+mod tests;
+
+use std::{cell::RefCell, sync::Arc};
+
+use action::ActionSet;
+pub(super) use budget::Budget;
+pub(crate) use budget::STEPS_MAX;
+use condition::PolicyCondition;
+pub use condition::parse_network;
+pub(crate) use context::resolve_client;
+pub(super) use context::{KnownTags, PolicyContext};
+use key::ConditionKey;
+use mews_store::table::access::BucketRow;
+use pattern::Pattern;
+
+use crate::recent_cache::RecentCache;
+
+/// The maximum size of a document.
+pub(crate) const SIZE_MAX: usize = 20 << 10;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct BucketPolicy {
+    statements: Vec<Statement>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    Allow,
+    Deny,
+}
+
+/// The flags of resources and principals are true for `NotResource` and `NotPrincipal`.
+#[derive(Clone, Debug, PartialEq)]
+struct Statement {
+    effect: Effect,
+    principals: (bool, Principals),
+    actions: ActionSet,
+    /// After the name of the bucket: empty for the bucket itself, and `/KEY` for an object.
+    resources: (bool, Vec<Pattern>),
+    conditions: Vec<PolicyCondition>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Principals {
+    /// Everybody, also without a signature.
+    Everybody,
+    /// Every access key.
+    Account,
+    Named {
+        /// The IDs of access keys.
+        keys: Vec<String>,
+        /// Accounts, roles and users of other accounts. No request is from them.
+        foreign: Vec<String>,
+    },
+}
+
+/// What a policy says about an action.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Allow,
+    Deny,
+    /// No statement applies.
+    NoMatch,
+    /// It depends on tags or a document that are not read yet.
+    NeedsTags,
+    /// The request exceeds the [`Budget`].
+    OverBudget,
+}
+
+impl Decision {
+    /// The decision about two actions that a request needs.
+    pub(super) fn and(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Deny, _) | (_, Self::Deny) => Self::Deny,
+            (Self::OverBudget, _) | (_, Self::OverBudget) => Self::OverBudget,
+            (Self::NeedsTags, _) | (_, Self::NeedsTags) => Self::NeedsTags,
+            (Self::NoMatch, _) | (_, Self::NoMatch) => Self::NoMatch,
+            (Self::Allow, Self::Allow) => Self::Allow,
+        }
+    }
+}
+
+/// Whether the bucket has a policy that allows something to everybody. `None`: it has no policy.
+pub fn is_public(row: &BucketRow) -> Option<bool> {
+    let text = row.policy.value.as_ref()?;
+    Some(BucketPolicy::parse(text, |_| true).is_ok_and(|policy| policy.is_public()))
+}
+
+/// The document without the statements that allow something to everybody; `None` if no other one is left.
+pub(super) fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
+    let policy = BucketPolicy::parse(text, |_| true)?;
+    if policy.statements.iter().all(Statement::is_public) {
+        return Ok(None);
+    }
+    let mut document: serde_json::Value =
+        serde_json::from_str(text).map_err(|error| error.to_string())?;
+    if let Some(list) = document["Statement"].as_array_mut() {
+        let mut statements = policy.statements.iter();
+        list.retain(|_| !statements.next().is_some_and(Statement::is_public));
+    }
+    Ok(Some(document.to_string()))
+}
+
+/// A stored policy, or why this release cannot read it.
+type ParsedPolicy = Arc<Result<BucketPolicy, String>>;
+
+/// The total size of the documents whose policies one thread caches.
+const CACHE_BYTES_MAX: usize = 128 << 10;
+
+pub(crate) fn parse_cached(text: &str) -> ParsedPolicy {
+    thread_local! {
+        static POLICIES: RefCell<RecentCache<String, ParsedPolicy>> = const { RefCell::new(RecentCache::new()) };
+    }
+    POLICIES.with_borrow_mut(|policies| {
+        policies.get(|known| known == text).unwrap_or_else(|| {
+            let parsed = Arc::new(BucketPolicy::parse(text, |_| true));
+            policies.add(text.to_owned(), Arc::clone(&parsed));
+            policies.limit_bytes(CACHE_BYTES_MAX);
+            parsed
+        })
+    })
+}
+
+/// Whether the bucket has a readable policy with this property.
+pub(crate) fn has_property(row: &BucketRow, property: fn(&BucketPolicy) -> bool) -> bool {
+    let policy = row.policy.value.as_deref().map(parse_cached);
+    policy.is_some_and(|policy| policy.as_ref().as_ref().is_ok_and(property))
+}
+
+/// The result of a condition, which may depend on tags that are not read yet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Truth {
+    True,
+    False,
+    Unknown,
+}
+
+impl From<bool> for Truth {
+    fn from(value: bool) -> Self {
+        if value { Self::True } else { Self::False }
+    }
+}
+
+impl BucketPolicy {
+    /// The predicate accepts the names of the policy's bucket.
+    pub(crate) fn parse(
+        document: &str,
+        is_own_bucket: impl Fn(&str) -> bool,
+    ) -> Result<Self, String> {
+        document::parse(document, &is_own_bucket)
+    }
+
+    /// Decides about one action, named without `s3:`, on the bucket or on the object with this key. A denial has
+    /// precedence over everything that is allowed.
+    pub(super) fn evaluate(
+        &self,
+        action: &str,
+        key: Option<&str>,
+        context: &PolicyContext<'_>,
+    ) -> Decision {
+        let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
+        let action = ActionSet::from_name(action);
+        let applies = |effect| {
+            let statements = self.statements.iter().filter(move |each| each.effect == effect);
+            let mut applies = Truth::False;
+            for statement in statements {
+                match statement.applies(action, &resource, context) {
+                    Truth::True => return Truth::True,
+                    Truth::Unknown => applies = Truth::Unknown,
+                    Truth::False => {}
+                }
+            }
+            applies
+        };
+        match (applies(Effect::Deny), applies(Effect::Allow)) {
+            _ if context.budget.is_exceeded() => Decision::OverBudget,
+            (Truth::True, _) => Decision::Deny,
+            (Truth::Unknown, _) | (Truth::False, Truth::Unknown) => Decision::NeedsTags,
+            (Truth::False, Truth::True) => Decision::Allow,
+            (Truth::False, Truth::False) => Decision::NoMatch,
+        }
+    }
+
+    /// Whether the policy allows something to everybody, without a condition that restricts the senders.
+    pub(crate) fn is_public(&self) -> bool {
+        self.statements.iter().any(Statement::is_public)
+    }
+
+    /// Whether a condition depends on facts that only a proxy in front of the store may know.
+    pub(crate) fn needs_trusted_proxies(&self) -> bool {
+        self.has_condition_on(ConditionKey::is_connection_key)
+    }
+
+    /// Whether the tags of an object can decide who may use it.
+    pub(super) fn depends_on_object_tags(&self) -> bool {
+        self.has_condition_on(|key| matches!(key, ConditionKey::ExistingTag(_)))
+    }
+
+    /// Whether a condition is about encryption with a key of the cluster.
+    pub(crate) fn depends_on_encryption(&self) -> bool {
+        self.has_condition_on(|key| {
+            *key == ConditionKey::WriteHeader("x-amz-server-side-encryption")
+        })
+    }
+
+    /// Whether release 0.2.0 cannot parse a condition. Its nodes would deny every request for the bucket.
+    pub(crate) fn has_added_conditions(&self) -> bool {
+        self.conditions().any(PolicyCondition::is_added)
+    }
+
+    fn has_condition_on(&self, predicate: impl Fn(&ConditionKey) -> bool) -> bool {
+        self.conditions().any(|condition| predicate(condition.key()))
+    }
+
+    fn conditions(&self) -> impl Iterator<Item = &PolicyCondition> {
+        self.statements.iter().flat_map(|statement| &statement.conditions)
+    }
+}
+
+impl Statement {
+    fn is_public(&self) -> bool {
+        let (is_negated, resources) = &self.resources;
+        self.effect == Effect::Allow
+            && (*is_negated || !resources.iter().all(Pattern::needs_username))
+            && self.principals.1 == Principals::Everybody
+            && !self.conditions.iter().any(PolicyCondition::restricts_sender)
+    }
+
+    fn applies(&self, action: ActionSet, resource: &str, context: &PolicyContext<'_>) -> Truth {
+        let (is_negated, resources) = &self.resources;
+        if !self.actions.intersects(action)
+            || !self.matches_sender(context.sender)
+            || resources.iter().any(|pattern| pattern.matches(resource, context)) == *is_negated
+        {
+            return Truth::False;
+        }
+        let mut holds = Truth::True;
+        for condition in &self.conditions {
+            match condition.evaluate(context) {
+                Truth::True => {}
+                Truth::Unknown => holds = Truth::Unknown,
+                Truth::False => return Truth::False,
+            }
+        }
+        holds
+    }
+
+    fn matches_sender(&self, sender: Option<&str>) -> bool {
+        let (is_negated, principals) = &self.principals;
+        let is_named = match principals {
+            Principals::Everybody => true,
+            Principals::Account => sender.is_some(),
+            Principals::Named { keys, .. } => {
+                sender.is_some_and(|sender| keys.iter().any(|key| key == sender))
+            }
+        };
+        is_named != *is_negated
+    }
+}

@@ -1,0 +1,54 @@
+//! Signed headers that a proxy has changed or removed on the way.
+
+use crate::request::Request;
+
+/// Headers that proxies rewrite, with the values that clients sign. The AWS SDK for Go signs `Accept-Encoding`, which
+/// Cloudflare replaces, and nginx answers `Expect` itself. No operation depends on them.
+const REWRITTEN_HEADERS: [(&str, &[&str]); 2] =
+    [("accept-encoding", &["identity", "gzip"]), ("expect", &["100-continue"])];
+
+/// The canonical requests that a proxy may have turned into this one: at most five.
+pub(super) fn restore_requests(canonical: &str) -> Vec<String> {
+    let mut requests = vec![canonical.to_owned()];
+    for (name, values) in REWRITTEN_HEADERS {
+        let restore = |request: &str, value: &str| {
+            let (before, rest) = request.split_once(&format!("\n{name}:"))?;
+            let (received, after) = rest.split_once('\n')?;
+            (received != value).then(|| format!("{before}\n{name}:{value}\n{after}"))
+        };
+        let restored = requests
+            .iter()
+            .flat_map(|request| values.iter().filter_map(|value| restore(request, value)));
+        let restored: Vec<String> = restored.collect();
+        requests.extend(restored);
+    }
+    requests.split_off(1)
+}
+
+/// A sentence about the header that is the likely cause of a wrong signature.
+pub(super) fn describe_change(request: &Request, canonical: &str) -> Option<String> {
+    let text = |name: &str| request.header(name).map(String::from_utf8_lossy);
+    if let (Some(host), Some(before)) = (text("host"), text("x-forwarded-host"))
+        && host != before
+    {
+        return Some(format!(
+            " A proxy has changed the Host header, which is signed, from {before} to {host}. Configure it to pass the \
+             header on unchanged."
+        ));
+    }
+    // The names of the signed headers precede the last line.
+    let signed = || canonical.rsplit('\n').nth(1).unwrap_or_default().split(';');
+    let is_restored = |name: &str| REWRITTEN_HEADERS.iter().any(|(each, _)| *each == name);
+    if let Some(name) = signed().find(|name| text(name).is_none() && !is_restored(name)) {
+        return Some(format!(
+            " The header {name} is signed, but missing. Send it, and let proxies pass it on."
+        ));
+    }
+    let (name, usual) = REWRITTEN_HEADERS[0];
+    let received = text(name).filter(|value| !usual.contains(&&**value))?;
+    signed().any(|each| each == name).then(|| {
+        format!(
+            " The signed header {name} has arrived as \"{received}\"; a proxy may have changed it."
+        )
+    })
+}

@@ -1,0 +1,169 @@
+//! CreateBucket.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CreateBucket.html>
+
+use mews_base::id::BucketId;
+use mews_cluster::{quorum, task::Cx};
+use mews_domain as domain;
+use mews_domain::{
+    bucket::{
+        create::{CreateOutcome, NewBucket, NewOwner, NewSettings},
+        name,
+    },
+    key,
+    limits::BUCKETS_PER_KEY_MAX,
+};
+use mews_store::table::{
+    self,
+    access::{AccessKeyRow, Permissions, SettingRow},
+};
+use serde::Deserialize;
+
+use crate::{
+    acl,
+    bucket::{ownership, setting::Setting},
+    call::{Response, S3Call},
+    error::{Code, S3Error},
+    tagging::{self, BucketTagging, TagSet},
+    xml,
+};
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct CreateBucketXml {
+    location_constraint: Option<String>,
+    location: Option<serde::de::IgnoredAny>,
+    bucket: Option<serde::de::IgnoredAny>,
+    tags: Option<TagSet>,
+}
+
+/// The request's key becomes the owner. If it is the owner already, nothing changes.
+pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let bucket_name = call.request.bucket.as_deref().unwrap_or_default();
+    name::check(bucket_name)?;
+    let document = call.read_optional_document(cx).await?;
+    let configuration = parse_configuration(&document)?;
+    let location = parse_location(call, configuration.location_constraint)?;
+    let tags = configuration.tags.map(tagging::of_new_bucket).transpose()?.flatten();
+    let signer = call.signer();
+    let found = call.bucket.as_ref().map(|bucket| bucket.id);
+    if found.is_some() && signer.key.resolve_local_alias(bucket_name) == found {
+        return handle_name_taken(cx, call, &signer.key, found, tags).await;
+    }
+    if call.bucket.is_none() {
+        key::check_bucket_limit(cx, &call.view, &signer.key, None)
+            .await
+            .map_err(bucket_limit_error)?;
+    }
+    let owner =
+        NewOwner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };
+    let lock = call.request.header("x-amz-bucket-object-lock-enabled");
+    let lock = lock.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
+    let ownership = call.request.header_text("x-amz-object-ownership")?;
+    let (acl, ownership) =
+        (acl::of_new_bucket(&call.request)?, ownership.and_then(ownership::from_name));
+    ownership::check_acl(ownership, acl)?;
+    let settings = NewSettings {
+        lock,
+        acl,
+        ownership,
+        location: location.as_deref(),
+        public: false,
+        document: tags.as_deref().map(|tags| (BucketTagging::NAME, tags)),
+    };
+    let wanted = NewBucket { name: Some(bucket_name), owner: Some(owner), settings };
+    match domain::bucket::create::create_bucket(cx, &call.view, wanted).await? {
+        CreateOutcome::New(_) => Ok(created_response(bucket_name)),
+        CreateOutcome::NameTaken(owner) => {
+            // This node's copy of the key may still lack the permission for the bucket.
+            let key = quorum::get_confirmed_row(cx, &call.view, signer.id.as_bytes()).await?;
+            handle_name_taken(cx, call, key.as_ref().unwrap_or(&signer.key), owner, tags).await
+        }
+    }
+}
+
+fn bucket_limit_error(error: domain::Error) -> S3Error {
+    if let domain::Error::Peer(error) = error {
+        return error.into();
+    }
+    let message = format!(
+        "An access key can have at most {BUCKETS_PER_KEY_MAX} buckets. Delete some, or use another key."
+    );
+    S3Error::new(Code::TooManyBuckets, message)
+}
+
+fn created_response(name: &str) -> Response {
+    Response::empty(200)
+        .header("location", format!("/{name}"))
+        .header(super::ARN_HEADER, super::format_arn(name))
+}
+
+fn parse_configuration(document: &[u8]) -> Result<CreateBucketXml, S3Error> {
+    if document.is_empty() {
+        return Ok(CreateBucketXml::default());
+    }
+    let parsed: CreateBucketXml = xml::parse(document, "CreateBucketConfiguration")?;
+    if parsed.location.is_some() || parsed.bucket.is_some() {
+        return Err(S3Error::not_implemented(
+            "A directory bucket (the elements Location and Bucket)",
+        ));
+    }
+    Ok(parsed)
+}
+
+/// The `LocationConstraint` of the request, which GetBucketLocation returns. Clients sign for this region afterwards.
+fn parse_location(call: &S3Call, constraint: Option<String>) -> Result<Option<String>, S3Error> {
+    let config = &call.view.config;
+    let Some(region) = constraint.filter(|region| !region.is_empty()) else {
+        return Ok(None);
+    };
+    // Clients are configured for all kinds of regions, and then also sign for them.
+    let is_signed = call.signer().verified.region() == Some(&region);
+    if region == config.region || (!config.region_strict && (is_signed || is_aws_region(&region))) {
+        return Ok(Some(region));
+    }
+    let message = format!(
+        "The specified location-constraint is not valid; this store is in {}.",
+        config.region
+    );
+    let error = S3Error::new(Code::InvalidLocationConstraint, message);
+    Err(error.detail("LocationConstraint", region))
+}
+
+/// Whether AWS has such a region, or might: `eu-west-1`, `us-gov-east-1`.
+fn is_aws_region(region: &str) -> bool {
+    const DIRECTIONS: [&str; 5] = ["north", "south", "east", "west", "central"];
+    let Some((area, rest)) = region.split_once('-') else { return region == "EU" };
+    let Some((place, number)) = rest.rsplit_once('-') else { return false };
+    area.len() == 2
+        && area.bytes().all(|byte| byte.is_ascii_lowercase())
+        && DIRECTIONS.iter().any(|direction| place.ends_with(direction))
+        && number.len() == 1
+        && number.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+/// Succeeds for the owner of the bucket, who may be retrying, unless the bucket has other tags than the requested ones.
+async fn handle_name_taken(
+    cx: Cx,
+    call: &S3Call,
+    key: &AccessKeyRow,
+    bucket: Option<BucketId>,
+    tags: Option<String>,
+) -> Result<Response, S3Error> {
+    let name = call.request.bucket.as_deref().unwrap_or_default();
+    let is_owned = |id: &BucketId| key.buckets.get(id).is_some_and(|granted| granted.value.owner);
+    let Some(id) = bucket.filter(is_owned) else {
+        let message = "The requested bucket name is not available. Please select a different name and try again.";
+        return Err(S3Error::new(Code::BucketAlreadyExists, message).detail("BucketName", name));
+    };
+    if tags.is_some() {
+        let row_key = table::key::setting(id, BucketTagging::NAME);
+        let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &call.view, &row_key).await?;
+        if row.and_then(|row| row.document.value) != tags {
+            let message = "You already own this bucket, and it has other tags. Change them with PutBucketTagging.";
+            let error = S3Error::new(Code::BucketAlreadyOwnedByYou, message);
+            return Err(error.detail("BucketName", name));
+        }
+    }
+    Ok(created_response(name))
+}

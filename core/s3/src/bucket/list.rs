@@ -1,0 +1,150 @@
+//! ListBuckets.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListBuckets.html>
+
+use std::collections::BTreeSet;
+
+use mews_base::{date, time::Timestamp};
+use mews_cluster::{quorum, task::Cx};
+use mews_domain::bucket;
+use mews_store::table::access::{AccessKeyRow, Permissions};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    call::{Response, S3Call},
+    error::S3Error,
+    list::token,
+    xml,
+};
+
+/// The largest page size, and the default.
+const MAX_BUCKETS: usize = 10_000;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListBucketsXml {
+    owner: OwnerXml,
+    buckets: BucketListXml,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    continuation_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    prefix: Option<String>,
+}
+
+/// The owner in listings: the access key that has created the bucket, because there are no accounts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct OwnerXml {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    #[serde(default)]
+    pub(crate) display_name: String,
+}
+
+impl OwnerXml {
+    /// The owner of listed objects. Unsigned listings have none.
+    pub(crate) fn of_listing(call: &S3Call) -> Option<Self> {
+        call.signer.is_some().then(|| Self::of(call))
+    }
+
+    pub(crate) fn of(call: &S3Call) -> Self {
+        let Some(signer) = &call.signer else {
+            // Anonymous listings of a public bucket must not reveal access key IDs.
+            return Self { id: call.bucket().id.to_string(), display_name: String::new() };
+        };
+        let owner = call.bucket.as_ref().and_then(|bucket| bucket.row.owner.clone());
+        match owner.filter(|(id, _)| *id != signer.id) {
+            Some((id, display_name)) => Self { id, display_name },
+            None => Self { id: signer.id.clone(), display_name: signer.key.name.value.clone() },
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct BucketListXml {
+    #[serde(rename = "Bucket")]
+    buckets: Vec<BucketEntryXml>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct BucketEntryXml {
+    name: String,
+    creation_date: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket_region: Option<String>,
+    bucket_arn: String,
+}
+
+/// Lists the buckets for which the request's key has a permission, sorted by name.
+pub async fn list_buckets(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let query = &call.request.query;
+    let region = &call.view.config.region;
+    let limit = parse_max_buckets(call)?;
+    let prefix = query.get("prefix").unwrap_or_default();
+    let after = match query.get("continuation-token") {
+        Some(text) => Some(token::decode_token("buckets", text)?),
+        None => None,
+    };
+    let mut buckets = match query.get("bucket-region") {
+        Some(asked) if asked != region => Vec::new(),
+        Some(_) | None => list_accessible(cx, call).await?,
+    };
+    buckets.sort();
+    buckets.retain(|(name, _)| {
+        name.starts_with(prefix) && after.as_ref().is_none_or(|after| name.as_bytes() > &after[..])
+    });
+    let next = if buckets.len() > limit {
+        buckets.truncate(limit);
+        buckets.last().map(|(name, _)| token::encode_token("buckets", name.as_bytes()))
+    } else {
+        None
+    };
+    // AWS sends the region only to clients that know the parameters.
+    let parameters = ["prefix", "continuation-token", "max-buckets", "bucket-region"];
+    let region = parameters.iter().any(|name| query.has(name)).then_some(region);
+    let element = |(name, created): (String, _)| BucketEntryXml {
+        bucket_arn: super::format_arn(&name),
+        name,
+        creation_date: date::to_iso8601(date::round_to_second(created)),
+        bucket_region: region.cloned(),
+    };
+    let document = ListBucketsXml {
+        owner: OwnerXml::of(call),
+        buckets: BucketListXml { buckets: buckets.into_iter().map(element).collect() },
+        continuation_token: next,
+        prefix: query.get("prefix").map(str::to_owned),
+    };
+    Ok(Response::xml(200, xml::to_xml("ListAllMyBucketsResult", &document)?))
+}
+
+fn parse_max_buckets(call: &S3Call) -> Result<usize, S3Error> {
+    let Some(text) = call.request.query.get("max-buckets") else { return Ok(MAX_BUCKETS) };
+    let number = text.parse().ok().filter(|number| (1..=MAX_BUCKETS).contains(number));
+    let message = "Argument max-buckets must be an integer between 1 and 10000";
+    number.ok_or_else(|| S3Error::invalid_argument("max-buckets", text, message))
+}
+
+async fn list_accessible(cx: Cx, call: &S3Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
+    // This node's copies of the key and of the buckets may be stale.
+    let key = quorum::get_confirmed_row(cx, &call.view, call.signer().id.as_bytes()).await?;
+    let key: &AccessKeyRow = key.as_ref().unwrap_or(&call.signer().key);
+    let granted = key.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
+    let by_prefix = key.prefixes.iter().filter(|(_, granted)| !granted.value.is_empty());
+    let ids: BTreeSet<_> = granted.map(|(id, _)| *id).chain(by_prefix.map(|(id, _)| *id)).collect();
+    let live = bucket::get_existing(cx, &call.view, ids.into_iter().collect()).await?;
+    let mut buckets = Vec::new();
+    for (id, row) in &live {
+        // A local alias of the key hides the same name of another bucket.
+        let hidden = |name: &str| {
+            key.resolve_local_alias(name)
+                .is_some_and(|other| other != *id && live.contains_key(&other))
+        };
+        let mut names: Vec<&str> = row.global_aliases().filter(|name| !hidden(name)).collect();
+        names.extend(key.local_aliases(*id));
+        names.sort_unstable();
+        names.dedup();
+        buckets.extend(names.into_iter().map(|name| (name.to_owned(), row.created)));
+    }
+    Ok(buckets)
+}

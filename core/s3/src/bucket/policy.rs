@@ -1,0 +1,110 @@
+//! GetBucketPolicy, PutBucketPolicy, DeleteBucketPolicy, GetBucketPolicyStatus.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketPolicy.html>
+
+use mews_base::level::{Item, Level};
+use mews_cluster::task::Cx;
+use mews_store::table::{access::BucketRow, public::Acl};
+use serde::Serialize;
+
+use super::setting;
+use crate::{
+    access::{
+        RowSource, access_denied,
+        policy::{BucketPolicy, SIZE_MAX, denials, is_public},
+    },
+    call::{Response, S3Call},
+    error::{Code, S3Error},
+    xml,
+};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct PolicyStatusXml {
+    is_public: bool,
+}
+
+/// Returns the document as it was sent.
+pub(crate) async fn get_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let row = setting::read_bucket_row(cx, call).await?;
+    let policy = row.policy.value.ok_or_else(|| no_such_policy(call))?;
+    Ok(Response::full(200, policy).header("content-type", "application/json"))
+}
+
+pub(crate) async fn get_bucket_policy_status(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let row = setting::read_bucket_row(cx, call).await?;
+    let is_public = match (is_public(&row), row.acl.value) {
+        (None, Acl::Private) => return Err(no_such_policy(call)),
+        (policy, acl) => policy == Some(true) || acl != Acl::Private,
+    };
+    Ok(Response::xml(200, xml::to_xml("PolicyStatus", &PolicyStatusXml { is_public })?))
+}
+
+pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let document = call.read_document(cx).await?;
+    if document.len() > SIZE_MAX {
+        return Err(malformed_policy(format!("it is longer than {SIZE_MAX} bytes")));
+    }
+    let text =
+        std::str::from_utf8(&document).map_err(|error| malformed_policy(error.to_string()))?;
+    let bucket = call.bucket();
+    let is_own =
+        |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);
+    let policy = BucketPolicy::parse(text, is_own).map_err(malformed_policy)?;
+    if policy.has_added_conditions() {
+        call.view.check_level(Item::PolicyConditions)?;
+    }
+    if policy.needs_trusted_proxies() && call.view.config.trusted_proxies.is_none() {
+        return Err(malformed_policy(
+            "aws:SourceIp, aws:SecureTransport and s3:TlsVersion need the option trusted_proxies in the configuration of \
+             the nodes: the addresses of the proxies in front of them, or an empty list"
+                .to_owned(),
+        ));
+    }
+    if let Some(fault) =
+        denials::find_ineffective_deny(cx, &call.view, &policy, RowSource::Quorum).await?
+    {
+        return Err(malformed_policy(fault));
+    }
+    let respelled = if call.view.level < Level(3) { respell_id(text) } else { None };
+    let (text, now) = (respelled.as_deref().unwrap_or(text), cx.now().wall);
+    let change = |row: &mut BucketRow| {
+        let blocks = row.public_access_block.value.is_some_and(|block| block.block_policy);
+        if blocks && policy.is_public() {
+            return Err(access_denied(
+                "the public access block of the bucket refuses public policies.",
+            ));
+        }
+        row.policy.set(Some(text.to_owned()), now);
+        Ok(())
+    };
+    setting::edit_bucket(cx, call, change).await?;
+    Ok(Response::empty(204))
+}
+
+/// The policy with `Id` instead of `ID`, if it has that. Nodes of 0.2.0 could not read it, and would deny everything.
+fn respell_id(text: &str) -> Option<String> {
+    let mut policy: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text).ok()?;
+    let id = policy.remove("ID")?;
+    policy.insert("Id".to_owned(), id);
+    Some(serde_json::Value::Object(policy).to_string())
+}
+
+pub(crate) async fn delete_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let now = cx.now().wall;
+    let change = |row: &mut BucketRow| {
+        row.policy.set(None, now);
+        Ok(())
+    };
+    setting::edit_bucket(cx, call, change).await?;
+    Ok(Response::empty(204))
+}
+
+fn no_such_policy(call: &S3Call) -> S3Error {
+    S3Error::new(Code::NoSuchBucketPolicy, "The bucket policy does not exist")
+        .detail("BucketName", &call.bucket().name)
+}
+
+fn malformed_policy(what: String) -> S3Error {
+    S3Error::new(Code::MalformedPolicy, format!("The policy is invalid: {what}."))
+}

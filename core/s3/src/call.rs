@@ -1,0 +1,249 @@
+//! The input and output of handlers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mews_base::{
+    checksum::Algorithm,
+    id::{BucketId, Position},
+    time::Instant,
+};
+use mews_cluster::{quorum, task::Cx, view::View};
+pub use mews_domain::data::{Target, Version};
+use mews_domain::notification::EventContext;
+use mews_http::ResponseHead;
+use mews_store::{
+    Guard, Table,
+    table::access::{AccessKeyRow, BucketRow, Permissions, PrefixPermissions},
+};
+
+use crate::{
+    access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
+    auth::{self, VerifiedRequest},
+    body::S3BodyDecoder,
+    body_stream::BodyStream,
+    error::{Code, S3Error},
+    request::Request,
+    sse::{self, Encryptor},
+};
+
+/// An authorised request.
+#[derive(Clone, Debug)]
+pub struct S3Call {
+    /// The cluster and the configuration at the start of the request.
+    pub view: Arc<View>,
+    pub request: Request,
+    /// `None` for unsigned requests.
+    pub signer: Option<Signer>,
+    /// `None` if the request names no bucket, or one that does not exist.
+    pub bucket: Option<ResolvedBucket>,
+    pub allowed: AccessGrant,
+}
+
+/// The access key that signed a request.
+#[derive(Clone, Debug)]
+pub struct Signer {
+    /// Also decodes and checks the body.
+    pub verified: VerifiedRequest,
+    pub id: String,
+    pub key: Arc<AccessKeyRow>,
+}
+
+/// A bucket that is not deleted, as a request sees it.
+#[derive(Clone, Debug)]
+pub struct ResolvedBucket {
+    /// The name in the request, which may be a local alias.
+    pub name: String,
+    pub id: BucketId,
+    pub row: Arc<BucketRow>,
+    /// A time before the row was read.
+    pub read_at: Instant,
+    /// The permissions of the request's key.
+    pub permissions: Permissions,
+    /// The key's permissions for single prefixes.
+    pub prefixes: PrefixPermissions,
+    /// Set if the request writes to a bucket with event notifications.
+    pub event_context: Option<Arc<EventContext>>,
+}
+
+impl S3Call {
+    /// Only for operations on an existing bucket: `serve` checks that it exists.
+    pub fn bucket(&self) -> &ResolvedBucket {
+        self.bucket.as_ref().expect("serve answers NoSuchBucket before it calls such a handler")
+    }
+
+    /// Only for operations that need a signature; see [`may_be_anonymous`](crate::access::may_be_anonymous).
+    pub fn signer(&self) -> &Signer {
+        self.signer.as_ref().expect("serve refuses the operation without a signature")
+    }
+
+    /// The request's access to its bucket and object.
+    pub(super) fn access(&self, cx: Cx) -> AccessCheck<'_> {
+        AccessCheck {
+            view: &self.view,
+            now: cx.now().wall,
+            request: &self.request,
+            sender: self.signer.as_ref().map(|signer| &*signer.id),
+            bucket: self.bucket(),
+            key: self.request.key.as_deref(),
+            op: self.request.op,
+            version: self.request.version(),
+            max_steps: STEPS_MAX,
+        }
+    }
+
+    /// Authorises the request again with the values of its document as `headers`, which policy conditions test.
+    pub(super) fn authorize_as_headers(
+        &self,
+        cx: Cx,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, S3Error> {
+        let mut call = self.clone();
+        for (name, value) in headers {
+            call.request.replace_header(name, value);
+        }
+        call.allowed = call.access(cx).authorize_document()?;
+        Ok(call)
+    }
+
+    /// Only for operations on objects.
+    pub fn target(&self) -> Target {
+        let key = self.request.key.as_deref().expect("an operation on an object has a key");
+        Target { version: self.request.version(), ..self.bucket().target(key) }
+    }
+
+    /// Whether the request has an additional checksum, in a header or a trailer.
+    pub(super) fn has_checksum(&self) -> bool {
+        let head = &self.request.head;
+        let checksum = head.headers.iter().any(|(name, _)| Algorithm::from_header(name).is_some());
+        let trailer = head.get_all("x-amz-trailer").any(|names| {
+            names.split(|byte| *byte == b',').any(|name| {
+                let name = String::from_utf8_lossy(name.trim_ascii()).to_ascii_lowercase();
+                Algorithm::from_header(&name).is_some()
+            })
+        });
+        checksum || trailer
+    }
+
+    /// Requires a checksum of the request's document, as AWS does for some operations.
+    pub fn require_digest(&self) -> Result<(), S3Error> {
+        let head = &self.request.head;
+        if self.has_checksum() || head.get("content-md5").is_some() {
+            return Ok(());
+        }
+        if head.body_len == Some(0) {
+            return Err(empty_body_error());
+        }
+        Err(S3Error::invalid_request(
+            "Missing required header for this request: Content-MD5 OR x-amz-checksum-*",
+        ))
+    }
+
+    /// Tells the shell how to decode and check the request's body. Call it once, before the first pull.
+    pub fn open_body(&self, cx: Cx) -> Result<(), S3Error> {
+        cx.open_body(self.body_decoder()?);
+        Ok(())
+    }
+
+    /// Like [`S3Call::open_body`], for the data of an object. Encrypts it with `encryptor`, and computes a checksum: of this
+    /// algorithm, or else of the request's, or else of the default one.
+    pub(super) fn open_object_body(
+        &self,
+        cx: Cx,
+        encryptor: Option<&Encryptor>,
+        checksum: Option<Algorithm>,
+    ) -> Result<(), S3Error> {
+        let mut decoder = self.body_decoder()?;
+        let default = || sse::default_checksum_algorithm(&self.view, encryptor);
+        if let Some(algorithm) = checksum.or_else(|| decoder.algorithm()).or_else(default) {
+            decoder.require_checksum(algorithm)?;
+        }
+        if let Some(encryptor) = encryptor {
+            decoder.encrypt(encryptor);
+        }
+        cx.open_body(decoder);
+        Ok(())
+    }
+
+    /// Reads the XML document in the request's body.
+    pub async fn read_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
+        let document = self.read_optional_document(cx).await?;
+        if document.is_empty() {
+            return Err(empty_body_error());
+        }
+        Ok(document)
+    }
+
+    /// Like [`S3Call::read_document`], but accepts an empty body.
+    pub async fn read_optional_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
+        self.open_body(cx)?;
+        Ok(cx.collect_body(self.request.op.document_max()).await?)
+    }
+
+    fn body_decoder(&self) -> Result<S3BodyDecoder, S3Error> {
+        match &self.signer {
+            Some(signer) => signer.verified.open_decoder(&self.request),
+            None => auth::open_unsigned_decoder(&self.request),
+        }
+    }
+}
+
+impl ResolvedBucket {
+    /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several nodes, some may not
+    /// have the bucket's row yet.
+    pub fn exists_guard(&self, view: &View, position: Position) -> Guard {
+        let (table, key) = (Table::Bucket, self.id.0.to_vec());
+        if quorum::has_single_replica(view, position) && quorum::has_single_full_copy(view) {
+            Guard::Live { table, key }
+        } else {
+            Guard::NotDeleted { table, key }
+        }
+    }
+
+    /// The location of a key's rows.
+    pub fn target(&self, key: &[u8]) -> Target {
+        Target::with_bucket_rules(self.id, &self.row, key).with_events(self.event_context.as_ref())
+    }
+}
+
+fn empty_body_error() -> S3Error {
+    S3Error::new(Code::MissingRequestBodyError, "Request Body is empty")
+}
+
+/// A handler's response. [`serve_request`](crate::serve::serve_request) adds the common headers (request ID, server).
+#[derive(Debug)]
+pub struct Response {
+    pub head: ResponseHead,
+    pub body: Body,
+}
+
+#[derive(Debug)]
+pub enum Body {
+    /// No body, whatever length the head declares (HEAD).
+    Empty,
+    Full(Bytes),
+    /// Part of an object, streamed block by block. Its length is the declared one.
+    Stream(Box<BodyStream>),
+}
+
+impl Response {
+    pub fn empty(status: u16) -> Self {
+        Self { head: ResponseHead::new(status, 0), body: Body::Empty }
+    }
+
+    pub fn full(status: u16, body: impl Into<Bytes>) -> Self {
+        let body = body.into();
+        Self { head: ResponseHead::new(status, body.len() as u64), body: Body::Full(body) }
+    }
+
+    pub fn xml(status: u16, document: impl Into<Bytes>) -> Self {
+        Self::full(status, document).header("content-type", "application/xml")
+    }
+
+    /// See [`ResponseHead::header`].
+    #[must_use]
+    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        self.head = self.head.header(name, value);
+        self
+    }
+}

@@ -1,0 +1,111 @@
+//! UploadPartCopy: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_UploadPartCopy.html>
+//!
+//! Whole blocks of the source are referenced, and blocks cut by the range are stored again. The part's entity tag is
+//! the MD5 of its bytes, which is not known in advance. So every byte is read once, however few are written.
+
+use mews_cluster::{
+    effect::{Chunk, PulledChunk},
+    task::Cx,
+};
+use mews_domain::{
+    object::{
+        block_writer::{self, StoredBody},
+        row::StoredObject,
+    },
+    upload::Upload,
+};
+use mews_store::table::object::BlockListRef;
+
+use super::{
+    blocks::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
+    check_source_len, conditions, copy_response, source, source_overwritten_error,
+};
+use crate::{
+    body::BodySummary,
+    body_stream::BlockSlices,
+    call::{Response, S3Call, Target},
+    error::S3Error,
+    multipart::{
+        ChecksumXml, requested_upload,
+        upload_part::{self, PartContext},
+    },
+    object::{
+        get::{ATTEMPTS_MAX, needs_reread},
+        preconditions::Validators,
+    },
+    quota, sse,
+};
+
+/// Copies a range of the source into a part.
+pub(crate) async fn upload_part_copy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let upload = requested_upload(call)?;
+    let number = upload_part::parse_part_number(call)?;
+    let context = upload_part::prepare_part(&upload, cx, call, number).await?;
+    let from = source::resolve_and_authorize(cx, call).await?;
+    let mut failed_version = None;
+    for _ in 0..ATTEMPTS_MAX {
+        let stored = source::read_object(cx, call, &from).await?;
+        let version = stored.row.version;
+        let result = try_copy(cx, call, &upload, number, &from.target, &stored, context).await;
+        if !needs_reread(&result, version, &mut failed_version) {
+            return result;
+        }
+    }
+    Err(source_overwritten_error())
+}
+
+async fn try_copy(
+    cx: Cx,
+    call: &S3Call,
+    upload: &Upload,
+    number: u16,
+    from: &Target,
+    stored: &StoredObject,
+    context: PartContext,
+) -> Result<Response, S3Error> {
+    let meta = stored.row.content.meta().expect("not a tombstone");
+    let modified = stored.row.last_modified();
+    let decryptor = sse::source_decryptor(call, meta)?;
+    let validators = Validators { etag: &meta.etag, modified, now: cx.now().wall };
+    conditions::check(&call.request.head, validators)?;
+    let range = match call.request.header("x-amz-copy-source-range") {
+        Some(header) => source::parse_range(header, meta.size)?,
+        None => 0..meta.size,
+    };
+    let len = range.end - range.start;
+    check_source_len(len)?;
+    // The object is going to be at least as long.
+    quota::check_part(cx, call, &upload.target, context.replaced_size, len).await?;
+    let encryptor = sse::part_encryptor(cx, call, context.sse.as_ref())?;
+    let recode = Reencryption { decryptor, encryptor };
+    let requested = context.checksum_kind.map(|kind| kind.algorithm);
+    let default = sse::default_checksum_algorithm(&call.view, recode.encryptor.as_ref());
+    let options = DigestOptions { md5: true, checksum: requested.or(default) };
+    let (view, position, seen) = (&call.view, upload.target.position, context.replaced_stamp);
+    let body = match BlockSlices::of_object(from.position, stored, range.clone()) {
+        Some(slices) if len > 0 => {
+            let dest = (position, upload.part_ref(number));
+            let CopiedData { list: BlockListRef { data, block_max }, len, digests, intent } =
+                blocks::copy_data(cx, view, dest, slices, options, seen, &recode).await?;
+            let summary = build_summary(len, digests);
+            StoredBody { data, summary, block_max, intent: Some(intent), pending_block: None }
+        }
+        // The bytes of an inline source become a block, as for an upload.
+        Some(_) | None => {
+            let (bytes, digests) = recode.convert_inline(stored, &range, options)?;
+            let end = Some(build_summary(len, digests));
+            let all = PulledChunk { chunk: Chunk::Inline(bytes), end };
+            block_writer::store_body(cx, view, position, upload.part_ref(number), all, seen).await?
+        }
+    };
+    let encryptor = recode.encryptor.as_ref();
+    let row = upload_part::commit_part(cx, call, upload, number, &body, encryptor).await?;
+    let checksum = ChecksumXml::of_part(requested.and(body.summary.checksum.as_ref()));
+    let response = copy_response("CopyPartResult", &row.etag, checksum, row.data.stamp().wall())?;
+    let response = source::add_version_header(response, from, &stored.row);
+    Ok(sse::add_headers(response, call, encryptor.map(|encryptor| &encryptor.stored)))
+}
+
+fn build_summary(len: u64, DigestValues { md5, checksum }: DigestValues) -> BodySummary {
+    BodySummary { len, md5: md5.expect("the MD5 was asked for"), checksum }
+}

@@ -1,0 +1,524 @@
+//! S3 error codes with their HTTP statuses, and the XML error document.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
+
+use bytes::Bytes;
+use mews_cluster::effect::{ClientGone, PeerError};
+use mews_domain::{bucket::name::InvalidName, object::ObjectError};
+use mews_store::StoreError;
+
+use crate::{access, body::BodyError, xml};
+
+macro_rules! codes {
+    ($($(#[$doc:meta])* $name:ident = $status:literal,)*) => {
+        /// An S3 error code. Clients match on its name.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        pub enum Code {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Code {
+            pub const ALL: &'static [Self] = &[$(Self::$name,)*];
+
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Self::$name => stringify!($name),)*
+                }
+            }
+
+            pub fn status(self) -> u16 {
+                match self {
+                    $(Self::$name => $status,)*
+                }
+            }
+        }
+    };
+}
+
+codes! {
+    /// The object ownership of the bucket disables ACLs.
+    AccessControlListNotSupported = 400,
+    /// The key lacks the permission, or the request is unsigned.
+    AccessDenied = 403,
+    /// No CORS rule of the bucket allows this request.
+    AccessForbidden = 403,
+    /// The `Authorization` header is malformed, or for another region, service or day.
+    AuthorizationHeaderMalformed = 400,
+    /// Like `AuthorizationHeaderMalformed`, but for the parameters of a presigned URL.
+    AuthorizationQueryParametersError = 400,
+    /// A digest or checksum from the client does not match the body.
+    BadDigest = 400,
+    /// A CORS preflight is incomplete.
+    BadRequest = 400,
+    /// Another key owns the bucket.
+    BucketAlreadyExists = 409,
+    BucketAlreadyOwnedByYou = 409,
+    BucketNotEmpty = 409,
+    ConditionalRequestConflict = 409,
+    /// A part other than the last is smaller than 5 MiB.
+    EntityTooSmall = 400,
+    EntityTooLarge = 400,
+    /// The configured region does not allow this location constraint.
+    IllegalLocationConstraintException = 400,
+    /// The status of versioning is missing or unknown.
+    IllegalVersioningConfigurationException = 400,
+    IncompleteBody = 400,
+    /// A form has no file.
+    IncorrectNumberOfFilesInPostRequest = 400,
+    InternalError = 500,
+    /// The access key does not exist.
+    InvalidAccessKeyId = 403,
+    /// A header, parameter or element has an invalid value.
+    InvalidArgument = 400,
+    /// A bucket with a public ACL cannot disable ACLs.
+    InvalidBucketAclWithObjectOwnership = 400,
+    InvalidBucketName = 400,
+    /// The expected owner of a bucket is neither an access key nor an account.
+    InvalidBucketOwnerAWSAccountID = 400,
+    /// Object lock needs versioning.
+    InvalidBucketState = 409,
+    /// A Content-MD5 is malformed.
+    InvalidDigest = 400,
+    InvalidEncryptionAlgorithmError = 400,
+    InvalidLocationConstraint = 400,
+    /// A part named in a completion does not exist, or has another ETag.
+    InvalidPart = 400,
+    InvalidPartOrder = 400,
+    /// The range does not overlap the object.
+    InvalidRange = 416,
+    /// The website redirect of an object is invalid.
+    InvalidRedirectLocation = 400,
+    /// The policy of a form is not well-formed.
+    InvalidPolicyDocument = 400,
+    /// The request is contradictory or incomplete.
+    InvalidRequest = 400,
+    /// The default retention of a bucket is shorter than a day or longer than 100 years.
+    InvalidRetentionPeriod = 400,
+    InvalidStorageClass = 400,
+    /// A tag is invalid by AWS's rules, or there are too many.
+    InvalidTag = 400,
+    /// The request has a session token. This store issues none.
+    InvalidToken = 400,
+    InvalidURI = 400,
+    /// The key is longer than 1024 bytes.
+    KeyTooLongError = 400,
+    /// The XML is malformed, or does not fit the operation.
+    MalformedACLError = 400,
+    /// The body of a form is not well-formed.
+    MalformedPOSTRequest = 400,
+    MalformedPolicy = 400,
+    MalformedTrailerError = 400,
+    MalformedXML = 400,
+    /// The fields of a form are too long.
+    MaxPostPreDataLengthExceededError = 400,
+    /// The document in the body is too large.
+    MaxMessageLengthExceeded = 400,
+    /// User metadata exceeds 2 KiB, or all stored metadata 8 KiB.
+    MetadataTooLarge = 400,
+    MethodNotAllowed = 405,
+    MissingContentLength = 411,
+    MissingRequestBodyError = 400,
+    /// A required header is missing.
+    MissingSecurityHeader = 400,
+    NoSuchBucket = 404,
+    NoSuchBucketPolicy = 404,
+    NoSuchCORSConfiguration = 404,
+    /// The bucket has no configuration of this kind and ID.
+    NoSuchConfiguration = 404,
+    NoSuchKey = 404,
+    NoSuchLifecycleConfiguration = 404,
+    /// The version has neither retention nor a legal hold.
+    NoSuchObjectLockConfiguration = 404,
+    NoSuchPublicAccessBlockConfiguration = 404,
+    NoSuchTagSet = 404,
+    /// The upload does not exist, or is completed or aborted.
+    NoSuchUpload = 404,
+    NoSuchVersion = 404,
+    NoSuchWebsiteConfiguration = 404,
+    NotImplemented = 501,
+    /// The client's copy is current. Sent without a body.
+    NotModified = 304,
+    ObjectLockConfigurationNotFoundError = 404,
+    /// A conflicting request succeeded first.
+    OperationAborted = 409,
+    OwnershipControlsNotFoundError = 404,
+    PreconditionFailed = 412,
+    /// The bucket's quota is exceeded. AWS has no quotas: the code is Ceph's, and Garage uses the same status.
+    QuotaExceeded = 403,
+    ReplicationConfigurationNotFoundError = 404,
+    /// The presigned request or its date is outside the allowed window.
+    RequestTimeTooSkewed = 403,
+    /// The client sent nothing for too long.
+    RequestTimeout = 400,
+    ServerSideEncryptionConfigurationNotFoundError = 404,
+    /// The store cannot guarantee the result right now. No acknowledged data has changed.
+    ServiceUnavailable = 503,
+    SignatureDoesNotMatch = 403,
+    SlowDown = 503,
+    TooManyBuckets = 400,
+    /// The body does not match the signed SHA-256.
+    XAmzContentSHA256Mismatch = 400,
+}
+
+/// The `Retry-After` of a 503, in seconds.
+const RETRY_AFTER_SECS: &str = "1";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct S3Error {
+    pub code: Code,
+    /// For people: the problem, and what to do.
+    pub message: String,
+    /// Additional response headers, with names in lower case.
+    pub headers: Vec<(String, String)>,
+    /// Additional elements of the XML document, in order, such as `BucketName`. Never a secret.
+    pub details: Vec<(&'static str, String)>,
+    /// The internal cause, only for the log.
+    pub cause: Option<String>,
+}
+
+impl S3Error {
+    /// Adds a `Retry-After` of one second to a 503.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        let mut headers = Vec::new();
+        if code.status() == 503 {
+            headers.push(("retry-after".to_owned(), RETRY_AFTER_SECS.to_owned()));
+        }
+        Self { code, message: message.into(), headers, details: Vec::new(), cause: None }
+    }
+
+    /// The 501 for an unsupported operation, header or value, which `what` names.
+    pub fn not_implemented(what: &str) -> Self {
+        Self::new(Code::NotImplemented, format!("{what} is not implemented by this store."))
+    }
+
+    /// The 400 for a contradictory or incomplete request.
+    pub fn invalid_request(message: impl Into<String>) -> Self {
+        Self::new(Code::InvalidRequest, message)
+    }
+
+    /// The 409 for a request that lost to concurrent ones too often.
+    pub fn aborted() -> Self {
+        let message = "A conflicting conditional operation is currently in progress against this resource. Please try again.";
+        Self::new(Code::OperationAborted, message)
+    }
+
+    /// The 400 for an invalid parameter, header or element. AWS names it in `ArgumentName` and `ArgumentValue`.
+    pub fn invalid_argument(
+        name: &str,
+        value: impl Into<String>,
+        message: impl Into<String>,
+    ) -> Self {
+        Self::new(Code::InvalidArgument, message)
+            .detail("ArgumentName", name)
+            .detail("ArgumentValue", value)
+    }
+
+    #[must_use]
+    pub fn detail(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.details.push((name, value.into()));
+        self
+    }
+
+    /// `name` is in lower case.
+    #[must_use]
+    pub fn header(mut self, name: &str, value: impl Into<String>) -> Self {
+        self.headers.push((name.to_owned(), value.into()));
+        self
+    }
+
+    /// Adds the internal cause, for the log.
+    #[must_use]
+    pub fn with_cause(mut self, cause: impl std::fmt::Display) -> Self {
+        self.cause = Some(cause.to_string());
+        self
+    }
+
+    /// Returns the XML document. `resource` is the requested path, and the IDs are those of the response's headers. A
+    /// 304 and responses to HEAD have no body.
+    pub fn to_xml(&self, resource: &str, request_id: &str, host_id: &str) -> Bytes {
+        let mut text = String::with_capacity(512);
+        text.push_str(xml::DECLARATION);
+        text.push_str("<Error>");
+        let details = self.details.iter().map(|(name, value)| (*name, value.as_str()));
+        let fixed = [("Code", self.code.name()), ("Message", &self.message)];
+        let ends = [("Resource", resource), ("RequestId", request_id), ("HostId", host_id)];
+        for (name, value) in fixed.into_iter().chain(details).chain(ends) {
+            xml::push_element_lossy(&mut text, name, value);
+        }
+        text.push_str("</Error>");
+        Bytes::from(text)
+    }
+}
+
+impl std::fmt::Display for S3Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.code.name(), self.message)
+    }
+}
+
+impl std::error::Error for S3Error {}
+
+impl Code {
+    /// Whether the store is at fault. It is not if it refuses an unsupported request or asks for fewer requests,
+    /// because any client can send too many.
+    pub fn is_server_fault(self) -> bool {
+        self.status() >= 500 && !matches!(self, Self::NotImplemented | Self::SlowDown)
+    }
+}
+
+impl From<InvalidName> for S3Error {
+    fn from(error: InvalidName) -> Self {
+        Self::new(Code::InvalidBucketName, error.to_string()).detail("BucketName", error.name)
+    }
+}
+
+impl From<ObjectError> for S3Error {
+    fn from(error: ObjectError) -> Self {
+        let (code, message) = match error {
+            ObjectError::Peer(error) => return error.into(),
+            ObjectError::Body(error) => return error.into(),
+            ObjectError::BucketDeleted(name) => return access::no_such_bucket(&name),
+            ObjectError::Sealed => return Self::aborted(),
+            ObjectError::RulesChanged => (
+                Code::ServiceUnavailable,
+                "The configuration of this bucket has just been changed. Please try again.",
+            ),
+            ObjectError::Contended => {
+                (Code::SlowDown, "Too many concurrent writes to this key. Please try again.")
+            }
+            ObjectError::DataDropped => (
+                Code::ServiceUnavailable,
+                "This upload took too long, and its data was dropped. Please upload it again.",
+            ),
+            ObjectError::Locked => {
+                (Code::AccessDenied, "Access Denied because object protected by object lock.")
+            }
+            ObjectError::HoldNeedsOwner => (
+                Code::AccessDenied,
+                "Access Denied: only a key that owns the bucket may end a legal hold.",
+            ),
+            ObjectError::UplinkFull => (
+                Code::SlowDown,
+                "The uplink of this node is too slow for so many uploads at once. Send fewer at a time.",
+            ),
+        };
+        Self::new(code, message)
+    }
+}
+
+/// Not a 503: a retry does not help before the operator has acted.
+impl From<mews_base::level::LevelTooLow> for S3Error {
+    fn from(refusal: mews_base::level::LevelTooLow) -> Self {
+        Self::new(Code::NotImplemented, refusal.to_string())
+    }
+}
+
+impl From<PeerError> for S3Error {
+    fn from(error: PeerError) -> Self {
+        let cause = error.to_string();
+        let error = match error {
+            PeerError::Unreachable
+            | PeerError::TimedOut
+            | PeerError::Busy
+            | PeerError::Outdated
+            | PeerError::Syncing
+            | PeerError::Malformed => Self::new(
+                Code::ServiceUnavailable,
+                "Too few nodes with this data are available. Please try again.",
+            ),
+            PeerError::Full => Self::new(
+                Code::ServiceUnavailable,
+                "The data directories are full, except for a reserve for deletions. Delete objects, or ask the operator to add capacity.",
+            ),
+            PeerError::MetadataFull => Self::new(
+                Code::ServiceUnavailable,
+                "The metadata disk is full, except for a reserve for deletions. Delete objects, or ask the operator to add capacity.",
+            ),
+            PeerError::Store(error) => return error.into(),
+            PeerError::Missing => Self::new(
+                Code::InternalError,
+                "A block of this object is missing on all its nodes. See the server log for the block.",
+            ),
+            PeerError::Corrupt => Self::new(
+                Code::InternalError,
+                "A block of this object is damaged, and no intact replica was found. See the server log for the block.",
+            ),
+            // A disk error that other replicas made up for never gets here. So a retry, or another node, may succeed.
+            PeerError::Disk(_) => Self::new(
+                Code::ServiceUnavailable,
+                "A disk error occurred. Please try again. See the server log for the reason.",
+            ),
+        };
+        error.with_cause(cause)
+    }
+}
+
+impl From<StoreError> for S3Error {
+    fn from(error: StoreError) -> Self {
+        let cause = error.to_string();
+        let error = match error {
+            StoreError::Closed => Self::new(
+                Code::ServiceUnavailable,
+                "The server is shutting down. Please try again.",
+            ),
+            StoreError::Engine(_) => Self::new(
+                Code::ServiceUnavailable,
+                "The metadata database failed. Please try again. See the server log for the reason.",
+            ),
+            StoreError::Damaged { .. } => Self::new(
+                Code::InternalError,
+                "The metadata of this request is damaged. See the server log for details.",
+            ),
+        };
+        error.with_cause(cause)
+    }
+}
+
+impl From<BodyError> for S3Error {
+    fn from(error: BodyError) -> Self {
+        let (code, message) = match error {
+            BodyError::Incomplete => (
+                Code::IncompleteBody,
+                "The body ended before its declared length. Please send it again.",
+            ),
+            BodyError::TimedOut => (
+                Code::RequestTimeout,
+                "The connection was idle for too long. Please send the request again.",
+            ),
+            BodyError::TooLarge => (
+                Code::MaxMessageLengthExceeded,
+                "The body of the request is larger than this operation allows.",
+            ),
+            BodyError::OverLimit => {
+                (Code::EntityTooLarge, "Your proposed upload exceeds the maximum allowed size")
+            }
+            BodyError::Malformed(how) => {
+                return Self::invalid_request(format!(
+                    "The body of the request is not framed as declared: {how}."
+                ));
+            }
+            BodyError::Trailer(how) => {
+                return Self::new(
+                    Code::MalformedTrailerError,
+                    format!("The request contained trailing data that was not well-formed: {how}."),
+                );
+            }
+            BodyError::BadSignature => (
+                Code::SignatureDoesNotMatch,
+                "The signature of a chunk or trailer of the body is not the one we calculated. Check the secret key and \
+                 that nothing between client and server changes the body.",
+            ),
+            BodyError::Sha256Mismatch => (
+                Code::XAmzContentSHA256Mismatch,
+                "The provided 'x-amz-content-sha256' header does not match what was computed.",
+            ),
+            BodyError::BadDigest => (
+                Code::BadDigest,
+                "The Content-MD5 you specified did not match what we received. Please send it again.",
+            ),
+            BodyError::BadChecksum => (
+                Code::BadDigest,
+                "The checksum you specified did not match the one calculated from what we received. Please send it \
+                 again.",
+            ),
+            BodyError::LengthMismatch => (
+                Code::IncompleteBody,
+                "The body does not have the number of bytes given in x-amz-decoded-content-length.",
+            ),
+        };
+        Self::new(code, message)
+    }
+}
+
+impl From<ClientGone> for S3Error {
+    /// No client reads this error, but the log must count it as the client's fault.
+    fn from(_: ClientGone) -> Self {
+        Self::new(Code::RequestTimeout, "The client closed the connection.")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn temporary_errors_are_503_with_retry_after() {
+        let full = S3Error::from(PeerError::Full);
+        assert_eq!((full.code.status(), full.code.name()), (503, "ServiceUnavailable"));
+        assert_eq!(full.headers, [("retry-after".to_owned(), "1".to_owned())]);
+        assert!(full.message.contains("Delete objects"), "it says what to do: {}", full.message);
+        let metadata = S3Error::from(PeerError::MetadataFull);
+        assert!(metadata.message.starts_with("The metadata disk is full"), "{}", metadata.message);
+        assert_eq!(S3Error::from(PeerError::Corrupt).headers, []);
+        assert_eq!(S3Error::from(PeerError::Store(StoreError::Closed)).code.status(), 503);
+        // Errors that other replicas could have made up for, if there had been enough of them.
+        let engine = StoreError::Engine("I/O error".to_owned());
+        for error in [PeerError::Store(engine), PeerError::Disk("I/O error".to_owned())] {
+            let error = S3Error::from(error);
+            assert_eq!((error.code.status(), &error.headers), (503, &full.headers));
+        }
+    }
+
+    #[test]
+    fn jobs_and_clients_retry_the_same_object_errors() {
+        let damaged =
+            StoreError::Damaged { table: mews_store::Table::Object, reason: String::new() };
+        let peer_errors = [
+            PeerError::Unreachable,
+            PeerError::Full,
+            PeerError::Missing,
+            PeerError::Corrupt,
+            PeerError::Disk(String::new()),
+            PeerError::Store(StoreError::Closed),
+            PeerError::Store(damaged),
+        ];
+        for error in peer_errors.map(ObjectError::Peer).into_iter().chain([
+            ObjectError::BucketDeleted(String::new()),
+            ObjectError::Sealed,
+            ObjectError::RulesChanged,
+            ObjectError::Contended,
+            ObjectError::DataDropped,
+            ObjectError::Locked,
+            ObjectError::HoldNeedsOwner,
+            ObjectError::Body(BodyError::TimedOut),
+            ObjectError::UplinkFull,
+        ]) {
+            let code = S3Error::from(error.clone()).code;
+            assert_eq!(error.is_unavailable(), code == Code::ServiceUnavailable, "{error}");
+            assert_eq!(error.is_temporary(), code.status() == 503, "{error}");
+        }
+    }
+
+    #[test]
+    fn disk_error_message_hides_local_paths() {
+        let disk = S3Error::from(PeerError::Disk("/srv/secret: I/O error".to_owned()));
+        assert!(!disk.message.contains("/srv"));
+    }
+
+    #[test]
+    fn body_errors_have_4xx_status() {
+        for error in [
+            BodyError::Incomplete,
+            BodyError::TimedOut,
+            BodyError::TooLarge,
+            BodyError::OverLimit,
+            BodyError::Malformed("so"),
+            BodyError::BadSignature,
+            BodyError::Sha256Mismatch,
+            BodyError::BadDigest,
+            BodyError::BadChecksum,
+            BodyError::LengthMismatch,
+        ] {
+            assert!((400..500).contains(&S3Error::from(error.clone()).code.status()), "{error:?}");
+        }
+        let message = S3Error::from(BodyError::Malformed("a chunk is not signed")).message;
+        assert!(message.contains("a chunk is not signed"));
+    }
+
+    #[test]
+    fn error_code_names_are_unique() {
+        let names: std::collections::BTreeSet<_> =
+            Code::ALL.iter().map(|code| code.name()).collect();
+        assert_eq!(names.len(), Code::ALL.len());
+    }
+}

@@ -1,0 +1,44 @@
+//! The health checks of MinIO, because compose files and load balancers were written for them.
+
+use mews_cluster::{quorum, task::Cx, view::View};
+use mews_http::RequestHead;
+use mews_store::Table;
+
+use crate::{
+    call::Response,
+    error::{Code, S3Error},
+};
+
+/// The paths of the health checks begin with this valid bucket name.
+const MINIO_BUCKET: &[u8] = b"minio";
+
+/// `None` if the request is not a health check. A bucket named `minio` takes precedence.
+pub(super) async fn handle_check(
+    cx: Cx,
+    view: &View,
+    head: &RequestHead,
+) -> Option<Result<Response, S3Error>> {
+    let check = head.path_and_query().0.strip_prefix(b"/minio/health/")?;
+    let needs_quorum = match check {
+        b"live" => false,
+        b"ready" | b"cluster" | b"cluster/read" => true,
+        _ => return None,
+    };
+    if !matches!(head.method.as_str(), "GET" | "HEAD") || head.get("authorization").is_some() {
+        return None;
+    }
+    let alias = || vec![(Table::Alias, MINIO_BUCKET.to_vec())];
+    let local_rows = quorum::get_local(cx, view, alias()).await;
+    if local_rows.as_ref().is_ok_and(|rows| rows.iter().any(Option::is_some)) {
+        return None;
+    }
+    let result =
+        if needs_quorum { quorum::get_confirmed(cx, view, alias()).await } else { local_rows };
+    Some(match result {
+        Ok(_) => Ok(Response::empty(200)),
+        Err(error) => Err(S3Error::new(
+            Code::ServiceUnavailable,
+            format!("This node cannot serve requests now: {error}"),
+        )),
+    })
+}

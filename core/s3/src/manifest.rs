@@ -1,0 +1,83 @@
+//! Reads the manifest of an object: the list of its parts.
+
+use mews_base::id::Position;
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_domain::object::row::damaged_error;
+use mews_store::{
+    Answer, Read, Table,
+    table::{
+        self,
+        object::{ManifestRef, Meta},
+        upload::{ManifestPart, ManifestRow},
+    },
+};
+
+use crate::multipart::parts;
+
+/// What an object's row says about its manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    pub parts: ManifestRef,
+    etag: String,
+}
+
+impl Manifest {
+    pub fn new(meta: &Meta, parts: &ManifestRef) -> Self {
+        Self { parts: parts.clone(), etag: meta.etag.clone() }
+    }
+
+    /// Reads the parts of one page.
+    pub async fn read_page(
+        &self,
+        cx: Cx,
+        view: &View,
+        position: Position,
+        page: u16,
+    ) -> Result<Vec<ManifestPart>, PeerError> {
+        let read = Read::Get(vec![(Table::Manifest, self.parts.page_key(position, page))]);
+        let rows = decode_pages(quorum::read(cx, view, position, read).await?)?;
+        let is_ours = |row: &ManifestRow| {
+            self.parts.completion.is_none() || row.completion == self.parts.completion
+        };
+        if let Some(row) = rows.into_iter().find(is_ours) {
+            return Ok(row.parts);
+        }
+        // An unacknowledged completion may be known to only one of two replicas, and the other one answered. Or the pages
+        // are shared, and another completion has replaced them.
+        let keys = self.parts.page_keys(position).map(|key| (Table::Manifest, key));
+        let read = quorum::read_from_write_quorum(cx, view, position, Read::Get(keys.collect()));
+        let mut rows = decode_pages(Box::pin(read).await?)?;
+        if rows.len() != self.parts.pages.len() || usize::from(page) >= rows.len() {
+            return Err(damaged_error(Table::Manifest, "a page of the manifest is missing"));
+        }
+        // Whichever completion has listed them, parts with this entity tag have the object's bytes.
+        let etags = rows.iter().flat_map(|row| &row.parts).map(|part| &part.part.etag[..]);
+        if !rows.iter().all(is_ours) && parts::combine_etags(etags).as_ref() != Some(&self.etag) {
+            return Err(damaged_error(
+                Table::Manifest,
+                "the upload was completed again with other parts",
+            ));
+        }
+        Ok(rows.swap_remove(usize::from(page)).parts)
+    }
+
+    /// Reads all parts: 10,000 at most.
+    pub async fn read_all(
+        &self,
+        cx: Cx,
+        view: &View,
+        position: Position,
+    ) -> Result<Vec<ManifestPart>, PeerError> {
+        let mut all = Vec::with_capacity(usize::from(self.parts.count));
+        for page in (0..).take(self.parts.pages.len()) {
+            all.extend(self.read_page(cx, view, position, page).await?);
+        }
+        Ok(all)
+    }
+}
+
+/// The pages that exist.
+fn decode_pages(answer: Answer) -> Result<Vec<ManifestRow>, PeerError> {
+    let values = answer.into_values().into_iter().flatten();
+    values.map(|value| table::decode(Table::Manifest, &value).map_err(PeerError::Store)).collect()
+}

@@ -1,0 +1,411 @@
+//! CompleteMultipartUpload: <https://docs.aws.amazon.com/AmazonS3/latest/API/API_CompleteMultipartUpload.html>
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use mews_base::{
+    checksum::{Algorithm, Checksum, ChecksumKind, Scope},
+    level::Item,
+};
+use mews_cluster::{quorum, task::Cx};
+use mews_domain::{
+    data::intent_op,
+    object::row::{self, ObjectWrite, WriteOutcome},
+    upload::Upload,
+};
+use mews_store::{
+    Guard, Table,
+    table::{
+        object::{Content, ManifestRef, MarkValues, Meta, ObjectRow},
+        upload::{IntentRow, ManifestPart, PartRow, RowRef, UploadOptions, UploadRow},
+    },
+};
+use serde::Serialize;
+
+use super::{
+    ChecksumXml, key_element, no_such_upload,
+    parts::{self, ListedPart, PARTS_MAX, PartListParser},
+    requested_upload,
+};
+use crate::{
+    access, body,
+    call::{Response, S3Call},
+    error::{Code, S3Error},
+    event,
+    object::{
+        conditional_write::{self, WriteCondition},
+        expiration, lock,
+        meta::IMPORT_HEADER,
+        version,
+    },
+    quota,
+    request::Request,
+    sse::{self, Decryptor},
+    xml,
+};
+
+/// Part rows per read: 1,000 of them are about 150 KiB.
+const PARTS_PER_READ: usize = 1000;
+
+/// Limits how often a completion restarts because a part was replaced. Each restart means that a client sent a part
+/// during the completion.
+const ATTEMPTS_MAX: usize = 8;
+
+/// Turns the listed parts into the object, with one batch for the manifest, the object row and the closed upload. No
+/// data is copied.
+///
+/// A guard protects each part row, because the data of a replaced part is dropped. Retries of a successful completion
+/// get the same response for as long as the closed upload is kept.
+pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let mut upload = requested_upload(call)?;
+    let expected = ExpectedObject::from_headers(&call.request)?;
+    // Check the upload first, so that the body of a request for a missing upload is never parsed.
+    let mut row = upload.read_row(cx, &call.view).await?;
+    if row == (UploadRow::Closed { etag: None }) {
+        return Err(no_such_upload());
+    }
+    let mut listed = read_part_list(cx, call).await?;
+    let condition = WriteCondition::from_headers(call);
+    for _ in 0..ATTEMPTS_MAX {
+        let (headers, marks, kind, sse) = match row {
+            UploadRow::Open(UploadOptions { headers, tags, acl, checksum, lock, sse, .. }) => {
+                upload.target = lock::target_with_lock(cx, call, upload.target, lock).await?;
+                (headers, MarkValues { tags, acl }, checksum, sse)
+            }
+            UploadRow::Closed { etag } => {
+                return handle_retry(cx, call, &upload, etag, &listed).await;
+            }
+        };
+        sse::check_repeated_method(&call.request, sse.as_ref())?;
+        let decryptor = sse::find_sent_key(call, sse.as_ref())?;
+        let stored = read_all_parts(cx, call, &upload).await?;
+        let is_encrypted = |(part, _): &(PartRow, _)| {
+            part.checksum.as_ref().is_some_and(|checksum| checksum.is_encrypted)
+        };
+        let lacks_key = decryptor.is_none() && stored.values().any(is_encrypted);
+        if lacks_key {
+            // The entity tags identify the parts, whose checksums were verified with their upload.
+            listed.iter_mut().for_each(|part| part.checksum = None);
+        }
+        let decrypted = decrypt_checksums(decryptor.as_ref(), &stored);
+        let is_import = call.request.header(IMPORT_HEADER).is_some();
+        let part_min = if is_import { 0 } else { call.view.config.part_min };
+        let chosen = parts::select_listed(&listed, part_min, |number| decrypted.get(&number));
+        let chosen = match chosen {
+            Ok(chosen) => chosen,
+            Err(error) => {
+                // A completion or an abort since the upload was read has removed its parts.
+                row = upload.read_row(cx, &call.view).await?;
+                if row.is_open() {
+                    return Err(error);
+                }
+                continue;
+            }
+        };
+        let mut meta = Meta {
+            size: parts::total_len(&chosen),
+            etag: parts::combine_etags(listed.iter().map(|part| &part.etag[..]))
+                .ok_or_else(invalid_etag_error)?,
+            headers,
+            checksum: if lacks_key {
+                expected.check_without_key(&chosen)?
+            } else {
+                expected.check(&chosen, kind)?
+            },
+            sse,
+        };
+        // The bytes of its parts are counted already.
+        quota::check(cx, call, &upload.target, 0).await?;
+        let response = Response::xml(200, result_xml(call, &meta, chosen.len())?);
+        let response =
+            expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);
+        let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
+        meta.checksum =
+            sse::encrypt_checksum(&call.view, encryptor.as_ref(), &meta.etag, meta.checksum);
+        let write = build_write(call, &upload, (meta, marks), chosen, &stored);
+        let written = match &condition {
+            Some(condition) => {
+                let write = conditional_write::write(cx, call, &upload.target, condition, write);
+                Box::pin(write).await.result
+            }
+            None => Box::pin(row::write(cx, &call.view, &upload.target, write, None))
+                .await
+                .map_err(S3Error::from),
+        };
+        match written? {
+            WriteOutcome::Done(version, _) => {
+                let response = version::add_new_id(response, &upload.target, version);
+                return Ok(sse::add_headers(response, call, sse.as_ref()));
+            }
+            WriteOutcome::Refused(guard) if guard.checks_row_in(Table::Bucket) => {
+                return Err(access::no_such_bucket(&call.bucket().name));
+            }
+            // Closed, or a part was replaced, or the object changed: the next round finds out which.
+            WriteOutcome::Refused(_) => row = upload.read_row(cx, &call.view).await?,
+        }
+    }
+    Err(S3Error::new(
+        Code::ConditionalRequestConflict,
+        "Parts of this upload are being replaced during its completion. Wait until all parts are uploaded, then try again.",
+    ))
+}
+
+async fn read_part_list(cx: Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Error> {
+    let document = call.read_optional_document(cx).await?;
+    let mut list = PartListParser::default();
+    xml::for_each_element(cx, &document, parts::XML_ROOT, |element| list.add_element(element))
+        .await?;
+    list.finish()
+}
+
+fn build_write(
+    call: &S3Call,
+    upload: &Upload,
+    (meta, marks): (Meta, MarkValues),
+    mut chosen: Vec<ManifestPart>,
+    stored: &StoredParts,
+) -> ObjectWrite {
+    for part in &mut chosen {
+        // The manifest keeps the stored checksum, which may be encrypted.
+        part.part.checksum.clone_from(&stored[&part.number].0.checksum);
+    }
+    let (view, position) = (&call.view, upload.target.position);
+    let is_sole = quorum::has_single_replica(view, position);
+    let mut guards = vec![call.bucket().exists_guard(view, position), upload.open_guard(view)];
+    if !is_sole {
+        // Refuse the completion if a job has begun to drop the upload as aborted.
+        guards.push(Guard::Wanted { position, data: upload.id });
+    }
+    for part in &chosen {
+        guards.push(if is_sole {
+            let RowRef { table, key } = upload.part_ref(part.number);
+            Guard::Unchanged { table, key, value: stored[&part.number].1.clone() }
+        } else {
+            // A replica may lack the part's row, but none may have dropped its data.
+            Guard::Wanted { position, data: part.part.data }
+        });
+    }
+    let count = u16::try_from(chosen.len()).expect("numbers ascend and end at 10,000");
+    let closed = UploadRow::Closed { etag: Some(meta.etag.clone()) };
+    let (manifest, pages) = parts::to_manifest_pages(chosen);
+    let mut ops = vec![upload.merge_op(&closed)];
+    if !is_sole {
+        // Voids the upload's part rows, also on replicas that get this batch late.
+        ops.push(intent_op(position, upload.id, IntentRow::Done));
+    }
+    let has_own_pages = view.check_level(Item::Field { of: "ManifestRef", name: "k" }).is_ok();
+    let parts = ManifestRef { upload: upload.id, count, pages, completion: None, has_own_pages };
+    ObjectWrite { ops, manifest, ..ObjectWrite::new(Content::Parts(meta, parts), marks, guards) }
+}
+
+/// Parts by number: the decoded and the encoded row.
+type StoredParts = BTreeMap<u16, (PartRow, Vec<u8>)>;
+
+fn decrypt_checksums(
+    decryptor: Option<&Decryptor>,
+    stored: &StoredParts,
+) -> BTreeMap<u16, PartRow> {
+    let open =
+        |part: &PartRow| PartRow { checksum: sse::part_checksum(decryptor, part), ..part.clone() };
+    stored.iter().map(|(number, (part, _))| (*number, open(part))).collect()
+}
+
+async fn read_all_parts(cx: Cx, call: &S3Call, upload: &Upload) -> Result<StoredParts, S3Error> {
+    let mut stored = StoredParts::new();
+    let mut first = 1;
+    loop {
+        let page = upload.read_parts(cx, &call.view, first, PARTS_PER_READ).await?;
+        let last = page.last().map(|(number, ..)| *number);
+        let is_full_page = page.len() == PARTS_PER_READ;
+        stored.extend(page.into_iter().map(|(number, row, bytes)| (number, (row, bytes))));
+        match last {
+            Some(last) if is_full_page && last < PARTS_MAX => first = last + 1,
+            Some(_) | None => return Ok(stored),
+        }
+    }
+}
+
+/// Answers the retry of a successful completion, if it lists the same parts.
+async fn handle_retry(
+    cx: Cx,
+    call: &S3Call,
+    upload: &Upload,
+    etag: Option<String>,
+    listed: &[ListedPart],
+) -> Result<Response, S3Error> {
+    let listed_etag = parts::combine_etags(listed.iter().map(|part| &part.etag[..]));
+    let etag = etag.filter(|etag| listed_etag.as_ref() == Some(etag)).ok_or_else(no_such_upload)?;
+    // The first try may have reached fewer replicas than a write quorum.
+    let current = row::read_from_write_quorum(cx, &call.view, &upload.target).await?;
+    let is_from_upload = |row: &ObjectRow| matches!(&row.content, Content::Parts(_, parts) if parts.upload == upload.id);
+    let Some(row) = current.map(|stored| stored.row).filter(is_from_upload) else {
+        // Overwritten since.
+        let meta = Meta { etag, ..Meta::default() };
+        return Ok(Response::xml(200, result_xml(call, &meta, listed.len())?));
+    };
+    event::report_change(cx, &call.view, &upload.target, &row).await?;
+    let meta = row.content.meta().expect("an object");
+    let decryptor = sse::find_sent_key(call, meta.sse.as_ref())?;
+    let meta = &Meta { checksum: sse::object_checksum(decryptor.as_ref(), meta), ..meta.clone() };
+    let response = Response::xml(200, result_xml(call, meta, listed.len())?);
+    let response = version::add_new_id(response, &upload.target, row.version);
+    let tags = &row.marks.tags.value;
+    let response = expiration::add_header(response, call, meta.size, tags, row.last_modified());
+    Ok(sse::add_headers(response, call, meta.sse.as_ref()))
+}
+
+/// The expected size and checksum of the object, from the request's headers.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct ExpectedObject {
+    size: Option<u64>,
+    checksum: Option<(Algorithm, String)>,
+    scope: Option<Scope>,
+}
+
+impl ExpectedObject {
+    fn from_headers(request: &Request) -> Result<Self, S3Error> {
+        let size = match request.header_text("x-amz-mp-object-size")? {
+            None => None,
+            Some(text) => Some(text.parse().map_err(|_| {
+                let message = "The value of x-amz-mp-object-size is not a length in bytes.";
+                S3Error::invalid_argument("x-amz-mp-object-size", text, message)
+            })?),
+        };
+        let scope = match request.header_text("x-amz-checksum-type")? {
+            None | Some("") => None,
+            Some(text) => Some(Scope::from_name(text.as_bytes()).ok_or_else(|| {
+                let message = "Value for x-amz-checksum-type header is invalid.";
+                S3Error::invalid_argument("x-amz-checksum-type", text, message)
+            })?),
+        };
+        let mut checksum = None;
+        for algorithm in Algorithm::ALL {
+            let value = request.header_text(algorithm.header_name())?;
+            let Some(value) = value.filter(|value| !value.is_empty()) else { continue };
+            let (digest, _part_count) = value.split_once('-').unwrap_or((value, ""));
+            if algorithm.decode(digest.as_bytes()).is_none() {
+                return Err(body::invalid_checksum_error(algorithm));
+            }
+            checksum = Some((algorithm, value.to_owned()));
+        }
+        Ok(Self { size, checksum, scope })
+    }
+
+    /// Checks parts whose checksums cannot be decrypted. The object gets none.
+    fn check_without_key(&self, parts: &[ManifestPart]) -> Result<Option<Checksum>, S3Error> {
+        if self.checksum.is_some() {
+            let message = "The checksums of the parts are encrypted. Send the x-amz-server-side-encryption-customer-* headers of the upload, too.";
+            return Err(S3Error::invalid_request(message));
+        }
+        Self { size: self.size, ..Self::default() }.check(parts, None)
+    }
+
+    /// Checks the parts, and returns the object's checksum.
+    fn check(
+        &self,
+        parts: &[ManifestPart],
+        kind: Option<ChecksumKind>,
+    ) -> Result<Option<Checksum>, S3Error> {
+        let size = parts::total_len(parts);
+        if self.size.is_some_and(|wanted| wanted != size) {
+            return Err(S3Error::invalid_request(format!(
+                "The provided 'x-amz-mp-object-size' header does not match what was computed: the parts have {size} bytes."
+            )));
+        }
+        // An upload created without a checksum may still be verified here, if its parts have the necessary checksums.
+        let kind = kind.or_else(|| {
+            let (algorithm, _) = self.checksum.as_ref()?;
+            let full = if algorithm.allows_scope(Scope::FullObject) {
+                Scope::FullObject
+            } else {
+                Scope::Composite
+            };
+            Some(ChecksumKind { algorithm: *algorithm, scope: self.scope.unwrap_or(full) })
+        });
+        let Some(kind) = kind else {
+            return match (self.scope, parts::derive_full_checksum(parts)) {
+                (None, derived) | (Some(Scope::FullObject), derived @ Some(_)) => Ok(derived),
+                (Some(_), _) => Err(S3Error::invalid_request(
+                    "The x-amz-checksum-type header does not fit: the upload was created without a checksum algorithm.",
+                )),
+            };
+        };
+        if self.scope.is_some_and(|scope| scope != kind.scope) {
+            return Err(S3Error::new(
+                Code::BadDigest,
+                format!(
+                    "The upload was created with the {} checksum type, which the x-amz-checksum-type header must not contradict.",
+                    kind.scope.name()
+                ),
+            ));
+        }
+        let computed = parts::combine_checksums(parts, kind).ok_or_else(|| {
+            S3Error::invalid_request(format!(
+                "The {} checksum of the object cannot be computed: not every part has one of this algorithm.",
+                kind.algorithm.name()
+            ))
+        })?;
+        match &self.checksum {
+            Some((algorithm, _)) if *algorithm != kind.algorithm => {
+                Err(S3Error::invalid_request(format!(
+                    "The upload was created using the {} checksum algorithm, and {} is named at its completion.",
+                    kind.algorithm.name(),
+                    algorithm.name()
+                )))
+            }
+            Some((_, value)) if !checksum_matches(value, &computed, parts.len()) => {
+                Err(S3Error::new(
+                    Code::BadDigest,
+                    format!(
+                        "The {} you specified did not match the calculated checksum.",
+                        kind.algorithm.name()
+                    ),
+                ))
+            }
+            Some(_) | None => Ok(Some(computed)),
+        }
+    }
+}
+
+/// Compares a header with this checksum. A composite one may end with the number of parts.
+fn checksum_matches(text: &str, checksum: &Checksum, parts: usize) -> bool {
+    let end = format!("-{parts}");
+    let value = match checksum.scope {
+        Scope::Composite => text.strip_suffix(&end).unwrap_or(text),
+        Scope::FullObject => text,
+    };
+    checksum.algorithm.decode(value.as_bytes()).is_some_and(|value| value == checksum.value)
+}
+
+fn invalid_etag_error() -> S3Error {
+    S3Error::new(Code::InternalError, "A stored part has an entity tag that is no MD5.")
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct CompletedXml<'a> {
+    location: String,
+    bucket: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<&'a str>,
+    #[serde(rename = "ETag")]
+    etag: String,
+    #[serde(flatten)]
+    checksum: ChecksumXml,
+}
+
+fn result_xml(call: &S3Call, meta: &Meta, parts: usize) -> Result<Bytes, S3Error> {
+    let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
+    let scheme = if call.request.head.is_secure { "https" } else { "http" };
+    let parts = u16::try_from(parts).ok();
+    xml::to_xml(
+        "CompleteMultipartUploadResult",
+        &CompletedXml {
+            location: format!("{scheme}://{host}{}", call.request.resource()),
+            bucket: &call.bucket().name,
+            key: key_element(call),
+            etag: format!("\"{}\"", meta.etag),
+            checksum: ChecksumXml::of_object(meta.checksum.as_ref(), parts),
+        },
+    )
+}

@@ -1,0 +1,94 @@
+//! DeleteObject.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteObject.html>
+
+use mews_base::id::VersionId;
+use mews_cluster::{quorum, task::Cx};
+use mews_domain::{
+    object::row::{self, ObjectWrite, StoredObject, WriteOutcome},
+    version::promote_newest_version,
+};
+use mews_store::table::object::{Content, MarkValues, VersionSlot};
+
+use crate::{
+    call::{Response, S3Call, Target, Version},
+    error::S3Error,
+    event,
+    object::{
+        conditional_write::{self, WriteCondition},
+        version::{self, RemovedVersion},
+    },
+};
+
+/// Idempotent: deleting an absent object also returns 204, and writes nothing if one replica decides.
+pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let target = call.target();
+    let head = &call.request.head;
+    if head.get("if-none-match").is_some() {
+        return Err(S3Error::not_implemented("If-None-Match of a DELETE"));
+    }
+    let condition = WriteCondition::for_deletion(
+        call,
+        call.request.header_text("if-match")?,
+        call.request.header_text("x-amz-if-match-size")?,
+        call.request.header_text("x-amz-if-match-last-modified-time")?,
+    )?;
+    if let Some(version) = version::version_to_delete(&target, target.version) {
+        let removed = version::delete_by_id(cx, call, &target, version, condition.as_ref());
+        let removed = Box::pin(removed).await?;
+        promote_newest_version(cx, &call.view, target.position, &target.row_key).await?;
+        let response = Response::empty(204).header("x-amz-version-id", version.to_string());
+        return Ok(match removed {
+            RemovedVersion::Marker => response.header("x-amz-delete-marker", "true"),
+            RemovedVersion::Object | RemovedVersion::Nothing => response,
+        });
+    }
+    // With several replicas, a read first would cost a second round trip, and a tombstone costs little. But the deletion of
+    // an absent object is not to be reported.
+    let is_sole = quorum::has_single_replica(&call.view, target.position);
+    let reads_first = is_sole || target.event_context.is_some();
+    if condition.is_none() && target.slot.is_none() && reads_first {
+        let stored = row::read(cx, &call.view, &target, false).await?;
+        let Some(StoredObject { row, .. }) = stored else { return Ok(Response::empty(204)) };
+        if row.content.meta().is_none() {
+            if !is_sole {
+                // An earlier try may have reached too few replicas.
+                event::report_change(cx, &call.view, &target, &row).await?;
+            }
+            return Ok(Response::empty(204));
+        }
+    }
+    let version = delete_current(cx, call, &target, condition.as_ref()).await?;
+    Ok(match marker_version(&target, version) {
+        Some(marker) => version::add_marker_headers(Response::empty(204), marker),
+        None => Response::empty(204),
+    })
+}
+
+/// Deletes the current version. Returns the version of the tombstone.
+pub(super) async fn delete_current(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    condition: Option<&WriteCondition>,
+) -> Result<VersionId, S3Error> {
+    let write = ObjectWrite::new(Content::Deleted, MarkValues::default(), Vec::new());
+    let written = match condition {
+        Some(condition) => {
+            Box::pin(conditional_write::write(cx, call, target, condition, write)).await.result
+        }
+        None => row::write(cx, &call.view, target, write, None).await.map_err(S3Error::from),
+    };
+    match written? {
+        WriteOutcome::Done(version, _) => Ok(version),
+        WriteOutcome::Refused(guard) => unreachable!("{guard:?} of a write without guards"),
+    }
+}
+
+/// The delete marker that a deletion has made, in a bucket with versioning.
+pub(super) fn marker_version(target: &Target, version: VersionId) -> Option<Version> {
+    target.slot.map(|slot| match slot {
+        VersionSlot::Null => Version::Null,
+        VersionSlot::Id => Version::Id(version),
+    })
+}

@@ -1,0 +1,278 @@
+//! Object lock: GetObjectRetention, PutObjectRetention, GetObjectLegalHold, PutObjectLegalHold, and the locks of new
+//! versions.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html>
+
+use mews_base::{date, time::Timestamp};
+use mews_cluster::{quorum, task::Cx};
+use mews_domain::object::{
+    ObjectError,
+    lock::{LockChange, apply_change},
+    row,
+};
+use mews_store::table::{
+    access::BucketRow,
+    lock::{DefaultRetention, Lock, Period, Retention, RetentionMode},
+    object::ObjectRow,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    access::AccessCheck,
+    call::{Response, S3Call, Target, Version},
+    error::{Code, S3Error},
+    object::get,
+    request::Request,
+    xml,
+};
+
+pub(crate) const MODE_HEADER: &str = "x-amz-object-lock-mode";
+pub(crate) const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
+pub(crate) const HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
+const BYPASS_HEADER: &str = "x-amz-bypass-governance-retention";
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct RetentionXml {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    mode: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retain_until_date: Option<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+struct LegalHold {
+    status: String,
+}
+
+pub(crate) fn mode_name(mode: RetentionMode) -> &'static str {
+    match mode {
+        RetentionMode::Governance => "GOVERNANCE",
+        RetentionMode::Compliance => "COMPLIANCE",
+    }
+}
+
+fn find_mode(name: &str) -> Option<RetentionMode> {
+    [RetentionMode::Governance, RetentionMode::Compliance]
+        .into_iter()
+        .find(|mode| mode_name(*mode) == name)
+}
+
+/// The mode in a document.
+pub(crate) fn parse_mode(name: &str) -> Result<RetentionMode, S3Error> {
+    find_mode(name).ok_or_else(|| xml::malformed_error("Mode must be GOVERNANCE or COMPLIANCE"))
+}
+
+pub(crate) async fn get_object_retention(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let retention = read_requested_lock(cx, call).await?.retention.ok_or_else(no_lock_error)?;
+    let document = RetentionXml {
+        mode: Some(mode_name(retention.mode).to_owned()),
+        retain_until_date: Some(date::to_iso8601(retention.until)),
+    };
+    Ok(Response::xml(200, xml::to_xml("Retention", &document)?))
+}
+
+pub(crate) async fn put_object_retention(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    call.require_digest()?;
+    let document: RetentionXml = xml::parse_strict(&call.read_document(cx).await?, "Retention")?;
+    let retention = match (document.mode, document.retain_until_date) {
+        (None, None) => None,
+        (Some(mode), Some(until)) => {
+            let mode = parse_mode(&mode)?;
+            let date = date::parse_iso8601(until.as_bytes());
+            let date =
+                date.ok_or_else(|| xml::malformed_error("RetainUntilDate must be a date"))?;
+            Some(Retention { mode, until: check_future_date("RetainUntilDate", &until, date, cx)? })
+        }
+        (Some(_), None) | (None, Some(_)) => {
+            return Err(xml::malformed_error("Retention must have both Mode and RetainUntilDate"));
+        }
+    };
+    let mode = retention.map_or("", |retention| mode_name(retention.mode));
+    let until = retention.map(|retention| date::to_iso8601(retention.until)).unwrap_or_default();
+    let call = &call.authorize_as_headers(cx, &[(MODE_HEADER, mode), (UNTIL_HEADER, &until)])?;
+    check_lock_enabled(cx, call).await?;
+    change_lock(cx, call, LockChange::Retention(retention)).await
+}
+
+pub(crate) async fn get_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let hold = read_requested_lock(cx, call).await?.legal_hold.ok_or_else(no_lock_error)?;
+    let document = LegalHold { status: hold_name(hold).to_owned() };
+    Ok(Response::xml(200, xml::to_xml("LegalHold", &document)?))
+}
+
+pub(crate) async fn put_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    call.require_digest()?;
+    let LegalHold { status } = xml::parse_strict(&call.read_document(cx).await?, "LegalHold")?;
+    let on = parse_hold(&status).ok_or_else(|| xml::malformed_error("Status must be ON or OFF"))?;
+    let call = &call.authorize_as_headers(cx, &[(HOLD_HEADER, &status)])?;
+    check_lock_enabled(cx, call).await?;
+    let by_owner = is_owner(call) || call.access(cx).policy_grants("PutObjectLegalHold");
+    change_lock(cx, call, LockChange::Hold { on, by_owner }).await
+}
+
+fn hold_name(hold: bool) -> &'static str {
+    if hold { "ON" } else { "OFF" }
+}
+
+fn parse_hold(name: &str) -> Option<bool> {
+    [true, false].into_iter().find(|hold| hold_name(*hold) == name)
+}
+
+fn no_lock_error() -> S3Error {
+    S3Error::new(
+        Code::NoSuchObjectLockConfiguration,
+        "The specified object does not have a ObjectLock configuration",
+    )
+}
+
+async fn check_lock_enabled(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
+    let bucket = call.bucket();
+    if bucket.row.lock.value.is_some() {
+        return Ok(());
+    }
+    // This node may have missed the configuration.
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &call.view, &bucket.id.0).await?;
+    if row.is_some_and(|row| row.lock.value.is_some()) {
+        return Err(ObjectError::RulesChanged.into());
+    }
+    Err(S3Error::invalid_request("Bucket is missing Object Lock Configuration"))
+}
+
+fn check_future_date(
+    name: &str,
+    text: &str,
+    date: Timestamp,
+    cx: Cx,
+) -> Result<Timestamp, S3Error> {
+    if date > cx.now().wall {
+        return Ok(date);
+    }
+    let message = "The retain until date must be in the future!";
+    Err(S3Error::invalid_argument(name, text, message))
+}
+
+async fn read_requested_lock(cx: Cx, call: &S3Call) -> Result<Lock, S3Error> {
+    check_lock_enabled(cx, call).await?;
+    let target = call.target();
+    let stored = get::read_authorized(cx, call, &target, false).await?;
+    read_version_lock(cx, call, &target, &stored.row).await
+}
+
+/// Reads the version row, because the lock in the object row may be outdated.
+async fn read_version_lock(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    row: &ObjectRow,
+) -> Result<Lock, S3Error> {
+    let version_row =
+        row::read(cx, &call.view, &target.version_row(Version::of(row)), false).await?;
+    Ok(version_row.and_then(|stored| stored.row.lock).unwrap_or_default())
+}
+
+async fn change_lock(cx: Cx, call: &S3Call, change: LockChange) -> Result<Response, S3Error> {
+    let target = call.target();
+    let stored = get::read_authorized(cx, call, &target, true).await?;
+    let (version, bypass) = (Version::of(&stored.row), bypasses_governance(cx, call, &target));
+    let stored = Some(stored).filter(|_| matches!(target.version, Some(Version::Id(_))));
+    if Box::pin(apply_change(cx, &call.view, &target, version, stored, change, bypass)).await? {
+        return Ok(Response::empty(200));
+    }
+    Err(get::no_such_key(&target))
+}
+
+/// Whether the request may ignore the governance mode of an object.
+pub(crate) fn bypasses_governance(cx: Cx, call: &S3Call, target: &Target) -> bool {
+    let requested = call.request.header(BYPASS_HEADER).unwrap_or_default();
+    let access = AccessCheck { key: Some(target.key()), ..call.access(cx) };
+    requested.eq_ignore_ascii_case(b"true")
+        && (is_owner(call) || access.policy_grants("BypassGovernanceRetention"))
+}
+
+fn is_owner(call: &S3Call) -> bool {
+    let signer = call.signer.as_ref();
+    signer.is_some_and(|signer| signer.key.permissions(call.bucket().id).owner)
+}
+
+/// Adds the lock of a version to the response of GET or HEAD.
+pub(crate) async fn add_headers(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    row: &ObjectRow,
+    mut response: Response,
+) -> Result<Response, S3Error> {
+    if call.bucket().row.lock.value.is_none() || call.signer.is_none() {
+        return Ok(response);
+    }
+    let lock = read_version_lock(cx, call, target, row).await?;
+    let access = call.access(cx);
+    if let Some(Retention { mode, until }) = lock.retention
+        && access.may_read_property("GetObjectRetention")
+    {
+        response = response
+            .header(MODE_HEADER, mode_name(mode))
+            .header(UNTIL_HEADER, date::to_iso8601(until));
+    }
+    Ok(match lock.legal_hold.filter(|_| access.may_read_property("GetObjectLegalHold")) {
+        Some(hold) => response.header(HOLD_HEADER, hold_name(hold)),
+        None => response,
+    })
+}
+
+/// Parses the `x-amz-object-lock-*` headers.
+pub(crate) fn parse_headers(cx: Cx, request: &Request) -> Result<Option<Lock>, S3Error> {
+    let invalid = |name, text: &str, message: &str| S3Error::invalid_argument(name, text, message);
+    let get = |name| request.header_text(name).map(|text| text.filter(|text| !text.is_empty()));
+    let retention = match (get(MODE_HEADER)?, get(UNTIL_HEADER)?) {
+        (None, None) => None,
+        (Some(name), Some(until)) => {
+            let mode = find_mode(name);
+            let mode =
+                mode.ok_or_else(|| invalid(MODE_HEADER, name, "Unknown wormMode directive."))?;
+            let date = date::parse_iso8601(until.as_bytes());
+            let message = "The retain until date must be provided in ISO 8601 format";
+            let date = date.ok_or_else(|| invalid(UNTIL_HEADER, until, message))?;
+            Some(Retention { mode, until: check_future_date(UNTIL_HEADER, until, date, cx)? })
+        }
+        (mode, until) => {
+            let message = "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied";
+            let text = mode.or(until).unwrap_or_default();
+            let missing = if mode.is_some() { UNTIL_HEADER } else { MODE_HEADER };
+            return Err(invalid(missing, text, message));
+        }
+    };
+    let hold = get(HOLD_HEADER)?.map(|text| {
+        parse_hold(text)
+            .ok_or_else(|| invalid(HOLD_HEADER, text, "Legal Hold must be either of 'ON' or 'OFF'"))
+    });
+    let lock = Lock { ballot: None, retention, legal_hold: hold.transpose()? };
+    Ok((lock != Lock::default()).then_some(lock))
+}
+
+/// The target of a request that writes a version with this lock, or with the bucket's default.
+pub(crate) async fn target_with_lock(
+    cx: Cx,
+    call: &S3Call,
+    target: Target,
+    requested: Option<Lock>,
+) -> Result<Target, S3Error> {
+    if requested.is_some() {
+        check_lock_enabled(cx, call).await?;
+    }
+    let Some(rules) = call.bucket().row.lock.value else { return Ok(target) };
+    let default = rules.default.map(|DefaultRetention { mode, period }| {
+        let now = cx.now().wall;
+        let until = match period {
+            Period::Days(days) => date::days_after(now, days),
+            Period::Years(years) => date::years_after(now, years),
+        };
+        Retention { mode, until }
+    });
+    let retention = requested.and_then(|lock| lock.retention).or(default);
+    let lock = Lock { retention, ..requested.unwrap_or_default() };
+    let lock = (requested.is_some() || retention.is_some()).then_some(lock);
+    Ok(Target { lock, ..target })
+}

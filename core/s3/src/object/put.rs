@@ -1,0 +1,259 @@
+//! PutObject.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutObject.html>
+
+use bytes::Bytes;
+use mews_base::time::Stamp;
+use mews_cluster::{
+    effect::{Chunk, PulledChunk},
+    flow,
+    task::Cx,
+};
+use mews_domain::{
+    digest::to_hex,
+    object::{
+        block_writer::{self, ReceivedBody},
+        register,
+        row::{self, ObjectWrite, WriteOutcome},
+    },
+};
+use mews_store::table::object::{BlockListRef, Content, Meta};
+
+use crate::{
+    access,
+    auth::canonical::EMPTY_SHA256,
+    body::BodySummary,
+    call::{Response, S3Call, Target},
+    error::{Code, S3Error},
+    object::{
+        conditional_write::{self, WriteCondition, WriteReport, write_by_consensus},
+        expiration, lock,
+        meta::{self, ObjectOptions},
+        version,
+    },
+    quota, sse,
+};
+
+/// The maximum size of one PUT: 5 GiB. <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
+pub const PUT_SIZE_MAX: u64 = 5 << 30;
+
+/// The `Content-MD5` of an empty body.
+const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
+
+/// Acknowledges an object once it is durable and current.
+pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let requested_lock = lock::parse_headers(cx, &call.request)?;
+    let target = lock::target_with_lock(cx, call, call.target(), requested_lock).await?;
+    if target.lock.is_some() && call.request.form.is_none() {
+        call.require_digest()?;
+    }
+    let len = check_length(call)?;
+    let mut options = ObjectOptions::from_request(call)?;
+    let view = &call.view;
+    let condition = WriteCondition::from_headers(call);
+    let needs_consensus =
+        condition.is_some() && register::needs_consensus(cx, view, &target).await?;
+    if let Some(condition) = &condition
+        && (!needs_consensus || len > u64::from(view.config.block_size))
+    {
+        condition.precheck(cx, view, &target).await?;
+    }
+    quota::check(cx, call, &target, len).await?;
+    options.encryptor = sse::new_encryptor(cx, call)?;
+    call.open_object_body(cx, options.encryptor.as_ref(), None)?;
+    let sse = options.encryptor.as_ref().map(|encryptor| encryptor.stored);
+    let pulled = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
+    if let Some(summary) = &pulled.end {
+        check_form_size(call, summary.len)?;
+        if summary.len > len {
+            quota::check(cx, call, &target, summary.len).await?;
+        }
+    }
+    let bytes = match &pulled.chunk {
+        Chunk::Inline(bytes) => Some(bytes.clone()),
+        Chunk::None => Some(Bytes::new()),
+        Chunk::Block(_) => None,
+    };
+    let (written, summary) = match (bytes, pulled.end) {
+        (Some(bytes), Some(summary)) => {
+            // In one expression: a variable that was assigned to would stay in the future.
+            let write = ObjectWrite {
+                inline: Some(bytes),
+                ..build_write(call, &target, options, &summary, Content::Inline)
+            };
+            let written = match &condition {
+                Some(condition) => {
+                    Box::pin(conditional_write::write(cx, call, &target, condition, write))
+                        .await
+                        .result?
+                }
+                None => row::write(cx, view, &target, write, None).await?,
+            };
+            (written, summary)
+        }
+        (_, end) => {
+            let first = PulledChunk { chunk: pulled.chunk, end };
+            // Boxed to keep the state of large uploads out of the tasks for small objects.
+            match condition.as_ref() {
+                Some(condition) if needs_consensus => {
+                    Box::pin(put_by_consensus(cx, call, &target, condition, options, first)).await?
+                }
+                condition => {
+                    Box::pin(put_blocks(cx, call, &target, condition, options, first)).await?
+                }
+            }
+        }
+    };
+    match written {
+        WriteOutcome::Done(version, _) => {
+            let response = version::add_new_id(build_response(&summary), &target, version);
+            let response = expiration::add_header_for_new(cx, call, response, summary.len)?;
+            Ok(sse::add_headers(response, call, sse.as_ref()))
+        }
+        WriteOutcome::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
+    }
+}
+
+/// Checks the length of an object whose blocks are stored.
+async fn check_received_size(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    len: u64,
+) -> Result<(), S3Error> {
+    check_form_size(call, len)?;
+    quota::check(cx, call, target, len).await
+}
+
+fn check_form_size(call: &S3Call, len: u64) -> Result<(), S3Error> {
+    call.request.form.as_ref().map_or(Ok(()), |form| form.check_len(len))
+}
+
+/// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
+async fn put_blocks(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    condition: Option<&WriteCondition>,
+    options: ObjectOptions,
+    first: PulledChunk,
+) -> Result<(WriteOutcome, BodySummary), S3Error> {
+    let view = &call.view;
+    let (body, seen) = flow::join(
+        block_writer::store_body(cx, view, target.position, target.row_ref(), first, Stamp(0)),
+        row::read_stamp_if_replicated(cx, view, target),
+    )
+    .await;
+    let body = body?;
+    let size_check = check_received_size(cx, call, target, body.summary.len).await;
+    let seen = match size_check.and(seen.map_err(S3Error::from)) {
+        Ok(seen) => seen,
+        Err(error) => {
+            block_writer::discard_body(cx, view, target.position, &body).await;
+            return Err(error);
+        }
+    };
+    let summary = body.summary.clone();
+    let data = BlockListRef { data: body.data, block_max: body.block_max };
+    let write = build_write(call, target, options, &summary, |meta| Content::Blocks(meta, data));
+    let WriteReport { result, is_data_unused } = match condition {
+        Some(condition) => {
+            conditional_write::write_locally(cx, call, target, condition, write, Some(&body)).await
+        }
+        None => {
+            let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
+            WriteReport::unconditional(view, target, result)
+        }
+    };
+    if is_data_unused {
+        block_writer::discard_body(cx, view, target.position, &body).await;
+    }
+    Ok((result?, summary))
+}
+
+/// Stores an object in blocks if the condition holds, where several replicas decide. The last blocks are stored while the
+/// key is claimed.
+async fn put_by_consensus(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    condition: &WriteCondition,
+    options: ObjectOptions,
+    first: PulledChunk,
+) -> Result<(WriteOutcome, BodySummary), S3Error> {
+    let named_by = target.row_ref();
+    let ReceivedBody { summary, mut writer } =
+        block_writer::receive_body(cx, &call.view, target.position, named_by, first).await?;
+    if let Err(error) = check_received_size(cx, call, target, summary.len).await {
+        writer.discard().await;
+        return Err(error);
+    }
+    let data = writer.data_ref();
+    let write = build_write(call, target, options, &summary, |meta| Content::Blocks(meta, data));
+    let WriteReport { result, is_data_unused } =
+        write_by_consensus(cx, call, target, condition, write, Some(&mut writer)).await;
+    if is_data_unused {
+        writer.discard().await;
+    }
+    Ok((result?, summary))
+}
+
+/// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
+/// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
+/// A digest of the empty body proves that nothing was lost.
+pub(crate) fn check_length(call: &S3Call) -> Result<u64, S3Error> {
+    if call.request.form.is_some() {
+        // Fields of any length may follow the file, so the form's length does not give the file's.
+        return Ok(0);
+    }
+    let head = &call.request.head;
+    // Only an aws-chunked body is checked against the decoded length.
+    let is_aws_chunked =
+        head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"));
+    let decoded = head.get("x-amz-decoded-content-length");
+    let decoded = decoded.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
+    let framed = head.body_len.filter(|len| *len > 0 || head.get("content-length").is_some());
+    let declared = if is_aws_chunked { decoded.or(framed) } else { framed.or(decoded) };
+    // The length of a body in chunks is known at its end.
+    let is_empty = || {
+        head.get("x-amz-content-sha256") == Some(EMPTY_SHA256.as_bytes())
+            || head.get("content-md5") == Some(EMPTY_MD5.as_bytes())
+    };
+    match declared.or_else(|| (head.body_len.is_none() || is_empty()).then_some(0)) {
+        None => Err(S3Error::new(
+            Code::MissingContentLength,
+            "You must provide the Content-Length HTTP header.",
+        )),
+        Some(len) if len > PUT_SIZE_MAX => Err(S3Error::new(
+            Code::EntityTooLarge,
+            "Your proposed upload exceeds the maximum allowed size",
+        )
+        .detail("ProposedSize", len.to_string())
+        .detail("MaxSizeAllowed", PUT_SIZE_MAX.to_string())),
+        Some(len) => Ok(len),
+    }
+}
+
+/// The write of a received body. `content` adds the location of its bytes to the metadata.
+fn build_write(
+    call: &S3Call,
+    target: &Target,
+    ObjectOptions { headers, marks, encryptor }: ObjectOptions,
+    summary: &BodySummary,
+    content: impl FnOnce(Meta) -> Content,
+) -> ObjectWrite {
+    let (view, etag) = (&call.view, to_hex(&summary.md5));
+    let checksum = sse::encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
+    let sse = encryptor.map(|encryptor| encryptor.stored);
+    let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
+    ObjectWrite::new(content, marks, vec![call.bucket().exists_guard(view, target.position)])
+}
+
+fn build_response(summary: &BodySummary) -> Response {
+    let mut response = Response::empty(200);
+    response.head = meta::add_etag(response.head, &to_hex(&summary.md5));
+    if let Some(checksum) = &summary.checksum {
+        response.head = meta::add_checksum(response.head, checksum, None);
+    }
+    response
+}

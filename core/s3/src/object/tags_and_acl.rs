@@ -1,0 +1,66 @@
+//! Updates an object's *marks*: its tags and ACL, which change without a new version.
+
+use mews_base::time::Timestamp;
+use mews_cluster::{quorum, task::Cx};
+use mews_domain::object::row;
+use mews_store::{
+    Guard, ObjectReply, Table,
+    table::{
+        self,
+        lock::Lock,
+        object::{MutableAttrs, ObjectRow, Tags, VersionSlot},
+    },
+};
+
+use super::get;
+use crate::{
+    access,
+    call::S3Call,
+    error::{Code, S3Error},
+};
+
+/// Rewrites the row of the object's current version with other marks, and returns it. `tags` are those of the request's
+/// document. If a newer version has replaced it since the read, that version wins, as if the marks had been set before.
+///
+/// The batch has a deadline, because a tombstone that replaced the version may be collected a day later. The row would
+/// then restore the deleted object.
+pub(crate) async fn update_marks(
+    cx: Cx,
+    call: &S3Call,
+    tags: Option<&Tags>,
+    change: impl FnOnce(&mut MutableAttrs, Timestamp),
+) -> Result<ObjectRow, S3Error> {
+    let (view, target) = (&call.view, call.target());
+    let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
+    let mut stored = get::read_authorized_with_tags(cx, call, &target, true, tags).await?;
+    let mut row_key = target.row_key.clone();
+    if let Some(version) = target.version {
+        // The object row has the marks of this version only while it is the current one.
+        match row::read(cx, view, &target, true).await? {
+            Some(current) if current.row.version == stored.row.version => stored = current,
+            Some(_) | None => row_key = target.version_key(version),
+        }
+    }
+    let mut marks = stored.row.marks.clone();
+    change(&mut marks, cx.now().wall);
+    call.access(cx).check_may_share(&stored.row.marks, &marks)?;
+    // The row that keeps the version may be locked. It only takes marks from a row with a lock.
+    let is_locked =
+        call.bucket().row.lock.value.is_some() && stored.row.slot == Some(VersionSlot::Id);
+    let lock = stored.row.lock.or(is_locked.then(Lock::default));
+    let row = ObjectRow { marks, lock, ..stored.row };
+    let found = ObjectReply { row: table::encode(&row), inline: stored.inline, blocks: Vec::new() };
+    let ops = quorum::build_object_ops(cx, view, target.position, &row_key, &found).await?;
+    let guards =
+        vec![call.bucket().exists_guard(view, target.position), Guard::Before { deadline }];
+    match row::write_lifting_seal(cx, view, &target, &row.content, guards, &ops).await? {
+        Ok(()) => Ok(row),
+        Err(guard) if guard.checks_row_in(Table::Bucket) => {
+            Err(access::no_such_bucket(&call.bucket().name))
+        }
+        Err(_) => Err(S3Error::new(
+            Code::ServiceUnavailable,
+            "The clocks of the nodes differ by hours. Please synchronise them, and try again.",
+        )),
+    }
+}

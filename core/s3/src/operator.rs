@@ -1,0 +1,82 @@
+//! Requests of operators, which the Admin API has authorised. They carry no signature, and have permissions for one
+//! bucket, which they name by its ID.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use mews_base::{id::BucketId, time::Stamp};
+use mews_cluster::{task::Cx, view::View};
+use mews_store::table::access::{AccessKeyRow, Lww, Permissions};
+
+use crate::{
+    access::{self, RowSource},
+    auth::VerifiedRequest,
+    call::{Response, S3Call, Signer},
+    error::{Code, S3Error},
+    event,
+    request::{self, Operation, Request},
+    resharding,
+    serve::authorize_and_validate,
+};
+
+/// The ID of the operator where responses and policies name an access key.
+pub(super) const OPERATOR_ID: &str = "operator";
+
+/// Whether operators can use an operation. They create and delete buckets by calls of the Admin API.
+pub(crate) fn is_for_operators(op: Operation) -> bool {
+    !matches!(
+        op,
+        Operation::ListBuckets
+            | Operation::CreateBucket
+            | Operation::DeleteBucket
+            | Operation::PostObject
+            | Operation::Options
+    )
+}
+
+/// Runs the operation of a request that names `bucket` by its ID. `granted` also decides about what else the request
+/// does: reading the source of a copy, comparing the object, or bypassing its lock.
+pub async fn handle_request(
+    cx: Cx,
+    view: &Arc<View>,
+    bucket: BucketId,
+    granted: Permissions,
+    mut request: Request,
+) -> Result<Response, S3Error> {
+    if let Operation::Unsupported { name } = request.op {
+        return Err(S3Error::not_implemented(name));
+    }
+    if !is_for_operators(request.op) {
+        let message = format!("{} is not available here.", request.op.name());
+        return Err(S3Error::new(Code::MethodNotAllowed, message));
+    }
+    request::check_duplicates(&request)?;
+    let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
+    let mut found = access::resolve_alias(cx, view, &key, &name, None, RowSource::Local).await?;
+    if found.is_none() {
+        // It may be too new for this node's copy.
+        found = access::resolve_alias(cx, view, &key, &name, None, RowSource::Quorum).await?;
+    }
+    let sender = Some((OPERATOR_ID, &key));
+    let allowed =
+        authorize_and_validate(cx, view, &mut request, sender, found.as_ref(), RowSource::Local)
+            .await?;
+    if let Some(bucket) = &mut found {
+        // Other clients know the bucket by its name.
+        bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
+        bucket.event_context = event::build_context(cx, view, &request, Some(OPERATOR_ID), bucket);
+    }
+    let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
+    let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
+    let call = S3Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
+    resharding::run_operation(cx, &call).await
+}
+
+/// A key that exists for one request. Its local alias for the bucket is the ID.
+fn temporary_key(bucket: BucketId, granted: Permissions) -> AccessKeyRow {
+    let at = Stamp::default();
+    AccessKeyRow {
+        buckets: BTreeMap::from([(bucket, Lww { at, value: granted })]),
+        aliases: BTreeMap::from([(bucket.to_string(), Lww { at, value: Some(bucket) })]),
+        ..AccessKeyRow::default()
+    }
+}

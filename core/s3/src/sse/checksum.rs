@@ -1,0 +1,72 @@
+//! Checksums of objects with a client's key. They are stored encrypted, because a checksum confirms a guess of the content.
+
+use mews_base::{
+    checksum::{Algorithm, Checksum},
+    level::Item,
+};
+use mews_cluster::view::View;
+use mews_store::table::{
+    object::{Meta, SseKey},
+    upload::PartRow,
+};
+
+use super::{Decryptor, Encryptor, Salt};
+
+/// The algorithm for data that comes without a checksum. `None` if the checksum would reveal encrypted data.
+pub(crate) fn default_checksum_algorithm(
+    view: &View,
+    encryptor: Option<&Encryptor>,
+) -> Option<Algorithm> {
+    let is_safe = !encryptor.is_some_and(has_customer_key) || can_encrypt_checksums(view);
+    is_safe.then_some(Algorithm::DEFAULT)
+}
+
+fn has_customer_key(encryptor: &Encryptor) -> bool {
+    matches!(encryptor.stored.key, SseKey::Customer(_))
+}
+
+/// A node of 0.2.0 would send the encrypted value to clients.
+fn can_encrypt_checksums(view: &View) -> bool {
+    view.check_level(Item::Field { of: "Checksum", name: "e" }).is_ok()
+}
+
+/// The checksum to store with data that has this encryption and entity tag.
+pub(crate) fn encrypt_checksum(
+    view: &View,
+    encryptor: Option<&Encryptor>,
+    etag: &str,
+    checksum: Option<Checksum>,
+) -> Option<Checksum> {
+    let mut checksum = checksum?;
+    if let Some(encryptor) = encryptor
+        && has_customer_key(encryptor)
+        && can_encrypt_checksums(view)
+    {
+        encryptor.secret.checksum_cipher(&encryptor.stored.salt, etag).apply(&mut checksum.value);
+        checksum.is_encrypted = true;
+    }
+    Some(checksum)
+}
+
+/// The checksum of an object; `None` also if it is encrypted and there is no key.
+pub(crate) fn object_checksum(decryptor: Option<&Decryptor>, meta: &Meta) -> Option<Checksum> {
+    decrypt_checksum(decryptor, meta.sse.map(|sse| sse.salt), &meta.etag, meta.checksum.clone()?)
+}
+
+/// The checksum of a part; `None` also if it is encrypted and there is no key.
+pub(crate) fn part_checksum(decryptor: Option<&Decryptor>, part: &PartRow) -> Option<Checksum> {
+    decrypt_checksum(decryptor, part.salt, &part.etag, part.checksum.clone()?)
+}
+
+fn decrypt_checksum(
+    decryptor: Option<&Decryptor>,
+    salt: Option<Salt>,
+    etag: &str,
+    mut checksum: Checksum,
+) -> Option<Checksum> {
+    if checksum.is_encrypted {
+        decryptor?.0.checksum_cipher(&salt?, etag).apply(&mut checksum.value);
+        checksum.is_encrypted = false;
+    }
+    Some(checksum)
+}

@@ -1,0 +1,382 @@
+//! Server-side encryption, with the key of a client (SSE-C) or a key of the cluster (SSE-S3). Both encrypt the data of an
+//! object before it is cut into blocks, so that disks and other nodes have only encrypted bytes.
+//!
+//! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/serv-side-encryption.html>
+
+mod checksum;
+mod cipher;
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+pub(super) use checksum::{
+    default_checksum_algorithm, encrypt_checksum, object_checksum, part_checksum,
+};
+pub(super) use cipher::{Cipher, Salt, Secret};
+use mews_base::id::VersionId;
+use mews_cluster::{
+    task::Cx,
+    view::{Config, EncryptionKey, View},
+};
+use mews_domain::{digest, upload::Upload};
+use mews_store::table::{
+    object::{Meta, Sse, SseKey},
+    upload::UploadRow,
+};
+
+use crate::{
+    access::{
+        access_denied,
+        policy::{self, BucketPolicy},
+    },
+    call::{ResolvedBucket, Response, S3Call},
+    error::{Code, S3Error},
+    request::{Operation, Request},
+};
+
+const SSE_HEADER: &str = "x-amz-server-side-encryption";
+
+const KMS_KEY_HEADER: &str = "x-amz-server-side-encryption-aws-kms-key-id";
+
+/// The prefix of the fields with the client's key.
+const CUSTOMER_PREFIX: &str = "x-amz-server-side-encryption-customer-";
+
+/// The prefix of the fields with the client's key for the source of a copy.
+const COPY_SOURCE_PREFIX: &str = "x-amz-copy-source-server-side-encryption-customer-";
+
+const AES256: &str = "AES256";
+
+/// Encrypts new data.
+#[derive(Clone, Debug)]
+pub(crate) struct Encryptor {
+    /// The salt and key reference that are stored with the data.
+    pub(super) stored: Sse,
+    secret: Secret,
+}
+
+impl Encryptor {
+    fn new(cx: Cx, secret: Secret, key: impl Fn(&Salt) -> SseKey) -> Self {
+        let salt: Salt = cx.random();
+        Self { stored: Sse { key: key(&salt), salt }, secret }
+    }
+
+    /// Each part of an upload has its own salt.
+    pub(super) fn with_new_salt(&self, cx: Cx) -> Self {
+        Self { stored: Sse { salt: cx.random(), ..self.stored }, secret: self.secret.clone() }
+    }
+
+    pub(super) fn cipher(&self) -> Cipher {
+        self.secret.cipher(&self.stored.salt)
+    }
+
+    /// The entity tag of the data. Objects with a key of the cluster have the usual one.
+    pub(super) fn entity_tag(&self, md5: [u8; 16]) -> [u8; 16] {
+        match self.stored.key {
+            SseKey::Customer(_) => self.secret.entity_tag(&md5),
+            SseKey::Cluster(_) => md5,
+        }
+    }
+}
+
+/// Decrypts the data of an object.
+#[derive(Clone, Debug)]
+pub(crate) struct Decryptor(Secret);
+
+impl Decryptor {
+    /// The encryption of the object that an upload with this key becomes.
+    pub(super) fn to_encryptor(&self, upload: Sse) -> Encryptor {
+        Encryptor { stored: upload, secret: self.0.clone() }
+    }
+}
+
+/// Decrypts bytes, given the salt of their data and their offset in it. Data without a key or salt is not encrypted.
+pub(super) fn decrypt(
+    decryptor: Option<&Decryptor>,
+    place: Option<(Salt, u64)>,
+    bytes: Bytes,
+) -> Bytes {
+    let Some((decryptor, (salt, offset))) = decryptor.zip(place) else { return bytes };
+    decryptor.0.cipher(&salt).apply_at(offset, &bytes)
+}
+
+/// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
+/// the parts, which do not have the header. Without such a policy, nothing is read.
+pub(super) async fn has_encrypted_upload(
+    cx: Cx,
+    view: &View,
+    request: &Request,
+    bucket: Option<&ResolvedBucket>,
+) -> Result<bool, S3Error> {
+    let is_upload_step = matches!(
+        request.op,
+        Operation::UploadPart | Operation::UploadPartCopy | Operation::CompleteMultipartUpload
+    );
+    let bucket = bucket.filter(|bucket| {
+        is_upload_step && policy::has_property(&bucket.row, BucketPolicy::depends_on_encryption)
+    });
+    let id = request.query.get("uploadId").and_then(VersionId::from_hex);
+    let (Some(bucket), Some(key), Some(id)) = (bucket, &request.key, id) else { return Ok(false) };
+    let upload = Upload { target: bucket.target(key), id };
+    let row = upload.read_row(cx, view).await?;
+    let sse = if let UploadRow::Open(options) = row { options.sse } else { None };
+    Ok(sse.is_some_and(|sse| matches!(sse.key, SseKey::Cluster(_))))
+}
+
+/// Checks the fields about encryption, before anything is read.
+pub(super) fn check_headers(request: &Request) -> Result<(), S3Error> {
+    let has = |prefix: &str| request.head.headers.iter().any(|(name, _)| name.starts_with(prefix));
+    if has(COPY_SOURCE_PREFIX) {
+        parse_customer_key(request, COPY_SOURCE_PREFIX)?;
+    }
+    if has(SSE_HEADER) { parse_headers(request).map(drop) } else { Ok(()) }
+}
+
+/// The encryption that the headers of a request ask for.
+enum RequestedSse {
+    Customer(Secret),
+    Cluster,
+}
+
+fn parse_headers(request: &Request) -> Result<Option<RequestedSse>, S3Error> {
+    let customer = parse_customer_key(request, CUSTOMER_PREFIX)?;
+    let method = request.header_text(SSE_HEADER)?;
+    let invalid =
+        |message: &str| S3Error::invalid_argument(SSE_HEADER, method.unwrap_or_default(), message);
+    let has_kms_key = request.header(KMS_KEY_HEADER).is_some();
+    if has_kms_key && !method.is_some_and(|method| method.starts_with("aws:kms")) {
+        return Err(invalid(
+            "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
+        ));
+    }
+    match (method, customer) {
+        (Some(_), Some(_)) => Err(invalid(
+            "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
+        )),
+        (None, Some(secret)) => Ok(Some(RequestedSse::Customer(secret))),
+        (Some(AES256), None) => Ok(Some(RequestedSse::Cluster)),
+        (Some(kms), None) if kms.starts_with("aws:kms") => {
+            Err(S3Error::not_implemented(&format!("Encryption with {kms}")))
+        }
+        (Some(_), None) => Err(invalid("The encryption method specified is not supported")),
+        (None, None) => Ok(None),
+    }
+}
+
+/// The encryption of the object or the upload that a request creates.
+pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, S3Error> {
+    match parse_headers(&call.request)? {
+        Some(RequestedSse::Customer(_))
+            if call.bucket().row.encryption_options.value.blocks_customer_keys == Some(true) =>
+        {
+            Err(access_denied(
+                "the bucket blocks SSE-C. Upload without a key of your own, or set BlockedEncryptionTypes to NONE.",
+            ))
+        }
+        Some(RequestedSse::Customer(secret)) => {
+            let key = secret.clone();
+            Ok(Some(Encryptor::new(cx, secret, |salt| SseKey::Customer(key.key_fingerprint(salt)))))
+        }
+        Some(RequestedSse::Cluster) => cluster_encryptor(cx, &call.view.config).map(Some),
+        None if call.bucket().row.encryption.value => {
+            cluster_encryptor(cx, &call.view.config).map(Some)
+        }
+        None => Ok(None),
+    }
+}
+
+pub(super) fn cluster_encryptor(cx: Cx, config: &Config) -> Result<Encryptor, S3Error> {
+    let key = config.encryption_keys.first().ok_or_else(no_key_error)?;
+    Ok(Encryptor::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
+}
+
+/// The error for SSE-S3 without a cluster key, also when a bucket's default encryption is set.
+pub(super) fn no_key_error() -> S3Error {
+    S3Error::not_implemented(
+        "Encryption without the option encryption_key in the configuration of this node",
+    )
+}
+
+fn secret_of(key: &EncryptionKey) -> Secret {
+    Secret::new(key.bytes())
+}
+
+/// The encryption of a part. The request must have the key with which the upload was created.
+pub(super) fn part_encryptor(
+    cx: Cx,
+    call: &S3Call,
+    upload: Option<&Sse>,
+) -> Result<Option<Encryptor>, S3Error> {
+    let Some(upload) = upload else {
+        return match parse_customer_key(&call.request, CUSTOMER_PREFIX)? {
+            None => Ok(None),
+            Some(_) => Err(S3Error::invalid_request(
+                "The multipart upload was created without this encryption.",
+            )),
+        };
+    };
+    Ok(Some(
+        create_decryptor(call, upload, CUSTOMER_PREFIX)?.to_encryptor(*upload).with_new_salt(cx),
+    ))
+}
+
+/// minio-go repeats the request for SSE-S3 in a completion. The parts must be encrypted that way already.
+pub(super) fn check_repeated_method(
+    request: &Request,
+    upload: Option<&Sse>,
+) -> Result<(), S3Error> {
+    let has_cluster_key = upload.is_some_and(|sse| matches!(sse.key, SseKey::Cluster(_)));
+    if request.header(SSE_HEADER).is_none() || has_cluster_key {
+        return Ok(());
+    }
+    Err(S3Error::invalid_request(format!(
+        "The multipart upload was created without this encryption. Send {SSE_HEADER} with CreateMultipartUpload."
+    )))
+}
+
+/// `None` if the object is not encrypted. Fails if the request lacks the key, or has a wrong one.
+pub(super) fn object_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decryptor>, S3Error> {
+    decryptor_if_encrypted(call, meta.sse.as_ref(), CUSTOMER_PREFIX)
+}
+
+/// The client's key in a request that completes or lists an upload, if any. Only the checksums need it.
+pub(super) fn find_sent_key(
+    call: &S3Call,
+    upload: Option<&Sse>,
+) -> Result<Option<Decryptor>, S3Error> {
+    match parse_customer_key(&call.request, CUSTOMER_PREFIX)? {
+        Some(_) => decryptor_if_encrypted(call, upload, CUSTOMER_PREFIX),
+        None => Ok(None),
+    }
+}
+
+/// Like [`object_decryptor`], for the source of a copy.
+pub(super) fn source_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decryptor>, S3Error> {
+    decryptor_if_encrypted(call, meta.sse.as_ref(), COPY_SOURCE_PREFIX)
+}
+
+fn decryptor_if_encrypted(
+    call: &S3Call,
+    sse: Option<&Sse>,
+    prefix: &str,
+) -> Result<Option<Decryptor>, S3Error> {
+    match sse {
+        Some(sse) => create_decryptor(call, sse, prefix).map(Some),
+        None if parse_customer_key(&call.request, prefix)?.is_some() => {
+            Err(S3Error::invalid_request(
+                "The encryption parameters are not applicable to this object.",
+            ))
+        }
+        None => Ok(None),
+    }
+}
+
+fn create_decryptor(call: &S3Call, sse: &Sse, prefix: &str) -> Result<Decryptor, S3Error> {
+    let sent = parse_customer_key(&call.request, prefix)?;
+    match (sse.key, sent) {
+        (SseKey::Customer(check), Some(secret)) if secret.key_fingerprint(&sse.salt) == check => {
+            Ok(Decryptor(secret))
+        }
+        (SseKey::Customer(_), Some(_)) => Err(S3Error::invalid_request(
+            "The provided encryption key is not the one of this object.",
+        )),
+        (SseKey::Customer(_), None) => Err(S3Error::invalid_request(
+            "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve \
+             the object.",
+        )),
+        (SseKey::Cluster(_), Some(_)) => Err(S3Error::invalid_request(
+            "The encryption parameters are not applicable to this object.",
+        )),
+        (SseKey::Cluster(id), None) => cluster_decryptor(&call.view.config, id),
+    }
+}
+
+/// Fails if this node's configuration lacks the key with this ID.
+pub(super) fn cluster_decryptor(config: &Config, id: [u8; 8]) -> Result<Decryptor, S3Error> {
+    let key = config.encryption_keys.iter().find(|key| key.id() == id).ok_or_else(|| {
+        S3Error::new(
+            Code::InternalError,
+            format!(
+                "This object is encrypted with the key {}, which is missing in the option encryption_key of this node.",
+                hex::encode(id)
+            ),
+        )
+    })?;
+    Ok(Decryptor(secret_of(key)))
+}
+
+/// The client's key in the fields with this prefix, if any. No error shows it.
+fn parse_customer_key(request: &Request, prefix: &str) -> Result<Option<Secret>, S3Error> {
+    if !request.head.headers.iter().any(|(name, _)| name.starts_with(prefix)) {
+        return Ok(None);
+    }
+    let field =
+        |name: &str| request.header(&format!("{prefix}{name}")).filter(|text| !text.is_empty());
+    let (algorithm, key, md5) = (field("algorithm"), field("key"), field("key-md5"));
+    if algorithm.or(key).or(md5).is_none() {
+        return Ok(None);
+    }
+    let invalid = |name: &str, message: &str| {
+        let error = S3Error::invalid_argument(&format!("{prefix}{name}"), "", message);
+        let code = if prefix == COPY_SOURCE_PREFIX { Code::InvalidRequest } else { error.code };
+        S3Error { code, ..error }
+    };
+    let algorithm = algorithm.ok_or_else(|| {
+        invalid("algorithm", "Requests specifying Server Side Encryption with Customer provided keys must provide a valid encryption algorithm.")
+    })?;
+    if algorithm != AES256.as_bytes() {
+        return Err(S3Error::new(
+            Code::InvalidEncryptionAlgorithmError,
+            "The encryption request you specified is not valid. Supported value: AES256.",
+        ));
+    }
+    let secret = key.and_then(|key| STANDARD.decode(key).ok()).and_then(|key| key.try_into().ok());
+    let secret: [u8; 32] = secret.ok_or_else(|| {
+        invalid("key", "The secret key was invalid for the specified algorithm: it must be the Base64 form of 32 bytes.")
+    })?;
+    if md5.is_none_or(|md5| STANDARD.decode(md5).ok().as_deref() != Some(&digest::md5(&secret)[..]))
+    {
+        return Err(invalid(
+            "key-md5",
+            "The calculated MD5 hash of the key did not match the hash that was provided.",
+        ));
+    }
+    Ok(Some(Secret::new(secret)))
+}
+
+/// Describes the encryption of an object or a part in the response.
+pub(super) fn add_headers(response: Response, call: &S3Call, sse: Option<&Sse>) -> Response {
+    match sse.map(|sse| sse.key) {
+        None => response,
+        Some(SseKey::Cluster(_)) => response.header(SSE_HEADER, AES256),
+        Some(SseKey::Customer(_)) => {
+            let response = response.header(&format!("{CUSTOMER_PREFIX}algorithm"), AES256);
+            let field = format!("{CUSTOMER_PREFIX}key-md5");
+            match call.request.header(&field) {
+                Some(md5) => response.header(&field, md5),
+                None => response,
+            }
+        }
+    }
+}
+
+/// Whether a field about encryption has a meaning for the operation. The others are refused by name.
+pub(super) fn accepts_header(op: Operation, name: &str) -> bool {
+    let (is_copy, is_upload) = (op.is_copy(), op.creates_object());
+    let has_key = is_upload
+        || is_copy
+        || matches!(
+            op,
+            Operation::GetObject
+                | Operation::HeadObject
+                | Operation::GetObjectAttributes
+                | Operation::UploadPart
+                | Operation::CompleteMultipartUpload
+                | Operation::ListParts
+        );
+    let is_key = |prefix| {
+        name.strip_prefix(prefix).is_some_and(|end| ["algorithm", "key", "key-md5"].contains(&end))
+    };
+    (is_copy && is_key(COPY_SOURCE_PREFIX))
+        || (has_key && is_key(CUSTOMER_PREFIX))
+        || (is_upload && (name == SSE_HEADER || name == KMS_KEY_HEADER))
+        || (op == Operation::CompleteMultipartUpload && name == SSE_HEADER)
+}

@@ -1,0 +1,68 @@
+//! Creates the tasks for requests to the S3 API and to websites.
+
+use std::sync::Arc;
+
+use mews_base::seed::Seed;
+use mews_cluster::{node::RefusalReason, task::Task, view::View};
+use mews_http::RequestHead;
+
+use crate::{
+    error::{Code, S3Error},
+    serve,
+    web::{self, challenge},
+};
+
+pub fn create_api_task(
+    view: Arc<View>,
+    seed: Seed,
+    head: RequestHead,
+    refusal: Option<RefusalReason>,
+) -> Task {
+    match refusal.map(refusal_error) {
+        // A request of an ACME authority, or one for an object with such a key.
+        None if challenge::find_token(&head, &view).is_some() => {
+            Task::new("challenge", seed, |cx| async move {
+                let operation = (&view.metrics.s3, "AcmeChallenge");
+                if !challenge::try_respond(cx, &view, &head, operation).await {
+                    Box::pin(serve::serve_request(cx, view, head)).await;
+                }
+            })
+        }
+        None => Task::new("request", seed, |cx| serve::serve_request(cx, view, head)),
+        Some(error) => Task::new("refusal", seed, |cx| async move {
+            serve::refuse_request(cx, &view, &head, &error);
+        }),
+    }
+}
+
+pub fn create_website_task(
+    view: Arc<View>,
+    seed: Seed,
+    head: RequestHead,
+    refusal: Option<RefusalReason>,
+) -> Task {
+    match refusal.map(refusal_error) {
+        None if challenge::find_token(&head, &view).is_some() => {
+            Task::new("challenge", seed, |cx| async move {
+                if !challenge::try_respond(cx, &view, &head, (&view.metrics.web, "GET")).await {
+                    Box::pin(web::serve::serve(cx, view, head)).await;
+                }
+            })
+        }
+        None => Task::new("page", seed, |cx| web::serve::serve(cx, view, head)),
+        Some(error) => {
+            Task::new("refusal", seed, |cx| web::serve::refuse_request(cx, view, head, error))
+        }
+    }
+}
+
+fn refusal_error(reason: RefusalReason) -> S3Error {
+    let unavailable = |reason| S3Error::new(Code::ServiceUnavailable, reason);
+    match reason {
+        RefusalReason::Busy => S3Error::new(Code::SlowDown, "Please reduce your request rate."),
+        RefusalReason::NoCluster => unavailable(
+            "This node belongs to no cluster. Assign it a role with `mews layout assign`, then run `mews layout apply`.",
+        ),
+        RefusalReason::NoRole => unavailable("This node has no role in the cluster layout."),
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads of unsupported settings.
+
+use mews_core::testing::{Host, Req};
+use mews_store::table::access::Permissions;
+
+use super::{access::set_permissions, put_ok};
+
+/// Returns the response of each target as a client sees it: the outcome, and the content of the document if any.
+fn format_responses(host: &mut Host, targets: &[&str]) -> String {
+    let mut text = String::new();
+    for target in targets {
+        let reply = host.send(Req::get(target));
+        let shown = reply.text();
+        let inside = shown.split_once("/\">").map_or("", |(_, inside)| inside);
+        text.push_str(format!("{target}: {} {inside}", reply.outcome()).trim_end());
+        text.push('\n');
+    }
+    text
+}
+
+#[test]
+fn unset_bucket_settings_get_the_responses_of_aws() {
+    let mut host = Host::new();
+    put_ok(&mut host, "/bucket/k", "x");
+    let found = format_responses(
+        &mut host,
+        &[
+            "/bucket?accelerate",
+            "/bucket?analytics",
+            "/bucket?analytics&id=a",
+            "/bucket?encryption",
+            "/bucket?intelligent-tiering",
+            "/bucket?inventory",
+            "/bucket?lifecycle",
+            "/bucket?logging",
+            "/bucket?metrics",
+            "/bucket?notification",
+            "/bucket?object-lock",
+            "/bucket?ownershipControls",
+            "/bucket?policy",
+            "/bucket?policyStatus",
+            "/bucket?publicAccessBlock",
+            "/bucket?replication",
+            "/bucket?requestPayment",
+            "/bucket?tagging",
+            "/bucket/k?legal-hold",
+            "/bucket/k?retention",
+            "/bucket/k?tagging",
+            "/bucket/none?tagging",
+            "/none?policy",
+        ],
+    );
+    mews_golden::check("testdata/s3/unset.txt", &found);
+    let acl = host.send(Req::get("/bucket?acl"));
+    mews_golden::check("testdata/s3/acl.xml", acl.text());
+    assert_eq!(host.send(Req::get("/bucket/k?acl")).text(), acl.text());
+}
+
+#[test]
+fn read_permission_allows_tags_and_acl_but_not_the_policy() {
+    let mut host = Host::new();
+    put_ok(&mut host, "/bucket/k", "x");
+    host.add_key("reader", "reader's secret", false);
+    set_permissions(&mut host, "reader", Permissions { read: true, ..Permissions::default() });
+    let mut outcome =
+        |target| host.send(Req::get(target).key("reader", "reader's secret")).outcome();
+    assert_eq!(outcome("/bucket/k?tagging"), "200");
+    assert_eq!(outcome("/bucket?acl"), "200");
+    assert_eq!(outcome("/bucket?policy"), "403 AccessDenied");
+}
+
+#[test]
+fn the_health_checks_of_minio_are_answered() {
+    let mut host = Host::new();
+    let req = |method, check| Req::new(method, &format!("/minio/health/{check}")).anonymous();
+    for check in ["live", "ready", "cluster"] {
+        assert_eq!(host.send(req("GET", check)).outcome(), "200", "{check}");
+        assert_eq!(host.send(req("HEAD", check)).outcome(), "200", "{check}");
+    }
+    assert_eq!(host.send(req("GET", "other")).outcome(), "404 NoSuchBucket");
+    assert_eq!(host.send(Req::put("/minio", "")).outcome(), "200");
+    assert_eq!(host.send(req("GET", "live")).outcome(), "403 AccessDenied", "a bucket hides them");
+}

@@ -1,0 +1,166 @@
+//! Serves requests for pages: finds the website and sends the page.
+
+use std::sync::Arc;
+
+use mews_cluster::{
+    task::Cx,
+    view::{Consistency, View},
+};
+use mews_domain::request_log::RequestLog;
+use mews_http::{RequestHead, ResponseHead};
+
+use super::{
+    page::{self, ErrorPage},
+    page_request::PageRequest,
+    site::Site,
+};
+use crate::{
+    call::{Body, Response},
+    cors::{self, CorsRequest},
+    error::{Code, S3Error},
+    serve::{log_error, send_response},
+};
+
+/// The methods of websites.
+const METHODS: &str = "GET, HEAD, OPTIONS";
+
+/// Marks a response that was made without a quorum.
+const STALE_HEADER: &str = "x-mews-stale";
+
+/// Every path through it responds exactly once.
+pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
+    let (visit, method) = begin_request(cx, &head);
+    let may_be_stale =
+        view.config.web.serve_stale && view.config.consistency == Consistency::Consistent;
+    let retry_head = may_be_stale.then(|| head.clone());
+    let mut response = build_response(cx, &view, head, &visit).await;
+    let mut view = view;
+    if let Some(head) =
+        retry_head.filter(|_| response.head.status == Code::ServiceUnavailable.status())
+    {
+        view = Arc::new(view.for_stale_reads());
+        response = build_response(cx, &view, head, &visit).await.header(STALE_HEADER, "true");
+    }
+    respond_and_log(cx, &view, visit, method, response).await;
+}
+
+async fn build_response(
+    cx: Cx,
+    view: &Arc<View>,
+    head: RequestHead,
+    visit: &RequestLog,
+) -> Response {
+    let result = Box::pin(handle_request(cx, view, head, visit)).await;
+    result.unwrap_or_else(|error| log_error_page(cx, &error, visit))
+}
+
+/// Responds with an error, without reading the request.
+pub async fn refuse_request(cx: Cx, view: Arc<View>, head: RequestHead, error: S3Error) {
+    let (visit, method) = begin_request(cx, &head);
+    let response = log_error_page(cx, &error, &visit);
+    respond_and_log(cx, &view, visit, method, response).await;
+}
+
+fn log_error_page(cx: Cx, error: &S3Error, visit: &RequestLog) -> Response {
+    log_error(cx, error, visit);
+    error_page(error, None, visit)
+}
+
+async fn respond_and_log(
+    cx: Cx,
+    view: &Arc<View>,
+    visit: RequestLog,
+    method: &'static str,
+    response: Response,
+) {
+    let status = response.head.status;
+    let is_aborted = send_response(cx, view, &visit, response).await;
+    visit.end(cx, &view.metrics.web, method, status, is_aborted);
+}
+
+/// Also returns the method for the metrics.
+fn begin_request(cx: Cx, head: &RequestHead) -> (RequestLog, &'static str) {
+    let method = match head.method.as_str() {
+        "GET" => "GET",
+        "HEAD" => "HEAD",
+        "OPTIONS" => "OPTIONS",
+        _ => "other",
+    };
+    (RequestLog::begin(cx, head).with_host(&request_host(head)), method)
+}
+
+/// The requested host. [`mews_http::check::check_head`] requires one, except from HTTP/1.0 clients.
+fn request_host(head: &RequestHead) -> String {
+    String::from_utf8_lossy(head.get("host").unwrap_or_default()).into_owned()
+}
+
+async fn handle_request(
+    cx: Cx,
+    view: &Arc<View>,
+    head: RequestHead,
+    visit: &RequestLog,
+) -> Result<Response, S3Error> {
+    match head.method.as_str() {
+        "GET" | "HEAD" => {}
+        "OPTIONS" if CorsRequest::is_preflight(&head) => {
+            return Box::pin(handle_preflight(cx, view, &head)).await;
+        }
+        "OPTIONS" => return Ok(Response::empty(200).header("allow", METHODS)),
+        method => {
+            let message = format!("A website does not support {method}.");
+            return Err(S3Error::new(Code::MethodNotAllowed, message).header("allow", METHODS));
+        }
+    }
+    let host = request_host(&head);
+    let site = Site::find(cx, view, &host).await?.ok_or_else(|| no_such_website(&host))?;
+    let fields =
+        cors::response_headers(&site.bucket.row.cors.value, CorsRequest::parse(&head).as_ref());
+    Ok(cors::add_headers(
+        PageRequest::new(view, head, host, site).respond(cx, visit).await,
+        &fields,
+    ))
+}
+
+/// Answers a CORS preflight. The error does not reveal which websites exist.
+async fn handle_preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Response, S3Error> {
+    let cors_request = cors::request::parse_preflight(head)?;
+    let site = Site::find_for_cors(cx, view, &request_host(head), &cors_request).await?;
+    let fields =
+        site.and_then(|site| cors::allow_headers(&site.bucket.row.cors.value, &cors_request));
+    let fields = fields.ok_or_else(|| cors::request::forbidden_error(&cors_request, "OBJECT"))?;
+    Ok(cors::add_headers(Response::empty(200), &fields))
+}
+
+/// The 404 for a host without a website. It does not reveal whether a bucket of that name exists.
+fn no_such_website(host: &str) -> S3Error {
+    let message = format!(
+        "No website exists for \"{host}\". Create a bucket with this name, then run: mews bucket website BUCKET --allow"
+    );
+    S3Error::new(Code::NoSuchBucket, message)
+}
+
+/// The built-in page for an error.
+pub(super) fn error_page(error: &S3Error, note: Option<&str>, visit: &RequestLog) -> Response {
+    let status = error.code.status();
+    let message = if error.code == Code::NoSuchKey {
+        format!("{} does not exist.", visit.path)
+    } else {
+        error.message.clone()
+    };
+    let code = error.code.name();
+    let html = ErrorPage { status, code, message: &message, note, request_id: &visit.id }.to_html();
+    let head =
+        ResponseHead::new(status, html.len() as u64).header("content-type", page::CONTENT_TYPE);
+    let body = if visit.method == "HEAD" { Body::Empty } else { Body::Full(html) };
+    add_error_headers(Response { head, body }, error)
+}
+
+/// Adds the error's header fields, like AWS.
+pub(super) fn add_error_headers(mut response: Response, error: &S3Error) -> Response {
+    for (name, value) in &error.headers {
+        response = response.header(name, value);
+    }
+    response
+        .header("x-amz-error-code", error.code.name())
+        .header("x-amz-error-message", &error.message)
+}
