@@ -1,5 +1,6 @@
 //! The calls of the Admin API.
 
+use mews_base::level::Level;
 #[cfg(test)]
 use schemars::{Schema, SchemaGenerator};
 
@@ -239,6 +240,24 @@ impl AsRef<str> for Call {
 }
 
 impl Call {
+    /// The lowest level of a cluster that may answer it. `ListLostObjects` and `ContinueClusterLayout` send and store
+    /// nothing new, and must work while a lost node or a fork keeps the level from rising.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "a test checks the level of each call")]
+    pub fn level(self) -> Level {
+        match self {
+            Self::ConfirmNodeWarning
+            | Self::ListObjectsWithOldKey
+            | Self::ListCertificates
+            | Self::RenewCertificate => Level(3),
+            Self::ListKeptObjects
+            | Self::RestoreKeptObjects
+            | Self::DiscardKeptObjects
+            | Self::PreviewPurgeBlocks
+            | Self::ListHeldObjects => Level(4),
+            _ => Level::OLDEST_PEER,
+        }
+    }
+
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|call| call.name() == name)
     }

@@ -7,7 +7,7 @@ use mews_admin_api::{
     OPENAPI_DOCUMENT, OPENAPI_PATH,
     call::{Call, Method},
 };
-use mews_base::{id::BucketId, level::Item, metrics::page::CONTENT_TYPE, seed::Seed};
+use mews_base::{id::BucketId, metrics::page::CONTENT_TYPE, seed::Seed};
 use mews_cluster::{
     effect::ResponseBody,
     task::{Cx, Task},
@@ -165,7 +165,7 @@ async fn handle_request(
     let call = route_call(&head.method, path)?;
     let principal =
         authorize_request(cx, view, tokens, head.get("authorization"), call.name()).await?;
-    view.check_level(Item::Call(call.name())).map_err(S3Error::from)?;
+    view.check_level(call.level()).map_err(S3Error::from)?;
     let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {
         Some(0) => Bytes::new(),

@@ -25,7 +25,7 @@ pub use sites::Site;
 use crate::placement::layout::Layout;
 use mews_base::{
     id::{ClusterId, NodeId, Position},
-    level::{Item, Level, LevelTooLow},
+    level::{Feature, Level, LevelTooLow},
     metrics::Metrics,
 };
 use mews_store::claim::ProcessId;
@@ -94,12 +94,17 @@ impl View {
     ///
     /// # Errors
     /// The refusal, which names the node to upgrade.
-    pub fn check_level(&self, item: Item<'_>) -> Result<(), LevelTooLow> {
-        if self.level >= Level::CURRENT || item.level() <= self.level {
+    pub fn check_level(&self, needed: Level) -> Result<(), LevelTooLow> {
+        if needed <= self.level {
             return Ok(());
         }
         let obstacle = self.level_obstacle.as_deref().unwrap_or("see `mews status`, then retry");
-        Err(LevelTooLow { needed: item.level(), obstacle: obstacle.to_owned() })
+        Err(LevelTooLow { needed, obstacle: obstacle.to_owned() })
+    }
+
+    /// Whether all nodes understand the feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        feature.level() <= self.level
     }
 
     /// Whether this node has a role in a layout in force. Only then is it told at once of a deleted key or token.

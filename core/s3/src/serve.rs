@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_base::level::Item;
 use mews_cluster::{
     effect::{PeerError, ResponseBody},
     node::{
@@ -337,7 +336,7 @@ fn may_be_denied(call: &Result<S3Call, S3Error>) -> bool {
 
 /// Runs the operation of an allowed request.
 async fn run_call(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    call.view.check_level(Item::Operation(call.request.op.name()))?;
+    call.view.check_level(call.request.op.level())?;
     resharding::run_operation(cx, call).await
 }
 

@@ -3,10 +3,13 @@
 //! Such a node is today's code with a lower level, and would understand everything. So a serializer walks through each
 //! message and row, and looks up the level of each table, field and variant that is encoded.
 
-use std::fmt;
+use std::{fmt, sync::LazyLock};
 
 use mews_core::{
-    level::{Item, Level},
+    level::{
+        Level,
+        items::{self, ItemLevels},
+    },
     placement::history::History,
     rpc,
     store::{Batch, Op, Table},
@@ -122,21 +125,24 @@ impl LevelChecker {
         Self { level, type_name: "", variant: None }
     }
 
-    fn check(self, item: Item<'_>) -> CheckResult {
-        if item.level() <= self.level {
+    fn check(self, group: &str, name: &str) -> CheckResult {
+        static LEVELS: LazyLock<ItemLevels> = LazyLock::new(items::list_levels);
+        // Types of other crates, such as `Result`, are in no list.
+        let needed = LEVELS.get(&(group, name)).copied().unwrap_or(Level::OLDEST_PEER);
+        if needed <= self.level {
             return Ok(());
         }
-        Err(LevelTooNew(format!("{item:?} needs level {}", item.level())))
+        Err(LevelTooNew(format!("{group} {name} needs level {needed}")))
     }
 
     fn enter_variant(self, type_name: &'static str, name: &'static str) -> CheckResult<Self> {
-        self.check(Item::Field { of: type_name, name })?;
+        self.check(type_name, name)?;
         Ok(Self { type_name, variant: Some(name), ..self })
     }
 
     fn check_field<T: ?Sized + Serialize>(self, name: &str, value: &T) -> CheckResult {
         let name = self.variant.map_or(name.to_owned(), |variant| format!("{variant}.{name}"));
-        self.check(Item::Field { of: self.type_name, name: &name })?;
+        self.check(self.type_name, &name)?;
         value.serialize(Self::new(self.level))
     }
 }
@@ -169,7 +175,7 @@ impl ser::Serializer for LevelChecker {
         if self.type_name != "Table" {
             return Ok(());
         }
-        self.check(Item::Table(Table::try_from(number).map_err(LevelTooNew)?))
+        self.check("table", Table::try_from(number).map_err(LevelTooNew)?.name())
     }
 
     fn serialize_none(self) -> CheckResult {
@@ -299,8 +305,8 @@ mod tests {
     fn level_check_rejects_newer_tables_variants_and_fields() {
         let below = LevelChecker::new(Level(1));
         let found = |checked: CheckResult| checked.expect_err("everything needs level 2").0;
-        assert_eq!(found([Table::Part].serialize(below)), "Table(Part) needs level 2");
-        let field = r#"Field { of: "Op", name: "Remove.key" } needs level 2"#;
+        assert_eq!(found([Table::Part].serialize(below)), "table part needs level 2");
+        let field = "Op Remove.key needs level 2";
         let variant = LevelChecker { type_name: "Op", variant: Some("Remove"), ..below };
         assert_eq!(found(variant.check_field("key", &())), field);
         let op = Op::Remove { table: Table::Part, key: Vec::new() };

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use mews_core::{
     admin_api::call::Call,
-    level::{ADDED, Item},
+    level::items::list_levels,
     s3::request::{Operation, operations},
     store::Table,
 };
@@ -17,14 +17,7 @@ const ENCODED_TYPE_FOLDERS: [&str; 5] =
 /// An item as in `level-2.txt`: its kind or its type, and its name.
 type ItemName = (String, String);
 
-fn name_item(item: Item<'_>) -> ItemName {
-    let (group, name) = match item {
-        Item::Table(table) => ("table", table.name()),
-        Item::Field { of, name } => (of, name),
-        Item::Operation(name) => ("operation", name),
-        Item::Call(name) => ("call", name),
-        Item::PolicyConditions => ("policy", "conditions"),
-    };
+fn own_name((group, name): (&str, &str)) -> ItemName {
     (group.to_owned(), name.to_owned())
 }
 
@@ -102,29 +95,30 @@ fn find_items() -> BTreeSet<ItemName> {
     // An operation that is refused, or answered as never set, stores nothing.
     let is_supported =
         |op: &Operation| !matches!(op, Operation::Unsupported { .. } | Operation::ReadUnset { .. });
-    let operations = operations().filter(is_supported).map(|op| Item::Operation(op.name()));
-    let calls = Call::ALL.iter().map(|call| Item::Call(call.name()));
-    let others = Table::ALL.into_iter().map(Item::Table).chain(operations).chain(calls);
-    fields.chain(others.chain([Item::PolicyConditions]).map(name_item)).collect()
-}
-
-fn list_items_with_a_level() -> BTreeSet<ItemName> {
-    let released = include_str!("../../../testdata/encodings/level-2.txt");
-    let lines = released.lines().filter(|line| !line.starts_with('#'));
-    let released = lines.flat_map(|line| {
-        let (group, names) = line.split_once(": ").expect("group: names");
-        names.split(' ').map(move |name| (group.to_owned(), name.to_owned()))
-    });
-    released.chain(ADDED.iter().map(|(item, _)| name_item(*item))).collect()
+    let operations = operations().filter(is_supported).map(|op| ("operation", op.name()));
+    let calls = Call::ALL.iter().map(|call| ("call", call.name()));
+    let others =
+        Table::ALL.into_iter().map(|table| ("table", table.name())).chain(operations).chain(calls);
+    fields.chain(others.map(own_name)).collect()
 }
 
 #[test]
 fn every_encoded_field_and_call_has_a_compatibility_level() {
-    let (found, listed) = (find_items(), list_items_with_a_level());
+    let (found, listed) = (find_items(), list_levels().into_keys().map(own_name).collect());
     let new: Vec<_> = found.difference(&listed).collect();
-    assert!(new.is_empty(), "give these a level in `ADDED` of core/base/src/level.rs: {new:?}");
+    assert!(new.is_empty(), "add these to the newest testdata/encodings/level-N.txt: {new:?}");
     let gone: Vec<_> = listed.difference(&found).collect();
     assert!(gone.is_empty(), "nodes of an earlier release still send or store these: {gone:?}");
+}
+
+#[test]
+fn calls_and_operations_are_gated_at_their_listed_level() {
+    let calls = Call::ALL.iter().map(|call| (("call", call.name()), call.level()));
+    let operations = operations().map(|op| (("operation", op.name()), op.level()));
+    let listed = list_levels();
+    for (item, level) in calls.chain(operations) {
+        assert_eq!(level, listed.get(&item).copied().unwrap_or_default(), "{item:?}");
+    }
 }
 
 #[test]

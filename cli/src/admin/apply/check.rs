@@ -14,7 +14,7 @@ use mews_core::{
         website,
     },
     id::NodeId,
-    level::Item,
+    level::Feature,
     placement::{
         history::{ACTIVE_MAX, ApplyError},
         layout::{Parameters, Redundancy, Role},
@@ -53,7 +53,7 @@ pub fn read_secret(file: &Path, secret_file: &Path) -> Result<String, String> {
 }
 
 pub fn find_primary_zone_obstacle(status: &GetClusterStatusResponse) -> Option<String> {
-    let needed = Item::Field { of: "Parameters", name: "p" }.level();
+    let needed = Feature::PrimaryZone.level();
     // A cluster has no level before its first layout.
     let level =
         if status.layout_version == 0 { status.level.supported } else { status.level.current };

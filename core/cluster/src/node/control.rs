@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use mews_base::{
     id::{ClusterId, NodeId},
-    level::{Item, LevelTooLow},
+    level::{Feature, LevelTooLow},
     time::Now,
 };
 use mews_wire::Rates;
@@ -333,21 +333,18 @@ impl Node {
 
     /// Nodes of release 0.2.0 would drop the primary zone from the layouts.
     fn check_primary_zone_level(&self) -> Result<(), CommandError> {
-        let item = Item::Field { of: "Parameters", name: "p" };
+        let needed = Feature::PrimaryZone.level();
         if self.history().version() > 0 {
             return self
                 .view
-                .check_level(item)
+                .check_level(needed)
                 .map_err(|error| CommandError::BelowLevel(error.to_string()));
         }
         // A cluster has no level before its first layout.
         let mut peers = self.membership.peers.iter();
-        match peers.find(|(_, peer)| peer.level.is_some_and(|level| level < item.level())) {
+        match peers.find(|(_, peer)| peer.level.is_some_and(|level| level < needed)) {
             Some((id, _)) => {
-                let error = LevelTooLow {
-                    needed: item.level(),
-                    obstacle: format!("upgrade node {id} first"),
-                };
+                let error = LevelTooLow { needed, obstacle: format!("upgrade node {id} first") };
                 Err(CommandError::BelowLevel(error.to_string()))
             }
             None => Ok(()),

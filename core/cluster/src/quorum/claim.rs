@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use mews_base::{
     id::{NodeId, Position, VersionId},
-    level::Item,
+    level::Feature,
 };
 use mews_store::{
     Answer, Batch, ClaimReply, Guard, ObjectReply, Op, Outcome, Read, Table,
@@ -181,7 +181,7 @@ pub async fn propose_row(
     let sets = view.ring.write_sets(position);
     let proposal =
         ObjectReply { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
-    let is_understood = view.check_level(Item::Field { of: "Op", name: "Claim.writer" }).is_ok();
+    let is_understood = view.supports(Feature::ClaimWriters);
     let writer = is_understood.then(|| Box::new(ProcessId { node: view.node, boot: view.boot }));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };

@@ -7,7 +7,7 @@ use std::{cmp::Reverse, time::Duration};
 
 use mews_base::{
     id::{Hash, NodeId, Position},
-    level::Item,
+    level::Feature,
 };
 use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
 use mews_wire::{Rate, Rates};
@@ -70,7 +70,7 @@ pub async fn refresh_line_rates(cx: Cx, view: &View) -> Option<Box<View>> {
 /// The holders behind slow lines, with their rates, in the order in which a block goes to them.
 pub(super) fn list_slow_holders(view: &View, block: &Payload) -> Vec<(NodeId, u64)> {
     let is_any_slow = view.peers.values().any(|peer| peer.slow_rates.outgoing.is_some());
-    if !is_any_slow || view.check_level(Item::Field { of: "QueueItem", name: "follow" }).is_err() {
+    if !is_any_slow || !view.supports(Feature::FollowingCopies) {
         return Vec::new();
     }
     let holders = view.ring.holders(Position::of_block(block.hash())).into_iter();

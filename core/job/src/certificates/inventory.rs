@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::{
-    level::Item,
+    level::Feature,
     time::{Instant, Timestamp},
 };
 use mews_cluster::{
@@ -89,8 +89,7 @@ impl<'a> Inventory<'a> {
             has_other_accounts |= directory != authority.directory;
         })
         .await?;
-        let has_level =
-            view.check_level(Item::Field { of: "Certificate", name: "issuance" }).is_ok();
+        let has_level = view.supports(Feature::CertificateIssuance);
         let started = cx.now().wall.before(cx.now().mono.since(Instant::default()));
         let latest_time = view.latest_time(cx.now());
         Ok(Self { authority, domains, has_level, has_other_accounts, started, latest_time })

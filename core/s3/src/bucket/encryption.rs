@@ -2,7 +2,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketEncryption.html>
 
-use mews_base::level::Item;
+use mews_base::level::Feature;
 use mews_cluster::task::Cx;
 use mews_store::table::access::{BucketRow, EncryptionOptions};
 use serde::{Deserialize, Serialize};
@@ -109,7 +109,7 @@ pub(crate) async fn put_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Respo
         None => return Err(xml::malformed_error("ApplyServerSideEncryptionByDefault is missing")),
     }
     // During an upgrade, options without an effect are not stored.
-    let stores_options = match call.view.check_level(Item::Field { of: "BucketRow", name: "h" }) {
+    let stores_options = match call.view.check_level(Feature::EncryptionOptions.level()) {
         Err(refusal) if blocks == Some(true) => return Err(refusal.into()),
         checked => checked.is_ok(),
     };

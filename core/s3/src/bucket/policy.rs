@@ -2,7 +2,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketPolicy.html>
 
-use mews_base::level::{Item, Level};
+use mews_base::level::{Feature, Level};
 use mews_cluster::task::Cx;
 use mews_store::table::{access::BucketRow, public::Acl};
 use serde::Serialize;
@@ -52,7 +52,7 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response,
         |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);
     let policy = BucketPolicy::parse(text, is_own).map_err(malformed_policy)?;
     if policy.has_added_conditions() {
-        call.view.check_level(Item::PolicyConditions)?;
+        call.view.check_level(Feature::PolicyConditions.level())?;
     }
     if policy.needs_trusted_proxies() && call.view.config.trusted_proxies.is_none() {
         return Err(malformed_policy(

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mews_base::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
-    level::Item,
+    level::Feature,
 };
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
@@ -193,7 +193,7 @@ fn build_write(
         // Voids the upload's part rows, also on replicas that get this batch late.
         ops.push(intent_op(position, upload.id, IntentRow::Done));
     }
-    let has_own_pages = view.check_level(Item::Field { of: "ManifestRef", name: "k" }).is_ok();
+    let has_own_pages = view.supports(Feature::CompletionManifests);
     let parts = ManifestRef { upload: upload.id, count, pages, completion: None, has_own_pages };
     ObjectWrite { ops, manifest, ..ObjectWrite::new(Content::Parts(meta, parts), marks, guards) }
 }

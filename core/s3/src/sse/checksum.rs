@@ -2,7 +2,7 @@
 
 use mews_base::{
     checksum::{Algorithm, Checksum},
-    level::Item,
+    level::Feature,
 };
 use mews_cluster::view::View;
 use mews_store::table::{
@@ -27,7 +27,7 @@ fn has_customer_key(encryptor: &Encryptor) -> bool {
 
 /// A node of 0.2.0 would send the encrypted value to clients.
 fn can_encrypt_checksums(view: &View) -> bool {
-    view.check_level(Item::Field { of: "Checksum", name: "e" }).is_ok()
+    view.supports(Feature::EncryptedChecksums)
 }
 
 /// The checksum to store with data that has this encryption and entity tag.

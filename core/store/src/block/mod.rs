@@ -8,6 +8,7 @@ pub mod dirs;
 pub mod disk;
 pub mod encoding;
 pub mod files;
+#[cfg(any(test, feature = "testing"))]
 pub mod mem;
 mod orphans;
 mod pins;

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use bytes::Bytes;
 use mews_base::{
     id::{ClusterId, NodeId},
-    level::{Item, Level},
+    level::{Feature, Level},
     time::{Now, Timestamp},
 };
 use mews_wire::{Message, Priority};
@@ -182,26 +182,25 @@ impl Membership {
         // Not the recorded level: the peer may have gone back to the release before.
         let protocol = self.links.of_peer(to).map(|(_, link)| link.protocol).min();
         let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
-        if level < (Item::Field { of: "NodeInfo", name: "q" }).level() {
+        if level < Feature::TypedProblems.level() {
             info.downgrade_problems();
             info.filled_version = 0;
         }
-        if level < (Item::Field { of: "NodeInfo", name: "n" }).level() {
+        if level < Feature::Notices.level() {
             (info.notices, info.network) = (Notices::default(), Network::default());
         }
-        let sends = |of, name| level >= Item::Field { of, name }.level();
+        let names_machines = level >= Feature::MachineIdentity.level();
         let known = |id: NodeId| {
             let peer = self.peers.get(&id)?;
             let addresses = peer.addresses.iter().take(GOSSIP_ADDRESSES_MAX).cloned().collect();
             // A node that is up tells its name itself.
-            let hostname =
-                peer.hostname.as_ref().filter(|_| !peer.is_admitted && sends("Known", "h"));
+            let hostname = peer.hostname.as_ref().filter(|_| !peer.is_admitted && names_machines);
             let hostname = hostname.cloned();
             Some(Known { id, addresses, progress: peer.progress, hostname, is_forked: false })
         };
         let gossip = Gossip {
-            process: sends("Gossip", "r").then_some(self.process),
-            duplicates: if sends("Gossip", "d") { self.list_duplicates(to) } else { Vec::new() },
+            process: names_machines.then_some(self.process),
+            duplicates: if names_machines { self.list_duplicates(to) } else { Vec::new() },
             info,
             clock: now.wall,
             cluster: summary.cluster,

@@ -12,7 +12,7 @@ use std::{collections::BTreeMap, time::Duration};
 use bytes::Bytes;
 use mews_base::{
     id::NodeId,
-    level::{Item, Level},
+    level::{Feature, Level},
     time::{Instant, Now},
 };
 use mews_wire::{Message, Priority, limits::HANDSHAKE_TIMEOUT};
@@ -132,7 +132,7 @@ impl Membership {
     fn find_link_for_meetings(&self, peer: NodeId) -> Option<LinkId> {
         let id = self.link_to(peer).filter(|_| self.is_up(peer))?;
         let link = self.links.get(id)?;
-        let needed = Item::Field { of: "Request", name: "t" }.level();
+        let needed = Feature::Relays.level();
         (link.relay.is_none() && Level::of_protocol(link.protocol)? >= needed).then_some(id)
     }
 

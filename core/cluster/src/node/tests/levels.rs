@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mews_base::{
-    level::{Item, Level},
+    level::{Feature, Level},
     time::Now,
 };
 
@@ -58,7 +58,7 @@ fn list_levels(net: &Net, hosts: &[usize]) -> Vec<Level> {
 
 /// Why a host refuses an item of the new level.
 fn read_refusal(net: &Net, host: usize) -> String {
-    let checked = net.node(host).view().check_level(Item::Field { of: "StoredHistory", name: "v" });
+    let checked = net.node(host).view().check_level(Feature::Relays.level());
     checked.expect_err("the level is too low").to_string()
 }
 
