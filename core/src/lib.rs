@@ -201,8 +201,8 @@ pub use mews_store::{block, table};
 pub use mews_wire as wire;
 
 pub use mews_base::{
-    api, checksum, date, error, id, level, metrics, rate, release, seed, shell, size, span,
-    spelling, time,
+    api, backoff, checksum, date, error, id, level, metrics, rate, release, seed, shell, size,
+    span, spelling, time,
 };
 
 pub mod service;

@@ -5,6 +5,7 @@
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
 pub mod api;
+pub mod backoff;
 pub mod checksum;
 pub mod date;
 pub mod error;

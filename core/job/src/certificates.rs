@@ -15,6 +15,7 @@ use std::{
 
 use inventory::{CertificateSummary, DomainState, Inventory};
 use mews_base::{
+    backoff::Backoff,
     span,
     time::{Now, Timestamp},
 };
@@ -57,8 +58,6 @@ const CLAIM_RACE_WAIT: Duration = Duration::from_millis(300);
 /// How long clients wait for a certificate that another node orders.
 const PEER_ORDER_TIMEOUT: Duration = Duration::from_secs(15);
 
-const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
-
 const CONCURRENT_ORDERS: usize = 4;
 
 /// The maximum number of orders per hour and cluster for domains that are not configured. Let's Encrypt allows 100 an
@@ -79,8 +78,8 @@ const ERROR_LEN_MAX: usize = 300;
 /// The delay after so many failures: 10 s, 1, 6 and 36 minutes, and so on, up to an hour for configured domains, and a day
 /// for others. Let's Encrypt allows five failures an hour for a domain.
 fn retry_delay(failures: u32, is_configured: bool) -> Duration {
-    let all = FIRST_RETRY_DELAY.saturating_mul(6_u32.saturating_pow(failures.saturating_sub(1)));
-    all.min(if is_configured && failures < HOURLY_FAILURES_MAX { HOUR } else { DAY })
+    let max = if is_configured && failures < HOURLY_FAILURES_MAX { HOUR } else { DAY };
+    Backoff { first: Duration::from_secs(10), max, factor: 6 }.delay(failures.saturating_sub(1))
 }
 
 /// The longest delay after an authority did not answer, because it has counted no failure.

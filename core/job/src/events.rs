@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use mews_base::{id::Position, time::Timestamp};
+use mews_base::{backoff::Backoff, id::Position, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     flow::Window,
@@ -56,11 +56,11 @@ const CONCURRENT_DELIVERIES: usize = 16;
 /// Consecutive failures after which a webhook is logged as down. A single refused event is not worth a log line.
 const FAILURES_UNTIL_DOWN: u32 = 3;
 
-/// The longest pause after failures. The first is a second, and it doubles.
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+/// The pauses after failures.
+const BACKOFF: Backoff = Backoff::from_secs(1, 300);
 
-/// The longest pause after an error status. It may concern one event only, which must not delay the others for long.
-const REFUSAL_DELAY_MAX: Duration = Duration::from_secs(10);
+/// The pauses after an error status. It may concern one event only, which must not delay the others for long.
+const REFUSAL_BACKOFF: Backoff = Backoff::from_secs(1, 10);
 
 /// The value of a row in [`Table::Meta`], keyed by `state_key`: how this node's deliveries to a webhook went.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,7 +206,7 @@ impl WebhookQueue<'_> {
         let Self { cx, view, webhook, slice } = self;
         let (queue, mut state) = read_state(cx, view, webhook).await?;
         let now = cx.now().wall;
-        if state.next_attempt.is_pending(now, RETRY_DELAY_MAX) {
+        if state.next_attempt.is_pending(now, BACKOFF.max) {
             return Ok(());
         }
         if queue.dropped > state.logged_drops {
@@ -233,7 +233,7 @@ impl WebhookQueue<'_> {
         let is_configured = view.config.has_webhook(webhook);
         if !is_configured {
             // There are only old events to drop.
-            state.next_attempt = cx.now().wall.after(RETRY_DELAY_MAX);
+            state.next_attempt = cx.now().wall.after(BACKOFF.max);
         }
         // The next round begins at the start again.
         if is_resumed || !is_configured {
@@ -326,16 +326,16 @@ impl WebhookQueue<'_> {
                     stopped.get_or_insert((queued, None));
                 }
                 DeliveryResult::Refused(reason) => {
-                    stopped.get_or_insert((queued, Some((reason, REFUSAL_DELAY_MAX))));
+                    stopped.get_or_insert((queued, Some((reason, REFUSAL_BACKOFF))));
                 }
                 DeliveryResult::Failed(reason) => {
-                    stopped.get_or_insert((queued, Some((reason, RETRY_DELAY_MAX))));
+                    stopped.get_or_insert((queued, Some((reason, BACKOFF))));
                 }
             }
         }
         let Some((queued, reason)) = stopped else { return Ok(true) };
-        if let Some((reason, longest)) = reason {
-            let pause = Duration::from_secs(1 << state.failures.min(16)).min(longest);
+        if let Some((reason, backoff)) = reason {
+            let pause = backoff.delay(state.failures);
             state.failures = state.failures.saturating_add(1);
             if state.failures == FAILURES_UNTIL_DOWN {
                 log::warn!("webhook {}: {reason}; its events wait", self.webhook);

@@ -6,6 +6,7 @@
 
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
+use mews_base::backoff::Backoff;
 use mews_cluster::{
     quorum,
     task::{Cx, Reason},
@@ -21,10 +22,8 @@ use crate::{
     request::Operation,
 };
 
-/// The first pause of a request for a key in transit. A slice of keys takes some tens of round trips.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
-
-const RETRY_DELAY_MAX: Duration = Duration::from_millis(500);
+/// The pauses of a request for a key in transit. A slice of keys takes some tens of round trips.
+const TRANSIT_BACKOFF: Backoff = Backoff::from_millis(10, 500);
 
 /// As long as a call to another node may take.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -101,14 +100,13 @@ pub(super) async fn wait_until_moved(
     key: &[u8],
 ) -> Result<BucketRow, S3Error> {
     let (shard, end) = (index::old_shard(&bucket.row, key), cx.now().mono.after(TRANSIT_TIMEOUT));
-    let mut pause = RETRY_DELAY_MIN;
-    while cx.now().mono < end {
+    for retry in (0..).take_while(|_| cx.now().mono < end) {
+        let pause = TRANSIT_BACKOFF.delay(retry);
         cx.sleep(pause, Reason("waiting for a key to reach its new shard")).await;
         let row = index::read_row_at_shard(cx, view, (bucket.id, &bucket.row), shard).await?;
         if row.active_reshard().is_none_or(|reshard| reshard.moved.covers(key)) {
             return Ok(row);
         }
-        pause = RETRY_DELAY_MAX.min(pause * 2);
     }
     Err(in_transit_error())
 }

@@ -3,12 +3,12 @@
 use std::{net::SocketAddr, time::Duration};
 
 use mews_base::{
+    backoff::Backoff,
     id::{ClusterId, Hash},
     level::Level,
     seed::Seed,
     time::{Instant, Now, Timestamp},
 };
-
 use mews_wire::Rates;
 
 use super::{
@@ -27,12 +27,9 @@ pub(super) const ADDRESSES_MAX: usize = 8;
 /// The maximum length of `HOST:PORT`: a domain name has at most 253 characters (RFC 1035 §2.3.4).
 const ADDRESS_LEN_MAX: usize = 253 + 6;
 
-/// The first wait after a failed attempt. It doubles with each round through the addresses.
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-
-/// The longest wait between attempts. A home line that was cut is in use again within a minute of its recovery, and
+/// Doubles with each round through the addresses. A home line that was cut is in use again within a minute of its recovery, and
 /// fifty disconnected nodes cost two attempts per second.
-pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(30);
+pub(super) const DIAL_BACKOFF: Backoff = Backoff::from_secs(1, 30);
 
 /// A connection that has lasted this long counts as stable. Longer than it takes to notice a silent peer.
 const STABLE_LINK_AGE: Duration = Duration::from_secs(30);
@@ -71,7 +68,7 @@ pub(super) struct DialBackoff {
 impl DialBackoff {
     /// Records a failure. The wait doubles after `round` attempts.
     pub(super) fn record_failure(&mut self, now: Instant, round: usize, seed: &mut Seed) {
-        self.record_failure_capped(BACKOFF_MAX, now, round, seed);
+        self.record_failure_capped(DIAL_BACKOFF.max, now, round, seed);
     }
 
     /// The same, with a custom limit of the wait.
@@ -84,7 +81,7 @@ impl DialBackoff {
     ) {
         let rounds = self.failures / u32::try_from(round.max(1)).unwrap_or(u32::MAX);
         self.failures = self.failures.saturating_add(1);
-        let wait = BACKOFF_MIN.saturating_mul(1 << rounds.min(16)).min(limit);
+        let wait = Backoff { max: limit, ..DIAL_BACKOFF }.delay(rounds);
         // Half of the wait is random, so that nodes which lost each other at the same time do not retry at the same
         // time.
         let wait = wait / 2 + Duration::from_millis(seed.below(1 + half_millis(wait)));

@@ -9,7 +9,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use mews_base::time::Instant;
+use mews_base::{backoff::Backoff, time::Instant};
 
 use super::status::{JobError, JobStatus};
 use crate::{
@@ -176,9 +176,10 @@ impl Schedule {
                 Duration::ZERO
             }
             JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. } => {
-                let doubled = state.timing.retry.saturating_mul(1 << state.failures.min(16));
+                let delay =
+                    Backoff::new(state.timing.retry, state.timing.retry_max).delay(state.failures);
                 state.failures = state.failures.saturating_add(1);
-                doubled.min(state.timing.retry_max)
+                delay
             }
         };
         let wait = if std::mem::take(&mut state.rerun) { Duration::ZERO } else { wait };

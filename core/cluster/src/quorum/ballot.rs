@@ -12,9 +12,8 @@
 //! A proposal carries all rows that belong to it. A proposer that finds an accepted proposal finishes it first. So a
 //! change that a crash has interrupted is either complete or gone, never partial.
 
-use std::time::Duration;
-
 use mews_base::{
+    backoff::Backoff,
     id::{BucketId, NodeId},
     time::Stamp,
 };
@@ -42,8 +41,8 @@ const ROUNDS_MAX: u32 = 24;
 /// The maximum number of rounds in which nodes fail that had just answered.
 const FAILURES_MAX: u32 = 3;
 
-/// The unit of the waits between rounds: about a round trip.
-const BACKOFF_UNIT: Duration = Duration::from_millis(10);
+/// The pauses between rounds of consensus. The first is about a round trip.
+pub const ROUND_BACKOFF: Backoff = Backoff::from_millis(10, 640);
 
 /// A new value for a name.
 #[derive(Clone, Debug)]
@@ -68,8 +67,7 @@ pub async fn change_alias(
     let (mut failures, mut finished) = (0, None);
     for round in 0..ROUNDS_MAX {
         if round > 0 {
-            let [byte] = cx.random();
-            let pause = BACKOFF_UNIT * (u32::from(byte) % (1 << round.min(6))) + BACKOFF_UNIT;
+            let pause = ROUND_BACKOFF.random_delay(round, cx.random());
             cx.sleep(pause, Reason("letting another proposer finish")).await;
         }
         match Proposer::new(cx, view, name).run_round(&decide, finished.as_ref()).await {

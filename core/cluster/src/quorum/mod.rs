@@ -21,7 +21,7 @@ mod slow_lines;
 mod usage;
 mod write;
 
-pub use ballot::{NameChange, change_alias, finish_alias_change, release_alias};
+pub use ballot::{NameChange, ROUND_BACKOFF, change_alias, finish_alias_change, release_alias};
 pub use blocks::{
     load_block, load_rtt, queue_block_repair, store_block, store_rtt, write_references,
 };

@@ -36,9 +36,6 @@ pub const ROUNDS_MAX: u32 = 24;
 /// Replicas that have lost their promises rely on it, too ([`WRITE_DURATION_MAX`](mews_store::claim::WRITE_DURATION_MAX)).
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The unit of the random pauses between rounds: about a round trip.
-const BACKOFF_UNIT: Duration = Duration::from_millis(10);
-
 #[derive(Clone, Copy)]
 pub struct RowRegister<'a> {
     pub cx: Cx,
@@ -62,8 +59,7 @@ impl RowRegister<'_> {
     /// Lets another writer finish before the next round.
     pub async fn back_off(&self, round: u32) {
         if round > 0 {
-            let [byte] = self.cx.random();
-            let pause = BACKOFF_UNIT * (1 + u32::from(byte) % (1 << round.min(6)));
+            let pause = quorum::ROUND_BACKOFF.random_delay(round, self.cx.random());
             self.cx.sleep(pause, Reason("letting another conditional write finish")).await;
         }
     }

@@ -19,6 +19,7 @@ use mews_core::{
         Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport, Authority, Certificate,
         Challenge, ExternalAccount, Method, Order, RenewalInfo,
     },
+    backoff::Backoff,
     date,
 };
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PKCS_ECDSA_P256_SHA256};
@@ -44,7 +45,7 @@ use crate::{
 /// Includes the validation by the certificate authority. The core relies on this for its claims.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(15);
+const POLL_BACKOFF: Backoff = Backoff::from_millis(250, 15_000);
 
 /// How often a request is repeated because its nonce was no longer valid.
 const NONCE_RETRIES: usize = 10;
@@ -368,16 +369,17 @@ impl<R: Runtime> AcmeSession<R> {
     }
 
     async fn poll_while_status(&mut self, url: &str, pending: &[&str]) -> Result<Value, AcmeError> {
-        let mut wait = Duration::from_millis(250);
+        let mut retry = 0;
         loop {
             let response = self.post(url, None).await?;
             let found = parse_json(&response)?;
             if !pending.iter().any(|state| found["status"] == *state) {
                 return Ok(found);
             }
-            let next = parse_retry_after(&response).unwrap_or(wait).clamp(wait, POLL_INTERVAL_MAX);
+            let wait = POLL_BACKOFF.delay(retry);
+            let next = parse_retry_after(&response).unwrap_or(wait).clamp(wait, POLL_BACKOFF.max);
             R::sleep_until(Instant::now() + next).await;
-            wait = (wait * 2).min(POLL_INTERVAL_MAX);
+            retry += 1;
         }
     }
 

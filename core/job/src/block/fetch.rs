@@ -9,6 +9,7 @@ mod sources;
 use std::{sync::OnceLock, time::Duration};
 
 use mews_base::{
+    backoff::Backoff,
     id::{Hash, Position},
     time::Timestamp,
 };
@@ -45,10 +46,7 @@ use crate::{
     load_progress_row, parse_block, remove_op, rest_after_page, save_meta,
 };
 
-/// The retry delay after the first failure. It doubles with each further one.
-pub(crate) const FIRST_RETRY_DELAY: Duration = Duration::from_secs(60);
-
-pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(3600);
+pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
 
 /// Blocks between two rests, and between two commits of the progress.
 const PAGE_BLOCKS: usize = 64;
@@ -182,7 +180,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
             let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
             let has_holder_returned =
                 sources::list_unreached(view, block, &row.reason).iter().any(is_up);
-            if row.next_attempt.is_pending(now, RETRY_DELAY_MAX) && !has_holder_returned {
+            if row.next_attempt.is_pending(now, BACKOFF.max) && !has_holder_returned {
                 continue;
             }
             if has_holder_returned {
@@ -201,7 +199,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
 
 /// The retry delay after this many failures in a row.
 pub(crate) fn retry_delay(errors: u32) -> Duration {
-    FIRST_RETRY_DELAY.saturating_mul(1 << errors.saturating_sub(1).min(16)).min(RETRY_DELAY_MAX)
+    BACKOFF.delay(errors.saturating_sub(1))
 }
 
 async fn process_page(

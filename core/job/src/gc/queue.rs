@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mews_base::{
+    backoff::Backoff,
     id::{Hash, Position, VersionId},
     time::Timestamp,
 };
@@ -46,12 +47,9 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// Retry delay of a job that met a damaged row. A repair may replace the row meanwhile.
 const DAMAGED_RETRY_DELAY: Duration = Duration::from_secs(3600);
 
-/// Minimum retry delay of a job that waits for other nodes, or for the end of an upload.
-const BACKOFF_MIN: Duration = Duration::from_secs(60);
-
-/// Maximum retry delay of a job that belongs to an upload. For example, data of a replaced part stays while the upload
+/// Retry delays of a job that belongs to an upload. For example, data of a replaced part stays while the upload
 /// is open.
-const UPLOAD_BACKOFF_MAX: Duration = Duration::from_secs(3600);
+const UPLOAD_BACKOFF: Backoff = Backoff::from_secs(60, 3600);
 
 const ITEMS_PER_LOG_LINE: u64 = 10_000;
 
@@ -72,7 +70,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     // No job is due later than this, unless it was queued under a wrong clock. It would wait for as long as that clock
     // was off.
     let config = &view.config;
-    let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::RETRY_DELAY_MAX);
+    let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
     let longest = longest.max(config.tuning.snapshot_hold);
     let beyond = now.after(longest).after(CLOCK_SLACK);
     Ok(due.and(process_range(cx, view, (key::queue_from(beyond), None)).await?))
@@ -160,12 +158,11 @@ async fn check_claim(
 
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
 /// after a short outage, and a long outage costs few retries.
-pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, longest: Duration) -> Duration {
+pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) -> Duration {
     if since.is_ahead_of(now) {
-        return longest;
+        return backoff.max;
     }
-    let waited = Duration::from_millis(now.0.saturating_sub(since.0));
-    (waited / 2).clamp(BACKOFF_MIN, longest)
+    backoff.delay_after_waiting(Duration::from_millis(now.0.saturating_sub(since.0)))
 }
 
 async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcome, PeerError> {
@@ -343,7 +340,7 @@ async fn process_entry(
                 if !done {
                     let now = cx.now().wall;
                     let since = *since.get_or_insert(now);
-                    retry_delay = Some(backoff_since(now, since, UPLOAD_BACKOFF_MAX));
+                    retry_delay = Some(backoff_since(now, since, UPLOAD_BACKOFF));
                 }
             })
         }
@@ -361,7 +358,7 @@ async fn process_entry(
             done.map(|done| {
                 if !done {
                     let since = upload.stamp().wall();
-                    retry_delay = Some(backoff_since(cx.now().wall, since, UPLOAD_BACKOFF_MAX));
+                    retry_delay = Some(backoff_since(cx.now().wall, since, UPLOAD_BACKOFF));
                 }
             })
         }
@@ -409,7 +406,7 @@ async fn postpone_entry(
             let wait = upload_of(&job).map_or(RETRY_DELAY, |upload| {
                 // Such a job needs every holder. It is unknown since when it has waited, but that was after the start
                 // of the upload.
-                backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF_MAX)
+                backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF)
             });
             log::debug!("{job:?} postponed by {} s: {error}", wait.as_secs());
             wait

@@ -5,9 +5,10 @@
 //! no node can revive the deleted data. One node checks this and tells the others. They have queued the same job, and find
 //! it done. A node that is away delays the tombstones of its rows, and nothing else.
 
-use std::{collections::BTreeMap, iter::repeat, time::Duration};
+use std::{collections::BTreeMap, iter::repeat};
 
 use mews_base::{
+    backoff::Backoff,
     id::{NodeId, Position},
     time::Timestamp,
 };
@@ -21,9 +22,9 @@ use mews_store::{
 use super::queue;
 use crate::{commit_local, malformed_key, parse_position, remove_op, run_concurrently};
 
-/// Maximum retry delay of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
+/// Retry delays of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
 /// some ten rows a second.
-pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 24 * 3600);
 
 /// Groups of tombstones that are checked concurrently. A cluster of ten nodes has 120 groups of three holders. One
 /// after the other, each page of the queue would take some hundred round trips. A group then has two or three rows of a
@@ -153,7 +154,7 @@ async fn collect_group(
     let now = cx.now().wall;
     for mut tombstone in waiting {
         let since = *tombstone.waiting_since.get_or_insert(now);
-        let due = now.after(queue::backoff_since(now, since, RETRY_DELAY_MAX));
+        let due = now.after(queue::backoff_since(now, since, BACKOFF));
         ops.push(remove_op(Table::Queue, tombstone.queue_key.clone()));
         ops.push(Op::Enqueue { due, job: tombstone.into_queue_item() });
     }

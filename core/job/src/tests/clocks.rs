@@ -176,7 +176,7 @@ fn monthly_repairs_continue_after_a_wrong_clock() {
 
 #[test]
 fn wait_that_began_under_a_clock_that_was_ahead_backs_off() {
-    assert_eq!(gc::queue::backoff_since(START, START.after(YEAR), DAY), DAY);
+    assert_eq!(gc::queue::backoff_since(START, START.after(YEAR), gc::tombstones::BACKOFF), DAY);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::block::{
-    fetch::{FIRST_RETRY_DELAY, RETRY_DELAY_MAX, retry_delay},
+    fetch::{BACKOFF, retry_delay},
     inspect,
     scrub::DEFAULT_INTERVAL,
 };
@@ -104,7 +104,7 @@ fn unavailable_block_is_retried_with_backoff_until_holder_returns() {
     cluster.set_down(&[2]);
     cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().up = false;
     queue_block_repair(&mut cluster, 0, hash);
-    let mut wait = FIRST_RETRY_DELAY;
+    let mut wait = BACKOFF.first;
     for errors in 1..10 {
         assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
         let (count, next, reason) = read_fetch_error(&mut cluster, 0, hash).unwrap();
@@ -119,7 +119,7 @@ fn unavailable_block_is_retried_with_backoff_until_holder_returns() {
             "not before its time"
         );
         cluster.elapse(Duration::from_secs(2));
-        wait = (wait * 2).min(RETRY_DELAY_MAX);
+        wait = (wait * 2).min(BACKOFF.max);
     }
     cluster.set_down(&[]);
     cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().up = true;
@@ -176,7 +176,7 @@ fn block_of_released_partition_is_fetched_only_when_it_returns() {
     assert!(cluster.traffic.blocks.is_empty());
     assert_eq!(cluster.hosts[0].count(Table::Fetch), 0);
     cluster.set_layouts(&[&build_layout(3, 3, |_| vec![0, 1, 2])], 3);
-    cluster.elapse(FIRST_RETRY_DELAY);
+    cluster.elapse(BACKOFF.first);
     assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
     assert!(cluster.hosts[0].is_block_intact(hash));
     cluster.hosts[0].assert_blocks_sound();
@@ -248,7 +248,7 @@ fn single_node_records_lost_blocks_until_they_are_stored_again() {
     assert_eq!((row.errors, row.reason.as_str()), (1, "no other node stores it"));
     // An upload of the same bytes also repairs the block.
     assert_eq!(host.files.store(&[test_block(1)]), [Ok(())]);
-    host.elapse(FIRST_RETRY_DELAY);
+    host.elapse(BACKOFF.first);
     assert_eq!(host.run(Job::Fetch), JobOutcome::Done);
     assert_eq!(host.count(Table::BlockError), 0);
 }

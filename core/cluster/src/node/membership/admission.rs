@@ -8,7 +8,7 @@ use super::{Membership, PeerSide, Separation};
 use crate::node::{
     effects::Effects,
     links::Link,
-    peers::{BACKOFF_MAX, PeerState},
+    peers::{DIAL_BACKOFF, PeerState},
     status::format_node_name,
 };
 
@@ -87,7 +87,7 @@ impl Membership {
         let reason = self.explain_refusal(id).expect("only peers below the level are refused");
         self.log_refusal(now, true, format_args!("refused a peer: {reason}"));
         self.close_links_to(id, now, effects);
-        let retry_at = now.mono.after(BACKOFF_MAX);
+        let retry_at = now.mono.after(DIAL_BACKOFF.max);
         self.peers.entry(id).and_modify(|peer| peer.backoff.retry_at = retry_at);
         for bootstrap in &mut self.bootstrap {
             if bootstrap.expected.or(bootstrap.last_peer) == Some(id) {

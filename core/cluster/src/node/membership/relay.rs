@@ -25,7 +25,7 @@ use crate::{
         NodeEffect,
         effects::Effects,
         links::LinkId,
-        peers::{BACKOFF_MAX, PeerState},
+        peers::{DIAL_BACKOFF, PeerState},
     },
     rpc::{self, Reply, Request},
 };
@@ -108,7 +108,7 @@ impl Membership {
             };
             peer.relays_asked += 1;
             if peer.relays_asked >= relays.len() {
-                (peer.relays_asked, peer.relay_at) = (0, now.mono.after(BACKOFF_MAX));
+                (peer.relays_asked, peer.relay_at) = (0, now.mono.after(DIAL_BACKOFF.max));
             }
             let meeting =
                 Meeting { ticket: Ticket(self.seed.bytes()), peer: id, is_forwarded: false };
