@@ -1,6 +1,7 @@
 //! An ACME client (RFC 8555). The core decides what to order.
 //!
-//! An ACME library would bring a second version of a dependency, and a timer of its own.
+//! `instant-acme` 0.8 does not fit. It polls with the timer of tokio, which `mewsd-smol` lacks, and its errors drop the
+//! `Retry-After` of a rate limit. Adapters for both would replace the code that it saves.
 
 use std::time::{Duration, Instant};
 
