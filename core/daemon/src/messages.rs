@@ -311,7 +311,7 @@ pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<Stri
     let speed = u128::from(buffer / 2) / rtt.as_micros().max(1);
     (speed < GIGABIT_MB_PER_SEC).then(|| {
         format!(
-            "{address} is {} ms away. The TCP buffers of this machine limit the connection to about {speed} MB/s. To raise them, see \"Distant sites\" in core/docs/cluster.md",
+            "{address} is {} ms away. The TCP buffers of this machine limit the connection to about {speed} MB/s. To raise them, set the third value of the sysctls net.ipv4.tcp_wmem and net.ipv4.tcp_rmem to 33554432 or more on each node, and restart it",
             rtt.as_millis()
         )
     })
