@@ -11,7 +11,7 @@ use mews_core::{
     id::{BucketId, Hash, NodeId, Position, VersionId},
     store::{ObjectReply, Table, claim::ClaimRow},
     table::{
-        CounterRow,
+        CounterRow, Decode,
         access::{
             AccessKeyRow, AliasRow, BucketRow, CorsMethod, CorsRule, EncryptionOptions, KeyRewrite,
             Lww, Permissions, Protocol, PublicRead, Quotas, RedirectAll, RoutingRule, SettingRow,
@@ -38,7 +38,7 @@ use mews_core::{
     time::{Stamp, Timestamp},
 };
 use mews_golden::EncodingSamples;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 use serde_bytes::ByteBuf;
 
 const HASH: Hash = Hash([0x11; 32]);
@@ -48,7 +48,7 @@ fn version_id(n: u64) -> VersionId {
     VersionId::new(Stamp(n << 16), [0x33; 8])
 }
 
-fn check_row<R: Serialize + DeserializeOwned + PartialEq + Debug>(
+fn check_row<R: Serialize + Decode + PartialEq + Debug>(
     samples: &mut EncodingSamples,
     table: Table,
     name: &str,

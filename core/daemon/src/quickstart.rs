@@ -383,7 +383,7 @@ mod tests {
         }
 
         /// Changes the only row of a table.
-        fn change<R: serde::Serialize + serde::de::DeserializeOwned>(
+        fn change<R: serde::Serialize + table::Decode>(
             &mut self,
             table: Table,
             change: impl FnOnce(&mut R, Stamp),

@@ -14,6 +14,7 @@ pub mod index;
 pub mod key;
 pub mod lifecycle;
 pub mod limits;
+pub mod loss;
 pub mod notification;
 pub mod object;
 pub mod pager;

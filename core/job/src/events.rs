@@ -84,6 +84,8 @@ pub struct StateRow {
     logged_drops: u64,
 }
 
+mews_store::impl_decode!(StateRow);
+
 fn state_key(webhook: &str) -> Vec<u8> {
     [b"webhook ", webhook.as_bytes()].concat()
 }

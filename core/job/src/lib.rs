@@ -51,10 +51,10 @@ use mews_cluster::{
 };
 use mews_domain::pager::{PAGE_ROWS, Pager, RowPage};
 use mews_store::{
-    Batch, Op, Outcome, Read, SYNCED_LAYOUT_KEY, StoreError, Table, is_damaged,
+    Batch, Op, Outcome, Read, StoreError, Table, is_damaged,
     table::{self, block::BlockCountRow, key},
 };
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 
 /// The job as a task, and the slot for its result. If the slot is empty after the end of the task, the task has
 /// panicked.
@@ -143,7 +143,7 @@ async fn get_value(
 }
 
 /// A row of this node. A damaged one is an error.
-async fn get_row<T: DeserializeOwned>(
+async fn get_row<T: table::Decode>(
     cx: Cx,
     view: &View,
     table: Table,
@@ -153,7 +153,7 @@ async fn get_row<T: DeserializeOwned>(
 }
 
 /// A row of [`Table::Meta`], if it exists. A damaged one is `Some(None)`.
-async fn read_meta<T: DeserializeOwned>(
+async fn read_meta<T: table::Decode>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
@@ -163,7 +163,7 @@ async fn read_meta<T: DeserializeOwned>(
 }
 
 /// The saved progress of a job. A row that does not decode counts as none, and is logged with `warning`.
-async fn load_progress_row<T: DeserializeOwned>(
+async fn load_progress_row<T: table::Decode>(
     cx: Cx,
     view: &View,
     row_key: &[u8],
@@ -184,12 +184,6 @@ async fn save_meta<T: Serialize>(
 
 fn set_meta_op<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
     Op::Merge { table: Table::Meta, key: row_key.into(), value: table::encode(row), inline: None }
-}
-
-/// The rows of [`Table::Meta`] with which a new database founds a cluster: it lacks nothing, and has never lost anything.
-pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
-    let witness = table::encode(&sync::Witness::default());
-    [(sync::WITNESS_KEY, witness), (SYNCED_LAYOUT_KEY, 1_u64.to_be_bytes().to_vec())]
 }
 
 /// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.

@@ -25,7 +25,7 @@ use mews_core::{
     },
     wire::Message,
 };
-use serde::{Serialize, de::DeserializeOwned, ser};
+use serde::{Serialize, ser};
 
 /// An item above the level of its receiver.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ fn check_history(message: &Message, level: Level) -> CheckResult {
 
 /// Checks a batch, and the rows in it that other nodes may have written or may read.
 pub(crate) fn check_batch(batch: &Batch, level: Level) -> CheckResult {
-    fn check_row<R: Serialize + DeserializeOwned>(
+    fn check_row<R: Serialize + table::Decode>(
         table: Table,
         row: &[u8],
         walk: LevelChecker,

@@ -77,6 +77,8 @@ pub struct ClaimRow {
     pub writer: Option<ProcessId>,
 }
 
+crate::impl_decode!(ClaimRow);
+
 pub(super) fn apply_claim(
     writer: &mut dyn Writer,
     at: Timestamp,

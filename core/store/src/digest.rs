@@ -57,6 +57,8 @@ impl std::fmt::Debug for RowHash {
     }
 }
 
+crate::impl_decode!(Fingerprint);
+
 impl Fingerprint {
     pub fn add(&mut self, row: RowHash) {
         *self = self.plus(Self { rows: 1, sum: row });

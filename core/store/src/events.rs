@@ -24,6 +24,8 @@ pub struct QueueRow {
     pub dropped: u64,
 }
 
+crate::impl_decode!(QueueRow);
+
 pub fn queue_key(webhook: &str) -> Vec<u8> {
     [b"events ", webhook.as_bytes()].concat()
 }

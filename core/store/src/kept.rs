@@ -82,6 +82,8 @@ pub struct KeptBlock {
     pub is_due: bool,
 }
 
+crate::impl_decode!(KeepSwitch, KeptObject, KeptRow, KeptBlock);
+
 /// The prefix of the kept versions of an object. The newest one comes first.
 pub fn object_prefix(row_key: &[u8]) -> Vec<u8> {
     [OBJECT_PREFIX, &key::escape(row_key)].concat()

@@ -1,7 +1,6 @@
 //! Reads of one node's database, each from one snapshot.
 
 use mews_base::id::{Hash, Position, VersionId};
-use serde::de::DeserializeOwned;
 
 use super::{
     Answer, ObjectReply, Read, Rows, Snapshot, StoreError, Table,
@@ -169,7 +168,7 @@ pub(super) fn parse_position(table: Table, row_key: &[u8]) -> Result<Position, S
 }
 
 /// A row, unless it is missing or damaged.
-pub(super) fn read_sound<R: DeserializeOwned>(
+pub(super) fn read_sound<R: table::Decode>(
     snapshot: &dyn Snapshot,
     table: Table,
     row_key: &[u8],
@@ -179,7 +178,7 @@ pub(super) fn read_sound<R: DeserializeOwned>(
 }
 
 /// A count; the default if there is no row. `None` if the row is damaged, and a repair has to rebuild it.
-pub(super) fn read_count<R: DeserializeOwned + Default>(
+pub(super) fn read_count<R: table::Decode + Default>(
     snapshot: &dyn Snapshot,
     table: Table,
     row_key: &[u8],

@@ -42,6 +42,8 @@ pub struct HoldRow {
     pub since: Timestamp,
 }
 
+crate::impl_decode!(Vec<OwnSnapshot>, HoldRow);
+
 impl HoldRow {
     pub fn new(epoch: u64, since: Timestamp) -> Self {
         Self { first_epoch: epoch, last_epoch: epoch, since }

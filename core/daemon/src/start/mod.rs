@@ -16,7 +16,7 @@ pub use facts::{
 use log::Level;
 use mews_base::{id::DatabaseId, time::Timestamp};
 use mews_cluster::node::{SavedState, layouts};
-use mews_job::{founding_rows, watch};
+use mews_domain::loss::{self, founding_rows};
 use mews_store::{DATABASE_ID_KEY, ROWS_LOST, SYNCED_LAYOUT_KEY, redb::Format, table};
 
 use crate::{messages, owner::DataDirOwner, plan, startup::StartupError};
@@ -181,8 +181,8 @@ impl Planner<'_> {
 
     /// Records a loss, which the status shows until the operator confirms it. Orphaned blocks stay until then.
     fn record_loss(&mut self, cause: &str) {
-        let value = table::encode(&watch::describe_loss(self.facts.now, cause));
-        self.steps.push(Step::WriteRow { key: watch::LOSS_KEY, value });
+        let value = table::encode(&loss::describe_loss(self.facts.now, cause));
+        self.steps.push(Step::WriteRow { key: loss::LOSS_KEY, value });
     }
 
     /// The owner files that name this node.

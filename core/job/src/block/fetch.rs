@@ -78,6 +78,8 @@ pub(crate) struct FetchedRow {
     pub bytes: u64,
 }
 
+mews_store::impl_decode!(FetchedRow);
+
 /// State that all fetches of one run share.
 struct FetchRun {
     sources: BlockSources,

@@ -148,6 +148,8 @@ struct ScrubControl {
     paused_until: Option<Timestamp>,
 }
 
+mews_store::impl_decode!(ScrubRow, ScrubControl);
+
 impl ScrubControl {
     fn is_paused(self, now: Timestamp) -> bool {
         self.paused_until.is_some_and(|until| until.is_pending(now, PAUSE_MAX))

@@ -23,6 +23,8 @@ struct CatchUp {
     next: Option<Vec<u8>>,
 }
 
+mews_store::impl_decode!(CatchUp);
+
 pub(super) fn begin_op(round: u64) -> Op {
     set_meta_op(KEY, &CatchUp { round, next: None })
 }

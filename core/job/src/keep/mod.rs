@@ -87,6 +87,8 @@ pub enum KeepRequest {
     Discard,
 }
 
+mews_store::impl_decode!(KeepState, KeepRequest);
+
 /// One run of the job.
 struct Keeper<'a> {
     cx: Cx,
@@ -307,7 +309,7 @@ async fn has_rows(cx: Cx, view: &View, prefix: &[u8]) -> Result<bool, PeerError>
 }
 
 /// A row of [`Table::Meta`] on any node.
-async fn read_meta_at<T: serde::de::DeserializeOwned>(
+async fn read_meta_at<T: table::Decode>(
     cx: Cx,
     node: NodeId,
     key: &[u8],

@@ -57,6 +57,8 @@ struct LifecycleProgress {
     next: Option<LifecycleCursor>,
 }
 
+mews_store::impl_decode!(LifecycleProgress);
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct LifecycleCursor {
     #[serde(rename = "b")]

@@ -82,6 +82,8 @@ pub(crate) struct HandOverProgress {
     pub damaged: u64,
 }
 
+mews_store::impl_decode!(HandOverProgress);
+
 impl HandOverProgress {
     /// Whether each row is on its holders, deleted, or held back.
     pub(crate) fn has_judged_all(&self) -> bool {

@@ -71,6 +71,8 @@ struct OffloadRow {
     restore: bool,
 }
 
+mews_store::impl_decode!(OffloadRow);
+
 /// Hands over and removes rows for one time slice.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let version = view.ring.version();

@@ -163,6 +163,8 @@ pub struct RepairRow {
     pub names: Vec<String>,
 }
 
+mews_store::impl_decode!(RepairRow);
+
 impl RepairRow {
     pub fn new(started: Timestamp) -> Self {
         Self { started, ..Self::default() }

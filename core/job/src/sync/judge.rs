@@ -20,12 +20,10 @@ use mews_cluster::{
     task::Cx,
     view::{Consistency, View},
 };
+use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{Answer, Read, Table};
 
-use super::{
-    origin,
-    witness::{self, WITNESS_KEY, Witness},
-};
+use super::{origin, witness};
 use crate::rebalance::offload;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,11 +32,11 @@ use mews_cluster::{
     task::Cx,
     view::{Replicas, View},
 };
+use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{
     Read, Table,
     digest::{CompareQuery, CompareResult, FULL_COPY_TABLES, SHARDED_TABLES},
 };
-pub(super) use witness::{WITNESS_KEY, Witness};
 
 use crate::{JobOutcome, keep::catch_up, yield_to_requests};
 

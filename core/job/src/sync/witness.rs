@@ -2,49 +2,11 @@
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
-use serde::{Deserialize, Serialize};
 
 use super::{Coverage, SyncRun, held_rows, origin};
 use crate::{commit_local, read_meta, rebalance::offload, watch};
-
-/// The key of this node's [`Witness`] in [`Table::Meta`].
-pub(crate) const WITNESS_KEY: &[u8] = b"witness";
-
-/// Since when a database has lost nothing. If it lacks a later row, the row was deleted, or is on a write quorum of the
-/// other holders. The same applies to all rows of a node that has [compared](Self::compared) them since.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Witness {
-    #[serde(rename = "s")]
-    since: Timestamp,
-    /// The [forced](mews_cluster::view::Ring::forced_version) version that this takes into account.
-    #[serde(rename = "f")]
-    forced: u64,
-    /// The greatest `since` of the other members when they had last fetched all rows of this node. They had these rows
-    /// after that loss.
-    #[serde(rename = "c", default)]
-    compared: Timestamp,
-    /// Since when others fetch all its rows: its last recovery or layout change.
-    #[serde(rename = "w", default)]
-    complete_since: Timestamp,
-    /// The beginning of the last run that has fetched the rows of all storage nodes.
-    #[serde(rename = "a", default)]
-    last_full_sync: Timestamp,
-}
-
-impl Witness {
-    pub(crate) fn decode(value: Option<&Vec<u8>>) -> Option<Self> {
-        value.and_then(|value| table::decode(Table::Meta, value).ok())
-    }
-
-    /// Whether the database has lost no row that was written at this time. An eighth of the tombstone delay is for
-    /// clocks that differ.
-    pub(super) fn covers(self, view: &View, written: Timestamp, compared: Timestamp) -> bool {
-        self.forced >= view.ring.forced_version()
-            && (self.since <= compared
-                || self.since.after(view.config.tombstone_delay / 8) <= written)
-    }
-}
 
 /// See [`Witness::compared`].
 pub(super) async fn read_compared_time(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {

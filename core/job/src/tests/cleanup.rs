@@ -267,14 +267,14 @@ fn orphans_are_kept_until_a_loss_is_confirmed() {
     let mut host = bare_host(13);
     host.put_data(POSITION, test_id(1), &(0..20).map(test_block).collect::<Vec<_>>());
     assert_eq!(host.files.store(&[test_block(20)]), [Ok(())]);
-    host.store.put(Table::Meta, crate::watch::LOSS_KEY, &table::encode(&"lost")).unwrap();
+    host.store.put(Table::Meta, mews_domain::loss::LOSS_KEY, &table::encode(&"lost")).unwrap();
     let files = host.disk.list_files().len();
     for _ in 0..3 {
         host.elapse(Duration::from_secs(8 * 24 * 3600));
         assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
     }
     assert_eq!(host.disk.list_files().len(), files);
-    host.store.delete(Table::Meta, crate::watch::LOSS_KEY).unwrap();
+    host.store.delete(Table::Meta, mews_domain::loss::LOSS_KEY).unwrap();
     assert_eq!(host.run(Job::Orphans), JobOutcome::Done);
     assert_eq!(host.disk.list_files().len(), files - 1);
 }

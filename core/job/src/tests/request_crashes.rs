@@ -9,7 +9,7 @@ use mews_store::table::{
 
 use super::*;
 
-fn decode_rows<T: serde::de::DeserializeOwned>(host: &Host, table: Table) -> Vec<(Vec<u8>, T)> {
+fn decode_rows<T: table::Decode>(host: &Host, table: Table) -> Vec<(Vec<u8>, T)> {
     let rows = host.store.rows(table);
     rows.map(|(key, value)| (key.to_vec(), table::decode(table, value).unwrap())).collect()
 }

@@ -44,6 +44,8 @@ struct ClockRow {
     doubted_seconds: Option<u64>,
 }
 
+mews_store::impl_decode!(ClockRow);
+
 impl ClockRow {
     fn trusted_now(view: &View, now: Now) -> Self {
         Self { time: now.wall, boot: view.boot, mono: now.mono.0, doubted_seconds: None }

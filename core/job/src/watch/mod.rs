@@ -6,7 +6,7 @@ mod clock;
 use std::collections::BTreeSet;
 
 pub use clock::confirm_clock;
-use mews_base::{date, time::Timestamp};
+use mews_base::time::Timestamp;
 use mews_cluster::{
     effect::PeerError,
     node::{WatchReport, control::Command, gossip::Notices},
@@ -14,6 +14,7 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
+use mews_domain::loss::{LOSS_KEY, describe_loss, parse_loss_time};
 use mews_store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use};
 
 use crate::{
@@ -21,26 +22,12 @@ use crate::{
     set_meta_op, sync::held_rows,
 };
 
-/// The key in [`Table::Meta`] of the text about the last known loss. It stays until the operator confirms it.
-pub const LOSS_KEY: &[u8] = b"loss";
-
 /// The key in [`Table::Meta`] of the time at which this node gave up nodes that may have had the only copies of recent
 /// writes. It stays until the operator confirms it.
 const GIVEN_UP_KEY: &[u8] = b"given-up";
 
 /// Unreadable versions that the status names.
 const NAMES_SHOWN: usize = 3;
-
-/// The value of the row at [`LOSS_KEY`]. `cause` is a sentence of the log.
-pub fn describe_loss(at: Timestamp, cause: &str) -> String {
-    format!("Data loss at {}: {cause}.", date::to_iso8601(at))
-}
-
-/// The time in a text of [`describe_loss`].
-fn parse_loss_time(text: &str) -> Option<Timestamp> {
-    let (time, _) = text.strip_prefix("Data loss at ")?.split_once(": ")?;
-    date::parse_iso8601(time.as_bytes())
-}
 
 pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
     set_meta_op(LOSS_KEY, &describe_loss(at, cause))

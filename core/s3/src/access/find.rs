@@ -11,7 +11,6 @@ use mews_store::{
         access::{AccessKeyRow, AliasRow, BucketRow, is_internal_alias},
     },
 };
-use serde::de::DeserializeOwned;
 
 use super::{others, public::PublicAccess};
 use crate::{
@@ -30,7 +29,7 @@ type RowCache<R> = RefCell<RecentCache<Vec<u8>, Arc<R>>>;
 /// For each table and thread. A longer row is decoded for each request.
 const CACHE_BYTES_MAX: usize = 512 << 10;
 
-fn decode_cached<R: DeserializeOwned>(
+fn decode_cached<R: table::Decode>(
     recent: &'static LocalKey<RowCache<R>>,
     table: Table,
     value: &[u8],

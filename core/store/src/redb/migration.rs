@@ -11,7 +11,7 @@ use std::ops::Bound;
 
 use ::redb::{ReadableTable, WriteTransaction};
 use mews_base::time::Timestamp;
-use serde::{Deserialize, Serialize, de::DeserializeOwned, de::IgnoredAny};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::{Db, Format, OpenError, WriteTables, checksum, table_definition};
 use crate::{
@@ -66,6 +66,8 @@ struct MigrationRow {
     #[serde(rename = "k", with = "serde_bytes")]
     from: Vec<u8>,
 }
+
+crate::impl_decode!(MigrationRow);
 
 impl MigrationRow {
     /// The beginning of the table that follows this one. Payloads are converted with their objects.
@@ -155,7 +157,7 @@ fn locate_payload(row_key: &[u8], row: &[u8]) -> Option<(Vec<u8>, u64)> {
 /// Whether these stored bytes are exactly a value of the table, without a checksum. Any bytes can be a payload: only its
 /// object's row knows its size.
 pub(super) fn is_legacy_value(table: Table, row_key: &[u8], stored: &[u8]) -> bool {
-    fn decodes_as<R: DeserializeOwned>(table: Table, stored: &[u8]) -> bool {
+    fn decodes_as<R: table::Decode>(table: Table, stored: &[u8]) -> bool {
         table::decode::<R>(table, stored).is_ok()
     }
     // A damaged length inside a row can make the checksum a part of its last field.

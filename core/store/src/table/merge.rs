@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::time::Stamp;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
 
 use super::{
     access::{AccessKeyRow, AliasRow, BucketRow, Lww, SettingRow},
@@ -19,7 +19,7 @@ use super::{
 use crate::{Answer, ObjectReply, Read, Rows, StoreError, Table, is_damaged};
 
 /// A row with a schema and a merge.
-pub trait Row: Serialize + DeserializeOwned + Clone + PartialEq {
+pub trait Row: Serialize + super::Decode + Clone + PartialEq {
     /// The table of such rows, for errors.
     const TABLE: Table;
 

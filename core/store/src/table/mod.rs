@@ -21,7 +21,14 @@ pub mod summary;
 pub mod token;
 pub mod upload;
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use std::collections::{BTreeMap, BTreeSet};
+
+use mews_base::time::Timestamp;
+use serde::{
+    Deserialize, Serialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use serde_bytes::ByteBuf;
 
 use crate::{StoreError, Table};
 
@@ -29,6 +36,7 @@ use crate::{StoreError, Table};
 pub const ROW_VERSION: u8 = 1;
 
 /// Encodes a row: version byte, then CBOR.
+#[inline(never)]
 pub fn encode<T: Serialize>(row: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.push(ROW_VERSION);
@@ -36,8 +44,45 @@ pub fn encode<T: Serialize>(row: &T) -> Vec<u8> {
     bytes
 }
 
+/// A type of row. [`impl_decode`](crate::impl_decode) gives it one decoder that is not generic: a generic one would be
+/// compiled again in each crate that calls it.
+pub trait Decode: Sized {
+    fn decode_row(table: Table, bytes: &[u8]) -> Result<Self, StoreError>;
+}
+
+/// Implements [`Decode`] for types with `Deserialize`.
+#[macro_export]
+macro_rules! impl_decode {
+    ($($row:ty),+ $(,)?) => {$(
+        impl $crate::table::Decode for $row {
+            fn decode_row(table: $crate::Table, bytes: &[u8]) -> Result<Self, $crate::StoreError> {
+                $crate::table::deserialize_row(table, bytes)
+            }
+        }
+    )+};
+}
+
+impl_decode! {
+    access::AccessKeyRow, access::AliasRow, access::BucketRow, access::SettingRow, ballot::BallotRow,
+    block::BlockCountRow, block::BlockErrorRow, block::BlockListRow, block::BlockRefRow, block::FetchRow,
+    event::DeliveredRow, event::EventRow, object::ObjectRow, origin::OriginRow, queue::QueueItem,
+    token::AdminTokenRow, upload::IntentRow, upload::ManifestRow, upload::OpenUploadRow, upload::PartRow,
+    upload::UploadRow, CounterRow,
+}
+
+// Local rows without a type of their own.
+impl_decode! {
+    (), u64, String, Timestamp, ByteBuf, (ByteBuf, Option<ByteBuf>), (u64, Vec<String>), BTreeMap<String, String>,
+    BTreeSet<String>, IgnoredAny,
+}
+
 /// Decodes a row. `table` is named in the error.
-pub fn decode<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Result<T, StoreError> {
+pub fn decode<T: Decode>(table: Table, bytes: &[u8]) -> Result<T, StoreError> {
+    T::decode_row(table, bytes)
+}
+
+/// The body of each [`Decode::decode_row`].
+pub fn deserialize_row<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Result<T, StoreError> {
     let damaged = |reason: String| StoreError::Damaged { table, reason };
     let Some((&version, mut body)) = bytes.split_first() else {
         return Err(damaged("wrong checksum, or no value".to_owned()));
@@ -58,7 +103,7 @@ pub fn decode<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Result<T, Stor
 }
 
 /// Decodes a row, if there is one.
-pub fn decode_optional<T: DeserializeOwned>(
+pub fn decode_optional<T: Decode>(
     table: Table,
     value: Option<impl AsRef<[u8]>>,
 ) -> Result<Option<T>, StoreError> {

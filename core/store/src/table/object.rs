@@ -542,6 +542,8 @@ struct LivenessRow {
     content: Liveness,
 }
 
+crate::impl_decode!(LivenessRow);
+
 /// Whether the content is live. A variant without fields is encoded as its name, the others as a map with it as the
 /// key.
 struct Liveness(bool);
