@@ -14,17 +14,12 @@ use mews_domain::{
         create::{self, CreateOutcome, NewBucket, NewOwner},
         delete::{self, DeleteOutcome},
         name,
-    },
-    cors as config, key,
-    upload::{self, OpenUploadTotals},
-};
-use mews_s3::{
-    access::{
-        policy,
         public::{self, PublicAccess, PublicSetting},
     },
-    acl,
+    cors as config, key, policy,
+    upload::{self, OpenUploadTotals},
 };
+use mews_s3::acl;
 use mews_store::table::access::{
     AccessKeyRow, BucketRow, CorsRule, Permissions, PublicRead, Quotas, Versioning,
 };

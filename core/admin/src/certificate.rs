@@ -5,11 +5,11 @@ use std::time::Duration;
 use mews_admin_api::api;
 use mews_base::{date, span, time::Timestamp};
 use mews_cluster::{task::Cx, view::View};
+use mews_domain::site;
 use mews_job::certificates::{
     inventory::{DomainState, Inventory},
     renewal,
 };
-use mews_s3::web::site;
 
 use crate::error::AdminError;
 

@@ -1,7 +1,7 @@
 //! `/check`: whether a domain belongs to a bucket. A proxy asks this before it requests a certificate.
 
 use mews_cluster::{task::Cx, view::View};
-use mews_s3::web::site::{self, DomainOwner};
+use mews_domain::site::{self, DomainOwner};
 
 use crate::{error::AdminError, query::AdminQuery};
 

@@ -20,7 +20,7 @@ use mews_cluster::{
     task::{Cx, Reason},
     view::{Consistency, View},
 };
-use mews_s3::access::policy::denials;
+use mews_domain::policy::denials;
 
 use crate::{error::AdminError, layout::describe_wait, zones};
 

@@ -4,11 +4,13 @@ use mews_admin_api::api;
 use mews_base::date;
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain as domain;
-use mews_domain::object::row as object;
-use mews_s3::{
-    body_stream::{BlockSlices, DataSource},
-    call::Target,
-    manifest::Manifest,
+use mews_domain::{
+    data::Target,
+    object::{
+        manifest::Manifest,
+        row as object,
+        slices::{BlockSlices, DataSource},
+    },
 };
 use mews_store::{
     ListEntry, ListQuery, ListStart, Table,

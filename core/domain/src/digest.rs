@@ -193,6 +193,16 @@ fn crc_bytes(algorithm: Algorithm, value: u64) -> Vec<u8> {
     value.to_be_bytes()[8 - algorithm.digest_len()..].to_vec()
 }
 
+/// The entity tag of a multipart object, from those of its parts; `None` if one of them is not an MD5.
+pub fn combine_etags<'a>(etags: impl Iterator<Item = &'a str>) -> Option<String> {
+    let md5 = |etag: &str| {
+        let mut md5 = [0; 16];
+        hex::decode_to_slice(etag, &mut md5).ok().map(|()| md5)
+    };
+    let digests: Vec<[u8; 16]> = etags.map(md5).collect::<Option<_>>()?;
+    Some(multipart_etag(&digests))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -294,3 +294,6 @@ async fn edit_permissions(
     };
     edit_row(cx, view, id, change).await.map(drop)
 }
+
+/// The ID of the operator where responses and policies name an access key.
+pub const OPERATOR_ID: &str = "operator";

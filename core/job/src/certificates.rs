@@ -34,11 +34,13 @@ use mews_cluster::{
     task::{Cx, Reason},
     view::View,
 };
-use mews_domain::certificate::{
-    ACCOUNT_PREFIX, ACME_ORDER_KEY_PREFIX, CERTIFICATE_PREFIX, OrderState, decode_value, parse_row,
-    row_key, to_json,
+use mews_domain::{
+    certificate::{
+        ACCOUNT_PREFIX, ACME_ORDER_KEY_PREFIX, CERTIFICATE_PREFIX, OrderState, decode_value,
+        parse_row, row_key, to_json,
+    },
+    site,
 };
-use mews_s3::web::site;
 use mews_store::{Table, table::access::SettingRow};
 use serde::Serialize;
 

@@ -19,11 +19,10 @@ use mews_cluster::{
 };
 use mews_domain::{
     data::{Target, Version},
-    notification::TEST_EVENT,
+    notification::{DELIVERY_RETENTION, TEST_EVENT, to_json},
     object::{ObjectError, row},
     pager::Pager,
 };
-use mews_s3::event::{DELIVERY_RETENTION, to_json};
 use mews_store::{
     Op, Read, Table,
     events::{QueueRow, queue_key},

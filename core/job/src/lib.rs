@@ -69,7 +69,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Intents => gc::intents::run(cx, &view).await,
             Job::Uploads => {
                 // Too costly for `Job::Watch`. This job runs every hour.
-                mews_s3::access::policy::denials::report_policy_problems(cx, &view).await;
+                mews_domain::policy::denials::report_policy_problems(cx, &view).await;
                 lifecycle::abort_uploads::run(cx, &view).await
             }
             Job::Lifecycle => lifecycle::run(cx, &view).await,

@@ -5,13 +5,17 @@
 
 use bytes::Bytes;
 use mews_cluster::task::Cx;
+use mews_domain::bucket::{
+    find::ResolvedBucket,
+    public::{effective_acl, has_acls},
+};
 use mews_store::table::{access::BucketRow, public::Acl};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{self, effective_acl, has_acls},
+    access,
     bucket::{list::OwnerXml, setting},
-    call::{ResolvedBucket, Response, S3Call},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     object::{get, tags_and_acl, version},
     request::{Operation, Request},

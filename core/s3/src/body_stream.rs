@@ -1,12 +1,9 @@
-//! Streams the blocks of a range to a response's body. Reads block lists page by page, and prefetches blocks.
+//! Streams the blocks of a range to a response's body, and prefetches them.
 
-use std::{collections::VecDeque, ops::Range, pin::pin, sync::Arc, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use mews_base::{
-    id::{Hash, Position, VersionId},
-    time::Instant,
-};
+use mews_base::time::Instant;
 use mews_cluster::{
     effect::{ClientGone, PeerError},
     flow::{Either, Window, either},
@@ -14,27 +11,17 @@ use mews_cluster::{
     task::{Cx, Reason, Wait},
     view::View,
 };
-use mews_domain::object::{
-    in_flight::BlockTiming,
-    row::{StoredObject, damaged_error},
-};
-use mews_store::{
-    Read, Table,
-    block::Payload,
-    table::{
-        self,
-        block::BlockListRow,
-        key,
-        object::{BlockListRef, Content},
-        upload::ManifestPart,
+use mews_domain::{
+    encryption::Decryptor,
+    object::{
+        in_flight::BlockTiming,
+        row::damaged_error,
+        slices::{BlockSlice, BlockSlices, load_slice},
     },
 };
+use mews_store::Table;
 
-use crate::{
-    error::S3Error,
-    manifest::Manifest,
-    sse::{self, Decryptor, Salt},
-};
+use crate::error::S3Error;
 
 /// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](mews_domain::object::in_flight) nodes
 /// need more.
@@ -45,227 +32,6 @@ const SLOW_LINE_PREFETCH_BLOCKS: usize = 5;
 
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
-
-/// Rows of a block list per read: 256 MiB of an object in about 20 KiB.
-const BLOCK_LIST_PAGE: usize = 256;
-
-/// The location of an object's bytes, unless they are inline.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DataSource {
-    /// In blocks under one data ID. With a salt, they are encrypted.
-    Blocks(BlockListRef, Option<Salt>),
-    Parts(Manifest),
-}
-
-/// The part of a block within a range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BlockSlice {
-    pub block: Hash,
-    /// The uncompressed length of the whole block.
-    pub block_len: u32,
-    /// The offset of the piece in the block.
-    pub skip: u32,
-    pub take: u32,
-    /// Only if it is encrypted: the salt of its data, and the offset of the piece there.
-    pub salt: Option<(Salt, u64)>,
-}
-
-/// Iterates over the blocks of a range in order. Keeps one page of each list in memory, however long the object is.
-#[derive(Debug)]
-pub struct BlockSlices {
-    position: Position,
-    /// The remaining range, as offsets in the object.
-    from: u64,
-    until: u64,
-    /// The run whose blocks are being read.
-    current: Option<BlockListCursor>,
-    parts: Option<ManifestCursor>,
-}
-
-/// A run of blocks under one data ID.
-#[derive(Debug)]
-struct BlockListCursor {
-    data: VersionId,
-    salt: Option<Salt>,
-    /// The offset in the object at which the data begins.
-    start: u64,
-    /// The offset in the object at which the data ends.
-    end: u64,
-    /// The first offset in the data that no page has covered.
-    next_offset: u64,
-    rows: VecDeque<(u64, BlockListRow)>,
-}
-
-#[derive(Debug)]
-struct ManifestCursor {
-    manifest: Manifest,
-    page_count: u16,
-    next_page: u16,
-    parts: VecDeque<ManifestPart>,
-}
-
-impl BlockSlices {
-    /// The blocks of a range of an object whose rows are at `position`. `None` if it has no blocks.
-    pub fn of_object(position: Position, stored: &StoredObject, range: Range<u64>) -> Option<Self> {
-        let meta = stored.row.content.meta()?;
-        let source = match &stored.row.content {
-            Content::Blocks(_, data) => DataSource::Blocks(*data, meta.sse.map(|sse| sse.salt)),
-            Content::Parts(_, parts) if meta.size > 0 => {
-                DataSource::Parts(Manifest::new(meta, parts))
-            }
-            Content::Parts(..) | Content::Inline(_) | Content::Deleted | Content::Marker => {
-                return None;
-            }
-        };
-        Some(Self::new(position, &source, meta.size, range, &stored.blocks))
-    }
-
-    /// `range` must lie within the object of `size` bytes, whose rows are at `position`. `known` is the beginning of
-    /// the block list, if it was read with the object.
-    pub fn new(
-        position: Position,
-        source: &DataSource,
-        size: u64,
-        range: Range<u64>,
-        known: &[(Vec<u8>, Vec<u8>)],
-    ) -> Self {
-        let (current, parts) = match source {
-            DataSource::Blocks(data, salt) => {
-                let mut cursor =
-                    BlockListCursor::new(data.data, data.block_max, 0, size, range.start);
-                cursor.salt = *salt;
-                cursor.add_known_rows(known);
-                (Some(cursor), None)
-            }
-            DataSource::Parts(manifest) => {
-                let parts = &manifest.parts;
-                // The page that contains the part of the first byte.
-                let page = parts.pages.partition_point(|begin| *begin <= range.start);
-                let list = ManifestCursor {
-                    manifest: manifest.clone(),
-                    page_count: u16::try_from(parts.pages.len()).unwrap_or(u16::MAX),
-                    next_page: u16::try_from(page.saturating_sub(1)).unwrap_or(u16::MAX),
-                    parts: VecDeque::new(),
-                };
-                (None, Some(list))
-            }
-        };
-        Self { position, from: range.start, until: range.end, current, parts }
-    }
-
-    /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
-    /// was overwritten and its data dropped, or the database is damaged.
-    pub async fn next(&mut self, cx: Cx, view: &View) -> Result<Option<BlockSlice>, PeerError> {
-        while self.from < self.until {
-            match &mut self.current {
-                Some(cursor) if self.from < cursor.end => {
-                    if cursor.rows.is_empty() {
-                        cursor.read_page(cx, view, self.position).await?;
-                    }
-                    if let Some(slice) = cursor.next_slice(self.from, self.until)? {
-                        self.from += u64::from(slice.take);
-                        return Ok(Some(slice));
-                    }
-                }
-                Some(_) | None => self.current = Some(self.next_part(cx, view).await?),
-            }
-        }
-        Ok(None)
-    }
-
-    async fn next_part(&mut self, cx: Cx, view: &View) -> Result<BlockListCursor, PeerError> {
-        let truncated_error =
-            || damaged_error(Table::Manifest, "the parts end before the object does");
-        let list = self.parts.as_mut().ok_or_else(truncated_error)?;
-        loop {
-            if list.parts.is_empty() {
-                if list.next_page >= list.page_count {
-                    return Err(truncated_error());
-                }
-                let page = list.manifest.read_page(cx, view, self.position, list.next_page);
-                list.parts = page.await?.into();
-                list.next_page += 1;
-            }
-            while let Some(part) = list.parts.pop_front() {
-                let end = part.offset.saturating_add(part.part.size);
-                if end > self.from {
-                    let ManifestPart { offset, part, .. } = part;
-                    let cursor =
-                        BlockListCursor::new(part.data, part.block_max, offset, end, self.from);
-                    return Ok(BlockListCursor { salt: part.salt, ..cursor });
-                }
-            }
-        }
-    }
-}
-
-impl BlockListCursor {
-    fn new(data: VersionId, block_max: u32, start: u64, end: u64, from: u64) -> Self {
-        // The block with the first byte begins at most this many bytes earlier.
-        let reach = u64::from(block_max.saturating_sub(1));
-        let next_offset = from.saturating_sub(start).saturating_sub(reach);
-        Self { data, salt: None, start, end, next_offset, rows: VecDeque::new() }
-    }
-
-    /// Uses rows that are already known, up to the first missing or damaged one. [`BlockListCursor::read_page`] reports that one.
-    fn add_known_rows(&mut self, known: &[(Vec<u8>, Vec<u8>)]) {
-        let mut end = 0;
-        for (row_key, value) in known {
-            let row = table::decode::<BlockListRow>(Table::BlockList, value);
-            let (Some(offset), Ok(row)) = (key::parse_block_list_offset(row_key), row) else {
-                return;
-            };
-            if offset != end || key::data_of(row_key) != Some(self.data) {
-                return;
-            }
-            end = offset + u64::from(row.len.max(1));
-            if offset >= self.next_offset {
-                self.next_offset = end;
-                self.rows.push_back((offset, row));
-            }
-        }
-    }
-
-    async fn read_page(
-        &mut self,
-        cx: Cx,
-        view: &View,
-        position: Position,
-    ) -> Result<(), PeerError> {
-        let (_, until) = key::data_range(position, self.data);
-        let from = key::block_list(position, self.data, self.next_offset);
-        let read = Read::Scan { table: Table::BlockList, from, until, limit: BLOCK_LIST_PAGE };
-        for (row_key, value) in quorum::read(cx, view, position, read).await?.into_rows() {
-            let offset = key::parse_block_list_offset(&row_key)
-                .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
-            let row: BlockListRow =
-                table::decode(Table::BlockList, &value).map_err(PeerError::Store)?;
-            self.next_offset = offset + u64::from(row.len.max(1));
-            self.rows.push_back((offset, row));
-        }
-        if self.rows.is_empty() {
-            return Err(damaged_error(Table::BlockList, "the blocks end before the object does"));
-        }
-        Ok(())
-    }
-
-    /// Returns the piece of the next row; `None` if the row lies before `from`.
-    fn next_slice(&mut self, from: u64, until: u64) -> Result<Option<BlockSlice>, PeerError> {
-        let (offset, row) = self.rows.pop_front().expect("rows have just been read");
-        let begin = self.start + offset;
-        let end = begin + u64::from(row.len);
-        if end <= from {
-            return Ok(None);
-        }
-        if begin > from {
-            return Err(damaged_error(Table::BlockList, "a block is missing in the list"));
-        }
-        let within = |n: u64| u32::try_from(n).expect("not longer than the block");
-        let (skip, take) = (within(from - begin), within(end.min(until) - from));
-        let salt = self.salt.map(|salt| (salt, from - self.start));
-        Ok(Some(BlockSlice { block: row.block, block_len: row.len, skip, take, salt }))
-    }
-}
 
 /// The body of a response. Its first piece is already loaded, so that errors before the first byte result in an error
 /// response.
@@ -404,27 +170,4 @@ impl RenewingView {
         }
         sent.await
     }
-}
-
-/// Loads a piece, and decrypts it if necessary.
-pub(super) async fn load_slice(
-    cx: Cx,
-    view: &View,
-    slice: BlockSlice,
-    decryptor: Option<&Decryptor>,
-) -> Result<Bytes, PeerError> {
-    let block = quorum::load_block(cx, view, slice.block, slice.block_len).await;
-    let bytes = block.and_then(|block| slice_block(&block, slice));
-    let bytes = bytes.map(|bytes| sse::decrypt(decryptor, slice.salt, bytes));
-    // The client only learns that a block is damaged. The log also names it.
-    bytes.inspect_err(|error| log::error!("block {}: {error}", slice.block))
-}
-
-fn slice_block(block: &Payload, slice: BlockSlice) -> Result<Bytes, PeerError> {
-    let plain = block.plain_bytes().expect("the shell gives loaded blocks in plain form");
-    let end = slice.skip as usize + slice.take as usize;
-    if plain.len() != slice.block_len as usize || end > plain.len() {
-        return Err(PeerError::Corrupt);
-    }
-    Ok(plain.slice(slice.skip as usize..end))
 }

@@ -3,28 +3,24 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mews_base::{
-    checksum::Algorithm,
-    id::{BucketId, Position},
-    time::Instant,
+use mews_base::checksum::Algorithm;
+use mews_cluster::{task::Cx, view::View};
+use mews_domain::{
+    bucket::find::ResolvedBucket,
+    data::Target,
+    encryption::{Encryptor, checksum::default_checksum_algorithm},
+    policy::STEPS_MAX,
 };
-use mews_cluster::{quorum, task::Cx, view::View};
-pub use mews_domain::data::{Target, Version};
-use mews_domain::notification::EventContext;
 use mews_http::ResponseHead;
-use mews_store::{
-    Guard, Table,
-    table::access::{AccessKeyRow, BucketRow, Permissions, PrefixPermissions},
-};
+use mews_store::table::access::AccessKeyRow;
 
 use crate::{
-    access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
+    access::{AccessCheck, AccessGrant},
     auth::{self, VerifiedRequest},
     body::S3BodyDecoder,
     body_stream::BodyStream,
     error::{Code, S3Error},
     request::Request,
-    sse::{self, Encryptor},
 };
 
 /// An authorised request.
@@ -47,23 +43,6 @@ pub struct Signer {
     pub verified: VerifiedRequest,
     pub id: String,
     pub key: Arc<AccessKeyRow>,
-}
-
-/// A bucket that is not deleted, as a request sees it.
-#[derive(Clone, Debug)]
-pub struct ResolvedBucket {
-    /// The name in the request, which may be a local alias.
-    pub name: String,
-    pub id: BucketId,
-    pub row: Arc<BucketRow>,
-    /// A time before the row was read.
-    pub read_at: Instant,
-    /// The permissions of the request's key.
-    pub permissions: Permissions,
-    /// The key's permissions for single prefixes.
-    pub prefixes: PrefixPermissions,
-    /// Set if the request writes to a bucket with event notifications.
-    pub event_context: Option<Arc<EventContext>>,
 }
 
 impl S3Call {
@@ -154,7 +133,7 @@ impl S3Call {
         checksum: Option<Algorithm>,
     ) -> Result<(), S3Error> {
         let mut decoder = self.body_decoder()?;
-        let default = || sse::default_checksum_algorithm(&self.view, encryptor);
+        let default = || default_checksum_algorithm(&self.view, encryptor);
         if let Some(algorithm) = checksum.or_else(|| decoder.algorithm()).or_else(default) {
             decoder.require_checksum(algorithm)?;
         }
@@ -185,24 +164,6 @@ impl S3Call {
             Some(signer) => signer.verified.open_decoder(&self.request),
             None => auth::open_unsigned_decoder(&self.request),
         }
-    }
-}
-
-impl ResolvedBucket {
-    /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several nodes, some may not
-    /// have the bucket's row yet.
-    pub fn exists_guard(&self, view: &View, position: Position) -> Guard {
-        let (table, key) = (Table::Bucket, self.id.0.to_vec());
-        if quorum::has_single_replica(view, position) && quorum::has_single_full_copy(view) {
-            Guard::Live { table, key }
-        } else {
-            Guard::NotDeleted { table, key }
-        }
-    }
-
-    /// The location of a key's rows.
-    pub fn target(&self, key: &[u8]) -> Target {
-        Target::with_bucket_rules(self.id, &self.row, key).with_events(self.event_context.as_ref())
     }
 }
 

@@ -5,10 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use mews_base::{id::BucketId, time::Stamp};
 use mews_cluster::{task::Cx, view::View};
+use mews_domain::{
+    bucket::find::{RowSource, resolve_alias},
+    key::OPERATOR_ID,
+};
 use mews_store::table::access::{AccessKeyRow, Lww, Permissions};
 
 use crate::{
-    access::{self, RowSource},
     auth::VerifiedRequest,
     call::{Response, S3Call, Signer},
     error::{Code, S3Error},
@@ -17,9 +20,6 @@ use crate::{
     resharding,
     serve::authorize_and_validate,
 };
-
-/// The ID of the operator where responses and policies name an access key.
-pub(super) const OPERATOR_ID: &str = "operator";
 
 /// Whether operators can use an operation. They create and delete buckets by calls of the Admin API.
 pub(crate) fn is_for_operators(op: Operation) -> bool {
@@ -51,10 +51,10 @@ pub async fn handle_request(
     }
     request::check_duplicates(&request)?;
     let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
-    let mut found = access::resolve_alias(cx, view, &key, &name, None, RowSource::Local).await?;
+    let mut found = resolve_alias(cx, view, &key, &name, None, RowSource::Local).await?;
     if found.is_none() {
         // It may be too new for this node's copy.
-        found = access::resolve_alias(cx, view, &key, &name, None, RowSource::Quorum).await?;
+        found = resolve_alias(cx, view, &key, &name, None, RowSource::Quorum).await?;
     }
     let sender = Some((OPERATOR_ID, &key));
     let allowed =

@@ -8,14 +8,14 @@ use mews_cluster::{
     quorum::{self, BucketUsage},
     task::Cx,
 };
-use mews_domain::object::row;
+use mews_domain::{data::Target, object::row};
 use mews_store::table::{
     access::{Quotas, Versioning},
     object::VersionSlot,
 };
 
 use crate::{
-    call::{S3Call, Target},
+    call::S3Call,
     error::{Code, S3Error},
 };
 

@@ -12,11 +12,11 @@ use mews_cluster::{
     task::{Cx, Reason},
     view::View,
 };
-use mews_domain::index;
+use mews_domain::{bucket::find::ResolvedBucket, index};
 use mews_store::table::access::BucketRow;
 
 use crate::{
-    call::{ResolvedBucket, Response, S3Call},
+    call::{Response, S3Call},
     dispatch::dispatch_operation,
     error::{Code, S3Error},
     request::Operation,
@@ -146,18 +146,4 @@ pub(super) fn in_transit_error() -> S3Error {
         Code::ServiceUnavailable,
         "The bucket is being resharded, and this key is moving. Please try again.",
     )
-}
-
-impl ResolvedBucket {
-    /// Whether keys may leave the shards in which this request finds them.
-    fn may_move(&self, cx: Cx, view: &View) -> bool {
-        match &self.row.reshard {
-            Some(_) => self.row.active_reshard().is_some(),
-            None => index::may_reshard_have_begun(view, self.read_at, cx.now().mono),
-        }
-    }
-
-    pub(super) fn is_in_transit(&self, key: &[u8]) -> bool {
-        self.row.active_reshard().is_some_and(|reshard| reshard.is_in_transit(key))
-    }
 }

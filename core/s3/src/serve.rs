@@ -13,18 +13,22 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
-use mews_domain::request_log::{self, RequestLog};
+use mews_domain::{
+    bucket::find::{
+        ResolvedBucket,
+        RowSource::{self, Local, Quorum},
+        decode_live_key, find_bucket_locally, resolve_alias, resolve_global_alias,
+    },
+    request_log::{self, RequestLog},
+};
 use mews_http::RequestHead;
 use mews_store::{Table, table::access::AccessKeyRow};
 
 use crate::{
-    access::{
-        self, AccessGrant,
-        RowSource::{self, Local, Quorum},
-    },
+    access::{self, AccessGrant},
     acl, auth,
     body_stream::BodyStream,
-    call::{Body, ResolvedBucket, Response, S3Call, Signer},
+    call::{Body, Response, S3Call, Signer},
     cors::{self, CorsRequest},
     error::{Code, S3Error},
     event, health, post,
@@ -102,7 +106,7 @@ impl RequestContext {
         let (Some(request), Some(name)) = (&self.cors_request, &self.bucket) else {
             return cors::CorsHeaders::new();
         };
-        match access::find_bucket_locally(cx, view, name).await {
+        match find_bucket_locally(cx, view, name).await {
             Ok(bucket) => bucket
                 .and_then(|bucket| cors::allow_headers(&bucket.row.cors.value, request))
                 .unwrap_or_default(),
@@ -426,8 +430,7 @@ async fn authorize(
     let Some(claim) = claim else {
         let name = request.bucket.as_deref().unwrap_or_default();
         let alias = rows.next().flatten();
-        let mut bucket =
-            access::resolve_global_alias(cx, view, None, name, alias, row_source).await?;
+        let mut bucket = resolve_global_alias(cx, view, None, name, alias, row_source).await?;
         context.set_cors_headers(bucket.as_ref());
         let allowed =
             authorize_and_validate(cx, view, &mut request, None, bucket.as_ref(), row_source)
@@ -437,7 +440,7 @@ async fn authorize(
         }
         return Ok(S3Call { view: Arc::clone(view), request, signer: None, bucket, allowed });
     };
-    let key = access::decode_live_key(rows.next().flatten())?.ok_or_else(|| {
+    let key = decode_live_key(rows.next().flatten())?.ok_or_else(|| {
         S3Error::new(
             Code::InvalidAccessKeyId,
             "The AWS Access Key Id you provided does not exist in our records.",
@@ -451,7 +454,7 @@ async fn authorize(
     access::check_expiration(&key, cx.now().wall)?;
     let mut bucket = match &request.bucket {
         Some(name) => {
-            access::resolve_alias(cx, view, &key, name, rows.next().flatten(), row_source).await?
+            resolve_alias(cx, view, &key, name, rows.next().flatten(), row_source).await?
         }
         None => None,
     };

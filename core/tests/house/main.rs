@@ -98,3 +98,18 @@ fn source_files_have_at_most_650_lines() {
         }
     }
 }
+
+#[test]
+fn jobs_and_daemon_do_not_depend_on_s3() {
+    let core = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut crates = vec!["job".to_owned(), "daemon".to_owned()];
+    while let Some(name) = crates.pop() {
+        let manifest = fs::read_to_string(core.join(&name).join("Cargo.toml")).expect("a manifest");
+        let section = manifest.split("\n[").find(|section| section.starts_with("dependencies]"));
+        for line in section.expect("dependencies").lines() {
+            let used = line.strip_prefix("mews-").and_then(|rest| rest.split(['.', ' ']).next());
+            assert_ne!(used, Some("s3"), "mews-{name}: move the shared code to mews-domain");
+            crates.extend(used.map(str::to_owned));
+        }
+    }
+}

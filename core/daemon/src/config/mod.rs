@@ -26,9 +26,8 @@ use mews_cluster::{
     placement::layout::REPLICATION_MAX,
     view::{Config, Consistency, EncryptionKey, WebConfig},
 };
-use mews_domain::website;
+use mews_domain::{policy::parse_network, website};
 use mews_http::host;
-use mews_s3::access::policy::parse_network;
 use mews_store::block::{encoding::BLOCK_MAX, files::DataFsync};
 pub use reader::ConfigError;
 use reader::{ConfigReader, Located, Table};

@@ -3,7 +3,9 @@
 pub mod alias;
 pub mod create;
 pub mod delete;
+pub mod find;
 pub mod name;
+pub mod public;
 pub mod seal;
 
 use std::collections::BTreeMap;

@@ -3,10 +3,14 @@
 //! Requests and jobs share it. It knows no protocol, and fails with an [`ObjectError`].
 
 pub mod block_writer;
+pub mod copy;
 mod error;
 pub mod in_flight;
 pub mod lock;
+pub mod manifest;
+pub mod reencrypt;
 pub mod register;
 pub mod row;
+pub mod slices;
 
 pub use error::ObjectError;

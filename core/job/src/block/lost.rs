@@ -7,10 +7,12 @@ use std::{collections::BTreeSet, time::Duration};
 
 use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{effect::PeerError, flow::Window, task::Cx, view::View};
-use mews_domain::pager::{PAGE_ROWS, Pager};
-use mews_s3::{
-    body_stream::{BlockSlices, DataSource},
-    manifest::Manifest,
+use mews_domain::{
+    object::{
+        manifest::Manifest,
+        slices::{BlockSlices, DataSource},
+    },
+    pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
     StoreError, Table,

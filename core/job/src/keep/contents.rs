@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
-use mews_domain::pager::{PAGE_ROWS, Pager};
-use mews_s3::multipart::parts::combine_etags;
+use mews_domain::{
+    digest::combine_etags,
+    pager::{PAGE_ROWS, Pager},
+};
 use mews_store::{
     Read, Table,
     kept::{self, KeptRow},

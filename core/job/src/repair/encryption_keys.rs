@@ -6,8 +6,10 @@ use std::fmt;
 
 use mews_base::id::{BucketId, VersionId};
 use mews_cluster::{effect::PeerError, task::Cx, view::View};
-use mews_domain::data::{Target, Version};
-use mews_s3::copy::reencrypt::{ReencryptError, reencrypt_object};
+use mews_domain::{
+    data::{Target, Version},
+    object::reencrypt::{ReencryptError, reencrypt_object},
+};
 use mews_store::{
     Table,
     key_use::{self, KeyId},

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Position, VersionId};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
-use mews_s3::{
-    body_stream::{BlockSlices, DataSource},
+use mews_domain::object::{
     manifest::Manifest,
+    slices::{BlockSlices, DataSource},
 };
 use mews_store::{
     Batch, Guard, Op, Read, StoreError, Table,

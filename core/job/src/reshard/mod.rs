@@ -2,7 +2,7 @@
 //!
 //! Keys move in slices, in their order. A slice is *frozen*, *copied* and *moved*: each step is a bound in the bucket's
 //! row ([`Reshard`]). Bounds only grow and copies merge like any rows, so a run may stop anywhere, and two nodes may
-//! run at once. [`s3::resharding`](mews_s3::resharding) has the checks that requests make during a move.
+//! run at once. `s3::resharding` has the checks that requests make during a move.
 //!
 //! Copies have data IDs of their own. So the old rows are deleted like any others, and no proof for the deletion of data
 //! has to know of a move.

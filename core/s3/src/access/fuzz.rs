@@ -2,9 +2,12 @@
 
 use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
+use mews_domain::policy::{self, BucketPolicy, Budget, Decision, action};
 
-use super::policy::{self, BucketPolicy, Budget, Decision, KnownTags, PolicyContext, action};
-use crate::request::Request;
+use crate::{
+    access::context::{KnownTags, PolicyContext},
+    request::Request,
+};
 
 /// Parses a policy, and judges a request by it, with and without a signature.
 ///
@@ -31,7 +34,7 @@ pub fn check_policy(document: &str, request: &Request, config: &Config) {
                 body_tags: KnownTags::Unread,
                 budget: &Budget::new(policy::STEPS_MAX),
             };
-            let action = action::for_operation(request.op, context.version.is_some());
+            let action = action::for_operation(request.op.name(), context.version.is_some());
             policy.evaluate(action, key.as_deref(), &context)
         };
         if decide(&original) == Decision::Deny {

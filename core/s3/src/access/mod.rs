@@ -1,31 +1,35 @@
 //! Access control: the permission that each operation needs, and AccessDenied for requests without it.
 
-mod find;
+pub(crate) mod context;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod others;
-pub mod policy;
-pub mod public;
+#[cfg(test)]
+mod tests;
 
-pub(super) use find::{
-    RowSource, check_owner, decode_live_key, find_bucket_locally, resolve_alias,
-    resolve_global_alias,
-};
-pub use find::{find_public_bucket, find_source_bucket, find_website};
 use mews_base::{date, time::Timestamp};
-use mews_cluster::view::View;
-use mews_domain::object::row::StoredObject;
-use mews_store::table::{
-    access::{AccessKeyRow, Permissions},
-    object::{MutableAttrs, Tags},
-    public::Acl,
+use mews_cluster::{task::Cx, view::View};
+use mews_domain::{
+    bucket::{
+        find::{ResolvedBucket, RowSource, decode_live_key},
+        public::is_restricted,
+    },
+    data::Version,
+    object::row::StoredObject,
+    policy::{self, BucketPolicy, Budget, Decision, action},
 };
-pub(super) use others::{effective_acl, has_acls, is_restricted};
-use policy::{BucketPolicy, Budget, Decision, KnownTags, PolicyContext, action};
+use mews_store::{
+    Table,
+    table::{
+        access::{AccessKeyRow, Permissions},
+        object::{MutableAttrs, Tags},
+        public::Acl,
+    },
+};
 
 use crate::{
+    access::context::{KnownTags, PolicyContext},
     auth::unsigned_error,
-    call::{ResolvedBucket, Version},
     cors,
     error::{Code, S3Error},
     request::{Operation, Request},
@@ -370,9 +374,9 @@ impl AccessCheck<'_> {
     /// The actions of the request, without `s3:`.
     fn list_actions(&self) -> Vec<&'static str> {
         let names_version = self.version.is_some();
-        let mut actions = vec![action::for_operation(self.op, names_version)];
+        let mut actions = vec![action::for_operation(self.op.name(), names_version)];
         if self.op == Operation::GetObjectAttributes || self.has_revealing_condition() {
-            actions.push(action::for_operation(Operation::GetObject, names_version));
+            actions.push(action::for_operation(Operation::GetObject.name(), names_version));
         }
         let has = |name: &str| self.request.header(name).is_some_and(|value| !value.is_empty());
         if self.op.creates_object() && self.op == self.request.op {
@@ -526,4 +530,42 @@ pub(super) fn check_expiration(key: &AccessKeyRow, now: Timestamp) -> Result<(),
         ))),
         Some(_) | None => Ok(()),
     }
+}
+
+/// No access key has a longer ID.
+const KEY_ID_MAX: usize = 128;
+
+/// Fails if this header of the request expects another owner of the bucket. An owner is an access key, or for unsigned
+/// requests the bucket itself. Responses show both.
+pub(crate) async fn check_owner(
+    cx: Cx,
+    view: &View,
+    (request, header): (&Request, &str),
+    bucket: Option<&ResolvedBucket>,
+    source: RowSource,
+) -> Result<(), S3Error> {
+    let (Some(expected), Some(bucket)) = (request.header(header), bucket) else { return Ok(()) };
+    if expected == bucket.id.to_string().as_bytes() {
+        return Ok(());
+    }
+    let row = match expected.len() {
+        1..=KEY_ID_MAX => source.get(cx, view, Table::AccessKey, expected.to_vec()).await?,
+        _ => None,
+    };
+    match decode_live_key(row.as_deref())? {
+        Some(key) if key.permissions(bucket.id).owner => Ok(()),
+        None if !looks_like_owner_id(expected) => Err(S3Error::new(
+            Code::InvalidBucketOwnerAWSAccountID,
+            format!("The value of {header} must be the ID of an access key."),
+        )),
+        Some(_) | None => {
+            Err(access_denied(&format!("the bucket has another owner than {header} says.")))
+        }
+    }
+}
+
+/// Whether a text has the form of an AWS account number, or of a generated ID.
+fn looks_like_owner_id(text: &[u8]) -> bool {
+    (text.len() == 12 && text.iter().all(u8::is_ascii_digit))
+        || (text.len() >= 16 && text.iter().all(u8::is_ascii_alphanumeric))
 }

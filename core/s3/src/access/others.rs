@@ -1,23 +1,10 @@
 //! Access without a key permission: by the ACLs of a bucket and its objects, and by its public prefixes.
 
-use mews_store::table::{
-    access::BucketRow,
-    public::{Acl, Ownership},
-};
+use mews_domain::bucket::public::{effective_acl, has_acls, is_restricted};
+use mews_store::table::public::Acl;
 
 use super::{AccessCheck, AccessGrant};
 use crate::{error::Code, request::Operation};
-
-/// Whether ACLs are enabled for this bucket and its objects.
-pub(crate) fn has_acls(row: &BucketRow) -> bool {
-    row.ownership.value != Some(Ownership::BucketOwnerEnforced)
-}
-
-/// `acl` is that of the bucket, or of an object in it.
-pub(crate) fn effective_acl(row: &BucketRow, acl: Acl) -> Acl {
-    let is_ignored = row.public_access_block.value.is_some_and(|block| block.ignore_acls);
-    if is_ignored || !has_acls(row) { Acl::Private } else { acl }
-}
 
 fn acl_allows_read(acl: Acl, is_signed: bool) -> bool {
     match acl {
@@ -25,15 +12,6 @@ fn acl_allows_read(acl: Acl, is_signed: bool) -> bool {
         Acl::PublicRead | Acl::PublicReadWrite => true,
         Acl::AuthenticatedRead => is_signed,
     }
-}
-
-/// Whether `RestrictPublicBuckets` overrides the bucket's public settings.
-pub(crate) fn is_restricted(row: &BucketRow) -> bool {
-    row.public_access_block.value.is_some_and(|block| block.restrict)
-}
-
-pub(super) fn has_open_website(row: &BucketRow) -> bool {
-    row.website.value.is_some() && !is_restricted(row)
 }
 
 /// Whether the ACL of an object can allow this operation.

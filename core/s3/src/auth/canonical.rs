@@ -5,11 +5,11 @@
 use std::{borrow::Cow, cell::RefCell};
 
 use bytes::Bytes;
-use mews_domain::digest::sha256_hex;
+use mews_domain::{digest::sha256_hex, recent_cache::RecentCache};
 use percent_encoding::percent_decode;
 use ring::hmac;
 
-use crate::{recent_cache::RecentCache, request::QueryParams};
+use crate::request::QueryParams;
 
 /// The only supported algorithm of Signature V4.
 pub const ALGORITHM: &str = "AWS4-HMAC-SHA256";

@@ -15,16 +15,15 @@ use chunked::ChunkedDecoder;
 use fast_md5::Md5;
 use form_file::FormFileDecoder;
 use mews_base::checksum::{Algorithm, Checksum};
-use mews_domain::digest::Hasher;
+use mews_domain::{
+    digest::Hasher,
+    encryption::{Encryptor, cipher::Cipher},
+};
 pub use mews_http::decode::{BodyDecoder, BodyError, BodySummary};
 pub(crate) use open::{invalid_checksum_error, open_decoder};
 use ring::digest::Context;
 
-use crate::{
-    error::S3Error,
-    object::put::PUT_SIZE_MAX,
-    sse::{Cipher, Encryptor},
-};
+use crate::{error::S3Error, object::put::PUT_SIZE_MAX};
 
 /// Decodes and checks the body of one request.
 #[derive(Debug)]

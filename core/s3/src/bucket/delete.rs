@@ -3,11 +3,14 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_DeleteBucket.html>
 
 use mews_cluster::task::Cx;
-use mews_domain::bucket::delete::{self, DeleteOutcome};
+use mews_domain::bucket::{
+    delete::{self, DeleteOutcome},
+    find::ResolvedBucket,
+};
 
 use crate::{
     access,
-    call::{ResolvedBucket, Response, S3Call},
+    call::{Response, S3Call},
     error::{Code, S3Error},
 };
 

@@ -1,14 +1,13 @@
 //! Checks the document of a bucket setting without a cluster, so that `mews import` can preview a refusal.
 
+use mews_domain::policy::{BucketPolicy, SIZE_MAX};
+
 use super::{
     cors::BucketCors, lifecycle::BucketLifecycle, lock::BucketLock, ownership::BucketOwnership,
     public_access_block::BucketPublicAccess, setting::Setting, versioning::BucketVersioning,
     website::BucketWebsite,
 };
-use crate::{
-    access::policy::{BucketPolicy, SIZE_MAX},
-    tagging::BucketTagging,
-};
+use crate::tagging::BucketTagging;
 
 /// The maximum size of a bucket policy.
 pub const POLICY_SIZE_MAX: usize = SIZE_MAX;

@@ -4,15 +4,16 @@
 
 use mews_base::level::{Feature, Level};
 use mews_cluster::task::Cx;
+use mews_domain::{
+    bucket::find::RowSource,
+    policy::{BucketPolicy, SIZE_MAX, denials, is_public},
+};
 use mews_store::table::{access::BucketRow, public::Acl};
 use serde::Serialize;
 
 use super::setting;
 use crate::{
-    access::{
-        RowSource, access_denied,
-        policy::{BucketPolicy, SIZE_MAX, denials, is_public},
-    },
+    access::access_denied,
     call::{Response, S3Call},
     error::{Code, S3Error},
     xml,

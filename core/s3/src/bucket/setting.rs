@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
-use mews_domain::bucket::enforce_rules;
+use mews_domain::bucket::{enforce_rules, find::ResolvedBucket};
 use mews_store::table::{
     access::{BucketRow, Lww, SettingRow},
     key,
@@ -12,7 +12,7 @@ use mews_store::table::{
 
 use crate::{
     access::no_such_bucket,
-    call::{ResolvedBucket, Response, S3Call},
+    call::{Response, S3Call},
     error::{Code, S3Error},
 };
 

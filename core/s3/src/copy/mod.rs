@@ -1,11 +1,9 @@
 //! Copies within the store. Blocks are content-addressed and reference-counted, so a copy is a new list of references
 //! to the same blocks. It costs as much as its metadata, unless the request needs a digest of the bytes.
 
-pub mod blocks;
 pub mod conditions;
 pub mod object;
 pub mod part;
-pub mod reencrypt;
 pub mod source;
 
 use mews_base::{date, time::Timestamp};

@@ -10,9 +10,19 @@ use mews_base::{
     time::Stamp,
 };
 use mews_cluster::{quorum, task::Cx};
-use mews_domain::object::{
-    ObjectError, block_writer,
-    row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
+use mews_domain::{
+    data::Target,
+    encryption::{
+        Decryptor,
+        checksum::{default_checksum_algorithm, encrypt_checksum, object_checksum, part_checksum},
+    },
+    object::{
+        ObjectError, block_writer, copy,
+        copy::{CopiedData, DigestOptions, DigestValues, Reencryption},
+        manifest::Manifest,
+        row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
+        slices::BlockSlices,
+    },
 };
 use mews_store::{
     Guard, Op, Table,
@@ -23,17 +33,12 @@ use mews_store::{
 };
 use serde_bytes::ByteBuf;
 
-use super::{
-    blocks::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
-    check_source_len, conditions, copy_response, source, source_overwritten_error,
-};
+use super::{check_source_len, conditions, copy_response, source, source_overwritten_error};
 use crate::{
     access, acl,
-    body_stream::BlockSlices,
-    call::{Response, S3Call, Target},
+    call::{Response, S3Call},
     error::S3Error,
     event,
-    manifest::Manifest,
     multipart::{ChecksumXml, create::parse_algorithm, parts},
     object::{
         conditional_write::{self, WriteCondition, WriteReport},
@@ -45,8 +50,7 @@ use crate::{
     },
     quota,
     request::Request,
-    sse::{self, Decryptor},
-    tagging,
+    sse, tagging,
 };
 
 pub(crate) async fn copy_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -174,7 +178,7 @@ async fn derive_checksum(
         return Ok((None, Some(algorithm)));
     }
     let mut all = Manifest::new(source, parts).read_all(cx, &call.view, from.position).await?;
-    all.iter_mut().for_each(|each| each.part.checksum = sse::part_checksum(decryptor, &each.part));
+    all.iter_mut().for_each(|each| each.part.checksum = part_checksum(decryptor, &each.part));
     let combined = parts::combine_checksums(&all, ChecksumKind { algorithm, scope });
     let compute = combined.is_none().then_some(algorithm);
     Ok((combined, compute))
@@ -193,7 +197,7 @@ async fn try_copy(
     let meta = stored.row.content.meta().expect("not a tombstone").clone();
     let modified = stored.row.last_modified();
     let decryptor = sse::source_decryptor(call, &meta)?;
-    let meta = Meta { checksum: sse::object_checksum(decryptor.as_ref(), &meta), ..meta };
+    let meta = Meta { checksum: object_checksum(decryptor.as_ref(), &meta), ..meta };
     let validators = Validators { etag: &meta.etag, modified, now: cx.now().wall };
     conditions::check(&call.request.head, validators)?;
     check_source_len(meta.size)?;
@@ -222,8 +226,7 @@ async fn try_copy(
         }
     };
     // The client may never have asked for the source's checksum, which must not reveal an encrypted copy.
-    let keeps_default =
-        sse::default_checksum_algorithm(&call.view, recode.encryptor.as_ref()).is_some();
+    let keeps_default = default_checksum_algorithm(&call.view, recode.encryptor.as_ref()).is_some();
     let checksum = checksum.filter(|kept| keeps_default || kept.algorithm != Algorithm::DEFAULT);
     let new = Meta { headers: options.headers(&meta), checksum, sse, ..meta };
     let compute =
@@ -353,10 +356,10 @@ impl ObjectCopy<'_> {
         let (cx, view, position) = (self.cx, &self.call.view, self.target.position);
         let dest = (position, self.target.row_ref());
         let CopiedData { list, digests, intent, .. } =
-            blocks::copy_data(cx, view, dest, slices, options, Stamp(0), self.recode).await?;
+            copy::copy_data(cx, view, dest, slices, options, Stamp(0), self.recode).await?;
         let new = with_digests(new, digests);
         let content = Content::Blocks(self.encrypt_checksum(&new), list);
-        let ops = vec![blocks::close_intent_op(position, list.data)];
+        let ops = vec![copy::close_intent_op(position, list.data)];
         let WriteReport { result, is_data_unused } = self.write(content, None, ops).await;
         if is_data_unused {
             block_writer::drop_data(cx, view, position, list.data, &intent).await;
@@ -379,7 +382,7 @@ impl ObjectCopy<'_> {
     /// The metadata to store: with SSE-C, its checksum is encrypted.
     fn encrypt_checksum(&self, new: &Meta) -> Meta {
         let (view, encryptor) = (&self.call.view, self.recode.encryptor.as_ref());
-        let checksum = sse::encrypt_checksum(view, encryptor, &new.etag, new.checksum.clone());
+        let checksum = encrypt_checksum(view, encryptor, &new.etag, new.checksum.clone());
         Meta { checksum, ..new.clone() }
     }
 }

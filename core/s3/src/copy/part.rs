@@ -8,22 +8,23 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::{
+    data::Target,
+    encryption::checksum::default_checksum_algorithm,
     object::{
         block_writer::{self, StoredBody},
+        copy,
+        copy::{CopiedData, DigestOptions, DigestValues, Reencryption},
         row::StoredObject,
+        slices::BlockSlices,
     },
     upload::Upload,
 };
 use mews_store::table::object::BlockListRef;
 
-use super::{
-    blocks::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
-    check_source_len, conditions, copy_response, source, source_overwritten_error,
-};
+use super::{check_source_len, conditions, copy_response, source, source_overwritten_error};
 use crate::{
     body::BodySummary,
-    body_stream::BlockSlices,
-    call::{Response, S3Call, Target},
+    call::{Response, S3Call},
     error::S3Error,
     multipart::{
         ChecksumXml, requested_upload,
@@ -79,14 +80,14 @@ async fn try_copy(
     let encryptor = sse::part_encryptor(cx, call, context.sse.as_ref())?;
     let recode = Reencryption { decryptor, encryptor };
     let requested = context.checksum_kind.map(|kind| kind.algorithm);
-    let default = sse::default_checksum_algorithm(&call.view, recode.encryptor.as_ref());
+    let default = default_checksum_algorithm(&call.view, recode.encryptor.as_ref());
     let options = DigestOptions { md5: true, checksum: requested.or(default) };
     let (view, position, seen) = (&call.view, upload.target.position, context.replaced_stamp);
     let body = match BlockSlices::of_object(from.position, stored, range.clone()) {
         Some(slices) if len > 0 => {
             let dest = (position, upload.part_ref(number));
             let CopiedData { list: BlockListRef { data, block_max }, len, digests, intent } =
-                blocks::copy_data(cx, view, dest, slices, options, seen, &recode).await?;
+                copy::copy_data(cx, view, dest, slices, options, seen, &recode).await?;
             let summary = build_summary(len, digests);
             StoredBody { data, summary, block_max, intent: Some(intent), pending_block: None }
         }

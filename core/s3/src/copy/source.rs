@@ -6,16 +6,21 @@
 use std::ops::Range;
 
 use mews_cluster::{task::Cx, view::Config};
-use mews_domain::object::row::StoredObject;
+use mews_domain::{
+    bucket::find::{ResolvedBucket, RowSource, find_source_bucket},
+    data::{Target, Version},
+    object::row::StoredObject,
+    site::bucket_of_host,
+};
 use mews_store::table::object::ObjectRow;
 use percent_encoding::percent_decode;
 
 use crate::{
-    access::{self, AccessCheck, AccessGrant, RowSource},
-    call::{ResolvedBucket, Response, S3Call, Target, Version},
+    access::{self, AccessCheck, AccessGrant},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     object::get,
-    request::{self, KEY_MAX, Operation},
+    request::{KEY_MAX, Operation},
     resharding,
 };
 
@@ -63,7 +68,7 @@ fn strip_origin(url: &[u8], config: &Config) -> Option<Vec<u8>> {
     let rest = url.strip_prefix(b"https://").or_else(|| url.strip_prefix(b"http://"))?;
     let (host, path) =
         rest.split_at(rest.iter().position(|byte| *byte == b'/').unwrap_or(rest.len()));
-    let bucket = request::bucket_of_host(&String::from_utf8_lossy(host), config);
+    let bucket = bucket_of_host(&String::from_utf8_lossy(host), config);
     Some([bucket.unwrap_or_default().as_bytes(), path].concat())
 }
 
@@ -107,8 +112,7 @@ pub(crate) async fn resolve_and_authorize(
     let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
-        let found =
-            access::find_source_bucket(cx, &call.view, &call.signer().key, &source.bucket).await?;
+        let found = find_source_bucket(cx, &call.view, &call.signer().key, &source.bucket).await?;
         found.ok_or_else(|| access::no_such_bucket(&source.bucket))?
     };
     let header = (&call.request, "x-amz-source-expected-bucket-owner");

@@ -1,10 +1,9 @@
 //! Parses CORS requests and preflights.
 
-use mews_domain::cors::parse_method;
+use mews_domain::{bucket::find::ResolvedBucket, cors::parse_method};
 use mews_http::RequestHead;
 
 use crate::{
-    call::ResolvedBucket,
     cors::find_rule,
     error::{Code, S3Error},
     request::Request,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mews_base::{date, id::VersionId};
 use mews_cluster::{effect::PeerError, flow, task::Cx};
 use mews_domain::{
+    data::Version,
     index::{self, ListKind},
     object::row,
 };
@@ -19,7 +20,7 @@ use serde::Serialize;
 use super::page::{self, CommonPrefix, ListRequest};
 use crate::{
     bucket::list::OwnerXml,
-    call::{Response, S3Call, Version},
+    call::{Response, S3Call},
     error::S3Error,
     object::meta::storage_class_of,
     request::KEY_MAX,

@@ -10,6 +10,11 @@ use mews_base::{
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     data::intent_op,
+    digest::combine_etags,
+    encryption::{
+        Decryptor,
+        checksum::{encrypt_checksum, object_checksum, part_checksum},
+    },
     object::row::{self, ObjectWrite, WriteOutcome},
     upload::Upload,
 };
@@ -40,8 +45,7 @@ use crate::{
     },
     quota,
     request::Request,
-    sse::{self, Decryptor},
-    xml,
+    sse, xml,
 };
 
 /// Part rows per read: 1,000 of them are about 150 KiB.
@@ -104,7 +108,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         };
         let mut meta = Meta {
             size: parts::total_len(&chosen),
-            etag: parts::combine_etags(listed.iter().map(|part| &part.etag[..]))
+            etag: combine_etags(listed.iter().map(|part| &part.etag[..]))
                 .ok_or_else(invalid_etag_error)?,
             headers,
             checksum: if lacks_key {
@@ -120,8 +124,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let response =
             expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
-        meta.checksum =
-            sse::encrypt_checksum(&call.view, encryptor.as_ref(), &meta.etag, meta.checksum);
+        meta.checksum = encrypt_checksum(&call.view, encryptor.as_ref(), &meta.etag, meta.checksum);
         let write = build_write(call, &upload, (meta, marks), chosen, &stored);
         let written = match &condition {
             Some(condition) => {
@@ -206,7 +209,7 @@ fn decrypt_checksums(
     stored: &StoredParts,
 ) -> BTreeMap<u16, PartRow> {
     let open =
-        |part: &PartRow| PartRow { checksum: sse::part_checksum(decryptor, part), ..part.clone() };
+        |part: &PartRow| PartRow { checksum: part_checksum(decryptor, part), ..part.clone() };
     stored.iter().map(|(number, (part, _))| (*number, open(part))).collect()
 }
 
@@ -233,7 +236,7 @@ async fn handle_retry(
     etag: Option<String>,
     listed: &[ListedPart],
 ) -> Result<Response, S3Error> {
-    let listed_etag = parts::combine_etags(listed.iter().map(|part| &part.etag[..]));
+    let listed_etag = combine_etags(listed.iter().map(|part| &part.etag[..]));
     let etag = etag.filter(|etag| listed_etag.as_ref() == Some(etag)).ok_or_else(no_such_upload)?;
     // The first try may have reached fewer replicas than a write quorum.
     let current = row::read_from_write_quorum(cx, &call.view, &upload.target).await?;
@@ -246,7 +249,7 @@ async fn handle_retry(
     event::report_change(cx, &call.view, &upload.target, &row).await?;
     let meta = row.content.meta().expect("an object");
     let decryptor = sse::find_sent_key(call, meta.sse.as_ref())?;
-    let meta = &Meta { checksum: sse::object_checksum(decryptor.as_ref(), meta), ..meta.clone() };
+    let meta = &Meta { checksum: object_checksum(decryptor.as_ref(), meta), ..meta.clone() };
     let response = Response::xml(200, result_xml(call, meta, listed.len())?);
     let response = version::add_new_id(response, &upload.target, row.version);
     let tags = &row.marks.tags.value;

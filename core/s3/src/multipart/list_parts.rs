@@ -5,6 +5,7 @@ use mews_base::{
     date,
 };
 use mews_cluster::task::Cx;
+use mews_domain::encryption::checksum::part_checksum;
 use mews_store::table::{
     object::SseKey,
     upload::{PartRow, UploadOptions, UploadRow},
@@ -89,7 +90,7 @@ pub(crate) async fn list_parts(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let is_shown = |found: &Checksum| {
         !lacks_key && (checksum.is_some() || found.algorithm != Algorithm::DEFAULT)
     };
-    let decrypt = |row| sse::part_checksum(decryptor.as_ref(), row).filter(is_shown);
+    let decrypt = |row| part_checksum(decryptor.as_ref(), row).filter(is_shown);
     let first = u16::try_from(marker).ok().and_then(|marker| marker.checked_add(1));
     let first = first.filter(|first| *first <= PARTS_MAX && max > 0);
     let mut rows = match first {

@@ -190,16 +190,6 @@ pub fn total_len(parts: &[ManifestPart]) -> u64 {
     parts.last().map_or(0, |part| part.offset + part.part.size)
 }
 
-/// The entity tag of a multipart object, from those of its parts; `None` if one of them is not an MD5.
-pub fn combine_etags<'a>(etags: impl Iterator<Item = &'a str>) -> Option<String> {
-    let md5 = |etag: &str| {
-        let mut md5 = [0; 16];
-        hex::decode_to_slice(etag, &mut md5).ok().map(|()| md5)
-    };
-    let digests: Vec<[u8; 16]> = etags.map(md5).collect::<Option<_>>()?;
-    Some(digest::multipart_etag(&digests))
-}
-
 /// The object's checksum of the requested kind; `None` if a part lacks its checksum.
 pub fn combine_checksums(parts: &[ManifestPart], kind: ChecksumKind) -> Option<Checksum> {
     let checksums = parts.iter().map(|part| part.part.checksum.as_ref());
@@ -243,6 +233,7 @@ mod tests {
 
     use mews_base::id::VersionId;
     use mews_cluster::view::PART_MIN;
+    use mews_domain::digest::combine_etags;
 
     use super::*;
 
@@ -401,7 +392,7 @@ mod tests {
         // By md5sum: md5(unhex(MD5_A) + unhex(MD5_B)).
         let etag = combine_etags([MD5_A, MD5_B].into_iter());
         assert_eq!(etag.as_deref(), Some("96e024ba2074fe77e8e965ba43a704be-2"));
-        assert_eq!(super::combine_etags(["xyz"].into_iter()), None);
+        assert_eq!(mews_domain::digest::combine_etags(["xyz"].into_iter()), None);
     }
 
     fn with_checksum(number: u16, offset: u64, bytes: &[u8], algorithm: Algorithm) -> ManifestPart {

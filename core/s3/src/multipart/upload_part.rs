@@ -3,6 +3,7 @@
 use mews_base::{checksum::ChecksumKind, time::Stamp};
 use mews_cluster::{flow, quorum, task::Cx};
 use mews_domain::{
+    encryption::{Encryptor, checksum::encrypt_checksum},
     object::{
         ObjectError,
         block_writer::{self, StoredBody},
@@ -22,8 +23,7 @@ use crate::{
     call::{Response, S3Call},
     error::S3Error,
     object::put,
-    quota,
-    sse::{self, Encryptor},
+    quota, sse,
 };
 
 /// Stores the body in blocks, and makes them the part of this number. Replaces an earlier one.
@@ -123,7 +123,7 @@ pub(crate) async fn commit_part(
         data: body.data,
         size: body.summary.len,
         block_max: body.block_max,
-        checksum: sse::encrypt_checksum(view, encryptor, &etag, body.summary.checksum.clone()),
+        checksum: encrypt_checksum(view, encryptor, &etag, body.summary.checksum.clone()),
         etag,
         salt: encryptor.map(|encryptor| encryptor.stored.salt),
         // The data is later than the part that it replaces.

@@ -4,6 +4,14 @@
 
 use mews_base::{checksum::Scope, date};
 use mews_cluster::task::Cx;
+use mews_domain::{
+    data::Target,
+    encryption::{
+        Decryptor,
+        checksum::{object_checksum, part_checksum},
+    },
+    object::manifest::Manifest,
+};
 use mews_store::table::{
     object::Content,
     upload::{ManifestPart, ManifestRow},
@@ -11,9 +19,8 @@ use mews_store::table::{
 use serde::Serialize;
 
 use crate::{
-    call::{Response, S3Call, Target},
+    call::{Response, S3Call},
     error::S3Error,
-    manifest::Manifest,
     multipart::ChecksumXml,
     object::{
         get,
@@ -21,8 +28,7 @@ use crate::{
         preconditions::{self, ConditionResult, Validators},
         version,
     },
-    sse::{self, Decryptor},
-    xml,
+    sse, xml,
 };
 
 /// Attributes that a request can select.
@@ -108,7 +114,7 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &S3Call) -> Result<Respo
         Some(parts) => Some(PartsElement::Count { count: parts.count }),
         None => None,
     };
-    let checksum = sse::object_checksum(decryptor.as_ref(), meta).filter(|_| wants("Checksum"));
+    let checksum = object_checksum(decryptor.as_ref(), meta).filter(|_| wants("Checksum"));
     let document = AttributesXml {
         etag: wants("ETag").then(|| meta.etag.clone()),
         // Unlike in headers, a composite checksum does not end with the number of parts.
@@ -158,7 +164,7 @@ async fn read_parts_page(
         let rows = manifest.read_page(cx, &call.view, target.position, page).await?;
         for ManifestPart { part, .. } in rows.iter().skip(at).take(usize::from(end - number)) {
             number += 1;
-            let checksum = ChecksumXml::of_part(sse::part_checksum(decryptor, part).as_ref());
+            let checksum = ChecksumXml::of_part(part_checksum(decryptor, part).as_ref());
             listed.push(PartElement { part_number: number, size: part.size, checksum });
         }
         if rows.len() <= at {

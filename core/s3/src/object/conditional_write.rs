@@ -24,11 +24,14 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
-use mews_domain::object::{
-    ObjectError,
-    block_writer::{self, BlockWriter, StoredBody},
-    register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister, needs_consensus},
-    row::{self, ObjectWrite, WriteOutcome},
+use mews_domain::{
+    data::Target,
+    object::{
+        ObjectError,
+        block_writer::{self, BlockWriter, StoredBody},
+        register::{CLAIM_TIMEOUT, ClaimResult, ROUNDS_MAX, RowRegister, needs_consensus},
+        row::{self, ObjectWrite, WriteOutcome},
+    },
 };
 use mews_store::{
     Guard, Table,
@@ -36,7 +39,7 @@ use mews_store::{
 };
 
 use crate::{
-    call::{S3Call, Target},
+    call::S3Call,
     error::{Code, S3Error},
     event,
     object::{get, preconditions},

@@ -5,13 +5,14 @@
 use mews_base::id::VersionId;
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
+    data::{Target, Version},
     object::row::{self, ObjectWrite, StoredObject, WriteOutcome},
     version::promote_newest_version,
 };
 use mews_store::table::object::{Content, MarkValues, VersionSlot};
 
 use crate::{
-    call::{Response, S3Call, Target, Version},
+    call::{Response, S3Call},
     error::S3Error,
     event,
     object::{

@@ -16,10 +16,12 @@ use mews_cluster::{
     view::View,
 };
 use mews_domain::{
+    data::{Target, Version},
     object::{
         ObjectError,
         row::{self, WriteAttempt},
     },
+    policy::STEPS_MAX,
     version::promote_newest_version,
 };
 use mews_store::{
@@ -32,8 +34,8 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access::{AccessCheck, AccessGrant, policy::STEPS_MAX},
-    call::{Response, S3Call, Target, Version},
+    access::{AccessCheck, AccessGrant},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     event,
     object::{

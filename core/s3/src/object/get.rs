@@ -6,13 +6,24 @@ use std::ops::Range;
 
 use mews_base::id::VersionId;
 use mews_cluster::task::Cx;
-use mews_domain::object::row::{self, StoredObject};
+use mews_domain::{
+    data::Target,
+    encryption::{
+        Decryptor,
+        checksum::{object_checksum, part_checksum},
+        decrypt,
+    },
+    object::{
+        row::{self, StoredObject},
+        slices::BlockSlices,
+    },
+};
 use mews_http::ResponseHead;
 use mews_store::table::object::{Content, Meta, Tags};
 
 use crate::{
-    body_stream::{BlockSlices, BodyStream},
-    call::{Body, Response, S3Call, Target},
+    body_stream::BodyStream,
+    call::{Body, Response, S3Call},
     error::{Code, S3Error},
     object::{
         expiration, lock, meta,
@@ -21,7 +32,7 @@ use crate::{
         range::{self, RangeRequest},
         version,
     },
-    sse::{self, Decryptor},
+    sse,
 };
 
 /// Limits how often the row is read again after a concurrent overwrite dropped its blocks before the first one was
@@ -210,7 +221,7 @@ fn add_part_and_checksum(
         return head;
     }
     match &selection.part {
-        Some(RequestedPart::InManifest(part)) => match sse::part_checksum(decryptor, &part.part) {
+        Some(RequestedPart::InManifest(part)) => match part_checksum(decryptor, &part.part) {
             // The checksum of a part covers exactly its bytes, but the type is that of the object.
             Some(checksum) => {
                 let scope = meta.checksum.as_ref().map_or(checksum.scope, |whole| whole.scope);
@@ -219,7 +230,7 @@ fn add_part_and_checksum(
             }
             None => head,
         },
-        Some(RequestedPart::Whole) | None => match &sse::object_checksum(decryptor, meta) {
+        Some(RequestedPart::Whole) | None => match &object_checksum(decryptor, meta) {
             // The checksum covers the whole object, so responses with less omit it.
             Some(checksum) if selection.range == (0..meta.size) => {
                 meta::add_checksum(head, checksum, count)
@@ -243,7 +254,7 @@ async fn build_body(
     let Some(slices) = BlockSlices::of_object(target.position, stored, range.clone()) else {
         let place = meta.sse.map(|sse| (sse.salt, range.start));
         let bytes = stored.slice_payload(&range)?;
-        return Ok(Body::Full(sse::decrypt(decryptor.as_ref(), place, bytes)));
+        return Ok(Body::Full(decrypt(decryptor.as_ref(), place, bytes)));
     };
     let stream =
         BodyStream::start(cx, &call.view, slices, call.signer.is_none(), decryptor).await?;

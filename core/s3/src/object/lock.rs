@@ -5,10 +5,13 @@
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
-use mews_domain::object::{
-    ObjectError,
-    lock::{LockChange, apply_change},
-    row,
+use mews_domain::{
+    data::{Target, Version},
+    object::{
+        ObjectError,
+        lock::{LockChange, apply_change},
+        row,
+    },
 };
 use mews_store::table::{
     access::BucketRow,
@@ -19,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::AccessCheck,
-    call::{Response, S3Call, Target, Version},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     object::get,
     request::Request,

@@ -2,6 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::{checksum::Checksum, date, time::Timestamp};
+use mews_domain::encryption::Encryptor;
 use mews_http::{ResponseHead, is_token_byte};
 use mews_store::table::object::{MarkValues, Meta};
 use serde_bytes::ByteBuf;
@@ -11,7 +12,6 @@ use crate::{
     call::S3Call,
     error::{Code, S3Error},
     request::Request,
-    sse::Encryptor,
     tagging,
 };
 

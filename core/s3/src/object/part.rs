@@ -3,15 +3,15 @@
 use std::ops::Range;
 
 use mews_cluster::{task::Cx, view::View};
+use mews_domain::{data::Target, object::manifest::Manifest};
 use mews_store::table::{
     object::Content,
     upload::{ManifestPart, ManifestRow},
 };
 
 use crate::{
-    call::{S3Call, Target},
+    call::S3Call,
     error::{Code, S3Error},
-    manifest::Manifest,
     multipart::parts,
 };
 

@@ -10,7 +10,9 @@ use mews_cluster::{
     task::Cx,
 };
 use mews_domain::{
+    data::Target,
     digest::to_hex,
+    encryption::checksum::encrypt_checksum,
     object::{
         block_writer::{self, ReceivedBody},
         register,
@@ -23,7 +25,7 @@ use crate::{
     access,
     auth::canonical::EMPTY_SHA256,
     body::BodySummary,
-    call::{Response, S3Call, Target},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     object::{
         conditional_write::{self, WriteCondition, WriteReport, write_by_consensus},
@@ -243,7 +245,7 @@ fn build_write(
     content: impl FnOnce(Meta) -> Content,
 ) -> ObjectWrite {
     let (view, etag) = (&call.view, to_hex(&summary.md5));
-    let checksum = sse::encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
+    let checksum = encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
     let sse = encryptor.map(|encryptor| encryptor.stored);
     let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
     ObjectWrite::new(content, marks, vec![call.bucket().exists_guard(view, target.position)])

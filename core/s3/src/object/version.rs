@@ -3,6 +3,7 @@
 use mews_base::{date, id::VersionId};
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain::{
+    data::{Target, Version},
     object::{
         lock::{LockChange, apply_change},
         row::{self, StoredObject},
@@ -16,7 +17,7 @@ use mews_store::{
 
 use crate::{
     access,
-    call::{Response, S3Call, Target, Version},
+    call::{Response, S3Call},
     error::{Code, S3Error},
     event,
     object::{conditional_write::WriteCondition, get::no_such_key, lock},

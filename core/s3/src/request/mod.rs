@@ -15,9 +15,9 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use mews_base::checksum::Algorithm;
 use mews_cluster::view::Config;
-use mews_domain::data::Version;
 pub use mews_domain::limits::KEY_MAX;
-use mews_http::{RequestHead, host};
+use mews_domain::{data::Version, site::bucket_of_host};
+use mews_http::RequestHead;
 pub use operation::{Operation, operations};
 use percent_encoding::percent_decode;
 pub use query::QueryParams;
@@ -223,12 +223,6 @@ fn parse_key(path: &[u8]) -> Result<Option<Vec<u8>>, S3Error> {
 /// The bucket in the Host header: one or more labels before the configured root domain.
 fn find_virtual_bucket(head: &RequestHead, config: &Config) -> Option<String> {
     bucket_of_host(std::str::from_utf8(head.get("host")?).ok()?, config)
-}
-
-/// The bucket in a host name: one or more labels before the configured root domain.
-pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
-    let root = config.root_domain.as_deref()?;
-    host::strip_domain(&host::normalize_name(host), root).map(str::to_owned)
 }
 
 /// Appends the conditions among the parameters to the header fields. The holder of a presigned URL must not lift them

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use mews_core::testing::{Host, Req};
+use mews_domain::policy::parse_cached;
 use mews_job::Job;
 use mews_store::Table;
 use serde_json::{Value, json};
 
 use super::put_ok;
-use crate::access::policy::parse_cached;
 
 const TOO_COSTLY: &str = "too many steps";
 

@@ -33,6 +33,7 @@ mod versions;
 mod website;
 
 use mews_core::testing::{Host, Req};
+use mews_domain::bucket::find::ResolvedBucket;
 use mews_store::{
     Snapshot, Table,
     table::{
@@ -43,7 +44,7 @@ use mews_store::{
 
 use crate::{
     auth,
-    call::{self, ResolvedBucket, S3Call},
+    call::{self, S3Call},
     request,
 };
 

@@ -29,7 +29,7 @@ fn deny_if(host: &mut Host, condition: Value) {
 
 fn list_warnings(host: &mut Host) -> Vec<String> {
     host.run_flow(|cx, view| async move {
-        crate::access::policy::denials::report_policy_problems(cx, &view).await;
+        mews_domain::policy::denials::report_policy_problems(cx, &view).await;
     });
     host.problems.iter().map(mews_cluster::problem::Problem::text).collect()
 }

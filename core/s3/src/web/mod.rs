@@ -7,6 +7,5 @@ pub mod page;
 pub mod page_request;
 pub mod rule;
 pub mod serve;
-pub mod site;
 #[cfg(test)]
 mod tests;

@@ -3,14 +3,13 @@
 use std::{borrow::Cow, sync::Arc};
 
 use mews_cluster::{task::Cx, view::View};
-use mews_domain::{object::row::StoredObject, request_log::RequestLog};
+use mews_domain::{object::row::StoredObject, request_log::RequestLog, site::Site};
 use mews_http::RequestHead;
 use mews_store::table::access::Website;
 
 use super::{
     rule::{self, RoutingAction},
     serve::{add_error_headers, error_page},
-    site::Site,
 };
 use crate::{
     access::AccessGrant,

@@ -6,13 +6,12 @@ use mews_cluster::{
     task::Cx,
     view::{Consistency, View},
 };
-use mews_domain::request_log::RequestLog;
+use mews_domain::{request_log::RequestLog, site::Site};
 use mews_http::{RequestHead, ResponseHead};
 
 use super::{
     page::{self, ErrorPage},
     page_request::PageRequest,
-    site::Site,
 };
 use crate::{
     call::{Body, Response},
@@ -124,7 +123,10 @@ async fn handle_request(
 /// Answers a CORS preflight. The error does not reveal which websites exist.
 async fn handle_preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Response, S3Error> {
     let cors_request = cors::request::parse_preflight(head)?;
-    let site = Site::find_for_cors(cx, view, &request_host(head), &cors_request).await?;
+    let site = Site::find_matching(cx, view, &request_host(head), |bucket| {
+        cors::find_rule(&bucket.row.cors.value, &cors_request).is_some()
+    })
+    .await?;
     let fields =
         site.and_then(|site| cors::allow_headers(&site.bucket.row.cors.value, &cors_request));
     let fields = fields.ok_or_else(|| cors::request::forbidden_error(&cors_request, "OBJECT"))?;

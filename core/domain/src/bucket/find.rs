@@ -2,26 +2,75 @@
 
 use std::{cell::RefCell, sync::Arc, thread::LocalKey};
 
-use mews_base::id::BucketId;
+use mews_base::{
+    id::{BucketId, Position},
+    time::Instant,
+};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{
-    Table,
+    Guard, Table,
     table::{
         self,
-        access::{AccessKeyRow, AliasRow, BucketRow, is_internal_alias},
+        access::{
+            AccessKeyRow, AliasRow, BucketRow, Permissions, PrefixPermissions, is_internal_alias,
+        },
     },
 };
 
-use super::{others, public::PublicAccess};
 use crate::{
-    call::ResolvedBucket,
-    error::{Code, S3Error},
+    bucket::public::{PublicAccess, has_open_website},
+    data::Target,
+    index,
+    notification::EventContext,
     recent_cache::RecentCache,
-    request::Request,
 };
 
-/// No access key has a longer ID.
-const KEY_ID_MAX: usize = 128;
+/// A bucket that is not deleted, as a request sees it.
+#[derive(Clone, Debug)]
+pub struct ResolvedBucket {
+    /// The name in the request, which may be a local alias.
+    pub name: String,
+    pub id: BucketId,
+    pub row: Arc<BucketRow>,
+    /// A time before the row was read.
+    pub read_at: Instant,
+    /// The permissions of the request's key.
+    pub permissions: Permissions,
+    /// The key's permissions for single prefixes.
+    pub prefixes: PrefixPermissions,
+    /// Set if the request writes to a bucket with event notifications.
+    pub event_context: Option<Arc<EventContext>>,
+}
+
+impl ResolvedBucket {
+    /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several nodes, some may not
+    /// have the bucket's row yet.
+    pub fn exists_guard(&self, view: &View, position: Position) -> Guard {
+        let (table, key) = (Table::Bucket, self.id.0.to_vec());
+        if quorum::has_single_replica(view, position) && quorum::has_single_full_copy(view) {
+            Guard::Live { table, key }
+        } else {
+            Guard::NotDeleted { table, key }
+        }
+    }
+
+    /// The location of a key's rows.
+    pub fn target(&self, key: &[u8]) -> Target {
+        Target::with_bucket_rules(self.id, &self.row, key).with_events(self.event_context.as_ref())
+    }
+
+    /// Whether keys may leave the shards in which this request finds them.
+    pub fn may_move(&self, cx: Cx, view: &View) -> bool {
+        match &self.row.reshard {
+            Some(_) => self.row.active_reshard().is_some(),
+            None => index::may_reshard_have_begun(view, self.read_at, cx.now().mono),
+        }
+    }
+
+    pub fn is_in_transit(&self, key: &[u8]) -> bool {
+        self.row.active_reshard().is_some_and(|reshard| reshard.is_in_transit(key))
+    }
+}
 
 /// Decoded rows by their encoding. Most requests use the same few keys and buckets.
 type RowCache<R> = RefCell<RecentCache<Vec<u8>, Arc<R>>>;
@@ -48,9 +97,7 @@ fn decode_cached<R: table::Decode>(
 }
 
 /// Decodes the row of an access key; `None` if the key is deleted.
-pub(crate) fn decode_live_key(
-    value: Option<&[u8]>,
-) -> Result<Option<Arc<AccessKeyRow>>, PeerError> {
+pub fn decode_live_key(value: Option<&[u8]>) -> Result<Option<Arc<AccessKeyRow>>, PeerError> {
     thread_local! {
         static KEYS: RowCache<AccessKeyRow> = const { RefCell::new(RecentCache::new()) };
     }
@@ -69,14 +116,14 @@ fn decode_alias(value: Option<&[u8]>) -> Result<Option<BucketId>, PeerError> {
 
 /// The source of a request's rows in the full-copy tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RowSource {
+pub enum RowSource {
     /// This node's copy, which may lag behind.
     Local,
     Quorum,
 }
 
 impl RowSource {
-    async fn get(
+    pub async fn get(
         self,
         cx: Cx,
         view: &View,
@@ -86,7 +133,7 @@ impl RowSource {
         Ok(self.get_all(cx, view, vec![(table, key)]).await?.into_iter().next().flatten())
     }
 
-    pub(super) async fn get_all(
+    pub(crate) async fn get_all(
         self,
         cx: Cx,
         view: &View,
@@ -97,41 +144,6 @@ impl RowSource {
             Self::Quorum => quorum::get_confirmed(cx, view, keys).await,
         }
     }
-}
-
-/// Fails if this header of the request expects another owner of the bucket. An owner is an access key, or for unsigned
-/// requests the bucket itself. Responses show both.
-pub(crate) async fn check_owner(
-    cx: Cx,
-    view: &View,
-    (request, header): (&Request, &str),
-    bucket: Option<&ResolvedBucket>,
-    source: RowSource,
-) -> Result<(), S3Error> {
-    let (Some(expected), Some(bucket)) = (request.header(header), bucket) else { return Ok(()) };
-    if expected == bucket.id.to_string().as_bytes() {
-        return Ok(());
-    }
-    let row = match expected.len() {
-        1..=KEY_ID_MAX => source.get(cx, view, Table::AccessKey, expected.to_vec()).await?,
-        _ => None,
-    };
-    match decode_live_key(row.as_deref())? {
-        Some(key) if key.permissions(bucket.id).owner => Ok(()),
-        None if !looks_like_owner_id(expected) => Err(S3Error::new(
-            Code::InvalidBucketOwnerAWSAccountID,
-            format!("The value of {header} must be the ID of an access key."),
-        )),
-        Some(_) | None => {
-            Err(super::access_denied(&format!("the bucket has another owner than {header} says.")))
-        }
-    }
-}
-
-/// Whether a text has the form of an AWS account number, or of a generated ID.
-fn looks_like_owner_id(text: &[u8]) -> bool {
-    (text.len() == 12 && text.iter().all(u8::is_ascii_digit))
-        || (text.len() >= 16 && text.iter().all(u8::is_ascii_alphanumeric))
 }
 
 /// Reads a bucket, with the permissions of `key`; `None` if it is deleted.
@@ -168,7 +180,7 @@ async fn read_bucket(
 }
 
 /// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the row of the latter.
-pub(crate) async fn resolve_alias(
+pub async fn resolve_alias(
     cx: Cx,
     view: &View,
     key: &AccessKeyRow,
@@ -186,7 +198,7 @@ pub(crate) async fn resolve_alias(
 }
 
 /// Resolves a global alias. `alias` is its row.
-pub(crate) async fn resolve_global_alias(
+pub async fn resolve_global_alias(
     cx: Cx,
     view: &View,
     key: Option<&AccessKeyRow>,
@@ -211,33 +223,32 @@ pub async fn find_source_bucket(
 }
 
 /// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `is_usable`.
-pub async fn find_website(
+pub(crate) async fn find_website(
     cx: Cx,
     view: &View,
     name: &str,
     is_usable: impl Fn(&ResolvedBucket) -> bool,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
-    let is_website = |bucket: &ResolvedBucket| others::has_open_website(&bucket.row);
+    let is_website = |bucket: &ResolvedBucket| has_open_website(&bucket.row);
     let is_usable = |bucket: &ResolvedBucket| is_website(bucket) && is_usable(bucket);
     let found = find_or_confirm(cx, view, &anonymous_key(), name, is_usable).await?;
     Ok(found.filter(is_website))
 }
 
 /// Finds a bucket with public objects or a website by its global alias.
-pub async fn find_public_bucket(
+pub(crate) async fn find_public_bucket(
     cx: Cx,
     view: &View,
     name: &str,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     let is_public = |bucket: &ResolvedBucket| {
-        PublicAccess::of(&bucket.row, &view.config).is_public()
-            || others::has_open_website(&bucket.row)
+        PublicAccess::of(&bucket.row, &view.config).is_public() || has_open_website(&bucket.row)
     };
     Ok(find_or_confirm(cx, view, &anonymous_key(), name, is_public).await?.filter(is_public))
 }
 
 /// Finds a bucket by its global alias in this node's copy.
-pub(crate) async fn find_bucket_locally(
+pub async fn find_bucket_locally(
     cx: Cx,
     view: &View,
     name: &str,

@@ -3,17 +3,12 @@
 use mews_cluster::{
     effect::PeerError,
     task::Cx,
-    view::{View, WebConfig},
+    view::{Config, View, WebConfig},
 };
 use mews_http::host;
 use mews_store::table::access::Website;
 
-use crate::{
-    access,
-    call::ResolvedBucket,
-    cors::{self, CorsRequest},
-    request,
-};
+use crate::bucket::find::{ResolvedBucket, find_public_bucket, find_website};
 
 #[derive(Debug)]
 pub struct Site {
@@ -27,20 +22,8 @@ impl Site {
         Self::find_matching(cx, view, host, |_| true).await
     }
 
-    /// Like [`Site::find`], for CORS requests. Asks other nodes unless the CORS rules in this node's copy allow the
-    /// request, because that copy may be outdated.
-    pub async fn find_for_cors(
-        cx: Cx,
-        view: &View,
-        host: &str,
-        request: &CorsRequest,
-    ) -> Result<Option<Self>, PeerError> {
-        let allows =
-            |bucket: &ResolvedBucket| cors::find_rule(&bucket.row.cors.value, request).is_some();
-        Self::find_matching(cx, view, host, allows).await
-    }
-
-    async fn find_matching(
+    /// Like [`Site::find`]. Asks other nodes unless this node's copy, which may be outdated, passes `is_acceptable`.
+    pub async fn find_matching(
         cx: Cx,
         view: &View,
         host: &str,
@@ -50,7 +33,7 @@ impl Site {
         if name.is_empty() {
             return Ok(None);
         }
-        let bucket = access::find_website(cx, view, &name, is_acceptable).await?;
+        let bucket = find_website(cx, view, &name, is_acceptable).await?;
         Ok(bucket.and_then(|bucket| {
             let website = bucket.row.website.value.clone()?;
             Some(Self { bucket, website })
@@ -71,8 +54,8 @@ pub async fn find_domain_owner(
     view: &View,
     host: &str,
 ) -> Result<Option<DomainOwner>, PeerError> {
-    if let Some(name) = request::bucket_of_host(host, &view.config)
-        && access::find_public_bucket(cx, view, &name).await?.is_some()
+    if let Some(name) = bucket_of_host(host, &view.config)
+        && find_public_bucket(cx, view, &name).await?.is_some()
     {
         return Ok(Some(DomainOwner::PublicBucket));
     }
@@ -85,6 +68,12 @@ pub fn bucket_name_of_host(host: &str, web: &WebConfig) -> String {
     let name = host::normalize_name(host);
     let front = web.root_domain.as_deref().and_then(|root| host::strip_domain(&name, root));
     front.map_or_else(|| name.clone(), str::to_owned)
+}
+
+/// The bucket in a host name: one or more labels before the configured root domain.
+pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
+    let root = config.root_domain.as_deref()?;
+    host::strip_domain(&host::normalize_name(host), root).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -4,37 +4,31 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/bucket-policies.html>
 
-pub(super) mod action;
+pub mod action;
 mod budget;
 mod condition;
-mod context;
 pub mod denials;
 mod document;
-mod key;
+pub mod key;
 mod pattern;
-#[cfg(test)]
-mod tests;
 
 use std::{cell::RefCell, sync::Arc};
 
 use action::ActionSet;
-pub(super) use budget::Budget;
-pub(crate) use budget::STEPS_MAX;
+pub use budget::{Budget, STEPS_MAX};
 use condition::PolicyCondition;
 pub use condition::parse_network;
-pub(crate) use context::resolve_client;
-pub(super) use context::{KnownTags, PolicyContext};
-use key::ConditionKey;
+use key::{ConditionKey, RequestValues};
 use mews_store::table::access::BucketRow;
 use pattern::Pattern;
 
 use crate::recent_cache::RecentCache;
 
 /// The maximum size of a document.
-pub(crate) const SIZE_MAX: usize = 20 << 10;
+pub const SIZE_MAX: usize = 20 << 10;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct BucketPolicy {
+pub struct BucketPolicy {
     statements: Vec<Statement>,
 }
 
@@ -71,7 +65,7 @@ enum Principals {
 
 /// What a policy says about an action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Decision {
+pub enum Decision {
     Allow,
     Deny,
     /// No statement applies.
@@ -84,7 +78,7 @@ pub(super) enum Decision {
 
 impl Decision {
     /// The decision about two actions that a request needs.
-    pub(super) fn and(self, other: Self) -> Self {
+    pub fn and(self, other: Self) -> Self {
         match (self, other) {
             (Self::Deny, _) | (_, Self::Deny) => Self::Deny,
             (Self::OverBudget, _) | (_, Self::OverBudget) => Self::OverBudget,
@@ -102,7 +96,7 @@ pub fn is_public(row: &BucketRow) -> Option<bool> {
 }
 
 /// The document without the statements that allow something to everybody; `None` if no other one is left.
-pub(super) fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
+pub fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
     let policy = BucketPolicy::parse(text, |_| true)?;
     if policy.statements.iter().all(Statement::is_public) {
         return Ok(None);
@@ -122,7 +116,7 @@ type ParsedPolicy = Arc<Result<BucketPolicy, String>>;
 /// The total size of the documents whose policies one thread caches.
 const CACHE_BYTES_MAX: usize = 128 << 10;
 
-pub(crate) fn parse_cached(text: &str) -> ParsedPolicy {
+pub fn parse_cached(text: &str) -> ParsedPolicy {
     thread_local! {
         static POLICIES: RefCell<RecentCache<String, ParsedPolicy>> = const { RefCell::new(RecentCache::new()) };
     }
@@ -137,7 +131,7 @@ pub(crate) fn parse_cached(text: &str) -> ParsedPolicy {
 }
 
 /// Whether the bucket has a readable policy with this property.
-pub(crate) fn has_property(row: &BucketRow, property: fn(&BucketPolicy) -> bool) -> bool {
+pub fn has_property(row: &BucketRow, property: fn(&BucketPolicy) -> bool) -> bool {
     let policy = row.policy.value.as_deref().map(parse_cached);
     policy.is_some_and(|policy| policy.as_ref().as_ref().is_ok_and(property))
 }
@@ -158,20 +152,17 @@ impl From<bool> for Truth {
 
 impl BucketPolicy {
     /// The predicate accepts the names of the policy's bucket.
-    pub(crate) fn parse(
-        document: &str,
-        is_own_bucket: impl Fn(&str) -> bool,
-    ) -> Result<Self, String> {
+    pub fn parse(document: &str, is_own_bucket: impl Fn(&str) -> bool) -> Result<Self, String> {
         document::parse(document, &is_own_bucket)
     }
 
     /// Decides about one action, named without `s3:`, on the bucket or on the object with this key. A denial has
     /// precedence over everything that is allowed.
-    pub(super) fn evaluate(
+    pub fn evaluate(
         &self,
         action: &str,
         key: Option<&str>,
-        context: &PolicyContext<'_>,
+        context: &dyn RequestValues,
     ) -> Decision {
         let resource = key.map(|key| format!("/{key}")).unwrap_or_default();
         let action = ActionSet::from_name(action);
@@ -188,7 +179,7 @@ impl BucketPolicy {
             applies
         };
         match (applies(Effect::Deny), applies(Effect::Allow)) {
-            _ if context.budget.is_exceeded() => Decision::OverBudget,
+            _ if context.budget().is_exceeded() => Decision::OverBudget,
             (Truth::True, _) => Decision::Deny,
             (Truth::Unknown, _) | (Truth::False, Truth::Unknown) => Decision::NeedsTags,
             (Truth::False, Truth::True) => Decision::Allow,
@@ -197,29 +188,29 @@ impl BucketPolicy {
     }
 
     /// Whether the policy allows something to everybody, without a condition that restricts the senders.
-    pub(crate) fn is_public(&self) -> bool {
+    pub fn is_public(&self) -> bool {
         self.statements.iter().any(Statement::is_public)
     }
 
     /// Whether a condition depends on facts that only a proxy in front of the store may know.
-    pub(crate) fn needs_trusted_proxies(&self) -> bool {
+    pub fn needs_trusted_proxies(&self) -> bool {
         self.has_condition_on(ConditionKey::is_connection_key)
     }
 
     /// Whether the tags of an object can decide who may use it.
-    pub(super) fn depends_on_object_tags(&self) -> bool {
+    pub fn depends_on_object_tags(&self) -> bool {
         self.has_condition_on(|key| matches!(key, ConditionKey::ExistingTag(_)))
     }
 
     /// Whether a condition is about encryption with a key of the cluster.
-    pub(crate) fn depends_on_encryption(&self) -> bool {
+    pub fn depends_on_encryption(&self) -> bool {
         self.has_condition_on(|key| {
             *key == ConditionKey::WriteHeader("x-amz-server-side-encryption")
         })
     }
 
     /// Whether release 0.2.0 cannot parse a condition. Its nodes would deny every request for the bucket.
-    pub(crate) fn has_added_conditions(&self) -> bool {
+    pub fn has_added_conditions(&self) -> bool {
         self.conditions().any(PolicyCondition::is_added)
     }
 
@@ -241,10 +232,10 @@ impl Statement {
             && !self.conditions.iter().any(PolicyCondition::restricts_sender)
     }
 
-    fn applies(&self, action: ActionSet, resource: &str, context: &PolicyContext<'_>) -> Truth {
+    fn applies(&self, action: ActionSet, resource: &str, context: &dyn RequestValues) -> Truth {
         let (is_negated, resources) = &self.resources;
         if !self.actions.intersects(action)
-            || !self.matches_sender(context.sender)
+            || !self.matches_sender(context.sender())
             || resources.iter().any(|pattern| pattern.matches(resource, context)) == *is_negated
         {
             return Truth::False;

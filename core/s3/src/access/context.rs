@@ -4,14 +4,18 @@ use core::net::{IpAddr, SocketAddr};
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::view::Config;
+use mews_domain::{
+    data::Version,
+    policy::{
+        Budget,
+        key::{
+            ConditionKey, KeyValues, LockProperty, RequestValues, TLS_VERSION_MIN, access_key_arn,
+        },
+    },
+};
 use mews_store::table::object::Tags;
 
-use super::{
-    budget::Budget,
-    key::{ConditionKey, LockProperty, TLS_VERSION_MIN},
-};
 use crate::{
-    call::Version,
     copy::source::{self, CopySource},
     object::lock::{HOLD_HEADER, MODE_HEADER, UNTIL_HEADER},
     request::{Operation, Request},
@@ -48,34 +52,21 @@ pub(crate) struct PolicyContext<'a> {
     pub(crate) budget: &'a Budget,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum KeyValues {
-    Unread,
-    /// Empty if the request has none.
-    Known(Vec<String>),
-}
-
-impl KeyValues {
-    pub(super) fn into_known(self) -> Option<Vec<String>> {
-        match self {
-            Self::Unread => None,
-            Self::Known(values) => Some(values),
-        }
-    }
-}
-
 /// The cost of finding and copying a short value, in bytes of a [`Budget`].
 const LOOKUP_BYTES: usize = 64;
 
 const DAY_MILLIS: u64 = 86_400_000;
 
-pub(super) fn access_key_arn(key: &str) -> String {
-    format!("arn:aws:iam:::user/{key}")
-}
+impl RequestValues for PolicyContext<'_> {
+    fn sender(&self) -> Option<&str> {
+        self.sender
+    }
 
-impl PolicyContext<'_> {
-    /// The values of a key, as the operation uses them. None once the budget is exceeded.
-    pub(super) fn values(&self, key: &ConditionKey) -> KeyValues {
+    fn budget(&self) -> &Budget {
+        self.budget
+    }
+
+    fn values(&self, key: &ConditionKey) -> KeyValues {
         if self.budget.spend(LOOKUP_BYTES + self.source_len(key)).is_none() {
             return KeyValues::Known(Vec::new());
         }
@@ -174,7 +165,9 @@ impl PolicyContext<'_> {
             },
         }
     }
+}
 
+impl PolicyContext<'_> {
     /// The bytes of the request from which the values of a key are made.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the others have short values")]
     fn source_len(&self, key: &ConditionKey) -> usize {

@@ -10,8 +10,7 @@ use mews_base::{date, time::Timestamp};
 
 use super::{
     Truth,
-    context::{KeyValues, PolicyContext},
-    key::{ConditionKey, TLS_VERSION_MAX, TLS_VERSION_MIN},
+    key::{ConditionKey, KeyValues, RequestValues, TLS_VERSION_MAX, TLS_VERSION_MIN},
     pattern::{Pattern, Wildcards},
 };
 
@@ -184,7 +183,7 @@ impl PolicyCondition {
         }
     }
 
-    pub(super) fn evaluate(&self, context: &PolicyContext<'_>) -> Truth {
+    pub(super) fn evaluate(&self, context: &dyn RequestValues) -> Truth {
         let KeyValues::Known(values) = context.values(&self.key) else { return Truth::Unknown };
         if let ValueMatcher::Null(wanted) = self.matcher {
             return Truth::from(values.is_empty() == wanted);
@@ -255,7 +254,7 @@ impl ValueMatcher {
     }
 
     /// Whether a value of the request matches at least one of the condition's values.
-    fn matches(&self, found: &str, context: &PolicyContext<'_>) -> bool {
+    fn matches(&self, found: &str, context: &dyn RequestValues) -> bool {
         match self {
             Self::Text(wanted) => wanted.iter().any(|pattern| pattern.matches(found, context)),
             Self::TextAnyCase(wanted) => {

@@ -4,14 +4,6 @@ use std::time::Duration;
 
 use mews_base::{checksum::Scope, id::VersionId, time::Stamp};
 use mews_cluster::{task::Cx, view::View};
-use mews_domain::{
-    data::{Target, Version},
-    object::{
-        ObjectError,
-        row::{self, ObjectWrite, StoredObject, WriteOutcome},
-    },
-    version::read_row,
-};
 use mews_store::{
     Guard, Table, key_use,
     table::{
@@ -20,8 +12,17 @@ use mews_store::{
     },
 };
 
-use super::blocks::{self, DigestOptions, Reencryption};
-use crate::{body_stream::BlockSlices, error::S3Error, sse};
+use crate::{
+    data::{Target, Version},
+    encryption::{cluster_decryptor, cluster_encryptor},
+    object::{
+        ObjectError,
+        copy::{self, DigestOptions, Reencryption},
+        row::{self, ObjectWrite, StoredObject, WriteOutcome},
+        slices::BlockSlices,
+    },
+    version::read_row,
+};
 
 /// Longer than a write takes, and than clocks differ. The copy is dated back by this time, so that every write of a client
 /// that is in flight replaces it, also another copy onto itself.
@@ -30,17 +31,17 @@ const BACKDATE_BY: Duration = Duration::from_secs(600);
 /// Why an object keeps its old key.
 pub enum ReencryptError {
     /// A later retry may succeed.
-    Temporary(S3Error),
+    Temporary(ObjectError),
     /// For example, a key is missing, or the object is damaged.
-    Permanent(S3Error),
+    Permanent(String),
 }
 
 impl From<ObjectError> for ReencryptError {
     fn from(error: ObjectError) -> Self {
         if error.is_temporary() {
-            Self::Temporary(error.into())
+            Self::Temporary(error)
         } else {
-            Self::Permanent(error.into())
+            Self::Permanent(error.to_string())
         }
     }
 }
@@ -58,7 +59,8 @@ pub async fn reencrypt_object(
     let Some(stored) = row::read(cx, view, target, true).await? else { return Ok(false) };
     let source = &stored.row;
     let Some(meta) = source.content.meta() else { return Ok(false) };
-    let encryptor = sse::cluster_encryptor(cx, &view.config).map_err(ReencryptError::Permanent)?;
+    let encryptor = cluster_encryptor(cx, &view.config)
+        .ok_or_else(|| ReencryptError::Permanent("this node has no encryption_key".to_owned()))?;
     let needed = key_use::find_cluster_key(meta.sse);
     let Some(old_key_id) =
         needed.filter(|_| needed != key_use::find_cluster_key(Some(encryptor.stored)))
@@ -68,7 +70,7 @@ pub async fn reencrypt_object(
     let checksum = meta.checksum.clone().filter(|checksum| checksum.scope == Scope::FullObject);
     let new = Meta { sse: Some(encryptor.stored), checksum, ..meta.clone() };
     let decryptor =
-        sse::cluster_decryptor(&view.config, old_key_id).map_err(ReencryptError::Permanent)?;
+        cluster_decryptor(&view.config, old_key_id).map_err(ReencryptError::Permanent)?;
     let recode = Reencryption { decryptor: Some(decryptor), encryptor: Some(encryptor) };
     let write = copy_content(cx, view, target, &stored, new, &recode).await?;
     let seen = source.version.stamp().max(source.write_order().stamp());
@@ -117,7 +119,7 @@ async fn copy_content(
         return Ok(ObjectWrite { inline: Some(bytes), ..write(Content::Inline(new)) });
     };
     let dest = (position, target.row_ref());
-    let copied = blocks::copy_data(cx, view, dest, slices, options, Stamp(0), recode).await?;
-    let ops = vec![blocks::close_intent_op(position, copied.list.data)];
+    let copied = copy::copy_data(cx, view, dest, slices, options, Stamp(0), recode).await?;
+    let ops = vec![copy::close_intent_op(position, copied.list.data)];
     Ok(ObjectWrite { ops, ..write(Content::Blocks(new, copied.list)) })
 }

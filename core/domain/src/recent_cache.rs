@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 const CACHE_CAPACITY: usize = 16;
 
 /// Arguments and results.
+#[derive(Debug, Default)]
 pub struct RecentCache<K, V>(VecDeque<(K, V)>);
 
 impl<K, V: Clone> RecentCache<K, V> {
@@ -26,7 +27,7 @@ impl<K, V: Clone> RecentCache<K, V> {
 
 impl<K: AsRef<[u8]>, V> RecentCache<K, V> {
     /// Forgets the oldest results until their arguments have at most this size.
-    pub fn limit_bytes(&mut self, max: usize) {
+    pub(crate) fn limit_bytes(&mut self, max: usize) {
         let mut bytes = 0;
         self.0.retain(|(key, _)| {
             bytes += key.as_ref().len();

@@ -4,13 +4,10 @@ use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
 use mews_store::table::{
     access::{BucketRow, PublicRead},
-    public::{Acl, PublicAccessBlock},
+    public::{Acl, Ownership, PublicAccessBlock},
 };
 
-use super::{
-    others::{effective_acl, has_open_website, is_restricted},
-    policy,
-};
+use crate::policy;
 
 /// A setting that makes a bucket public.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -107,4 +104,24 @@ pub fn make_private(row: &mut BucketRow, now: Timestamp) -> Result<(), String> {
     let block = row.public_access_block.value.unwrap_or_default();
     row.public_access_block.set(Some(PublicAccessBlock { ignore_acls: true, ..block }), now);
     Ok(())
+}
+
+/// Whether ACLs are enabled for this bucket and its objects.
+pub fn has_acls(row: &BucketRow) -> bool {
+    row.ownership.value != Some(Ownership::BucketOwnerEnforced)
+}
+
+/// `acl` is that of the bucket, or of an object in it.
+pub fn effective_acl(row: &BucketRow, acl: Acl) -> Acl {
+    let is_ignored = row.public_access_block.value.is_some_and(|block| block.ignore_acls);
+    if is_ignored || !has_acls(row) { Acl::Private } else { acl }
+}
+
+/// Whether `RestrictPublicBuckets` overrides the bucket's public settings.
+pub fn is_restricted(row: &BucketRow) -> bool {
+    row.public_access_block.value.is_some_and(|block| block.restrict)
+}
+
+pub(super) fn has_open_website(row: &BucketRow) -> bool {
+    row.website.value.is_some() && !is_restricted(row)
 }

@@ -10,13 +10,10 @@ use mews_store::table::{
     upload::PartRow,
 };
 
-use super::{Decryptor, Encryptor, Salt};
+use crate::encryption::{Decryptor, Encryptor, cipher::Salt};
 
 /// The algorithm for data that comes without a checksum. `None` if the checksum would reveal encrypted data.
-pub(crate) fn default_checksum_algorithm(
-    view: &View,
-    encryptor: Option<&Encryptor>,
-) -> Option<Algorithm> {
+pub fn default_checksum_algorithm(view: &View, encryptor: Option<&Encryptor>) -> Option<Algorithm> {
     let is_safe = !encryptor.is_some_and(has_customer_key) || can_encrypt_checksums(view);
     is_safe.then_some(Algorithm::DEFAULT)
 }
@@ -31,7 +28,7 @@ fn can_encrypt_checksums(view: &View) -> bool {
 }
 
 /// The checksum to store with data that has this encryption and entity tag.
-pub(crate) fn encrypt_checksum(
+pub fn encrypt_checksum(
     view: &View,
     encryptor: Option<&Encryptor>,
     etag: &str,
@@ -49,12 +46,12 @@ pub(crate) fn encrypt_checksum(
 }
 
 /// The checksum of an object; `None` also if it is encrypted and there is no key.
-pub(crate) fn object_checksum(decryptor: Option<&Decryptor>, meta: &Meta) -> Option<Checksum> {
+pub fn object_checksum(decryptor: Option<&Decryptor>, meta: &Meta) -> Option<Checksum> {
     decrypt_checksum(decryptor, meta.sse.map(|sse| sse.salt), &meta.etag, meta.checksum.clone()?)
 }
 
 /// The checksum of a part; `None` also if it is encrypted and there is no key.
-pub(crate) fn part_checksum(decryptor: Option<&Decryptor>, part: &PartRow) -> Option<Checksum> {
+pub fn part_checksum(decryptor: Option<&Decryptor>, part: &PartRow) -> Option<Checksum> {
     decrypt_checksum(decryptor, part.salt, &part.etag, part.checksum.clone()?)
 }
 

@@ -2,7 +2,10 @@
 
 use std::borrow::Cow;
 
-use super::{budget::Budget, context::PolicyContext, key::ConditionKey};
+use super::{
+    budget::Budget,
+    key::{ConditionKey, RequestValues},
+};
 
 /// A text in which `*` stands for any characters, `?` for one, and `${KEY}` for a value of the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,13 +74,13 @@ impl Pattern {
     }
 
     /// Matches the whole text. A variable without a value matches nothing.
-    pub(super) fn matches(&self, text: &str, context: &PolicyContext<'_>) -> bool {
+    pub(super) fn matches(&self, text: &str, context: &dyn RequestValues) -> bool {
         let tokens = self.expand_variables(context, text.len());
-        tokens.is_some_and(|tokens| match_tokens(&tokens, text, context.budget).is_some())
+        tokens.is_some_and(|tokens| match_tokens(&tokens, text, context.budget()).is_some())
     }
 
     /// Like [`Pattern::matches`] for a pattern without wildcards, but ignores case.
-    pub(super) fn matches_any_case(&self, text: &str, context: &PolicyContext<'_>) -> bool {
+    pub(super) fn matches_any_case(&self, text: &str, context: &dyn RequestValues) -> bool {
         let tokens = self
             .expand_variables(context, text.len())
             .unwrap_or(Cow::Borrowed(&[PatternToken::AnyText]));
@@ -87,7 +90,7 @@ impl Pattern {
     /// `None` if a variable has no value, or if the values are longer than `len`, the length of the text to match.
     fn expand_variables(
         &self,
-        context: &PolicyContext<'_>,
+        context: &dyn RequestValues,
         mut len: usize,
     ) -> Option<Cow<'_, [PatternToken]>> {
         if !self.0.iter().any(|token| matches!(token, PatternToken::Variable(_))) {
@@ -95,7 +98,7 @@ impl Pattern {
         }
         let mut tokens = Vec::with_capacity(self.0.len());
         for token in &self.0 {
-            context.budget.spend(size_of::<PatternToken>())?;
+            context.budget().spend(size_of::<PatternToken>())?;
             match token {
                 PatternToken::Variable(variable) => {
                     let (key, default) = &**variable;

@@ -9,14 +9,13 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
-use mews_domain::pager::Pager;
 use mews_store::{
     Table,
     table::{self, access::BucketRow, key},
 };
 
-use super::{BucketPolicy, ConditionKey, Effect, Principals, context};
-use crate::{access::RowSource, operator};
+use super::{BucketPolicy, ConditionKey, Effect, Principals, key::access_key_arn};
+use crate::{bucket::find::RowSource, key::OPERATOR_ID, pager::Pager};
 
 const REMEDY: &str = "name an access key by its ID, as arn:aws:iam:::user/ID";
 
@@ -43,7 +42,7 @@ fn list_denied(policy: &BucketPolicy) -> DeniedPrincipals {
             for name in condition.list_senders(is_denial) {
                 if *condition.key() == ConditionKey::Username {
                     denied.keys.insert(name);
-                } else if let Some(key) = name.strip_prefix(&context::access_key_arn("")) {
+                } else if let Some(key) = name.strip_prefix(&access_key_arn("")) {
                     denied.keys.insert(key.to_owned());
                 } else {
                     denied.foreign.push(name);
@@ -55,14 +54,14 @@ fn list_denied(policy: &BucketPolicy) -> DeniedPrincipals {
 }
 
 /// Describes a denial of an unknown principal, if any. A deleted key counts as known: its ID is never used again.
-pub(crate) async fn find_ineffective_deny(
+pub async fn find_ineffective_deny(
     cx: Cx,
     view: &View,
     policy: &BucketPolicy,
     source: RowSource,
 ) -> Result<Option<String>, PeerError> {
     let DeniedPrincipals { mut keys, mut foreign } = list_denied(policy);
-    keys.remove(operator::OPERATOR_ID);
+    keys.remove(OPERATOR_ID);
     if foreign.is_empty() && !keys.is_empty() {
         let row_keys = keys.iter().map(|id| (Table::AccessKey, id.as_bytes().to_vec())).collect();
         let rows = source.get_all(cx, view, row_keys).await?;

@@ -2,7 +2,6 @@
 
 use mews_base::id::Position;
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
-use mews_domain::object::row::damaged_error;
 use mews_store::{
     Answer, Read, Table,
     table::{
@@ -12,7 +11,7 @@ use mews_store::{
     },
 };
 
-use crate::multipart::parts;
+use crate::{digest::combine_etags, object::row::damaged_error};
 
 /// What an object's row says about its manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +51,7 @@ impl Manifest {
         }
         // Whichever completion has listed them, parts with this entity tag have the object's bytes.
         let etags = rows.iter().flat_map(|row| &row.parts).map(|part| &part.part.etag[..]);
-        if !rows.iter().all(is_ours) && parts::combine_etags(etags).as_ref() != Some(&self.etag) {
+        if !rows.iter().all(is_ours) && combine_etags(etags).as_ref() != Some(&self.etag) {
             return Err(damaged_error(
                 Table::Manifest,
                 "the upload was completed again with other parts",

@@ -10,11 +10,11 @@ use ctr::Ctr128BE;
 use ring::hmac;
 
 /// A random number that is stored with the data.
-pub(crate) type Salt = [u8; 16];
+pub type Salt = [u8; 16];
 
 /// A key of a client or of the cluster. Never printed.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Secret([u8; 32]);
+pub struct Secret([u8; 32]);
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -23,12 +23,12 @@ impl std::fmt::Debug for Secret {
 }
 
 impl Secret {
-    pub(crate) fn new(key: [u8; 32]) -> Self {
+    pub fn new(key: [u8; 32]) -> Self {
         Self(key)
     }
 
     /// A value by which a request's key is compared with the key of an object. It does not reveal the key.
-    pub(crate) fn key_fingerprint(&self, salt: &Salt) -> [u8; 16] {
+    pub fn key_fingerprint(&self, salt: &Salt) -> [u8; 16] {
         first_half(&self.derive(b"check", salt))
     }
 
@@ -59,7 +59,7 @@ fn first_half(bytes: &[u8; 32]) -> [u8; 16] {
 }
 
 /// Encrypts and decrypts, which is the same.
-pub(crate) struct Cipher(Ctr128BE<Aes256>);
+pub struct Cipher(Ctr128BE<Aes256>);
 
 impl std::fmt::Debug for Cipher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -69,7 +69,7 @@ impl std::fmt::Debug for Cipher {
 
 impl Cipher {
     /// Continues after the last bytes.
-    pub(crate) fn apply(&mut self, bytes: &mut [u8]) {
+    pub fn apply(&mut self, bytes: &mut [u8]) {
         self.0.apply_keystream(bytes);
     }
 

@@ -3,32 +3,24 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/serv-side-encryption.html>
 
-mod checksum;
-mod cipher;
-
 use base64::{Engine, engine::general_purpose::STANDARD};
-use bytes::Bytes;
-pub(super) use checksum::{
-    default_checksum_algorithm, encrypt_checksum, object_checksum, part_checksum,
-};
-pub(super) use cipher::{Cipher, Salt, Secret};
 use mews_base::id::VersionId;
-use mews_cluster::{
-    task::Cx,
-    view::{Config, EncryptionKey, View},
+use mews_cluster::{task::Cx, view::View};
+use mews_domain::{
+    bucket::find::ResolvedBucket,
+    digest,
+    encryption::{Decryptor, Encryptor, cipher::Secret, cluster_decryptor, cluster_encryptor},
+    policy::{self, BucketPolicy},
+    upload::Upload,
 };
-use mews_domain::{digest, upload::Upload};
 use mews_store::table::{
     object::{Meta, Sse, SseKey},
     upload::UploadRow,
 };
 
 use crate::{
-    access::{
-        access_denied,
-        policy::{self, BucketPolicy},
-    },
-    call::{ResolvedBucket, Response, S3Call},
+    access::access_denied,
+    call::{Response, S3Call},
     error::{Code, S3Error},
     request::{Operation, Request},
 };
@@ -44,59 +36,6 @@ const CUSTOMER_PREFIX: &str = "x-amz-server-side-encryption-customer-";
 const COPY_SOURCE_PREFIX: &str = "x-amz-copy-source-server-side-encryption-customer-";
 
 const AES256: &str = "AES256";
-
-/// Encrypts new data.
-#[derive(Clone, Debug)]
-pub(crate) struct Encryptor {
-    /// The salt and key reference that are stored with the data.
-    pub(super) stored: Sse,
-    secret: Secret,
-}
-
-impl Encryptor {
-    fn new(cx: Cx, secret: Secret, key: impl Fn(&Salt) -> SseKey) -> Self {
-        let salt: Salt = cx.random();
-        Self { stored: Sse { key: key(&salt), salt }, secret }
-    }
-
-    /// Each part of an upload has its own salt.
-    pub(super) fn with_new_salt(&self, cx: Cx) -> Self {
-        Self { stored: Sse { salt: cx.random(), ..self.stored }, secret: self.secret.clone() }
-    }
-
-    pub(super) fn cipher(&self) -> Cipher {
-        self.secret.cipher(&self.stored.salt)
-    }
-
-    /// The entity tag of the data. Objects with a key of the cluster have the usual one.
-    pub(super) fn entity_tag(&self, md5: [u8; 16]) -> [u8; 16] {
-        match self.stored.key {
-            SseKey::Customer(_) => self.secret.entity_tag(&md5),
-            SseKey::Cluster(_) => md5,
-        }
-    }
-}
-
-/// Decrypts the data of an object.
-#[derive(Clone, Debug)]
-pub(crate) struct Decryptor(Secret);
-
-impl Decryptor {
-    /// The encryption of the object that an upload with this key becomes.
-    pub(super) fn to_encryptor(&self, upload: Sse) -> Encryptor {
-        Encryptor { stored: upload, secret: self.0.clone() }
-    }
-}
-
-/// Decrypts bytes, given the salt of their data and their offset in it. Data without a key or salt is not encrypted.
-pub(super) fn decrypt(
-    decryptor: Option<&Decryptor>,
-    place: Option<(Salt, u64)>,
-    bytes: Bytes,
-) -> Bytes {
-    let Some((decryptor, (salt, offset))) = decryptor.zip(place) else { return bytes };
-    decryptor.0.cipher(&salt).apply_at(offset, &bytes)
-}
 
 /// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
 /// the parts, which do not have the header. Without such a policy, nothing is read.
@@ -171,21 +110,15 @@ pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, 
                 "the bucket blocks SSE-C. Upload without a key of your own, or set BlockedEncryptionTypes to NONE.",
             ))
         }
-        Some(RequestedSse::Customer(secret)) => {
-            let key = secret.clone();
-            Ok(Some(Encryptor::new(cx, secret, |salt| SseKey::Customer(key.key_fingerprint(salt)))))
+        Some(RequestedSse::Customer(secret)) => Ok(Some(Encryptor::for_customer(cx, secret))),
+        Some(RequestedSse::Cluster) => {
+            cluster_encryptor(cx, &call.view.config).map(Some).ok_or_else(no_key_error)
         }
-        Some(RequestedSse::Cluster) => cluster_encryptor(cx, &call.view.config).map(Some),
         None if call.bucket().row.encryption.value => {
-            cluster_encryptor(cx, &call.view.config).map(Some)
+            cluster_encryptor(cx, &call.view.config).map(Some).ok_or_else(no_key_error)
         }
         None => Ok(None),
     }
-}
-
-pub(super) fn cluster_encryptor(cx: Cx, config: &Config) -> Result<Encryptor, S3Error> {
-    let key = config.encryption_keys.first().ok_or_else(no_key_error)?;
-    Ok(Encryptor::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
 }
 
 /// The error for SSE-S3 without a cluster key, also when a bucket's default encryption is set.
@@ -193,10 +126,6 @@ pub(super) fn no_key_error() -> S3Error {
     S3Error::not_implemented(
         "Encryption without the option encryption_key in the configuration of this node",
     )
-}
-
-fn secret_of(key: &EncryptionKey) -> Secret {
-    Secret::new(key.bytes())
 }
 
 /// The encryption of a part. The request must have the key with which the upload was created.
@@ -285,22 +214,9 @@ fn create_decryptor(call: &S3Call, sse: &Sse, prefix: &str) -> Result<Decryptor,
         (SseKey::Cluster(_), Some(_)) => Err(S3Error::invalid_request(
             "The encryption parameters are not applicable to this object.",
         )),
-        (SseKey::Cluster(id), None) => cluster_decryptor(&call.view.config, id),
+        (SseKey::Cluster(id), None) => cluster_decryptor(&call.view.config, id)
+            .map_err(|message| S3Error::new(Code::InternalError, message)),
     }
-}
-
-/// Fails if this node's configuration lacks the key with this ID.
-pub(super) fn cluster_decryptor(config: &Config, id: [u8; 8]) -> Result<Decryptor, S3Error> {
-    let key = config.encryption_keys.iter().find(|key| key.id() == id).ok_or_else(|| {
-        S3Error::new(
-            Code::InternalError,
-            format!(
-                "This object is encrypted with the key {}, which is missing in the option encryption_key of this node.",
-                hex::encode(id)
-            ),
-        )
-    })?;
-    Ok(Decryptor(secret_of(key)))
 }
 
 /// The client's key in the fields with this prefix, if any. No error shows it.

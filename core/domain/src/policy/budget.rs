@@ -4,22 +4,22 @@ use std::cell::Cell;
 
 /// The steps of one decision: a few milliseconds. A policy of the largest size needs a hundredth of this for a usual
 /// request.
-pub(crate) const STEPS_MAX: usize = 1 << 20;
+pub const STEPS_MAX: usize = 1 << 20;
 
 /// Bytes that are searched or copied in the time of one step.
 const BYTES_PER_STEP: usize = 4;
 
 /// The remaining steps; `None` once the budget is exceeded.
 #[derive(Debug)]
-pub(crate) struct Budget(Cell<Option<usize>>);
+pub struct Budget(Cell<Option<usize>>);
 
 impl Budget {
-    pub(crate) fn new(steps: usize) -> Self {
+    pub fn new(steps: usize) -> Self {
         Self(Cell::new(Some(steps)))
     }
 
     /// Counts one step on this many bytes. `None` if the budget is exceeded.
-    pub(super) fn spend(&self, bytes: usize) -> Option<()> {
+    pub fn spend(&self, bytes: usize) -> Option<()> {
         self.0.set(self.0.get()?.checked_sub(1 + bytes / BYTES_PER_STEP));
         self.0.get().map(drop)
     }

@@ -2,9 +2,11 @@
 //!
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazons3.html>
 
+use super::Budget;
+
 /// A fact about a request that a policy can refer to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ConditionKey {
+pub enum ConditionKey {
     SourceIp,
     SecureTransport,
     CurrentTime,
@@ -53,7 +55,7 @@ pub(super) enum ConditionKey {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum LockProperty {
+pub enum LockProperty {
     Mode,
     RetainUntil,
     RemainingDays,
@@ -61,7 +63,7 @@ pub(super) enum LockProperty {
 }
 
 /// The oldest version that the daemon accepts. A request does not tell which one it has used.
-pub(super) const TLS_VERSION_MIN: f64 = 1.2;
+pub const TLS_VERSION_MIN: f64 = 1.2;
 
 pub(super) const TLS_VERSION_MAX: f64 = 1.3;
 
@@ -195,13 +197,42 @@ impl ConditionKey {
     }
 }
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyValues {
+    Unread,
+    /// Empty if the request has none.
+    Known(Vec<String>),
+}
+
+impl KeyValues {
+    pub(super) fn into_known(self) -> Option<Vec<String>> {
+        match self {
+            Self::Unread => None,
+            Self::Known(values) => Some(values),
+        }
+    }
+}
+
+pub fn access_key_arn(key: &str) -> String {
+    format!("arn:aws:iam:::user/{key}")
+}
+
+/// A request, as a policy sees it.
+pub trait RequestValues {
+    /// The ID of the access key; `None` for unsigned requests.
+    fn sender(&self) -> Option<&str>;
+    fn budget(&self) -> &Budget;
+    /// The values of a key, as the operation uses them. None once the budget is exceeded.
+    fn values(&self, key: &ConditionKey) -> KeyValues;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn compatibility_page_lists_every_condition_key() {
-        let page = include_str!("../../../../docs/compatibility.md").to_ascii_lowercase();
+        let page = include_str!("../../../docs/compatibility.md").to_ascii_lowercase();
         for (name, _) in KEYS.iter().chain(ADDED_KEYS) {
             assert!(page.contains(&format!("`{name}`")), "{name}");
         }

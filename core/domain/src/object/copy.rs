@@ -15,11 +15,6 @@ use mews_base::{
     time::Stamp,
 };
 use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx, view::View};
-use mews_domain::{
-    data::intent_op,
-    digest::Hasher,
-    object::{block_writer, row::StoredObject},
-};
 use mews_store::{
     Batch, Guard, Op, Outcome,
     block::{Payload, encoding::encode_block},
@@ -32,8 +27,14 @@ use mews_store::{
 };
 
 use crate::{
-    body_stream::{self, BlockSlice, BlockSlices},
-    sse::{self, Decryptor, Encryptor},
+    data::intent_op,
+    digest::Hasher,
+    encryption::{Decryptor, Encryptor, decrypt},
+    object::{
+        block_writer,
+        row::StoredObject,
+        slices::{BlockSlice, BlockSlices, load_slice},
+    },
 };
 
 /// Blocks per commit: 256 MiB of an object in about 30 KiB of rows.
@@ -44,7 +45,7 @@ const BLOCKS_IN_MEMORY: usize = 2;
 
 /// Copied data that no row names yet. Its intent is open.
 #[derive(Debug)]
-pub(crate) struct CopiedData {
+pub struct CopiedData {
     /// The new block list.
     pub list: BlockListRef,
     /// In bytes.
@@ -57,14 +58,14 @@ pub(crate) struct CopiedData {
 
 /// The requested digests. Without any, whole blocks are copied without reading them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DigestOptions {
+pub struct DigestOptions {
     pub md5: bool,
     /// An additional checksum.
     pub checksum: Option<Algorithm>,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DigestValues {
+pub struct DigestValues {
     /// The MD5 as the entity tag has it: encryption with a client's key hides it.
     pub md5: Option<[u8; 16]>,
     /// The additional checksum.
@@ -100,7 +101,7 @@ impl DigestHashers {
 
 /// How a copy changes the encryption of the data.
 #[derive(Clone, Debug)]
-pub(crate) struct Reencryption {
+pub struct Reencryption {
     /// Set if the source is encrypted.
     pub decryptor: Option<Decryptor>,
     /// Set if the copy is encrypted.
@@ -109,19 +110,19 @@ pub(crate) struct Reencryption {
 
 impl Reencryption {
     /// Whether the source or the copy is encrypted. Then the copy has data of its own.
-    pub(super) fn is_needed(&self) -> bool {
+    pub fn is_needed(&self) -> bool {
         self.decryptor.is_some() || self.encryptor.is_some()
     }
 
     /// Converts a range of an inline object, and computes its digests.
-    pub(super) fn convert_inline(
+    pub fn convert_inline(
         &self,
         stored: &StoredObject,
         range: &Range<u64>,
         options: DigestOptions,
     ) -> Result<(Bytes, DigestValues), PeerError> {
         let place = stored.row.content.meta().and_then(|meta| Some((meta.sse?.salt, range.start)));
-        let plain = sse::decrypt(self.decryptor.as_ref(), place, stored.slice_payload(range)?);
+        let plain = decrypt(self.decryptor.as_ref(), place, stored.slice_payload(range)?);
         let mut digests = DigestHashers::new(options);
         digests.update(&plain);
         Ok((self.encrypt_at(0, plain), digests.finish(self.encryptor.as_ref())))
@@ -144,7 +145,7 @@ struct CopyDestination<'a> {
 
 /// Copies `slices` to data listed at `position`, protected by an intent. The row `named_by` will name the data. On
 /// failure, queues the copied data to be dropped.
-pub(crate) async fn copy_data(
+pub async fn copy_data(
     cx: Cx,
     view: &View,
     (position, named_by): (Position, RowRef),
@@ -169,7 +170,7 @@ pub(crate) async fn copy_data(
 }
 
 /// Closes the intent. Belongs in the batch that names the data.
-pub(crate) fn close_intent_op(position: Position, data: VersionId) -> Op {
+pub fn close_intent_op(position: Position, data: VersionId) -> Op {
     intent_op(position, data, IntentRow::Done)
 }
 
@@ -228,7 +229,7 @@ async fn load_if_needed(
     decryptor: Option<&Decryptor>,
 ) -> Result<(BlockSlice, Option<Bytes>), PeerError> {
     let bytes = if always || slice.take < slice.block_len {
-        Some(body_stream::load_slice(cx, view, slice, decryptor).await?)
+        Some(load_slice(cx, view, slice, decryptor).await?)
     } else {
         None
     };

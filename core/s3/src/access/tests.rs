@@ -1,10 +1,17 @@
 use mews_base::time::Timestamp;
 use mews_cluster::view::Config;
 use mews_core::testing::Req;
+use mews_domain::policy::{
+    action::{all_actions, for_operation},
+    *,
+};
 use mews_store::table::object::Tags;
 
-use super::*;
-use crate::request;
+use super::{
+    Requirement,
+    context::{KnownTags, PolicyContext},
+};
+use crate::request::{self, operations};
 
 /// A request as policies see it.
 struct PolicyInput {
@@ -455,4 +462,14 @@ fn resource_with_username_variable_is_not_public() {
         |resource| parse_policy(&policy_json("Allow", "s3:*", resource, "")).unwrap().is_public();
     assert!(!is_public("b/home/${aws:username}/*"));
     assert!(is_public("b/home/${aws:username, 'guest'}/*"));
+}
+
+#[test]
+fn every_operation_on_a_bucket_has_an_action() {
+    for op in operations().filter(|op| op.needs() != Requirement::Signature) {
+        for names_version in [false, true] {
+            let action = for_operation(op.name(), names_version);
+            assert!(all_actions().any(|(name, _)| name == action), "{}: {action}", op.name());
+        }
+    }
 }

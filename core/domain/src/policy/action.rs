@@ -2,11 +2,9 @@
 //!
 //! <https://docs.aws.amazon.com/service-authorization/latest/reference/list_amazons3.html>
 
-use crate::request::Operation;
-
 /// The kind of resource that an action is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ActionScope {
+pub enum ActionScope {
     Bucket,
     Object,
 }
@@ -164,9 +162,9 @@ fn map_name(name: &'static str, table: &[(&str, &'static str)]) -> &'static str 
     table.iter().find(|(each, _)| *each == name).map_or(name, |(_, action)| *action)
 }
 
-/// The action of an operation, without `s3:`.
-pub(crate) fn for_operation(op: Operation, names_version: bool) -> &'static str {
-    let action = map_name(op.name(), OPERATION_ACTIONS);
+/// The action of the operation with this name, without `s3:`.
+pub fn for_operation(op: &'static str, names_version: bool) -> &'static str {
+    let action = map_name(op, OPERATION_ACTIONS);
     if names_version { map_name(action, VERSION_ACTIONS) } else { action }
 }
 
@@ -202,23 +200,7 @@ impl ActionSet {
 }
 
 /// All actions, with their scopes.
-fn all_actions() -> impl Iterator<Item = (&'static str, ActionScope)> {
+pub fn all_actions() -> impl Iterator<Item = (&'static str, ActionScope)> {
     let of_objects = OBJECT_ACTIONS.iter().map(|name| (*name, ActionScope::Object));
     of_objects.chain(BUCKET_ACTIONS.iter().map(|name| (*name, ActionScope::Bucket)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{access::Requirement, request::operations};
-
-    #[test]
-    fn every_operation_on_a_bucket_has_an_action() {
-        for op in operations().filter(|op| op.needs() != Requirement::Signature) {
-            for names_version in [false, true] {
-                let action = for_operation(op, names_version);
-                assert!(all_actions().any(|(name, _)| name == action), "{}: {action}", op.name());
-            }
-        }
-    }
 }
