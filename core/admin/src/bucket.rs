@@ -19,7 +19,7 @@ use mews_domain::{
     cors as config, key, policy,
     upload::{self, OpenUploadTotals},
 };
-use mews_s3::acl;
+use mews_s3::request::acl::canned_name;
 use mews_store::table::access::{
     AccessKeyRow, BucketRow, CorsRule, Permissions, PublicRead, Quotas, Versioning,
 };
@@ -185,7 +185,7 @@ async fn build_info(
         object_lock: bucket.lock.value.is_some(),
         index_shards: bucket.reshard.as_ref().map_or(bucket.shards, |reshard| reshard.shards),
         resharding: bucket.reshard.as_ref().is_some_and(|reshard| !reshard.is_finished()),
-        acl: acl::canned_name(bucket.acl.value).to_owned(),
+        acl: canned_name(bucket.acl.value).to_owned(),
         policy: policy::is_public(bucket)
             .map(|is_public| if is_public { "public" } else { "private" }.to_owned()),
         public_access: Some(describe_public_access(view, bucket)),

@@ -14,12 +14,11 @@ use mews_cluster::{task::Cx, view::View};
 use mews_domain::request_log::RequestLog;
 use mews_http::{RequestHead, ResponseHead};
 use mews_s3::{
-    access::Requirement,
     auth::canonical,
     call::Response,
     error::{Code, S3Error},
     operator,
-    request::{self, Operation, Request},
+    request::{self, Operation, Request, Requirement},
     serve::{error_response, send_response},
 };
 use mews_store::table::access::Permissions;

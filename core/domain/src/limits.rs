@@ -31,3 +31,19 @@ pub fn is_xml_text(text: &str) -> bool {
     });
     !(control || (rare && text.contains(['\u{FFFE}', '\u{FFFF}'])))
 }
+
+/// The maximum size of one PUT: 5 GiB. <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
+pub const PUT_SIZE_MAX: u64 = 5 << 30;
+
+/// The storage classes with immediate access. Objects keep the name, and are all stored alike.
+pub const STORAGE_CLASSES: &[&str] = &[
+    "STANDARD",
+    "STANDARD_IA",
+    "ONEZONE_IA",
+    "INTELLIGENT_TIERING",
+    "GLACIER_IR",
+    "REDUCED_REDUNDANCY",
+];
+
+/// The greatest part number, and thus the greatest number of parts.
+pub const PARTS_MAX: u16 = 10_000;

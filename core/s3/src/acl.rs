@@ -1,88 +1,33 @@
-//! Canned ACLs of buckets and objects: GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl, and the ACLs of new
-//! buckets and objects.
+//! Canned ACLs of buckets and objects: GetBucketAcl, PutBucketAcl, GetObjectAcl, PutObjectAcl, and grants in headers.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/acl-overview.html>
 
 use bytes::Bytes;
 use mews_cluster::task::Cx;
-use mews_domain::bucket::{
-    find::ResolvedBucket,
-    public::{effective_acl, has_acls},
-};
+use mews_domain::bucket::{find::ResolvedBucket, public::effective_acl};
 use mews_store::table::{access::BucketRow, public::Acl};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    access,
-    bucket::{list::OwnerXml, setting},
-    call::{Response, S3Call},
-    error::{Code, S3Error},
+    bucket::setting,
+    call::{OwnerXml, Response, S3Call},
+    error::{Code, S3Error, access_denied},
     object::{get, tags_and_acl, version},
-    request::{Operation, Request},
+    request::{
+        Request,
+        acl::{
+            ACL_HEADER, GRANT_HEADERS, canned_name, check_acl_allowed, is_grant_header,
+            parse_acl_header,
+        },
+    },
     xml,
 };
-
-const ACL_HEADER: &str = "x-amz-acl";
 
 const XML_ROOT: &str = "AccessControlPolicy";
 
 const ALL_USERS: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 
 const AUTHENTICATED_USERS: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
-
-/// Has no effect, because the owner of a bucket always owns its objects.
-const OWNER_FULL_CONTROL: &str = "bucket-owner-full-control";
-
-/// The canned ACLs, by their names on AWS.
-const CANNED_ACLS: &[(&str, Acl)] = &[
-    ("private", Acl::Private),
-    ("public-read", Acl::PublicRead),
-    ("public-read-write", Acl::PublicReadWrite),
-    ("authenticated-read", Acl::AuthenticatedRead),
-    ("bucket-owner-read", Acl::Private),
-    (OWNER_FULL_CONTROL, Acl::Private),
-];
-
-/// The headers that grant a permission, each with its name in documents.
-const GRANT_HEADERS: [(&str, &str); 5] = [
-    ("x-amz-grant-full-control", "FULL_CONTROL"),
-    ("x-amz-grant-read", "READ"),
-    ("x-amz-grant-read-acp", "READ_ACP"),
-    ("x-amz-grant-write", "WRITE"),
-    ("x-amz-grant-write-acp", "WRITE_ACP"),
-];
-
-/// The canned ACLs of AWS for services that do not exist here.
-const AWS_SERVICE_ACLS: &[&str] = &["aws-exec-read", "log-delivery-write"];
-
-pub fn canned_name(acl: Acl) -> &'static str {
-    CANNED_ACLS.iter().find(|(_, each)| *each == acl).map_or("private", |(name, _)| *name)
-}
-
-pub(crate) fn parse_canned(name: &str) -> Result<Acl, S3Error> {
-    if AWS_SERVICE_ACLS.contains(&name) {
-        return Err(S3Error::not_implemented(&format!("The ACL {name}")));
-    }
-    let found = CANNED_ACLS.iter().find(|(each, _)| *each == name);
-    let unknown = || S3Error::invalid_argument(ACL_HEADER, name, "The canned ACL is unknown.");
-    found.map(|(_, acl)| *acl).ok_or_else(unknown)
-}
-
-/// The ACL in a request's header, if any.
-fn parse_header(request: &Request) -> Result<Option<Acl>, S3Error> {
-    let name = request.header_text(ACL_HEADER)?.filter(|name| !name.is_empty());
-    name.map(parse_canned).transpose()
-}
-
-/// Whether the header grants a permission in the ACL that this operation sets.
-pub(super) fn is_grant_header(op: Operation, name: &str) -> bool {
-    let sets_acl = op.creates_object()
-        || matches!(
-            op,
-            Operation::CreateBucket | Operation::PutBucketAcl | Operation::PutObjectAcl
-        );
-    sets_acl && GRANT_HEADERS.iter().any(|(header, _)| *header == name)
-}
 
 /// Adds the canned ACL that means the same as the request's `x-amz-grant-*` headers, so that every rule about ACLs applies
 /// to them. Fails if there is none. `sender` is the ID of the access key.
@@ -95,7 +40,7 @@ pub(super) fn translate_grant_headers(
     if !headers.any(|(name, value)| is_grant_header(request.op, name) && !value.is_empty()) {
         return Ok(());
     }
-    if parse_header(request)?.is_some() {
+    if parse_acl_header(request)?.is_some() {
         return Err(S3Error::invalid_request(
             "Specifying both Canned ACLs and Header Grants is not allowed",
         ));
@@ -130,37 +75,6 @@ fn parse_grantee(text: &str) -> Option<Grantee> {
     }
 }
 
-/// The ACL of the bucket that a request creates.
-pub(crate) fn of_new_bucket(request: &Request) -> Result<Acl, S3Error> {
-    Ok(parse_header(request)?.unwrap_or_default())
-}
-
-/// The ACL of the object that a request creates.
-pub(crate) fn of_new_object(call: &S3Call) -> Result<Acl, S3Error> {
-    let Some(acl) = parse_header(&call.request)? else { return Ok(Acl::Private) };
-    if call.request.header(ACL_HEADER) == Some(OWNER_FULL_CONTROL.as_bytes()) {
-        return Ok(acl);
-    }
-    check_allowed(&call.bucket().row, acl)?;
-    Ok(acl)
-}
-
-/// Checks whether the bucket allows this ACL, for itself or for an object.
-fn check_allowed(row: &BucketRow, acl: Acl) -> Result<(), S3Error> {
-    if !has_acls(row) {
-        let message =
-            "The bucket does not allow ACLs: its object ownership is BucketOwnerEnforced.";
-        return Err(S3Error::new(Code::AccessControlListNotSupported, message));
-    }
-    let blocks_acls = row.public_access_block.value.is_some_and(|block| block.block_acls);
-    if blocks_acls && acl != Acl::Private {
-        return Err(access::access_denied(
-            "the public access block of the bucket refuses public ACLs.",
-        ));
-    }
-    Ok(())
-}
-
 pub(crate) async fn get_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let row = setting::read_bucket_row(cx, call).await?;
     build_response(call, &row, row.acl.value)
@@ -177,7 +91,7 @@ pub(crate) async fn put_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
     let (acl, now) = (read_requested_acl(cx, call).await?, cx.now().wall);
     let call = &authorize_document(cx, call, acl)?;
     let change = |row: &mut BucketRow| {
-        check_allowed(row, acl)?;
+        check_acl_allowed(row, acl)?;
         row.acl.set(acl, now);
         Ok(())
     };
@@ -188,7 +102,7 @@ pub(crate) async fn put_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
 pub(crate) async fn put_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let acl = read_requested_acl(cx, call).await?;
     let call = &authorize_document(cx, call, acl)?;
-    check_allowed(&call.bucket().row, acl)?;
+    check_acl_allowed(&call.bucket().row, acl)?;
     let row =
         tags_and_acl::update_marks(cx, call, None, |marks, now| marks.acl.set(acl, now)).await?;
     Ok(version::add_read_id(Response::empty(200), &call.target(), &row))
@@ -196,7 +110,7 @@ pub(crate) async fn put_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
 
 /// A header such as `bucket-owner-full-control` stays, because it is not the name of its ACL.
 fn authorize_document(cx: Cx, call: &S3Call, acl: Acl) -> Result<S3Call, S3Error> {
-    match parse_header(&call.request)? {
+    match parse_acl_header(&call.request)? {
         Some(_) => Ok(call.clone()),
         None => call.authorize_as_headers(cx, &[(ACL_HEADER, canned_name(acl))]),
     }
@@ -204,7 +118,7 @@ fn authorize_document(cx: Cx, call: &S3Call, acl: Acl) -> Result<S3Call, S3Error
 
 /// The ACL in the header or in the body of a request.
 async fn read_requested_acl(cx: Cx, call: &S3Call) -> Result<Acl, S3Error> {
-    let header_acl = parse_header(&call.request)?;
+    let header_acl = parse_acl_header(&call.request)?;
     let document = call.read_optional_document(cx).await?;
     match header_acl {
         None if document.is_empty() => Err(S3Error::new(
@@ -267,9 +181,7 @@ fn parse_document(document: &[u8], owner: &OwnerXml) -> Result<Acl, S3Error> {
             .with_cause(error)
     })?;
     if policy.owner.id != owner.id {
-        return Err(access::access_denied(
-            "the Owner of the ACL must be the one that a GET of it shows.",
-        ));
+        return Err(access_denied("the Owner of the ACL must be the one that a GET of it shows."));
     }
     find_canned(&policy.access_control_list.grant, &owner.id)
 }

@@ -13,11 +13,12 @@ use mews_domain::{
 };
 use mews_http::ResponseHead;
 use mews_store::table::access::AccessKeyRow;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     access::{AccessCheck, AccessGrant},
-    auth::{self, VerifiedRequest},
-    body::S3BodyDecoder,
+    auth::VerifiedRequest,
+    body::{S3BodyDecoder, open_unsigned_decoder},
     body_stream::BodyStream,
     error::{Code, S3Error},
     request::Request,
@@ -162,7 +163,7 @@ impl S3Call {
     fn body_decoder(&self) -> Result<S3BodyDecoder, S3Error> {
         match &self.signer {
             Some(signer) => signer.verified.open_decoder(&self.request),
-            None => auth::open_unsigned_decoder(&self.request),
+            None => open_unsigned_decoder(&self.request),
         }
     }
 }
@@ -201,10 +202,44 @@ impl Response {
         Self::full(status, document).header("content-type", "application/xml")
     }
 
+    #[must_use]
+    pub(crate) fn headers(self, fields: &[(&str, impl AsRef<[u8]>)]) -> Self {
+        fields.iter().fold(self, |response, (name, value)| response.header(name, value))
+    }
+
     /// See [`ResponseHead::header`].
     #[must_use]
     pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
         self.head = self.head.header(name, value);
         self
+    }
+}
+
+/// The owner in listings: the access key that has created the bucket, because there are no accounts.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct OwnerXml {
+    #[serde(rename = "ID")]
+    pub(crate) id: String,
+    #[serde(default)]
+    pub(crate) display_name: String,
+}
+
+impl OwnerXml {
+    /// The owner of listed objects. Unsigned listings have none.
+    pub(crate) fn of_listing(call: &S3Call) -> Option<Self> {
+        call.signer.is_some().then(|| Self::of(call))
+    }
+
+    pub(crate) fn of(call: &S3Call) -> Self {
+        let Some(signer) = &call.signer else {
+            // Anonymous listings of a public bucket must not reveal access key IDs.
+            return Self { id: call.bucket().id.to_string(), display_name: String::new() };
+        };
+        let owner = call.bucket.as_ref().and_then(|bucket| bucket.row.owner.clone());
+        match owner.filter(|(id, _)| *id != signer.id) {
+            Some((id, display_name)) => Self { id, display_name },
+            None => Self { id: signer.id.clone(), display_name: signer.key.name.value.clone() },
+        }
     }
 }

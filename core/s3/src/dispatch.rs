@@ -1,8 +1,9 @@
 //! The handler of each S3 operation.
 
-use std::pin::Pin;
+use std::{borrow::Cow, pin::Pin};
 
-use mews_cluster::task::Cx;
+use mews_cluster::{quorum, task::Cx};
+use mews_store::table::access::BucketRow;
 
 use crate::{
     acl,
@@ -17,6 +18,7 @@ use crate::{
         policy,
         public_access_block::BucketPublicAccess,
         setting::{delete, get, put},
+        tagging::BucketTagging,
         versioning::BucketVersioning,
         website::BucketWebsite,
     },
@@ -25,17 +27,20 @@ use crate::{
     error::S3Error,
     list::{self, versions},
     multipart::{abort, complete, create, list_parts, list_uploads, upload_part},
-    object::{self, attributes, lock},
+    object::{
+        self, attributes, lock,
+        tags_and_acl::{delete_object_tagging, get_object_tagging, put_object_tagging},
+    },
     post,
     request::Operation,
-    tagging::{self, BucketTagging},
+    resharding::{in_transit_error, passes_freeze_check, set_bucket_row, wait_for_key},
     unsupported_settings,
 };
 
 type Handler<'a> = Pin<Box<dyn Future<Output = Result<Response, S3Error>> + Send + 'a>>;
 
 /// Boxes every handler, so that a request only needs memory for its own one.
-pub(super) async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let handler: Handler<'_> = match call.request.op {
         Operation::ListBuckets => Box::pin(bucket::list::list_buckets(cx, call)),
         Operation::CreateBucket => Box::pin(bucket::create::create_bucket(cx, call)),
@@ -105,9 +110,9 @@ pub(super) async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response
         Operation::GetBucketLifecycleConfiguration => Box::pin(get::<BucketLifecycle>(cx, call)),
         Operation::PutBucketLifecycleConfiguration => Box::pin(put::<BucketLifecycle>(cx, call)),
         Operation::DeleteBucketLifecycle => Box::pin(delete::<BucketLifecycle>(cx, call)),
-        Operation::GetObjectTagging => Box::pin(tagging::get_object_tagging(cx, call)),
-        Operation::PutObjectTagging => Box::pin(tagging::put_object_tagging(cx, call)),
-        Operation::DeleteObjectTagging => Box::pin(tagging::delete_object_tagging(cx, call)),
+        Operation::GetObjectTagging => Box::pin(get_object_tagging(cx, call)),
+        Operation::PutObjectTagging => Box::pin(put_object_tagging(cx, call)),
+        Operation::DeleteObjectTagging => Box::pin(delete_object_tagging(cx, call)),
         // The caller adds the header fields of an allowed preflight.
         Operation::Options => return Ok(Response::empty(200)),
         Operation::ReadUnset { name, .. } => return unsupported_settings::get_setting(call, name),
@@ -116,4 +121,36 @@ pub(super) async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response
         }
     };
     handler.await
+}
+
+/// Runs the operation of a call, wherever its keys are.
+pub(crate) async fn run_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let key = match (&call.bucket, &call.request.key) {
+        (Some(bucket), _) if call.request.op.is_listing() && bucket.may_move(cx, &call.view) => {
+            return Box::pin(run_listing(cx, call)).await;
+        }
+        (Some(_), Some(key)) if call.request.op != Operation::Options => key,
+        _ => return dispatch_operation(cx, call).await,
+    };
+    let mut call = Cow::Borrowed(call);
+    loop {
+        wait_for_key(cx, &mut call, key).await?;
+        let outcome = dispatch_operation(cx, &call).await;
+        if passes_freeze_check(cx, &mut call, key).await? {
+            return outcome;
+        }
+        if !matches!(&call.request.head.method[..], "GET" | "HEAD") {
+            return Err(in_transit_error());
+        }
+    }
+}
+
+async fn run_listing(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let mut call = Cow::Borrowed(call);
+    let row: Option<BucketRow> =
+        quorum::get_confirmed_row(cx, &call.view, &call.bucket().id.0).await?;
+    if let Some(row) = row {
+        set_bucket_row(&mut call, row);
+    }
+    dispatch_operation(cx, &call).await
 }

@@ -5,9 +5,10 @@
 use bytes::Bytes;
 use mews_cluster::effect::{ClientGone, PeerError};
 use mews_domain::{bucket::name::InvalidName, object::ObjectError};
+use mews_http::decode::BodyError;
 use mews_store::StoreError;
 
-use crate::{access, body::BodyError, xml};
+use crate::xml;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $status:literal,)*) => {
@@ -277,7 +278,7 @@ impl From<ObjectError> for S3Error {
         let (code, message) = match error {
             ObjectError::Peer(error) => return error.into(),
             ObjectError::Body(error) => return error.into(),
-            ObjectError::BucketDeleted(name) => return access::no_such_bucket(&name),
+            ObjectError::BucketDeleted(name) => return no_such_bucket(&name),
             ObjectError::Sealed => return Self::aborted(),
             ObjectError::RulesChanged => (
                 Code::ServiceUnavailable,
@@ -435,6 +436,15 @@ impl From<ClientGone> for S3Error {
     fn from(_: ClientGone) -> Self {
         Self::new(Code::RequestTimeout, "The client closed the connection.")
     }
+}
+
+pub fn access_denied(reason: &str) -> S3Error {
+    S3Error::new(Code::AccessDenied, format!("Access Denied: {reason}"))
+}
+
+pub fn no_such_bucket(name: &str) -> S3Error {
+    S3Error::new(Code::NoSuchBucket, "The specified bucket does not exist")
+        .detail("BucketName", name)
 }
 
 #[cfg(test)]

@@ -17,9 +17,9 @@ use mews_store::{
 };
 
 use crate::{
-    access::{Requirement, context::resolve_client},
+    access::context::resolve_client,
     error::S3Error,
-    request::{Operation, Request},
+    request::{Operation, Request, Requirement},
 };
 
 /// `None` unless the request writes to a bucket with event notifications.

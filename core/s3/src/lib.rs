@@ -30,7 +30,6 @@ pub mod resharding;
 pub mod serve;
 pub mod sign;
 pub(crate) mod sse;
-pub mod tagging;
 pub mod task;
 #[cfg(test)]
 mod tests;

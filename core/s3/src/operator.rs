@@ -14,10 +14,10 @@ use mews_store::table::access::{AccessKeyRow, Lww, Permissions};
 use crate::{
     auth::VerifiedRequest,
     call::{Response, S3Call, Signer},
+    dispatch::run_operation,
     error::{Code, S3Error},
     event,
     request::{self, Operation, Request},
-    resharding,
     serve::authorize_and_validate,
 };
 
@@ -68,7 +68,7 @@ pub async fn handle_request(
     let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
     let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
     let call = S3Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
-    resharding::run_operation(cx, &call).await
+    run_operation(cx, &call).await
 }
 
 /// A key that exists for one request. Its local alias for the bucket is the ID.

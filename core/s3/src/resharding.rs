@@ -8,7 +8,6 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use mews_base::backoff::Backoff;
 use mews_cluster::{
-    quorum,
     task::{Cx, Reason},
     view::View,
 };
@@ -16,10 +15,8 @@ use mews_domain::{bucket::find::ResolvedBucket, index};
 use mews_store::table::access::BucketRow;
 
 use crate::{
-    call::{Response, S3Call},
-    dispatch::dispatch_operation,
+    call::S3Call,
     error::{Code, S3Error},
-    request::Operation,
 };
 
 /// The pauses of a request for a key in transit. A slice of keys takes some tens of round trips.
@@ -27,38 +24,6 @@ const TRANSIT_BACKOFF: Backoff = Backoff::from_millis(10, 500);
 
 /// As long as a call to another node may take.
 const TRANSIT_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Runs the operation of a call, wherever its keys are.
-pub(crate) async fn run_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let key = match (&call.bucket, &call.request.key) {
-        (Some(bucket), _) if call.request.op.is_listing() && bucket.may_move(cx, &call.view) => {
-            return Box::pin(run_listing(cx, call)).await;
-        }
-        (Some(_), Some(key)) if call.request.op != Operation::Options => key,
-        _ => return dispatch_operation(cx, call).await,
-    };
-    let mut call = Cow::Borrowed(call);
-    loop {
-        wait_for_key(cx, &mut call, key).await?;
-        let outcome = dispatch_operation(cx, &call).await;
-        if passes_freeze_check(cx, &mut call, key).await? {
-            return outcome;
-        }
-        if !matches!(&call.request.head.method[..], "GET" | "HEAD") {
-            return Err(in_transit_error());
-        }
-    }
-}
-
-async fn run_listing(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let mut call = Cow::Borrowed(call);
-    let row: Option<BucketRow> =
-        quorum::get_confirmed_row(cx, &call.view, &call.bucket().id.0).await?;
-    if let Some(row) = row {
-        set_bucket_row(&mut call, row);
-    }
-    dispatch_operation(cx, &call).await
-}
 
 /// Waits until the key is not in transit. The call then has the bucket's newer row.
 pub(crate) async fn wait_for_key(
@@ -86,7 +51,7 @@ pub(crate) async fn passes_freeze_check(
     Ok(frozen.map(|row| set_bucket_row(call, row)).is_none())
 }
 
-fn set_bucket_row(call: &mut Cow<'_, S3Call>, row: BucketRow) {
+pub(super) fn set_bucket_row(call: &mut Cow<'_, S3Call>, row: BucketRow) {
     if let Some(bucket) = &mut call.to_mut().bucket {
         bucket.row = Arc::new(row);
     }

@@ -30,10 +30,11 @@ use crate::{
     body_stream::BodyStream,
     call::{Body, Response, S3Call, Signer},
     cors::{self, CorsRequest},
+    dispatch::run_operation,
     error::{Code, S3Error},
     event, health, post,
     request::{self, Operation, Request},
-    resharding, sse,
+    sse,
 };
 
 /// The operation in metrics and logs if a request cannot be parsed.
@@ -60,7 +61,7 @@ pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
         Some(fields) => fields,
         None => Box::pin(context.load_cors_headers(cx, &view, &visit)).await,
     };
-    let response = cors::add_headers(response, &fields);
+    let response = response.headers(&fields);
     let status = response.head.status;
     let is_aborted = send_response(cx, &view, &visit, response).await;
     visit.end(cx, &view.metrics.s3, context.operation, status, is_aborted);
@@ -341,7 +342,7 @@ fn may_be_denied(call: &Result<S3Call, S3Error>) -> bool {
 /// Runs the operation of an allowed request.
 async fn run_call(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.view.check_level(call.request.op.level())?;
-    resharding::run_operation(cx, call).await
+    run_operation(cx, call).await
 }
 
 /// Finishes an interrupted creation of the request's bucket.

@@ -3,13 +3,11 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/serv-side-encryption.html>
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::id::VersionId;
 use mews_cluster::{task::Cx, view::View};
 use mews_domain::{
     bucket::find::ResolvedBucket,
-    digest,
-    encryption::{Decryptor, Encryptor, cipher::Secret, cluster_decryptor, cluster_encryptor},
+    encryption::{Decryptor, Encryptor, cluster_decryptor, cluster_encryptor},
     policy::{self, BucketPolicy},
     upload::Upload,
 };
@@ -19,23 +17,16 @@ use mews_store::table::{
 };
 
 use crate::{
-    access::access_denied,
     call::{Response, S3Call},
-    error::{Code, S3Error},
-    request::{Operation, Request},
+    error::{Code, S3Error, access_denied},
+    request::{
+        Operation, Request,
+        sse::{
+            AES256, COPY_SOURCE_PREFIX, CUSTOMER_PREFIX, RequestedSse, SSE_HEADER,
+            parse_customer_key, parse_headers,
+        },
+    },
 };
-
-const SSE_HEADER: &str = "x-amz-server-side-encryption";
-
-const KMS_KEY_HEADER: &str = "x-amz-server-side-encryption-aws-kms-key-id";
-
-/// The prefix of the fields with the client's key.
-const CUSTOMER_PREFIX: &str = "x-amz-server-side-encryption-customer-";
-
-/// The prefix of the fields with the client's key for the source of a copy.
-const COPY_SOURCE_PREFIX: &str = "x-amz-copy-source-server-side-encryption-customer-";
-
-const AES256: &str = "AES256";
 
 /// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
 /// the parts, which do not have the header. Without such a policy, nothing is read.
@@ -58,46 +49,6 @@ pub(super) async fn has_encrypted_upload(
     let row = upload.read_row(cx, view).await?;
     let sse = if let UploadRow::Open(options) = row { options.sse } else { None };
     Ok(sse.is_some_and(|sse| matches!(sse.key, SseKey::Cluster(_))))
-}
-
-/// Checks the fields about encryption, before anything is read.
-pub(super) fn check_headers(request: &Request) -> Result<(), S3Error> {
-    let has = |prefix: &str| request.head.headers.iter().any(|(name, _)| name.starts_with(prefix));
-    if has(COPY_SOURCE_PREFIX) {
-        parse_customer_key(request, COPY_SOURCE_PREFIX)?;
-    }
-    if has(SSE_HEADER) { parse_headers(request).map(drop) } else { Ok(()) }
-}
-
-/// The encryption that the headers of a request ask for.
-enum RequestedSse {
-    Customer(Secret),
-    Cluster,
-}
-
-fn parse_headers(request: &Request) -> Result<Option<RequestedSse>, S3Error> {
-    let customer = parse_customer_key(request, CUSTOMER_PREFIX)?;
-    let method = request.header_text(SSE_HEADER)?;
-    let invalid =
-        |message: &str| S3Error::invalid_argument(SSE_HEADER, method.unwrap_or_default(), message);
-    let has_kms_key = request.header(KMS_KEY_HEADER).is_some();
-    if has_kms_key && !method.is_some_and(|method| method.starts_with("aws:kms")) {
-        return Err(invalid(
-            "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
-        ));
-    }
-    match (method, customer) {
-        (Some(_), Some(_)) => Err(invalid(
-            "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
-        )),
-        (None, Some(secret)) => Ok(Some(RequestedSse::Customer(secret))),
-        (Some(AES256), None) => Ok(Some(RequestedSse::Cluster)),
-        (Some(kms), None) if kms.starts_with("aws:kms") => {
-            Err(S3Error::not_implemented(&format!("Encryption with {kms}")))
-        }
-        (Some(_), None) => Err(invalid("The encryption method specified is not supported")),
-        (None, None) => Ok(None),
-    }
 }
 
 /// The encryption of the object or the upload that a request creates.
@@ -219,45 +170,6 @@ fn create_decryptor(call: &S3Call, sse: &Sse, prefix: &str) -> Result<Decryptor,
     }
 }
 
-/// The client's key in the fields with this prefix, if any. No error shows it.
-fn parse_customer_key(request: &Request, prefix: &str) -> Result<Option<Secret>, S3Error> {
-    if !request.head.headers.iter().any(|(name, _)| name.starts_with(prefix)) {
-        return Ok(None);
-    }
-    let field =
-        |name: &str| request.header(&format!("{prefix}{name}")).filter(|text| !text.is_empty());
-    let (algorithm, key, md5) = (field("algorithm"), field("key"), field("key-md5"));
-    if algorithm.or(key).or(md5).is_none() {
-        return Ok(None);
-    }
-    let invalid = |name: &str, message: &str| {
-        let error = S3Error::invalid_argument(&format!("{prefix}{name}"), "", message);
-        let code = if prefix == COPY_SOURCE_PREFIX { Code::InvalidRequest } else { error.code };
-        S3Error { code, ..error }
-    };
-    let algorithm = algorithm.ok_or_else(|| {
-        invalid("algorithm", "Requests specifying Server Side Encryption with Customer provided keys must provide a valid encryption algorithm.")
-    })?;
-    if algorithm != AES256.as_bytes() {
-        return Err(S3Error::new(
-            Code::InvalidEncryptionAlgorithmError,
-            "The encryption request you specified is not valid. Supported value: AES256.",
-        ));
-    }
-    let secret = key.and_then(|key| STANDARD.decode(key).ok()).and_then(|key| key.try_into().ok());
-    let secret: [u8; 32] = secret.ok_or_else(|| {
-        invalid("key", "The secret key was invalid for the specified algorithm: it must be the Base64 form of 32 bytes.")
-    })?;
-    if md5.is_none_or(|md5| STANDARD.decode(md5).ok().as_deref() != Some(&digest::md5(&secret)[..]))
-    {
-        return Err(invalid(
-            "key-md5",
-            "The calculated MD5 hash of the key did not match the hash that was provided.",
-        ));
-    }
-    Ok(Some(Secret::new(secret)))
-}
-
 /// Describes the encryption of an object or a part in the response.
 pub(super) fn add_headers(response: Response, call: &S3Call, sse: Option<&Sse>) -> Response {
     match sse.map(|sse| sse.key) {
@@ -272,27 +184,4 @@ pub(super) fn add_headers(response: Response, call: &S3Call, sse: Option<&Sse>) 
             }
         }
     }
-}
-
-/// Whether a field about encryption has a meaning for the operation. The others are refused by name.
-pub(super) fn accepts_header(op: Operation, name: &str) -> bool {
-    let (is_copy, is_upload) = (op.is_copy(), op.creates_object());
-    let has_key = is_upload
-        || is_copy
-        || matches!(
-            op,
-            Operation::GetObject
-                | Operation::HeadObject
-                | Operation::GetObjectAttributes
-                | Operation::UploadPart
-                | Operation::CompleteMultipartUpload
-                | Operation::ListParts
-        );
-    let is_key = |prefix| {
-        name.strip_prefix(prefix).is_some_and(|end| ["algorithm", "key", "key-md5"].contains(&end))
-    };
-    (is_copy && is_key(COPY_SOURCE_PREFIX))
-        || (has_key && is_key(CUSTOMER_PREFIX))
-        || (is_upload && (name == SSE_HEADER || name == KMS_KEY_HEADER))
-        || (op == Operation::CompleteMultipartUpload && name == SSE_HEADER)
 }

@@ -4,6 +4,7 @@
 //! references nevertheless, like those of AWS: strict parsers refuse these, and no parser reads another key. Clients can
 //! avoid that by `encoding-type=url`. Error messages replace them.
 
+pub(crate) mod common;
 mod elements;
 
 use std::num::NonZeroUsize;

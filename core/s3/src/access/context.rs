@@ -15,10 +15,10 @@ use mews_domain::{
 };
 use mews_store::table::object::Tags;
 
-use crate::{
-    copy::source::{self, CopySource},
-    object::lock::{HOLD_HEADER, MODE_HEADER, UNTIL_HEADER},
-    request::{Operation, Request},
+use crate::request::{
+    Operation, Request,
+    copy_source::{self, CopySource},
+    lock::{HOLD_HEADER, MODE_HEADER, UNTIL_HEADER},
     tagging,
 };
 
@@ -129,7 +129,7 @@ impl RequestValues for PolicyContext<'_> {
             // The header may be encoded in several ways.
             ConditionKey::WriteHeader("x-amz-copy-source") => {
                 let source = self.request.header("x-amz-copy-source");
-                let source = source.map(|header| source::parse(header, self.config));
+                let source = source.map(|header| copy_source::parse(header, self.config));
                 let path = |source: CopySource| format!("{}/{}", source.bucket, text(&source.key));
                 one(source.and_then(Result::ok).map(path))
             }

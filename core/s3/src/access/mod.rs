@@ -31,39 +31,9 @@ use crate::{
     access::context::{KnownTags, PolicyContext},
     auth::unsigned_error,
     cors,
-    error::{Code, S3Error},
-    request::{Operation, Request},
+    error::{Code, S3Error, access_denied, no_such_bucket},
+    request::{Operation, Request, Requirement},
 };
-
-/// The permission that an operation needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requirement {
-    /// None: a valid signature is enough.
-    Signature,
-    CreateBucket,
-    /// At least one permission for the bucket.
-    Any,
-    Read,
-    ReadOrWrite,
-    Write,
-    Owner,
-}
-
-impl Requirement {
-    /// Whether these permissions for an existing bucket are enough.
-    pub fn is_met_by(self, permissions: Permissions) -> bool {
-        let Permissions { read, write, owner } = permissions;
-        match self {
-            Self::Signature => true,
-            // A key with any permission for the bucket may learn that it exists already.
-            Self::CreateBucket | Self::Any => read || write || owner,
-            Self::Read => read,
-            Self::ReadOrWrite => read || write,
-            Self::Write => write,
-            Self::Owner => owner,
-        }
-    }
-}
 
 /// What a request may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -511,15 +481,6 @@ fn check_response_overrides(request: &Request) -> Result<(), S3Error> {
         ))),
         None => Ok(()),
     }
-}
-
-pub fn access_denied(reason: &str) -> S3Error {
-    S3Error::new(Code::AccessDenied, format!("Access Denied: {reason}"))
-}
-
-pub fn no_such_bucket(name: &str) -> S3Error {
-    S3Error::new(Code::NoSuchBucket, "The specified bucket does not exist")
-        .detail("BucketName", name)
 }
 
 pub(super) fn check_expiration(key: &AccessKeyRow, now: Timestamp) -> Result<(), S3Error> {

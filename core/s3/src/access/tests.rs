@@ -7,11 +7,8 @@ use mews_domain::policy::{
 };
 use mews_store::table::object::Tags;
 
-use super::{
-    Requirement,
-    context::{KnownTags, PolicyContext},
-};
-use crate::request::{self, operations};
+use super::context::{KnownTags, PolicyContext};
+use crate::request::{self, Requirement, operations};
 
 /// A request as policies see it.
 struct PolicyInput {

@@ -10,7 +10,7 @@ use crate::{
         parse_credential, sigv2_error, sigv4a_error,
     },
     error::{Code, S3Error},
-    post::FormUpload,
+    request::form::FormUpload,
 };
 
 /// The fields of both versions, beside `x-amz-algorithm`.

@@ -25,7 +25,6 @@ use mews_cluster::view::Config;
 use ring::hmac;
 
 use crate::{
-    body::{self, S3BodyDecoder},
     error::{Code, S3Error},
     request::{self, Request},
 };
@@ -304,17 +303,9 @@ impl VerifiedRequest {
         self.mode
     }
 
-    /// Creates the decoder of the request's body. Fails if headers contradict each other.
-    pub fn open_decoder(&self, request: &Request) -> Result<S3BodyDecoder, S3Error> {
-        body::open_decoder(request, self.mode, self.chain.as_ref())
+    pub(crate) fn chain(&self) -> Option<&SignatureChain> {
+        self.chain.as_ref()
     }
-}
-
-/// Creates the decoder of the body of an unsigned request.
-pub(super) fn open_unsigned_decoder(request: &Request) -> Result<S3BodyDecoder, S3Error> {
-    let mode = request.header("x-amz-content-sha256").map(parse_payload_mode).transpose()?;
-    body::open_decoder(request, mode.unwrap_or(PayloadMode::Unsigned), None)
-        .map(S3BodyDecoder::unauthenticated)
 }
 
 /// Parses `KEY/20130524/us-east-1/s3/aws4_request` from the right, because a key ID may contain slashes.
@@ -404,7 +395,7 @@ fn canonical_request(request: &Request, signed_headers: &[&str], payload_hash: &
     .format()
 }
 
-fn parse_payload_mode(value: &[u8]) -> Result<PayloadMode, S3Error> {
+pub(crate) fn parse_payload_mode(value: &[u8]) -> Result<PayloadMode, S3Error> {
     PayloadMode::parse(value).ok_or_else(|| {
         S3Error::invalid_argument(
             "x-amz-content-sha256",

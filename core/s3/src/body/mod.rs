@@ -18,12 +18,13 @@ use mews_base::checksum::{Algorithm, Checksum};
 use mews_domain::{
     digest::Hasher,
     encryption::{Encryptor, cipher::Cipher},
+    limits::PUT_SIZE_MAX,
 };
 pub use mews_http::decode::{BodyDecoder, BodyError, BodySummary};
-pub(crate) use open::{invalid_checksum_error, open_decoder};
+pub(crate) use open::{invalid_checksum_error, open_unsigned_decoder};
 use ring::digest::Context;
 
-use crate::{error::S3Error, object::put::PUT_SIZE_MAX};
+use crate::error::S3Error;
 
 /// Decodes and checks the body of one request.
 #[derive(Debug)]

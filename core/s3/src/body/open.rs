@@ -6,7 +6,7 @@ use mews_domain::digest::Hasher;
 use ring::digest::{Context, SHA256};
 
 use crate::{
-    auth::{PayloadMode, SignatureChain, unsigned_error},
+    auth::{PayloadMode, SignatureChain, VerifiedRequest, parse_payload_mode, unsigned_error},
     body::{
         BodyFraming, ExpectedChecksum, ExpectedDigests, HashingSink, S3BodyDecoder,
         chunked::ChunkedDecoder, form_file::FormFileDecoder,
@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Creates the decoder. `chain` is the valid signature of the request, if any.
-pub(crate) fn open_decoder(
+fn open_decoder(
     request: &Request,
     mode: PayloadMode,
     chain: Option<&SignatureChain>,
@@ -171,4 +171,18 @@ fn parse_decoded_len(request: &Request) -> Result<u64, S3Error> {
             "x-amz-decoded-content-length must be a number of bytes.",
         )
     })
+}
+
+impl VerifiedRequest {
+    /// Creates the decoder of the request's body. Fails if headers contradict each other.
+    pub fn open_decoder(&self, request: &Request) -> Result<S3BodyDecoder, S3Error> {
+        open_decoder(request, self.mode(), self.chain())
+    }
+}
+
+/// Creates the decoder of the body of an unsigned request.
+pub(crate) fn open_unsigned_decoder(request: &Request) -> Result<S3BodyDecoder, S3Error> {
+    let mode = request.header("x-amz-content-sha256").map(parse_payload_mode).transpose()?;
+    open_decoder(request, mode.unwrap_or(PayloadMode::Unsigned), None)
+        .map(S3BodyDecoder::unauthenticated)
 }

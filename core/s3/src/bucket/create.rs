@@ -19,12 +19,15 @@ use mews_store::table::{
 };
 use serde::Deserialize;
 
+use super::tagging;
 use crate::{
-    acl,
-    bucket::{ownership, setting::Setting},
+    bucket::{ownership, setting::Setting, tagging::BucketTagging},
     call::{Response, S3Call},
     error::{Code, S3Error},
-    tagging::{self, BucketTagging, TagSet},
+    request::{
+        acl::{parse_acl_header, parse_ownership},
+        tagging::TagSet,
+    },
     xml,
 };
 
@@ -61,7 +64,7 @@ pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let lock = lock.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     let ownership = call.request.header_text("x-amz-object-ownership")?;
     let (acl, ownership) =
-        (acl::of_new_bucket(&call.request)?, ownership.and_then(ownership::from_name));
+        (parse_acl_header(&call.request)?.unwrap_or_default(), ownership.and_then(parse_ownership));
     ownership::check_acl(ownership, acl)?;
     let settings = NewSettings {
         lock,

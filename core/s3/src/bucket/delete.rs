@@ -9,9 +9,8 @@ use mews_domain::bucket::{
 };
 
 use crate::{
-    access,
     call::{Response, S3Call},
-    error::{Code, S3Error},
+    error::{Code, S3Error, no_such_bucket},
 };
 
 /// Deletes an empty bucket with all its aliases and open uploads.
@@ -19,7 +18,7 @@ pub async fn delete_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let ResolvedBucket { name, id, .. } = call.bucket();
     match delete::delete_bucket(cx, &call.view, *id).await? {
         DeleteOutcome::Done => Ok(Response::empty(204)),
-        DeleteOutcome::NotFound => Err(access::no_such_bucket(name)),
+        DeleteOutcome::NotFound => Err(no_such_bucket(name)),
         DeleteOutcome::NotEmpty => {
             Err(S3Error::new(Code::BucketNotEmpty, "The bucket you tried to delete is not empty")
                 .detail("BucketName", name.clone()))

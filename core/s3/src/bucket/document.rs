@@ -7,7 +7,7 @@ use super::{
     public_access_block::BucketPublicAccess, setting::Setting, versioning::BucketVersioning,
     website::BucketWebsite,
 };
-use crate::tagging::BucketTagging;
+use crate::bucket::tagging::BucketTagging;
 
 /// The maximum size of a bucket policy.
 pub const POLICY_SIZE_MAX: usize = SIZE_MAX;

@@ -8,10 +8,10 @@ use mews_base::{date, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::bucket;
 use mews_store::table::access::{AccessKeyRow, Permissions};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use crate::{
-    call::{Response, S3Call},
+    call::{OwnerXml, Response, S3Call},
     error::S3Error,
     list::token,
     xml,
@@ -29,35 +29,6 @@ struct ListBucketsXml {
     continuation_token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     prefix: Option<String>,
-}
-
-/// The owner in listings: the access key that has created the bucket, because there are no accounts.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct OwnerXml {
-    #[serde(rename = "ID")]
-    pub(crate) id: String,
-    #[serde(default)]
-    pub(crate) display_name: String,
-}
-
-impl OwnerXml {
-    /// The owner of listed objects. Unsigned listings have none.
-    pub(crate) fn of_listing(call: &S3Call) -> Option<Self> {
-        call.signer.is_some().then(|| Self::of(call))
-    }
-
-    pub(crate) fn of(call: &S3Call) -> Self {
-        let Some(signer) = &call.signer else {
-            // Anonymous listings of a public bucket must not reveal access key IDs.
-            return Self { id: call.bucket().id.to_string(), display_name: String::new() };
-        };
-        let owner = call.bucket.as_ref().and_then(|bucket| bucket.row.owner.clone());
-        match owner.filter(|(id, _)| *id != signer.id) {
-            Some((id, display_name)) => Self { id, display_name },
-            None => Self { id: signer.id.clone(), display_name: signer.key.name.value.clone() },
-        }
-    }
 }
 
 #[derive(Serialize)]

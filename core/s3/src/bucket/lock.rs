@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::setting::Setting;
 use crate::{
     error::{Code, S3Error},
-    object::lock::{mode_name, parse_mode},
+    request::lock::{mode_name, parse_mode},
     xml,
 };
 

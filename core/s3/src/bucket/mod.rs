@@ -15,6 +15,7 @@ pub(crate) mod ownership;
 pub mod policy;
 pub(crate) mod public_access_block;
 pub(crate) mod setting;
+pub(crate) mod tagging;
 pub mod versioning;
 pub mod website;
 

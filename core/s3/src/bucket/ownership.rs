@@ -12,16 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::setting::Setting;
 use crate::{
     error::{Code, S3Error},
+    request::acl::{OWNERSHIPS, parse_ownership},
     xml,
 };
 
 const ROOT: &str = "OwnershipControls";
-
-const NAMES: &[(&str, Ownership)] = &[
-    ("BucketOwnerEnforced", Ownership::BucketOwnerEnforced),
-    ("BucketOwnerPreferred", Ownership::BucketOwnerPreferred),
-    ("ObjectWriter", Ownership::ObjectWriter),
-];
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -33,11 +28,6 @@ struct OwnershipXml {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct OwnershipRuleXml {
     object_ownership: String,
-}
-
-/// The ownership of this name, also for `x-amz-object-ownership`.
-pub fn from_name(name: &str) -> Option<Ownership> {
-    NAMES.iter().find(|(each, _)| *each == name).map(|(_, ownership)| *ownership)
 }
 
 /// Checks whether a bucket with this ACL may have this ownership.
@@ -71,7 +61,7 @@ impl Setting for BucketOwnership {
         let OwnershipXml { rule } = xml::parse_strict(document, ROOT)?;
         let unknown =
             || xml::malformed_error(&format!("no ObjectOwnership {}", rule.object_ownership));
-        from_name(&rule.object_ownership).map(Some).ok_or_else(unknown)
+        parse_ownership(&rule.object_ownership).map(Some).ok_or_else(unknown)
     }
 
     fn check(row: &BucketRow, value: &Option<Ownership>) -> Result<(), S3Error> {
@@ -79,7 +69,7 @@ impl Setting for BucketOwnership {
     }
 
     fn to_xml(value: &Option<Ownership>) -> Result<Bytes, S3Error> {
-        let name = NAMES.iter().find(|(_, each)| Some(*each) == *value).map(|(name, _)| *name);
+        let name = OWNERSHIPS.iter().find(|(_, each)| Some(*each) == *value).map(|(name, _)| *name);
         let object_ownership = name.unwrap_or_default().to_owned();
         xml::to_xml(ROOT, &OwnershipXml { rule: OwnershipRuleXml { object_ownership } })
     }

@@ -13,9 +13,8 @@ use serde::Serialize;
 
 use super::setting;
 use crate::{
-    access::access_denied,
     call::{Response, S3Call},
-    error::{Code, S3Error},
+    error::{Code, S3Error, access_denied},
     xml,
 };
 

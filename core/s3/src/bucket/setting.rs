@@ -11,9 +11,8 @@ use mews_store::table::{
 };
 
 use crate::{
-    access::no_such_bucket,
     call::{Response, S3Call},
-    error::{Code, S3Error},
+    error::{Code, S3Error, no_such_bucket},
 };
 
 /// A bucket setting. [`get`], [`put`] and [`delete`] implement its three operations.

@@ -12,8 +12,8 @@ use serde::Serialize;
 use crate::{
     call::Response,
     error::{Code, S3Error},
-    multipart::{ChecksumXml, parts::PART_LEN_MAX},
-    xml,
+    multipart::parts::PART_LEN_MAX,
+    xml::{self, common::ChecksumXml},
 };
 
 #[derive(Serialize)]

@@ -16,9 +16,10 @@ use mews_domain::{
         Decryptor,
         checksum::{default_checksum_algorithm, encrypt_checksum, object_checksum, part_checksum},
     },
+    limits::STORAGE_CLASSES,
     object::{
-        ObjectError, block_writer, copy,
-        copy::{CopiedData, DigestOptions, DigestValues, Reencryption},
+        ObjectError, block_writer,
+        copy::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
         manifest::Manifest,
         row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
         slices::BlockSlices,
@@ -35,11 +36,10 @@ use serde_bytes::ByteBuf;
 
 use super::{check_source_len, conditions, copy_response, source, source_overwritten_error};
 use crate::{
-    access, acl,
     call::{Response, S3Call},
-    error::S3Error,
+    error::{S3Error, no_such_bucket},
     event,
-    multipart::{ChecksumXml, create::parse_algorithm, parts},
+    multipart::{create::parse_algorithm, parts},
     object::{
         conditional_write::{self, WriteCondition, WriteReport},
         expiration,
@@ -49,12 +49,13 @@ use crate::{
         version,
     },
     quota,
-    request::Request,
-    sse, tagging,
+    request::{Request, acl::parse_new_acl, lock::parse_lock_headers, tagging},
+    sse,
+    xml::common::ChecksumXml,
 };
 
 pub(crate) async fn copy_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let options = lock::parse_headers(cx, &call.request)?;
+    let options = parse_lock_headers(cx, &call.request)?;
     let target = lock::target_with_lock(cx, call, call.target(), options).await?;
     let options = CopyOptions::from_request(call)?;
     let from = source::resolve_and_authorize(cx, call).await?;
@@ -107,14 +108,14 @@ impl CopyOptions {
         let has = |name| request.header(name).is_some();
         let class = request
             .header(meta::CLASS_HEADER)
-            .filter(|class| !class.is_empty() && *class != meta::STORAGE_CLASSES[0].as_bytes());
+            .filter(|class| !class.is_empty() && *class != STORAGE_CLASSES[0].as_bytes());
         let class = class.map(<[u8]>::to_vec);
         let is_changed = has(meta::CLASS_HEADER)
             || has("x-amz-server-side-encryption")
             || has("x-amz-server-side-encryption-customer-algorithm");
         let has_changes =
             new_headers.is_some() || redirect.is_some() || algorithm.is_some() || is_changed;
-        let acl = acl::of_new_object(call)?;
+        let acl = parse_new_acl(&call.request, &call.bucket().row)?;
         Ok(Self { new_headers, tags, acl, redirect, class, algorithm, has_changes })
     }
 
@@ -261,7 +262,7 @@ async fn try_copy(
             let response = expiration::add_header(response, call, new.size, tags, modified);
             Ok(source::add_version_header(response, from, &stored.row))
         }
-        WriteOutcome::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
+        WriteOutcome::Refused(_) => Err(no_such_bucket(&call.bucket().name)),
     }
 }
 

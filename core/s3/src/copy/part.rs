@@ -12,8 +12,7 @@ use mews_domain::{
     encryption::checksum::default_checksum_algorithm,
     object::{
         block_writer::{self, StoredBody},
-        copy,
-        copy::{CopiedData, DigestOptions, DigestValues, Reencryption},
+        copy::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
         row::StoredObject,
         slices::BlockSlices,
     },
@@ -27,14 +26,17 @@ use crate::{
     call::{Response, S3Call},
     error::S3Error,
     multipart::{
-        ChecksumXml, requested_upload,
+        requested_upload,
         upload_part::{self, PartContext},
     },
     object::{
         get::{ATTEMPTS_MAX, needs_reread},
         preconditions::Validators,
     },
-    quota, sse,
+    quota,
+    request::copy_source::parse_range,
+    sse,
+    xml::common::ChecksumXml,
 };
 
 /// Copies a range of the source into a part.
@@ -70,7 +72,7 @@ async fn try_copy(
     let validators = Validators { etag: &meta.etag, modified, now: cx.now().wall };
     conditions::check(&call.request.head, validators)?;
     let range = match call.request.header("x-amz-copy-source-range") {
-        Some(header) => source::parse_range(header, meta.size)?,
+        Some(header) => parse_range(header, meta.size)?,
         None => 0..meta.size,
     };
     let len = range.end - range.start;

@@ -13,8 +13,6 @@ use mews_domain::cors::method_name;
 use mews_store::table::access::CorsRule;
 pub use request::CorsRequest;
 
-use crate::call::Response;
-
 pub type CorsHeaders = Vec<(&'static str, String)>;
 
 /// A match between a request and a rule.
@@ -78,10 +76,6 @@ pub fn response_headers(rules: &[CorsRule], request: Option<&CorsRequest>) -> Co
 /// Responses of buckets with rules depend on these request fields. Caches must not reuse them for other values.
 fn vary_header() -> (&'static str, String) {
     ("vary", "Origin, Access-Control-Request-Headers, Access-Control-Request-Method".to_owned())
-}
-
-pub fn add_headers(response: Response, headers: &CorsHeaders) -> Response {
-    headers.iter().fold(response, |response, (name, value)| response.header(name, value))
 }
 
 /// Matches a text against a pattern with at most one `*`.

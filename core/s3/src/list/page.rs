@@ -11,7 +11,11 @@ use quick_xml::escape::partial_escape;
 use serde::Serialize;
 
 use crate::{
-    bucket::list::OwnerXml, call::S3Call, error::S3Error, object::meta, request::KEY_MAX, xml,
+    call::{OwnerXml, S3Call},
+    error::S3Error,
+    object::meta,
+    request::KEY_MAX,
+    xml,
 };
 
 /// The largest page size, and the default.

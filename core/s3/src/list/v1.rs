@@ -8,8 +8,7 @@ use serde::Serialize;
 
 use super::page::{self, ListRequest};
 use crate::{
-    bucket::list::OwnerXml,
-    call::{Response, S3Call},
+    call::{OwnerXml, Response, S3Call},
     error::S3Error,
     xml,
 };

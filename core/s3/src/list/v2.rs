@@ -11,8 +11,7 @@ use super::{
     token,
 };
 use crate::{
-    bucket::list::OwnerXml,
-    call::{Response, S3Call},
+    call::{OwnerXml, Response, S3Call},
     error::S3Error,
     xml,
 };

@@ -19,8 +19,7 @@ use serde::Serialize;
 
 use super::page::{self, CommonPrefix, ListRequest};
 use crate::{
-    bucket::list::OwnerXml,
-    call::{Response, S3Call},
+    call::{OwnerXml, Response, S3Call},
     error::S3Error,
     object::meta::storage_class_of,
     request::KEY_MAX,

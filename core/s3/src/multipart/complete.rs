@@ -15,6 +15,7 @@ use mews_domain::{
         Decryptor,
         checksum::{encrypt_checksum, object_checksum, part_checksum},
     },
+    limits::PARTS_MAX,
     object::row::{self, ObjectWrite, WriteOutcome},
     upload::Upload,
 };
@@ -28,14 +29,14 @@ use mews_store::{
 use serde::Serialize;
 
 use super::{
-    ChecksumXml, key_element, no_such_upload,
-    parts::{self, ListedPart, PARTS_MAX, PartListParser},
+    key_element, no_such_upload,
+    parts::{self, ListedPart, PartListParser},
     requested_upload,
 };
 use crate::{
-    access, body,
+    body,
     call::{Response, S3Call},
-    error::{Code, S3Error},
+    error::{Code, S3Error, no_such_bucket},
     event,
     object::{
         conditional_write::{self, WriteCondition},
@@ -45,7 +46,8 @@ use crate::{
     },
     quota,
     request::Request,
-    sse, xml,
+    sse,
+    xml::{self, common::ChecksumXml},
 };
 
 /// Part rows per read: 1,000 of them are about 150 KiB.
@@ -141,7 +143,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
                 return Ok(sse::add_headers(response, call, sse.as_ref()));
             }
             WriteOutcome::Refused(guard) if guard.checks_row_in(Table::Bucket) => {
-                return Err(access::no_such_bucket(&call.bucket().name));
+                return Err(no_such_bucket(&call.bucket().name));
             }
             // Closed, or a part was replaced, or the object changed: the next round finds out which.
             WriteOutcome::Refused(_) => row = upload.read_row(cx, &call.view).await?,

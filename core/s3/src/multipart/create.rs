@@ -18,12 +18,12 @@ use serde::Serialize;
 
 use super::key_element;
 use crate::{
-    access,
-    bucket::list::OwnerXml,
-    call::{Response, S3Call},
-    error::S3Error,
+    call::{OwnerXml, Response, S3Call},
+    error::{S3Error, no_such_bucket},
     object::{expiration, lock, meta::ObjectOptions},
-    quota, sse, xml,
+    quota,
+    request::lock::parse_lock_headers,
+    sse, xml,
 };
 
 #[derive(Serialize)]
@@ -42,7 +42,7 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let ObjectOptions { headers, marks: MarkValues { tags, acl }, .. } =
         ObjectOptions::from_request(call)?;
     let sse = sse::new_encryptor(cx, call)?.map(|encryptor| encryptor.stored);
-    let lock = lock::parse_headers(cx, &call.request)?;
+    let lock = parse_lock_headers(cx, &call.request)?;
     lock::target_with_lock(cx, call, target.clone(), lock).await?;
     let initiator = OwnerXml::of(call).id;
     let options = UploadOptions { headers, tags, acl, lock, checksum, initiator, sse };
@@ -56,7 +56,7 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let batch = Batch::new(cx.now().wall, vec![upload.merge_op(&row)]).with_guard(alive);
     match quorum::write(cx, &call.view, upload.target.position, batch).await? {
         Outcome::Applied(_) => {}
-        Outcome::Refused { .. } => return Err(access::no_such_bucket(&call.bucket().name)),
+        Outcome::Refused { .. } => return Err(no_such_bucket(&call.bucket().name)),
     }
     let response = sse::add_headers(Response::xml(200, document), call, sse.as_ref());
     let mut response = expiration::add_abort_headers(response, call, &upload);

@@ -5,23 +5,21 @@ use mews_base::{
     date,
 };
 use mews_cluster::task::Cx;
-use mews_domain::encryption::checksum::part_checksum;
+use mews_domain::{encryption::checksum::part_checksum, limits::PARTS_MAX};
 use mews_store::table::{
     object::SseKey,
     upload::{PartRow, UploadOptions, UploadRow},
 };
 use serde::Serialize;
 
-use super::{
-    ChecksumXml, initiator_xml, key_element, no_such_upload, parts::PARTS_MAX, requested_upload,
-};
+use super::{initiator_xml, key_element, no_such_upload, requested_upload};
 use crate::{
-    bucket::list::OwnerXml,
-    call::{Response, S3Call},
+    call::{OwnerXml, Response, S3Call},
     error::S3Error,
     list::page::parse_count,
     object::{expiration, meta::storage_class_of},
-    sse, xml,
+    sse,
+    xml::{self, common::ChecksumXml},
 };
 
 /// The largest page size, and the default.

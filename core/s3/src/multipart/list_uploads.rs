@@ -13,8 +13,7 @@ use serde::Serialize;
 
 use super::initiator_xml;
 use crate::{
-    bucket::list::OwnerXml,
-    call::{Response, S3Call},
+    call::{OwnerXml, Response, S3Call},
     error::S3Error,
     list::page::{self, CommonPrefix, ListRequest},
     object::meta::storage_class_of,

@@ -5,17 +5,15 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
 
 use mews_base::checksum::{Algorithm, Checksum, ChecksumKind, Scope};
-use mews_domain::digest;
+use mews_domain::{digest, limits::PARTS_MAX};
 use mews_store::table::upload::{ManifestPart, ManifestRow, PartRow};
 use serde::Deserialize;
 
 use crate::{
     error::{Code, S3Error},
+    request::query::parse_part_number,
     xml,
 };
-
-/// The greatest part number, and thus the greatest number of parts.
-pub const PARTS_MAX: u16 = 10_000;
 
 /// The maximum length of a part, and of the range of one copy request: 5 GiB.
 pub const PART_LEN_MAX: u64 = 5 << 30;
@@ -93,7 +91,7 @@ impl PartListParser {
             return Ok(());
         }
         let part: ListedPartXml = element.parse()?;
-        let number = parse_number(part.number.trim())?;
+        let number = parse_part_number(part.number.trim())?;
         if self.0.last().is_some_and(|before| number < before.number) {
             return Err(S3Error::new(
                 Code::InvalidPartOrder,
@@ -114,16 +112,6 @@ impl PartListParser {
             return Err(S3Error::new(Code::MalformedXML, "You must specify at least one part"));
         }
         Ok(self.0)
-    }
-}
-
-pub fn parse_number(text: &str) -> Result<u16, S3Error> {
-    match text.parse() {
-        Ok(number) if (1..=PARTS_MAX).contains(&number) => Ok(number),
-        Ok(_) | Err(_) => Err(S3Error::new(
-            Code::InvalidArgument,
-            format!("Part number must be an integer between 1 and {PARTS_MAX}, inclusive"),
-        )),
     }
 }
 

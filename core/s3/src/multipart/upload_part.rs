@@ -18,12 +18,14 @@ use mews_store::{
     },
 };
 
-use super::{no_such_upload, parts, requested_upload};
+use super::{no_such_upload, requested_upload};
 use crate::{
     call::{Response, S3Call},
     error::S3Error,
     object::put,
-    quota, sse,
+    quota,
+    request::query,
+    sse,
 };
 
 /// Stores the body in blocks, and makes them the part of this number. Replaces an earlier one.
@@ -64,7 +66,7 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
 }
 
 pub(crate) fn parse_part_number(call: &S3Call) -> Result<u16, S3Error> {
-    parts::parse_number(call.request.query.get("partNumber").unwrap_or_default())
+    query::parse_part_number(call.request.query.get("partNumber").unwrap_or_default())
 }
 
 /// The settings of an open upload, and the part that a new one replaces.

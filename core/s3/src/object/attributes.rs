@@ -21,14 +21,14 @@ use serde::Serialize;
 use crate::{
     call::{Response, S3Call},
     error::S3Error,
-    multipart::ChecksumXml,
     object::{
         get,
         meta::storage_class_of,
         preconditions::{self, ConditionResult, Validators},
         version,
     },
-    sse, xml,
+    sse,
+    xml::{self, common::ChecksumXml},
 };
 
 /// Attributes that a request can select.

@@ -13,7 +13,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use crate::{
     call::{Response, S3Call},
     error::S3Error,
-    tagging,
+    request::tagging,
 };
 
 /// Adds when the current version of the request's object expires.

@@ -3,7 +3,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html>
 
-use mews_base::{date, time::Timestamp};
+use mews_base::date;
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
@@ -15,7 +15,7 @@ use mews_domain::{
 };
 use mews_store::table::{
     access::BucketRow,
-    lock::{DefaultRetention, Lock, Period, Retention, RetentionMode},
+    lock::{DefaultRetention, Lock, Period, Retention},
     object::ObjectRow,
 };
 use serde::{Deserialize, Serialize};
@@ -25,13 +25,13 @@ use crate::{
     call::{Response, S3Call},
     error::{Code, S3Error},
     object::get,
-    request::Request,
+    request::lock::{
+        HOLD_HEADER, MODE_HEADER, UNTIL_HEADER, check_future_date, hold_name, mode_name,
+        parse_hold, parse_mode,
+    },
     xml,
 };
 
-pub(crate) const MODE_HEADER: &str = "x-amz-object-lock-mode";
-pub(crate) const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
-pub(crate) const HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
 const BYPASS_HEADER: &str = "x-amz-bypass-governance-retention";
 
 #[derive(Default, Serialize, Deserialize)]
@@ -47,24 +47,6 @@ struct RetentionXml {
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 struct LegalHold {
     status: String,
-}
-
-pub(crate) fn mode_name(mode: RetentionMode) -> &'static str {
-    match mode {
-        RetentionMode::Governance => "GOVERNANCE",
-        RetentionMode::Compliance => "COMPLIANCE",
-    }
-}
-
-fn find_mode(name: &str) -> Option<RetentionMode> {
-    [RetentionMode::Governance, RetentionMode::Compliance]
-        .into_iter()
-        .find(|mode| mode_name(*mode) == name)
-}
-
-/// The mode in a document.
-pub(crate) fn parse_mode(name: &str) -> Result<RetentionMode, S3Error> {
-    find_mode(name).ok_or_else(|| xml::malformed_error("Mode must be GOVERNANCE or COMPLIANCE"))
 }
 
 pub(crate) async fn get_object_retention(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -115,14 +97,6 @@ pub(crate) async fn put_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Respo
     change_lock(cx, call, LockChange::Hold { on, by_owner }).await
 }
 
-fn hold_name(hold: bool) -> &'static str {
-    if hold { "ON" } else { "OFF" }
-}
-
-fn parse_hold(name: &str) -> Option<bool> {
-    [true, false].into_iter().find(|hold| hold_name(*hold) == name)
-}
-
 fn no_lock_error() -> S3Error {
     S3Error::new(
         Code::NoSuchObjectLockConfiguration,
@@ -141,19 +115,6 @@ async fn check_lock_enabled(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
         return Err(ObjectError::RulesChanged.into());
     }
     Err(S3Error::invalid_request("Bucket is missing Object Lock Configuration"))
-}
-
-fn check_future_date(
-    name: &str,
-    text: &str,
-    date: Timestamp,
-    cx: Cx,
-) -> Result<Timestamp, S3Error> {
-    if date > cx.now().wall {
-        return Ok(date);
-    }
-    let message = "The retain until date must be in the future!";
-    Err(S3Error::invalid_argument(name, text, message))
 }
 
 async fn read_requested_lock(cx: Cx, call: &S3Call) -> Result<Lock, S3Error> {
@@ -223,36 +184,6 @@ pub(crate) async fn add_headers(
         Some(hold) => response.header(HOLD_HEADER, hold_name(hold)),
         None => response,
     })
-}
-
-/// Parses the `x-amz-object-lock-*` headers.
-pub(crate) fn parse_headers(cx: Cx, request: &Request) -> Result<Option<Lock>, S3Error> {
-    let invalid = |name, text: &str, message: &str| S3Error::invalid_argument(name, text, message);
-    let get = |name| request.header_text(name).map(|text| text.filter(|text| !text.is_empty()));
-    let retention = match (get(MODE_HEADER)?, get(UNTIL_HEADER)?) {
-        (None, None) => None,
-        (Some(name), Some(until)) => {
-            let mode = find_mode(name);
-            let mode =
-                mode.ok_or_else(|| invalid(MODE_HEADER, name, "Unknown wormMode directive."))?;
-            let date = date::parse_iso8601(until.as_bytes());
-            let message = "The retain until date must be provided in ISO 8601 format";
-            let date = date.ok_or_else(|| invalid(UNTIL_HEADER, until, message))?;
-            Some(Retention { mode, until: check_future_date(UNTIL_HEADER, until, date, cx)? })
-        }
-        (mode, until) => {
-            let message = "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied";
-            let text = mode.or(until).unwrap_or_default();
-            let missing = if mode.is_some() { UNTIL_HEADER } else { MODE_HEADER };
-            return Err(invalid(missing, text, message));
-        }
-    };
-    let hold = get(HOLD_HEADER)?.map(|text| {
-        parse_hold(text)
-            .ok_or_else(|| invalid(HOLD_HEADER, text, "Legal Hold must be either of 'ON' or 'OFF'"))
-    });
-    let lock = Lock { ballot: None, retention, legal_hold: hold.transpose()? };
-    Ok((lock != Lock::default()).then_some(lock))
 }
 
 /// The target of a request that writes a version with this lock, or with the bucket's default.

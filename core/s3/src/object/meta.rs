@@ -3,16 +3,15 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::{checksum::Checksum, date, time::Timestamp};
 use mews_domain::encryption::Encryptor;
+pub use mews_domain::limits::STORAGE_CLASSES;
 use mews_http::{ResponseHead, is_token_byte};
 use mews_store::table::object::{MarkValues, Meta};
 use serde_bytes::ByteBuf;
 
 use crate::{
-    acl,
     call::S3Call,
     error::{Code, S3Error},
-    request::Request,
-    tagging,
+    request::{Request, acl::parse_new_acl, tagging},
 };
 
 /// The maximum size of user metadata: names without their prefix, and values.
@@ -44,16 +43,6 @@ pub const IMPORT_HEADER: &str = "x-mews-import";
 
 /// The storage class of an object, unless it is the first of [`STORAGE_CLASSES`].
 pub const CLASS_HEADER: &str = "x-amz-storage-class";
-
-/// The storage classes with immediate access. Objects keep the name, and are all stored alike.
-pub const STORAGE_CLASSES: &[&str] = &[
-    "STANDARD",
-    "STANDARD_IA",
-    "ONEZONE_IA",
-    "INTELLIGENT_TIERING",
-    "GLACIER_IR",
-    "REDUCED_REDUNDANCY",
-];
 
 /// The storage class of an object with these stored fields.
 pub fn storage_class_of(headers: &[(String, ByteBuf)]) -> &'static str {
@@ -121,7 +110,10 @@ pub struct ObjectOptions {
 impl ObjectOptions {
     pub fn from_request(call: &S3Call) -> Result<Self, S3Error> {
         let headers = stored_headers(&call.request)?;
-        let (tags, acl) = (tagging::parse_header(&call.request)?, acl::of_new_object(call)?);
+        let (tags, acl) = (
+            tagging::parse_header(&call.request)?,
+            parse_new_acl(&call.request, &call.bucket().row)?,
+        );
         Ok(Self { headers, marks: MarkValues { tags, acl }, encryptor: None })
     }
 }

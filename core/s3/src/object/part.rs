@@ -12,7 +12,7 @@ use mews_store::table::{
 use crate::{
     call::S3Call,
     error::{Code, S3Error},
-    multipart::parts,
+    request::query,
 };
 
 /// The part that `partNumber` selects.
@@ -41,7 +41,7 @@ pub fn parse_number(call: &S3Call) -> Result<Option<u16>, S3Error> {
             "Cannot specify both Range header and partNumber query parameter",
         ));
     }
-    let number = parts::parse_number(text).map(Some);
+    let number = query::parse_part_number(text).map(Some);
     number.map_err(|error| S3Error::invalid_argument("partNumber", text, error.message))
 }
 

@@ -13,6 +13,7 @@ use mews_domain::{
     data::Target,
     digest::to_hex,
     encryption::checksum::encrypt_checksum,
+    limits::PUT_SIZE_MAX,
     object::{
         block_writer::{self, ReceivedBody},
         register,
@@ -22,29 +23,27 @@ use mews_domain::{
 use mews_store::table::object::{BlockListRef, Content, Meta};
 
 use crate::{
-    access,
     auth::canonical::EMPTY_SHA256,
     body::BodySummary,
     call::{Response, S3Call},
-    error::{Code, S3Error},
+    error::{Code, S3Error, no_such_bucket},
     object::{
         conditional_write::{self, WriteCondition, WriteReport, write_by_consensus},
         expiration, lock,
         meta::{self, ObjectOptions},
         version,
     },
-    quota, sse,
+    quota,
+    request::lock::parse_lock_headers,
+    sse,
 };
-
-/// The maximum size of one PUT: 5 GiB. <https://docs.aws.amazon.com/AmazonS3/latest/userguide/qfacts.html>
-pub const PUT_SIZE_MAX: u64 = 5 << 30;
 
 /// The `Content-MD5` of an empty body.
 const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
 
 /// Acknowledges an object once it is durable and current.
 pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let requested_lock = lock::parse_headers(cx, &call.request)?;
+    let requested_lock = parse_lock_headers(cx, &call.request)?;
     let target = lock::target_with_lock(cx, call, call.target(), requested_lock).await?;
     if target.lock.is_some() && call.request.form.is_none() {
         call.require_digest()?;
@@ -112,7 +111,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
             let response = expiration::add_header_for_new(cx, call, response, summary.len)?;
             Ok(sse::add_headers(response, call, sse.as_ref()))
         }
-        WriteOutcome::Refused(_) => Err(access::no_such_bucket(&call.bucket().name)),
+        WriteOutcome::Refused(_) => Err(no_such_bucket(&call.bucket().name)),
     }
 }
 

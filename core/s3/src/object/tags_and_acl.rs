@@ -1,4 +1,4 @@
-//! Updates an object's *marks*: its tags and ACL, which change without a new version.
+//! Reads and updates an object's *marks*: its tags and ACL, which change without a new version.
 
 use mews_base::time::Timestamp;
 use mews_cluster::{quorum, task::Cx};
@@ -14,9 +14,10 @@ use mews_store::{
 
 use super::get;
 use crate::{
-    access,
-    call::S3Call,
-    error::{Code, S3Error},
+    call::{Response, S3Call},
+    error::{Code, S3Error, no_such_bucket},
+    object::version,
+    request::tagging::{OBJECT_TAGS_MAX, parse_tags, to_xml},
 };
 
 /// Rewrites the row of the object's current version with other marks, and returns it. `tags` are those of the request's
@@ -56,11 +57,35 @@ pub(crate) async fn update_marks(
     match row::write_lifting_seal(cx, view, &target, &row.content, guards, &ops).await? {
         Ok(()) => Ok(row),
         Err(guard) if guard.checks_row_in(Table::Bucket) => {
-            Err(access::no_such_bucket(&call.bucket().name))
+            Err(no_such_bucket(&call.bucket().name))
         }
         Err(_) => Err(S3Error::new(
             Code::ServiceUnavailable,
             "The clocks of the nodes differ by hours. Please synchronise them, and try again.",
         )),
     }
+}
+
+pub(crate) async fn get_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let target = call.target();
+    let stored = get::read_authorized(cx, call, &target, false).await?;
+    let response = Response::xml(200, to_xml(&stored.row.marks.tags.value)?);
+    Ok(version::add_read_id(response, &target, &stored.row))
+}
+
+pub(crate) async fn put_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    call.require_digest()?;
+    let document = call.read_document(cx).await?;
+    let row = set_object_tags(cx, call, parse_tags(&document, OBJECT_TAGS_MAX)?).await?;
+    Ok(version::add_read_id(Response::empty(200), &call.target(), &row))
+}
+
+pub(crate) async fn delete_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let row = set_object_tags(cx, call, Tags::new()).await?;
+    Ok(version::add_read_id(Response::empty(204), &call.target(), &row))
+}
+
+async fn set_object_tags(cx: Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
+    let new = tags.clone();
+    update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
 }

@@ -16,9 +16,8 @@ use mews_store::{
 };
 
 use crate::{
-    access,
     call::{Response, S3Call},
-    error::{Code, S3Error},
+    error::{Code, S3Error, no_such_bucket},
     event,
     object::{conditional_write::WriteCondition, get::no_such_key, lock},
     request::Operation,
@@ -190,7 +189,7 @@ pub(crate) async fn delete_by_id(
             Some(Guard::Rules { .. }) => {
                 return Err(row::outdated_rules_error(cx, view, target).await.into());
             }
-            Some(_) => return Err(access::no_such_bucket(&call.bucket().name)),
+            Some(_) => return Err(no_such_bucket(&call.bucket().name)),
         }
     }
     Ok(match found.map(|row| row.content.meta().is_some()) {

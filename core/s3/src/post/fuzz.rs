@@ -2,8 +2,12 @@
 
 use mews_base::time::Timestamp;
 
-use super::{FormUpload, form, policy};
-use crate::{auth, body::S3BodyDecoder, error::S3Error, request::Request};
+use super::{form, policy};
+use crate::{
+    body::{S3BodyDecoder, open_unsigned_decoder},
+    error::S3Error,
+    request::{Request, form::FormUpload},
+};
 
 /// Parses the fields of a form and checks its policy. Returns the decoder of its file, and where the file begins.
 ///
@@ -19,7 +23,7 @@ pub fn open_form(mut request: Request, body: &[u8]) -> Result<(S3BodyDecoder, us
         boundary,
         unread: [][..].into(),
     });
-    Ok((auth::open_unsigned_decoder(&request)?, file_offset))
+    Ok((open_unsigned_decoder(&request)?, file_offset))
 }
 
 /// Whether the policy of a form, in Base64, allows these fields.

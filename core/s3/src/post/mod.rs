@@ -8,9 +8,6 @@ mod form;
 pub mod fuzz;
 mod policy;
 
-use core::ops::RangeInclusive;
-
-use bytes::Bytes;
 use mews_cluster::task::Cx;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -20,8 +17,8 @@ use crate::{
     error::{Code, S3Error},
     list::page::URL_ENCODE_SET,
     object::put,
-    request::{KEY_MAX, Request},
-    tagging, xml,
+    request::{KEY_MAX, Request, form::FormUpload, tagging},
+    xml,
 };
 
 /// The HTTP header fields that are kept, because they describe the client. The form's fields replace all others.
@@ -51,48 +48,6 @@ const FILE_NAME_VARIABLE: &str = "${filename}";
 
 const SIGNATURE_FIELDS: &[&str] =
     &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
-
-/// The fields of a form, the result of its policy, and the state for reading its file.
-#[derive(Clone, Debug)]
-pub struct FormUpload {
-    /// Names in lower case.
-    fields: Vec<(String, String)>,
-    /// The allowed lengths of the file, or the reason why the policy refuses the form. Counts once the signature is
-    /// verified.
-    policy_result: Result<Option<RangeInclusive<u64>>, S3Error>,
-    pub(super) boundary: Vec<u8>,
-    /// The beginning of the file, and of what follows it.
-    pub(super) unread: Bytes,
-}
-
-impl FormUpload {
-    /// The value of a field. `name` is in lower case.
-    pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.fields.iter().find(|(each, _)| each == name).map(|(_, value)| value.as_str())
-    }
-
-    /// Fails if the policy does not allow the form.
-    pub(super) fn check_policy(&self) -> Result<(), S3Error> {
-        self.policy_result.clone().map(drop)
-    }
-
-    pub(super) fn len_max(&self) -> u64 {
-        let lengths = self.policy_result.as_ref().ok().and_then(Option::as_ref);
-        lengths.map_or(put::PUT_SIZE_MAX, |lengths| put::PUT_SIZE_MAX.min(*lengths.end()))
-    }
-
-    pub(super) fn check_len(&self, len: u64) -> Result<(), S3Error> {
-        match self.policy_result.clone()? {
-            Some(lengths) if len < *lengths.start() => Err(S3Error::new(
-                Code::EntityTooSmall,
-                "Your proposed upload is smaller than the minimum allowed size",
-            )
-            .detail("ProposedSize", len.to_string())
-            .detail("MinSizeAllowed", lengths.start().to_string())),
-            Some(_) | None => Ok(()),
-        }
-    }
-}
 
 /// Reads the fields of a form, and returns the request that they describe.
 pub(super) async fn read_form(cx: Cx, mut request: Request) -> Result<Request, S3Error> {

@@ -1,9 +1,15 @@
 //! Parses a request into bucket, key, operation and parameters. Reads no stored data, and checks nothing that depends
 //! on the client.
 
+pub mod acl;
+pub(crate) mod copy_source;
+pub(crate) mod form;
+pub(crate) mod lock;
 mod operation;
-mod query;
+pub(crate) mod query;
 mod route;
+pub(crate) mod sse;
+pub(crate) mod tagging;
 #[cfg(test)]
 mod tests;
 mod unsupported;
@@ -18,7 +24,7 @@ use mews_cluster::view::Config;
 pub use mews_domain::limits::KEY_MAX;
 use mews_domain::{data::Version, site::bucket_of_host};
 use mews_http::RequestHead;
-pub use operation::{Operation, operations};
+pub use operation::{Operation, Requirement, operations};
 use percent_encoding::percent_decode;
 pub use query::QueryParams;
 pub(super) use query::is_auth_parameter;
@@ -27,7 +33,7 @@ pub(crate) use unsupported::{check_duplicates, check_supported};
 
 use crate::{
     error::{Code, S3Error},
-    post,
+    request::form::FormUpload,
 };
 
 /// Header fields that count as parameters, too.
@@ -48,7 +54,7 @@ pub struct Request {
     /// Whether the bucket is named by the host, and not by the path.
     pub(super) is_virtual_hosted: bool,
     /// Only for PostObject, once the form is read.
-    pub(super) form: Option<Box<post::FormUpload>>,
+    pub(super) form: Option<Box<FormUpload>>,
     /// Whether the upload to which the request belongs is encrypted with a key of the cluster. Only read if the policy of
     /// the bucket depends on that.
     pub(super) is_upload_encrypted: bool,
@@ -111,7 +117,7 @@ impl Request {
     }
 
     /// Adds the form, whose fields are in the head already.
-    pub(super) fn set_form(&mut self, form: post::FormUpload) {
+    pub(super) fn set_form(&mut self, form: FormUpload) {
         self.form = Some(Box::new(form));
         self.sent_header_count = self.head.headers.len();
     }

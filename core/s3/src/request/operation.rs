@@ -4,8 +4,9 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_Operations_Amazon_Simple_Storage_Service.html>
 
 use mews_base::level::Level;
+use mews_store::table::access::Permissions;
 
-use crate::{access::Requirement, xml};
+use crate::xml;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Resource {
@@ -280,5 +281,35 @@ impl Operation {
     /// Whether the operation has a source.
     pub(crate) fn is_copy(self) -> bool {
         matches!(self, Self::CopyObject | Self::UploadPartCopy)
+    }
+}
+
+/// The permission that an operation needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Requirement {
+    /// None: a valid signature is enough.
+    Signature,
+    CreateBucket,
+    /// At least one permission for the bucket.
+    Any,
+    Read,
+    ReadOrWrite,
+    Write,
+    Owner,
+}
+
+impl Requirement {
+    /// Whether these permissions for an existing bucket are enough.
+    pub fn is_met_by(self, permissions: Permissions) -> bool {
+        let Permissions { read, write, owner } = permissions;
+        match self {
+            Self::Signature => true,
+            // A key with any permission for the bucket may learn that it exists already.
+            Self::CreateBucket | Self::Any => read || write || owner,
+            Self::Read => read,
+            Self::ReadOrWrite => read || write,
+            Self::Write => write,
+            Self::Owner => owner,
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Decoded query parameters.
 
+use mews_domain::limits::PARTS_MAX;
 use percent_encoding::percent_decode;
 
 use crate::error::{Code, S3Error};
@@ -92,4 +93,14 @@ fn decode_component(raw: &[u8]) -> Result<String, S3Error> {
             "Couldn't parse the specified URI: a parameter is not UTF-8.",
         )
     })
+}
+
+pub fn parse_part_number(text: &str) -> Result<u16, S3Error> {
+    match text.parse() {
+        Ok(number) if (1..=PARTS_MAX).contains(&number) => Ok(number),
+        Ok(_) | Err(_) => Err(S3Error::new(
+            Code::InvalidArgument,
+            format!("Part number must be an integer between 1 and {PARTS_MAX}, inclusive"),
+        )),
+    }
 }

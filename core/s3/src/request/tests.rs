@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::access::Requirement;
+use crate::request::Requirement;
 
 fn test_config() -> Config {
     Config { root_domain: Some("s3.example.org".to_owned()), ..Config::default() }

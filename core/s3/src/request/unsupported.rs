@@ -1,15 +1,15 @@
 //! Refuses headers and parameters of unsupported features by name. They are never ignored.
 
 use mews_base::checksum::Algorithm;
-use mews_domain::data::Version;
+use mews_domain::{data::Version, limits::STORAGE_CLASSES};
 
 use crate::{
-    acl,
-    bucket::ownership,
     error::{Code, S3Error},
-    object::meta,
-    request::{Operation, Request},
-    sse,
+    request::{
+        Operation, Request,
+        acl::{is_grant_header, parse_canned, parse_ownership},
+        sse,
+    },
 };
 
 /// Fields that are refused with any value.
@@ -104,7 +104,7 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
     let refused_name =
         || Err(S3Error::not_implemented(&format!("The header {name}")).detail("Header", name));
     match name {
-        "x-amz-acl" => acl::parse_canned(&text).map(drop),
+        "x-amz-acl" => parse_canned(&text).map(drop),
         "x-amz-server-side-encryption"
             if matches!(
                 op,
@@ -118,7 +118,7 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
                 "x-amz-server-side-encryption header is not supported for this operation.";
             Err(S3Error::invalid_argument(name, &*text, message))
         }
-        _ if sse::accepts_header(op, name) || acl::is_grant_header(op, name) => Ok(()),
+        _ if sse::accepts_header(op, name) || is_grant_header(op, name) => Ok(()),
         "x-amz-bucket-object-lock-enabled" | "x-amz-server-side-encryption-bucket-key-enabled"
             if text.eq_ignore_ascii_case("false") =>
         {
@@ -130,7 +130,7 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
             Ok(())
         }
         "x-amz-bucket-object-lock-enabled" => refused(),
-        "x-amz-object-ownership" => match ownership::from_name(&text) {
+        "x-amz-object-ownership" => match parse_ownership(&text) {
             Some(_) => Ok(()),
             None => {
                 Err(S3Error::invalid_argument(name, &*text, "The object ownership is unknown."))
@@ -140,7 +140,7 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
             Ok(())
         }
         "x-amz-transition-default-minimum-object-size" => refused(),
-        "x-amz-storage-class" if meta::STORAGE_CLASSES.contains(&&*text) => Ok(()),
+        "x-amz-storage-class" if STORAGE_CLASSES.contains(&&*text) => Ok(()),
         "x-amz-storage-class" if UNSUPPORTED_CLASSES.contains(&&*text) => refused(),
         "x-amz-storage-class" => Err(S3Error::new(
             Code::InvalidStorageClass,

@@ -3,11 +3,10 @@
 use mews_base::checksum::Algorithm;
 use mews_cluster::effect::PeerError;
 use mews_core::testing::{CommitFault, Host, Req};
-use mews_domain::digest;
+use mews_domain::{digest, limits::PUT_SIZE_MAX};
 use mews_store::Table;
 
 use super::{assert_no_open_intent, get_ok, put_ok, take_trace, test_data};
-use crate::object::put::PUT_SIZE_MAX;
 
 #[test]
 fn put_of_a_small_object_takes_one_commit() {

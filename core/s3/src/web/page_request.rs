@@ -14,6 +14,7 @@ use super::{
 use crate::{
     access::AccessGrant,
     call::{Response, S3Call},
+    dispatch::run_operation,
     error::{Code, S3Error},
     object::{get, meta::REDIRECT_HEADER},
     request::{KEY_MAX, Operation, Request, decode_path},
@@ -113,7 +114,7 @@ impl PageRequest {
             return Err(S3Error::new(Code::KeyTooLongError, "The path is too long."));
         }
         self.call.request.key = Some(key);
-        let result = Box::pin(resharding::run_operation(cx, &self.call)).await;
+        let result = Box::pin(run_operation(cx, &self.call)).await;
         // A redirect has precedence over ranges and conditions.
         let redirect = match &result {
             Ok(response) if response.head.status == 304 => self.read_redirect(cx).await?,

@@ -114,10 +114,7 @@ async fn handle_request(
     let site = Site::find(cx, view, &host).await?.ok_or_else(|| no_such_website(&host))?;
     let fields =
         cors::response_headers(&site.bucket.row.cors.value, CorsRequest::parse(&head).as_ref());
-    Ok(cors::add_headers(
-        PageRequest::new(view, head, host, site).respond(cx, visit).await,
-        &fields,
-    ))
+    Ok(PageRequest::new(view, head, host, site).respond(cx, visit).await.headers(&fields))
 }
 
 /// Answers a CORS preflight. The error does not reveal which websites exist.
@@ -130,7 +127,7 @@ async fn handle_preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Res
     let fields =
         site.and_then(|site| cors::allow_headers(&site.bucket.row.cors.value, &cors_request));
     let fields = fields.ok_or_else(|| cors::request::forbidden_error(&cors_request, "OBJECT"))?;
-    Ok(cors::add_headers(Response::empty(200), &fields))
+    Ok(Response::empty(200).headers(&fields))
 }
 
 /// The 404 for a host without a website. It does not reveal whether a bucket of that name exists.

@@ -1,29 +1,19 @@
-//! GetObjectTagging, PutObjectTagging, DeleteObjectTagging, GetBucketTagging, PutBucketTagging, DeleteBucketTagging,
-//! and the tags of new objects.
+//! Tags in headers, documents and forms.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-tagging.html>
 
 use bytes::Bytes;
-use mews_cluster::task::Cx;
-use mews_store::table::{
-    access::{Lww, SettingRow},
-    object::{ObjectRow, Tags},
-};
+use mews_store::table::object::Tags;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    bucket::setting::Setting,
-    call::{Response, S3Call},
     error::{Code, S3Error},
-    object::{get, tags_and_acl, version},
     request::{QueryParams, Request},
     xml,
 };
 
-const OBJECT_TAGS_MAX: usize = 10;
-
-const BUCKET_TAGS_MAX: usize = 50;
+pub(crate) const OBJECT_TAGS_MAX: usize = 10;
 
 /// In characters.
 const TAG_KEY_MAX: usize = 128;
@@ -45,7 +35,7 @@ struct Tagging {
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(super) struct TagSet {
+pub(crate) struct TagSet {
     #[serde(default)]
     tag: Vec<Tag>,
 }
@@ -57,73 +47,13 @@ struct Tag {
     value: String,
 }
 
-pub(crate) async fn get_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let target = call.target();
-    let stored = get::read_authorized(cx, call, &target, false).await?;
-    let response = Response::xml(200, to_xml(&stored.row.marks.tags.value)?);
-    Ok(version::add_read_id(response, &target, &stored.row))
-}
-
-pub(crate) async fn put_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    call.require_digest()?;
-    let document = call.read_document(cx).await?;
-    let row = set_object_tags(cx, call, parse_tags(&document, OBJECT_TAGS_MAX)?).await?;
-    Ok(version::add_read_id(Response::empty(200), &call.target(), &row))
-}
-
-pub(crate) async fn delete_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let row = set_object_tags(cx, call, Tags::new()).await?;
-    Ok(version::add_read_id(Response::empty(204), &call.target(), &row))
-}
-
-async fn set_object_tags(cx: Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
-    let new = tags.clone();
-    tags_and_acl::update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
-}
-
-/// The tags of a bucket, stored as their XML document.
-pub(crate) struct BucketTagging;
-
-impl Setting for BucketTagging {
-    type Value = Option<String>;
-    type Row = SettingRow;
-    const NAME: &str = "tagging";
-    const PUT_STATUS: u16 = 204;
-    const UNSET_ERROR: Option<(Code, &str)> =
-        Some((Code::NoSuchTagSet, "The TagSet does not exist"));
-
-    fn field_mut(row: &mut SettingRow) -> &mut Lww<Option<String>> {
-        &mut row.document
-    }
-
-    fn parse(document: &[u8]) -> Result<Option<String>, S3Error> {
-        to_bucket_document(&parse_tags(document, BUCKET_TAGS_MAX)?)
-    }
-
-    fn to_xml(document: &Option<String>) -> Result<Bytes, S3Error> {
-        Ok(document.clone().unwrap_or_default().into())
-    }
-}
-
-/// The stored form of the tags in a `CreateBucketConfiguration`.
-pub(super) fn of_new_bucket(tag_set: TagSet) -> Result<Option<String>, S3Error> {
-    to_bucket_document(&collect_tags(tag_set, BUCKET_TAGS_MAX)?)
-}
-
-fn to_bucket_document(tags: &Tags) -> Result<Option<String>, S3Error> {
-    if tags.is_empty() {
-        return Ok(None);
-    }
-    Ok(Some(String::from_utf8_lossy(&to_xml(tags)?).into_owned()))
-}
-
 /// Parses a document with at most `max` tags.
-fn parse_tags(document: &[u8], max: usize) -> Result<Tags, S3Error> {
+pub(crate) fn parse_tags(document: &[u8], max: usize) -> Result<Tags, S3Error> {
     let Tagging { tag_set } = xml::parse_strict(document, XML_ROOT)?;
     collect_tags(tag_set, max)
 }
 
-fn collect_tags(tag_set: TagSet, max: usize) -> Result<Tags, S3Error> {
+pub(crate) fn collect_tags(tag_set: TagSet, max: usize) -> Result<Tags, S3Error> {
     let mut tags = Tags::new();
     for Tag { key, value } in tag_set.tag {
         if tags.insert(key, value).is_some() {
@@ -135,14 +65,14 @@ fn collect_tags(tag_set: TagSet, max: usize) -> Result<Tags, S3Error> {
 }
 
 /// Returns the XML document, with tags sorted by key.
-fn to_xml(tags: &Tags) -> Result<Bytes, S3Error> {
+pub(crate) fn to_xml(tags: &Tags) -> Result<Bytes, S3Error> {
     let tag = tags.iter().map(|(key, value)| Tag { key: key.clone(), value: value.clone() });
     xml::to_xml(XML_ROOT, &Tagging { tag_set: TagSet { tag: tag.collect() } })
 }
 
 /// Converts the tags of a form to the format of the header. As on AWS, an empty field and XML of another shape set none.
 /// A tag in the wrong place is refused, because it would be lost.
-pub(super) fn to_header(document: &str) -> Result<String, S3Error> {
+pub(crate) fn to_header(document: &str) -> Result<String, S3Error> {
     if document.trim().is_empty() || xml::lacks_element(document, "Tag") {
         return Ok(String::new());
     }
