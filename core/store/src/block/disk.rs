@@ -4,6 +4,7 @@
 //! [`Disk::sync`] make the bytes durable, [`Disk::rename`] makes them visible, [`Disk::sync_dirs`] makes the name
 //! durable.
 
+#[cfg(any(test, feature = "testing"))]
 pub use super::mem::MemDisk;
 
 /// Direct IO needs bytes that begin and end at multiples of the sector size. No usual device has larger sectors.
