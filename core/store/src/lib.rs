@@ -25,7 +25,6 @@ pub mod journal;
 pub mod kept;
 pub mod key_use;
 mod list;
-#[cfg(any(test, feature = "testing"))]
 pub mod map;
 pub mod read;
 pub mod recount;
