@@ -7,52 +7,37 @@
 use mews_cluster::{
     quorum::{self, BucketUsage},
     task::Cx,
+    view::View,
 };
-use mews_domain::{data::Target, object::row};
+use mews_domain::{bucket::find::ResolvedBucket, data::Target, object::row};
 use mews_store::table::{
     access::{Quotas, Versioning},
     object::VersionSlot,
 };
 
-use crate::{
-    call::S3Call,
-    error::{Code, S3Error},
-};
+use crate::error::{Code, S3Error};
 
 /// Fails if an object of at least `size` bytes would exceed the bucket's quotas. Does not count the object that it
 /// replaces, unless that stays as a version.
-pub async fn check(cx: Cx, call: &S3Call, target: &Target, size: u64) -> Result<(), S3Error> {
-    check_usage(cx, call, target, None, size).await
-}
-
-/// Like [`check`], for a part of `size` bytes that replaces one of `replaced_size` bytes. Does not count the object that the
-/// upload will replace, although both are stored until the completion: a part is accepted if the final object would be.
-pub(crate) async fn check_part(
+///
+/// With `replaced_part`, the bytes are a part that replaces one of this size. It is accepted if the final object would
+/// be, although the replaced object is stored until the completion.
+pub(crate) async fn check(
     cx: Cx,
-    call: &S3Call,
-    target: &Target,
-    replaced_size: u64,
-    size: u64,
-) -> Result<(), S3Error> {
-    check_usage(cx, call, target, Some(replaced_size), size).await
-}
-
-async fn check_usage(
-    cx: Cx,
-    call: &S3Call,
+    view: &View,
+    bucket: &ResolvedBucket,
     target: &Target,
     replaced_part: Option<u64>,
     size: u64,
 ) -> Result<(), S3Error> {
-    let bucket = call.bucket();
     let quotas = bucket.row.quotas.value;
     if quotas == Quotas::default() {
         return Ok(());
     }
     Box::pin(async {
         let shards = bucket.row.all_shards();
-        let usage = quorum::read_usage_nearby(cx, &call.view, bucket.id, &shards).await?;
-        let replaced = row::read(cx, &call.view, target, false).await?;
+        let usage = quorum::read_usage_nearby(cx, view, bucket.id, &shards).await?;
+        let replaced = row::read(cx, view, target, false).await?;
         let replaced = replaced.and_then(|stored| {
             let is_kept = match bucket.row.versioning.value {
                 Versioning::Never => false,

@@ -211,7 +211,7 @@ async fn try_copy(
              metadata, storage class, website redirect location or encryption attributes.",
         ));
     }
-    quota::check(cx, call, target, meta.size).await?;
+    quota::check(cx, &call.view, call.bucket(), target, None, meta.size).await?;
     let guards = vec![call.bucket().exists_guard(&call.view, target.position)];
     let condition = WriteCondition::from_headers(call);
     if let Some(condition) = &condition {
@@ -285,8 +285,15 @@ impl ObjectCopy<'_> {
         let write = ObjectWrite { inline, ops, ..ObjectWrite::new(content, marks, guards) };
         let result = match (condition, base) {
             (Some(condition), _) => {
-                return Box::pin(conditional_write::write(cx, call, target, condition, write))
-                    .await;
+                return Box::pin(conditional_write::write(
+                    cx,
+                    &call.view,
+                    &call.bucket().name,
+                    target,
+                    condition,
+                    write,
+                ))
+                .await;
             }
             (None, Some(base)) => {
                 Box::pin(row::write_self_copy(cx, &call.view, target, write, base)).await

@@ -78,7 +78,8 @@ async fn try_copy(
     let len = range.end - range.start;
     check_source_len(len)?;
     // The object is going to be at least as long.
-    quota::check_part(cx, call, &upload.target, context.replaced_size, len).await?;
+    quota::check(cx, &call.view, call.bucket(), &upload.target, Some(context.replaced_size), len)
+        .await?;
     let encryptor = sse::part_encryptor(cx, call, context.sse.as_ref())?;
     let recode = Reencryption { decryptor, encryptor };
     let requested = context.checksum_kind.map(|kind| kind.algorithm);

@@ -121,7 +121,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
             sse,
         };
         // The bytes of its parts are counted already.
-        quota::check(cx, call, &upload.target, 0).await?;
+        quota::check(cx, &call.view, call.bucket(), &upload.target, None, 0).await?;
         let response = Response::xml(200, result_xml(call, &meta, chosen.len())?);
         let response =
             expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);
@@ -130,7 +130,14 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let write = build_write(call, &upload, (meta, marks), chosen, &stored);
         let written = match &condition {
             Some(condition) => {
-                let write = conditional_write::write(cx, call, &upload.target, condition, write);
+                let write = conditional_write::write(
+                    cx,
+                    &call.view,
+                    &call.bucket().name,
+                    &upload.target,
+                    condition,
+                    write,
+                );
                 Box::pin(write).await.result
             }
             None => Box::pin(row::write(cx, &call.view, &upload.target, write, None))

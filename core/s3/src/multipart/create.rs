@@ -39,7 +39,7 @@ struct CreatedXml<'a> {
 pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let checksum = parse_checksum_algorithm_and_type(&call.request.head)?;
-    let ObjectOptions { headers, marks: MarkValues { tags, acl }, .. } =
+    let ObjectOptions { headers, marks: MarkValues { tags, acl } } =
         ObjectOptions::from_request(call)?;
     let sse = sse::new_encryptor(cx, call)?.map(|encryptor| encryptor.stored);
     let lock = parse_lock_headers(cx, &call.request)?;
@@ -47,7 +47,7 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let initiator = OwnerXml::of(call).id;
     let options = UploadOptions { headers, tags, acl, lock, checksum, initiator, sse };
     let row = UploadRow::Open(options);
-    quota::check(cx, call, &target, 0).await?;
+    quota::check(cx, &call.view, call.bucket(), &target, None, 0).await?;
     let upload = Upload { target, id: cx.new_version_after(Stamp(0)) };
     let (bucket, upload_id) = (&call.bucket().name, upload.id.to_string());
     let created = CreatedXml { bucket, key: key_element(call), upload_id };

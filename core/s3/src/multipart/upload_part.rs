@@ -33,10 +33,10 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let upload = requested_upload(call)?;
     let number = parse_part_number(call)?;
     // A part may be as long as an object uploaded with one PUT.
-    let len = put::check_length(call)?;
+    let len = put::check_length(&call.request)?;
     let PartContext { checksum_kind, replaced_stamp, replaced_size, sse } =
         prepare_part(&upload, cx, call, number).await?;
-    quota::check_part(cx, call, &upload.target, replaced_size, len).await?;
+    quota::check(cx, &call.view, call.bucket(), &upload.target, Some(replaced_size), len).await?;
     let encryptor = sse::part_encryptor(cx, call, sse.as_ref())?;
     // The completion needs this checksum, even if the client does not send it.
     let algorithm = checksum_kind.map(|kind| kind.algorithm);
@@ -46,8 +46,15 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
     let (position, part) = (upload.target.position, upload.part_ref(number));
     let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await?;
-    if let Err(error) =
-        quota::check_part(cx, call, &upload.target, replaced_size, body.summary.len).await
+    if let Err(error) = quota::check(
+        cx,
+        &call.view,
+        call.bucket(),
+        &upload.target,
+        Some(replaced_size),
+        body.summary.len,
+    )
+    .await
     {
         block_writer::discard_body(cx, view, position, &body).await;
         return Err(error);

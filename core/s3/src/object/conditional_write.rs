@@ -188,14 +188,15 @@ impl WriteReport {
 /// Writes or deletes an object if the condition holds.
 pub async fn write(
     cx: Cx,
-    call: &S3Call,
+    view: &View,
+    bucket: &str,
     target: &Target,
     condition: &WriteCondition,
     write: ObjectWrite,
 ) -> WriteReport {
-    match needs_consensus(cx, &call.view, target).await {
-        Ok(true) => write_by_consensus(cx, call, target, condition, write, None).await,
-        Ok(false) => write_locally(cx, call, target, condition, write, None).await,
+    match needs_consensus(cx, view, target).await {
+        Ok(true) => write_by_consensus(cx, view, bucket, target, condition, write, None).await,
+        Ok(false) => write_locally(cx, view, target, condition, write, None).await,
         Err(error) => WriteReport { result: Err(error.into()), is_data_unused: true },
     }
 }
@@ -204,14 +205,15 @@ pub async fn write(
 /// may still be on their way to the disks.
 pub(crate) async fn write_by_consensus(
     cx: Cx,
-    call: &S3Call,
+    view: &View,
+    bucket: &str,
     target: &Target,
     condition: &WriteCondition,
     write: ObjectWrite,
     writer: Option<&mut BlockWriter<'_>>,
 ) -> WriteReport {
-    let view = call.view.for_deletion();
-    let register = RowRegister { cx, view: &view, target, bucket: &call.bucket().name };
+    let view = view.for_deletion();
+    let register = RowRegister { cx, view: &view, target, bucket };
     let id = cx.new_version_after(Stamp(0));
     let (latest_ballot, last_proposal, is_blocked) = (Stamp(0), None, false);
     let mut attempt =
@@ -230,7 +232,7 @@ pub(crate) async fn write_by_consensus(
 /// Writes where one replica decides. Its transaction checks that the row on which the condition held is still current.
 pub(crate) async fn write_locally(
     cx: Cx,
-    call: &S3Call,
+    view: &View,
     target: &Target,
     condition: &WriteCondition,
     mut write: ObjectWrite,
@@ -239,7 +241,7 @@ pub(crate) async fn write_locally(
     let own_guards = write.guards.len();
     write.invocation_id = condition.invocation_id;
     for _ in 0..ROUNDS_MAX {
-        let stored = match row::read(cx, &call.view, target, false).await {
+        let stored = match row::read(cx, view, target, false).await {
             Ok(stored) => stored,
             Err(error) => return WriteReport { result: Err(error.into()), is_data_unused: true },
         };
@@ -257,8 +259,7 @@ pub(crate) async fn write_locally(
         });
         // After a change of the layout, other nodes may still agree on a write among more replicas.
         write.guards.push(Guard::Absent { table: Table::Claim, key: target.row_key.clone() });
-        let result =
-            row::write(cx, &call.view, target, write.clone(), body).await.map_err(S3Error::from);
+        let result = row::write(cx, view, target, write.clone(), body).await.map_err(S3Error::from);
         if !matches!(&result, Ok(WriteOutcome::Refused(guard)) if guard.checks_row_in(Table::Object))
         {
             let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)));

@@ -76,7 +76,16 @@ pub(super) async fn delete_current(
     let write = ObjectWrite::new(Content::Deleted, MarkValues::default(), Vec::new());
     let written = match condition {
         Some(condition) => {
-            Box::pin(conditional_write::write(cx, call, target, condition, write)).await.result
+            Box::pin(conditional_write::write(
+                cx,
+                &call.view,
+                &call.bucket().name,
+                target,
+                condition,
+                write,
+            ))
+            .await
+            .result
         }
         None => row::write(cx, &call.view, target, write, None).await.map_err(S3Error::from),
     };

@@ -2,7 +2,6 @@
 //! `x-amz-abort-rule-id`.
 
 use mews_base::{date, time::Timestamp};
-use mews_cluster::task::Cx;
 use mews_domain::{
     lifecycle::{DueRule, ItemKind, LifecycleItem, find_due_rule},
     upload::Upload,
@@ -10,11 +9,7 @@ use mews_domain::{
 use mews_store::table::object::Tags;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::{
-    call::{Response, S3Call},
-    error::S3Error,
-    request::tagging,
-};
+use crate::call::{Response, S3Call};
 
 /// Adds when the current version of the request's object expires.
 pub(crate) fn add_header(
@@ -28,20 +23,6 @@ pub(crate) fn add_header(
     let item = LifecycleItem { kind, key: b"", size, tags, since: modified };
     let Some((date, id)) = find_first_rule(call, item) else { return response };
     response.header("x-amz-expiration", format!("expiry-date=\"{date}\", rule-id=\"{id}\""))
-}
-
-/// The same for a new object of this size, with the tags of the request.
-pub(crate) fn add_header_for_new(
-    cx: Cx,
-    call: &S3Call,
-    response: Response,
-    size: u64,
-) -> Result<Response, S3Error> {
-    if call.bucket().row.lifecycle.value.is_empty() {
-        return Ok(response);
-    }
-    let tags = tagging::parse_header(&call.request)?;
-    Ok(add_header(response, call, size, &tags, cx.now().wall))
 }
 
 /// Adds when the request's upload is aborted if it is not completed.

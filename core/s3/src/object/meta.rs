@@ -2,7 +2,6 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::{checksum::Checksum, date, time::Timestamp};
-use mews_domain::encryption::Encryptor;
 pub use mews_domain::limits::STORAGE_CLASSES;
 use mews_http::{ResponseHead, is_token_byte};
 use mews_store::table::object::{MarkValues, Meta};
@@ -103,8 +102,6 @@ pub struct ObjectOptions {
     /// Header fields to store.
     pub headers: Vec<(String, ByteBuf)>,
     pub marks: MarkValues,
-    /// Set once the data is encrypted.
-    pub(crate) encryptor: Option<Encryptor>,
 }
 
 impl ObjectOptions {
@@ -114,7 +111,7 @@ impl ObjectOptions {
             tagging::parse_header(&call.request)?,
             parse_new_acl(&call.request, &call.bucket().row)?,
         );
-        Ok(Self { headers, marks: MarkValues { tags, acl }, encryptor: None })
+        Ok(Self { headers, marks: MarkValues { tags, acl } })
     }
 }
 

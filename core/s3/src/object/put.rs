@@ -8,11 +8,13 @@ use mews_cluster::{
     effect::{Chunk, PulledChunk},
     flow,
     task::Cx,
+    view::View,
 };
 use mews_domain::{
+    bucket::find::ResolvedBucket,
     data::Target,
     digest::to_hex,
-    encryption::checksum::encrypt_checksum,
+    encryption::{Encryptor, checksum::encrypt_checksum},
     limits::PUT_SIZE_MAX,
     object::{
         block_writer::{self, ReceivedBody},
@@ -34,7 +36,7 @@ use crate::{
         version,
     },
     quota,
-    request::lock::parse_lock_headers,
+    request::{Request, form::FormUpload, lock::parse_lock_headers},
     sse,
 };
 
@@ -48,9 +50,9 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     if target.lock.is_some() && call.request.form.is_none() {
         call.require_digest()?;
     }
-    let len = check_length(call)?;
-    let mut options = ObjectOptions::from_request(call)?;
-    let view = &call.view;
+    let len = check_length(&call.request)?;
+    let options = ObjectOptions::from_request(call)?;
+    let (view, bucket) = (&*call.view, call.bucket());
     let condition = WriteCondition::from_headers(call);
     let needs_consensus =
         condition.is_some() && register::needs_consensus(cx, view, &target).await?;
@@ -59,155 +61,170 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     {
         condition.precheck(cx, view, &target).await?;
     }
-    quota::check(cx, call, &target, len).await?;
-    options.encryptor = sse::new_encryptor(cx, call)?;
-    call.open_object_body(cx, options.encryptor.as_ref(), None)?;
-    let sse = options.encryptor.as_ref().map(|encryptor| encryptor.stored);
-    let pulled = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
-    if let Some(summary) = &pulled.end {
-        check_form_size(call, summary.len)?;
-        if summary.len > len {
-            quota::check(cx, call, &target, summary.len).await?;
-        }
-    }
-    let bytes = match &pulled.chunk {
-        Chunk::Inline(bytes) => Some(bytes.clone()),
-        Chunk::None => Some(Bytes::new()),
-        Chunk::Block(_) => None,
+    quota::check(cx, view, bucket, &target, None, len).await?;
+    let encryptor = sse::new_encryptor(cx, call)?;
+    let (condition, encryptor) = (condition.as_ref(), encryptor.as_ref());
+    call.open_object_body(cx, encryptor, None)?;
+
+    let (form, tags) = (call.request.form.as_deref(), options.marks.tags.clone());
+    let mut put = ObjectPut { view, bucket, target: &target, form, condition, encryptor, options };
+    let (WriteOutcome::Done(version, _), summary) =
+        put.store_body(cx, len, needs_consensus).await?
+    else {
+        return Err(no_such_bucket(&bucket.name));
     };
-    let (written, summary) = match (bytes, pulled.end) {
-        (Some(bytes), Some(summary)) => {
-            // In one expression: a variable that was assigned to would stay in the future.
-            let write = ObjectWrite {
-                inline: Some(bytes),
-                ..build_write(call, &target, options, &summary, Content::Inline)
-            };
-            let written = match &condition {
-                Some(condition) => {
-                    Box::pin(conditional_write::write(cx, call, &target, condition, write))
-                        .await
-                        .result?
-                }
-                None => row::write(cx, view, &target, write, None).await?,
-            };
-            (written, summary)
-        }
-        (_, end) => {
-            let first = PulledChunk { chunk: pulled.chunk, end };
-            // Boxed to keep the state of large uploads out of the tasks for small objects.
-            match condition.as_ref() {
-                Some(condition) if needs_consensus => {
-                    Box::pin(put_by_consensus(cx, call, &target, condition, options, first)).await?
-                }
-                condition => {
-                    Box::pin(put_blocks(cx, call, &target, condition, options, first)).await?
-                }
-            }
-        }
-    };
-    match written {
-        WriteOutcome::Done(version, _) => {
-            let response = version::add_new_id(build_response(&summary), &target, version);
-            let response = expiration::add_header_for_new(cx, call, response, summary.len)?;
-            Ok(sse::add_headers(response, call, sse.as_ref()))
-        }
-        WriteOutcome::Refused(_) => Err(no_such_bucket(&call.bucket().name)),
-    }
+
+    let response = version::add_new_id(build_response(&summary), &target, version);
+    let response = expiration::add_header(response, call, summary.len, &tags, cx.now().wall);
+    Ok(sse::add_headers(response, call, encryptor.map(|encryptor| &encryptor.stored)))
 }
 
-/// Checks the length of an object whose blocks are stored.
-async fn check_received_size(
-    cx: Cx,
-    call: &S3Call,
-    target: &Target,
-    len: u64,
-) -> Result<(), S3Error> {
-    check_form_size(call, len)?;
-    quota::check(cx, call, target, len).await
-}
-
-fn check_form_size(call: &S3Call, len: u64) -> Result<(), S3Error> {
-    call.request.form.as_ref().map_or(Ok(()), |form| form.check_len(len))
-}
-
-/// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
-async fn put_blocks(
-    cx: Cx,
-    call: &S3Call,
-    target: &Target,
-    condition: Option<&WriteCondition>,
+/// A PUT whose headers are parsed and accepted.
+struct ObjectPut<'a> {
+    view: &'a View,
+    bucket: &'a ResolvedBucket,
+    target: &'a Target,
+    form: Option<&'a FormUpload>,
+    condition: Option<&'a WriteCondition>,
+    encryptor: Option<&'a Encryptor>,
+    /// Taken by the write.
     options: ObjectOptions,
-    first: PulledChunk,
-) -> Result<(WriteOutcome, BodySummary), S3Error> {
-    let view = &call.view;
-    let (body, seen) = flow::join(
-        block_writer::store_body(cx, view, target.position, target.row_ref(), first, Stamp(0)),
-        row::read_stamp_if_replicated(cx, view, target),
-    )
-    .await;
-    let body = body?;
-    let size_check = check_received_size(cx, call, target, body.summary.len).await;
-    let seen = match size_check.and(seen.map_err(S3Error::from)) {
-        Ok(seen) => seen,
-        Err(error) => {
+}
+
+type PutResult = Result<(WriteOutcome, BodySummary), S3Error>;
+
+impl ObjectPut<'_> {
+    /// Receives the body, whose declared length is `len`, and writes the object.
+    async fn store_body(&mut self, cx: Cx, len: u64, needs_consensus: bool) -> PutResult {
+        let Self { view, bucket, target, condition, .. } = *self;
+        let pulled = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
+        match &pulled.end {
+            Some(summary) if summary.len > len => self.check_received_size(cx, summary.len).await?,
+            Some(summary) => self.check_form_size(summary.len)?,
+            None => {}
+        }
+        let (bytes, summary) = match pulled {
+            PulledChunk { chunk: Chunk::Inline(bytes), end: Some(summary) } => (bytes, summary),
+            PulledChunk { chunk: Chunk::None, end: Some(summary) } => (Bytes::new(), summary),
+            // Boxed to keep the state of large uploads out of the tasks for small objects.
+            first => {
+                return match condition.filter(|_| needs_consensus) {
+                    Some(condition) => Box::pin(self.put_by_consensus(cx, condition, first)).await,
+                    None => Box::pin(self.put_blocks(cx, first)).await,
+                };
+            }
+        };
+        // In one expression: a variable that was assigned to would stay in the future.
+        let write =
+            ObjectWrite { inline: Some(bytes), ..self.build_write(&summary, Content::Inline) };
+        let written = match condition {
+            Some(condition) => {
+                Box::pin(conditional_write::write(cx, view, &bucket.name, target, condition, write))
+                    .await
+                    .result?
+            }
+            None => row::write(cx, view, target, write, None).await?,
+        };
+        Ok((written, summary))
+    }
+
+    /// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
+    async fn put_blocks(&mut self, cx: Cx, first: PulledChunk) -> PutResult {
+        let Self { view, target, condition, .. } = *self;
+        let (body, seen) = flow::join(
+            block_writer::store_body(cx, view, target.position, target.row_ref(), first, Stamp(0)),
+            row::read_stamp_if_replicated(cx, view, target),
+        )
+        .await;
+        let body = body?;
+        let size_check = self.check_received_size(cx, body.summary.len).await;
+        let seen = match size_check.and(seen.map_err(S3Error::from)) {
+            Ok(seen) => seen,
+            Err(error) => {
+                block_writer::discard_body(cx, view, target.position, &body).await;
+                return Err(error);
+            }
+        };
+        let summary = body.summary.clone();
+        let data = BlockListRef { data: body.data, block_max: body.block_max };
+        let write = self.build_write(&summary, |meta| Content::Blocks(meta, data));
+        let WriteReport { result, is_data_unused } = match condition {
+            Some(condition) => {
+                conditional_write::write_locally(cx, view, target, condition, write, Some(&body))
+                    .await
+            }
+            None => {
+                let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
+                WriteReport::unconditional(view, target, result)
+            }
+        };
+        if is_data_unused {
             block_writer::discard_body(cx, view, target.position, &body).await;
+        }
+        Ok((result?, summary))
+    }
+
+    /// Stores an object in blocks if the condition holds, where several replicas decide. The last blocks are stored while the
+    /// key is claimed.
+    async fn put_by_consensus(
+        &mut self,
+        cx: Cx,
+        condition: &WriteCondition,
+        first: PulledChunk,
+    ) -> PutResult {
+        let Self { view, bucket, target, .. } = *self;
+        let named_by = target.row_ref();
+        let ReceivedBody { summary, mut writer } =
+            block_writer::receive_body(cx, view, target.position, named_by, first).await?;
+        if let Err(error) = self.check_received_size(cx, summary.len).await {
+            writer.discard().await;
             return Err(error);
         }
-    };
-    let summary = body.summary.clone();
-    let data = BlockListRef { data: body.data, block_max: body.block_max };
-    let write = build_write(call, target, options, &summary, |meta| Content::Blocks(meta, data));
-    let WriteReport { result, is_data_unused } = match condition {
-        Some(condition) => {
-            conditional_write::write_locally(cx, call, target, condition, write, Some(&body)).await
+        let data = writer.data_ref();
+        let write = self.build_write(&summary, |meta| Content::Blocks(meta, data));
+        let WriteReport { result, is_data_unused } =
+            write_by_consensus(cx, view, &bucket.name, target, condition, write, Some(&mut writer))
+                .await;
+        if is_data_unused {
+            writer.discard().await;
         }
-        None => {
-            let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
-            WriteReport::unconditional(view, target, result)
-        }
-    };
-    if is_data_unused {
-        block_writer::discard_body(cx, view, target.position, &body).await;
+        Ok((result?, summary))
     }
-    Ok((result?, summary))
-}
 
-/// Stores an object in blocks if the condition holds, where several replicas decide. The last blocks are stored while the
-/// key is claimed.
-async fn put_by_consensus(
-    cx: Cx,
-    call: &S3Call,
-    target: &Target,
-    condition: &WriteCondition,
-    options: ObjectOptions,
-    first: PulledChunk,
-) -> Result<(WriteOutcome, BodySummary), S3Error> {
-    let named_by = target.row_ref();
-    let ReceivedBody { summary, mut writer } =
-        block_writer::receive_body(cx, &call.view, target.position, named_by, first).await?;
-    if let Err(error) = check_received_size(cx, call, target, summary.len).await {
-        writer.discard().await;
-        return Err(error);
+    async fn check_received_size(&self, cx: Cx, len: u64) -> Result<(), S3Error> {
+        self.check_form_size(len)?;
+        quota::check(cx, self.view, self.bucket, self.target, None, len).await
     }
-    let data = writer.data_ref();
-    let write = build_write(call, target, options, &summary, |meta| Content::Blocks(meta, data));
-    let WriteReport { result, is_data_unused } =
-        write_by_consensus(cx, call, target, condition, write, Some(&mut writer)).await;
-    if is_data_unused {
-        writer.discard().await;
+
+    fn check_form_size(&self, len: u64) -> Result<(), S3Error> {
+        self.form.map_or(Ok(()), |form| form.check_len(len))
     }
-    Ok((result?, summary))
+
+    /// The write of a received body. `content` adds the location of its bytes to the metadata.
+    fn build_write(
+        &mut self,
+        summary: &BodySummary,
+        content: impl FnOnce(Meta) -> Content,
+    ) -> ObjectWrite {
+        let Self { view, bucket, target, encryptor, .. } = *self;
+        let ObjectOptions { headers, marks } = std::mem::take(&mut self.options);
+        let etag = to_hex(&summary.md5);
+        let checksum = encrypt_checksum(view, encryptor, &etag, summary.checksum.clone());
+        let sse = encryptor.map(|encryptor| encryptor.stored);
+        let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
+        ObjectWrite::new(content, marks, vec![bucket.exists_guard(view, target.position)])
+    }
 }
 
 /// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
 /// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
 /// A digest of the empty body proves that nothing was lost.
-pub(crate) fn check_length(call: &S3Call) -> Result<u64, S3Error> {
-    if call.request.form.is_some() {
+pub(crate) fn check_length(request: &Request) -> Result<u64, S3Error> {
+    if request.form.is_some() {
         // Fields of any length may follow the file, so the form's length does not give the file's.
         return Ok(0);
     }
-    let head = &call.request.head;
+    let head = &request.head;
     // Only an aws-chunked body is checked against the decoded length.
     let is_aws_chunked =
         head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"));
@@ -233,21 +250,6 @@ pub(crate) fn check_length(call: &S3Call) -> Result<u64, S3Error> {
         .detail("MaxSizeAllowed", PUT_SIZE_MAX.to_string())),
         Some(len) => Ok(len),
     }
-}
-
-/// The write of a received body. `content` adds the location of its bytes to the metadata.
-fn build_write(
-    call: &S3Call,
-    target: &Target,
-    ObjectOptions { headers, marks, encryptor }: ObjectOptions,
-    summary: &BodySummary,
-    content: impl FnOnce(Meta) -> Content,
-) -> ObjectWrite {
-    let (view, etag) = (&call.view, to_hex(&summary.md5));
-    let checksum = encrypt_checksum(view, encryptor.as_ref(), &etag, summary.checksum.clone());
-    let sse = encryptor.map(|encryptor| encryptor.stored);
-    let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
-    ObjectWrite::new(content, marks, vec![call.bucket().exists_guard(view, target.position)])
 }
 
 fn build_response(summary: &BodySummary) -> Response {
