@@ -19,7 +19,7 @@ use mews_s3::{
     error::{Code, S3Error},
     operator,
     request::{self, Operation, Request, Requirement},
-    serve::{error_response, send_response},
+    serve::answer::{error_response, send_response},
 };
 use mews_store::table::access::Permissions;
 use percent_encoding::percent_decode;

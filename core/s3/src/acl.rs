@@ -40,7 +40,10 @@ pub(super) fn translate_grant_headers(
     if !headers.any(|(name, value)| is_grant_header(request.op, name) && !value.is_empty()) {
         return Ok(());
     }
-    if parse_acl_header(request)?.is_some() {
+    if request.is_acl_translated {
+        // With newer rows, the owner may differ.
+        request.replace_header(ACL_HEADER, "");
+    } else if parse_acl_header(request)?.is_some() {
         return Err(S3Error::invalid_request(
             "Specifying both Canned ACLs and Header Grants is not allowed",
         ));
@@ -60,6 +63,7 @@ pub(super) fn translate_grant_headers(
     let owner = sender.map(|sender| creator.unwrap_or(sender).to_owned());
     let owner = owner.or_else(|| bucket.map(|bucket| bucket.id.to_string())).unwrap_or_default();
     request.replace_header(ACL_HEADER, canned_name(find_canned(&grants, &owner)?));
+    request.is_acl_translated = true;
     Ok(())
 }
 

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mews_base::checksum::Algorithm;
+use mews_base::{checksum::Algorithm, time::Timestamp};
 use mews_cluster::{task::Cx, view::View};
 use mews_domain::{
     bucket::find::ResolvedBucket,
     data::Target,
     encryption::{Encryptor, checksum::default_checksum_algorithm},
+    object::row::StoredObject,
     policy::STEPS_MAX,
 };
 use mews_http::ResponseHead;
@@ -24,7 +25,7 @@ use crate::{
     request::Request,
 };
 
-/// An authorised request.
+/// A request with its access key and its bucket. Handlers get it once it is authorised.
 #[derive(Clone, Debug)]
 pub struct S3Call {
     /// The cluster and the configuration at the start of the request.
@@ -35,6 +36,15 @@ pub struct S3Call {
     /// `None` if the request names no bucket, or one that does not exist.
     pub bucket: Option<ResolvedBucket>,
     pub allowed: AccessGrant,
+    pub(crate) object: Option<Box<CheckedObject>>,
+}
+
+/// The object of a request that was authorised by its ACL or its tags.
+#[derive(Clone, Debug)]
+pub(crate) struct CheckedObject {
+    pub(crate) stored: StoredObject,
+    /// A time before it was read.
+    pub(crate) read_at: Timestamp,
 }
 
 /// The access key that signed a request.
@@ -47,6 +57,16 @@ pub struct Signer {
 }
 
 impl S3Call {
+    pub(crate) fn new(view: Arc<View>, request: Request) -> Self {
+        let allowed = AccessGrant::Nothing;
+        Self { view, request, signer: None, bucket: None, allowed, object: None }
+    }
+
+    /// Whether the operation completes the authorisation, once it has read the document in the body.
+    pub(crate) fn awaits_document(&self) -> bool {
+        self.allowed == AccessGrant::ByObject && self.request.op.document_is_read()
+    }
+
     /// Only for operations on an existing bucket: `serve` checks that it exists.
     pub fn bucket(&self) -> &ResolvedBucket {
         self.bucket.as_ref().expect("serve answers NoSuchBucket before it calls such a handler")

@@ -12,13 +12,12 @@ use mews_domain::{
 use mews_store::table::access::{AccessKeyRow, Lww, Permissions};
 
 use crate::{
+    access,
     auth::VerifiedRequest,
     call::{Response, S3Call, Signer},
-    dispatch::run_operation,
     error::{Code, S3Error},
-    event,
     request::{self, Operation, Request},
-    serve::authorize_and_validate,
+    serve::{authorize_call, run_call},
 };
 
 /// Whether operators can use an operation. They create and delete buckets by calls of the Admin API.
@@ -40,7 +39,7 @@ pub async fn handle_request(
     view: &Arc<View>,
     bucket: BucketId,
     granted: Permissions,
-    mut request: Request,
+    request: Request,
 ) -> Result<Response, S3Error> {
     if let Operation::Unsupported { name } = request.op {
         return Err(S3Error::not_implemented(name));
@@ -51,24 +50,22 @@ pub async fn handle_request(
     }
     request::check_duplicates(&request)?;
     let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
-    let mut found = resolve_alias(cx, view, &key, &name, None, RowSource::Local).await?;
+    let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
     if found.is_none() {
         // It may be too new for this node's copy.
-        found = resolve_alias(cx, view, &key, &name, None, RowSource::Quorum).await?;
+        found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Quorum).await?;
     }
-    let sender = Some((OPERATOR_ID, &key));
-    let allowed =
-        authorize_and_validate(cx, view, &mut request, sender, found.as_ref(), RowSource::Local)
-            .await?;
+    let owner = (&request, access::OWNER_HEADER);
+    access::check_owner(cx, view, owner, found.as_ref(), RowSource::Local).await?;
     if let Some(bucket) = &mut found {
         // Other clients know the bucket by its name.
         bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
-        bucket.event_context = event::build_context(cx, view, &request, Some(OPERATOR_ID), bucket);
     }
     let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
     let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
-    let call = S3Call { view: Arc::clone(view), request, signer, bucket: found, allowed };
-    run_operation(cx, &call).await
+    let mut call = S3Call { signer, bucket: found, ..S3Call::new(Arc::clone(view), request) };
+    authorize_call(cx, &mut call).await?;
+    run_call(cx, &call).await
 }
 
 /// A key that exists for one request. Its local alias for the bucket is the ID.

@@ -52,6 +52,7 @@ pub(crate) async fn passes_freeze_check(
 }
 
 pub(super) fn set_bucket_row(call: &mut Cow<'_, S3Call>, row: BucketRow) {
+    call.to_mut().object = None;
     if let Some(bucket) = &mut call.to_mut().bucket {
         bucket.row = Arc::new(row);
     }

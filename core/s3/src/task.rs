@@ -8,7 +8,7 @@ use mews_http::RequestHead;
 
 use crate::{
     error::{Code, S3Error},
-    serve,
+    serve::{self, answer::refuse_request},
     web::{self, challenge},
 };
 
@@ -30,7 +30,7 @@ pub fn create_api_task(
         }
         None => Task::new("request", seed, |cx| serve::serve_request(cx, view, head)),
         Some(error) => Task::new("refusal", seed, |cx| async move {
-            serve::refuse_request(cx, &view, &head, &error);
+            refuse_request(cx, &view, &head, &error);
         }),
     }
 }

@@ -1,4 +1,4 @@
-//! Access that is taken away at one node.
+//! Access that is given or taken away at one node.
 
 use std::time::Duration;
 
@@ -49,6 +49,47 @@ fn revoking_access_on_one_node_takes_effect_on_all() {
         assert!(cluster.send(1, take).status < 300, "{case}");
         for at in 0..3 {
             assert_eq!(cluster.send(at, read()).outcome(), "403 AccessDenied", "at {at}: {case}");
+        }
+    }
+}
+
+/// A cluster with the object `k`, whose node 2 has missed a policy that allows everything to everybody.
+fn cluster_with_missed_policy() -> Cluster {
+    let mut cluster = Cluster::replicated(3);
+    put_object(&mut cluster, 0, "k", "x");
+    cluster.set_down(&[2]);
+    let policy = r#"{"Version": "2012-10-17", "Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:*",
+        "Resource": "arn:aws:s3:::bucket/*"}}"#;
+    assert!(cluster.send(0, Req::put("/bucket?policy", policy)).status < 300);
+    cluster.set_down(&[]);
+    cluster
+}
+
+#[test]
+fn lagging_node_confirms_refusal_by_object_acl() {
+    let reply = cluster_with_missed_policy().send(2, Req::get("/bucket/k").anonymous());
+    assert_eq!((reply.status, &reply.body[..]), (200, &b"x"[..]));
+}
+
+#[test]
+fn grant_headers_survive_a_second_authorization() {
+    let everybody = "uri=http://acs.amazonaws.com/groups/global/AllUsers";
+    let put = Req::put("/bucket/new", "x").header("x-amz-grant-read", everybody).anonymous();
+    let mut cluster = cluster_with_missed_policy();
+    assert_eq!(cluster.send(2, put).outcome(), "200");
+    assert!(cluster.send(0, Req::new("DELETE", "/bucket?policy")).status < 300);
+    assert_eq!(cluster.send(0, Req::get("/bucket/new").anonymous()).outcome(), "200");
+}
+
+#[test]
+fn read_that_depends_on_the_object_takes_one_round_trip() {
+    for give in [put_acl("/bucket/k?acl", "public-read"), put_policy("Allow")] {
+        let mut cluster = Cluster::replicated(3);
+        put_object(&mut cluster, 0, "k", "x");
+        assert!(cluster.send(0, give).status < 300);
+        for method in ["GET", "HEAD"] {
+            let read = Req::new(method, "/bucket/k").anonymous();
+            assert_eq!(cluster.send_timed(2, read), ("200".to_owned(), 1), "{method}");
         }
     }
 }

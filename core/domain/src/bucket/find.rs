@@ -183,43 +183,21 @@ async fn read_bucket(
 pub async fn resolve_alias(
     cx: Cx,
     view: &View,
-    key: &AccessKeyRow,
-    name: &str,
-    alias: Option<&[u8]>,
-    source: RowSource,
-) -> Result<Option<ResolvedBucket>, PeerError> {
-    if let Some(id) = key.resolve_local_alias(name) {
-        let found = read_bucket(cx, view, Some(key), name, id, source).await?;
-        if found.is_some() {
-            return Ok(found);
-        }
-    }
-    resolve_global_alias(cx, view, Some(key), name, alias, source).await
-}
-
-/// Resolves a global alias. `alias` is its row.
-pub async fn resolve_global_alias(
-    cx: Cx,
-    view: &View,
     key: Option<&AccessKeyRow>,
     name: &str,
     alias: Option<&[u8]>,
     source: RowSource,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
+    if let Some(id) = key.and_then(|key| key.resolve_local_alias(name)) {
+        let found = read_bucket(cx, view, key, name, id, source).await?;
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
     match decode_alias(alias)? {
         Some(id) if !is_internal_alias(name) => read_bucket(cx, view, key, name, id, source).await,
         Some(_) | None => Ok(None),
     }
-}
-
-/// Resolves the bucket name of a copy source.
-pub async fn find_source_bucket(
-    cx: Cx,
-    view: &View,
-    key: &AccessKeyRow,
-    name: &str,
-) -> Result<Option<ResolvedBucket>, PeerError> {
-    find_or_confirm(cx, view, key, name, |bucket| bucket.permissions.read).await
 }
 
 /// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `is_usable`.
@@ -231,7 +209,7 @@ pub(crate) async fn find_website(
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     let is_website = |bucket: &ResolvedBucket| has_open_website(&bucket.row);
     let is_usable = |bucket: &ResolvedBucket| is_website(bucket) && is_usable(bucket);
-    let found = find_or_confirm(cx, view, &anonymous_key(), name, is_usable).await?;
+    let found = find_or_confirm(cx, view, None, name, is_usable).await?;
     Ok(found.filter(is_website))
 }
 
@@ -244,7 +222,7 @@ pub(crate) async fn find_public_bucket(
     let is_public = |bucket: &ResolvedBucket| {
         PublicAccess::of(&bucket.row, &view.config).is_public() || has_open_website(&bucket.row)
     };
-    Ok(find_or_confirm(cx, view, &anonymous_key(), name, is_public).await?.filter(is_public))
+    Ok(find_or_confirm(cx, view, None, name, is_public).await?.filter(is_public))
 }
 
 /// Finds a bucket by its global alias in this node's copy.
@@ -253,19 +231,14 @@ pub async fn find_bucket_locally(
     view: &View,
     name: &str,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
-    find_by_name(cx, view, &anonymous_key(), name, RowSource::Local).await
-}
-
-/// Stands for unsigned requests: a key without local aliases.
-fn anonymous_key() -> AccessKeyRow {
-    AccessKeyRow::default()
+    find_by_name(cx, view, None, name, RowSource::Local).await
 }
 
 /// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result passes `is_usable`.
-async fn find_or_confirm(
+pub async fn find_or_confirm(
     cx: Cx,
     view: &View,
-    key: &AccessKeyRow,
+    key: Option<&AccessKeyRow>,
     name: &str,
     is_usable: impl Fn(&ResolvedBucket) -> bool,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
@@ -279,7 +252,7 @@ async fn find_or_confirm(
 async fn find_by_name(
     cx: Cx,
     view: &View,
-    key: &AccessKeyRow,
+    key: Option<&AccessKeyRow>,
     name: &str,
     source: RowSource,
 ) -> Result<Option<ResolvedBucket>, PeerError> {

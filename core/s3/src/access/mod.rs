@@ -38,6 +38,8 @@ use crate::{
 /// What a request may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessGrant {
+    /// The request is not authorised yet.
+    Nothing,
     Everything,
     /// Depends on the ACL of the object, or on a policy condition about its tags or the request's document.
     ByObject,
@@ -492,6 +494,8 @@ pub(super) fn check_expiration(key: &AccessKeyRow, now: Timestamp) -> Result<(),
         Some(_) | None => Ok(()),
     }
 }
+
+pub(crate) const OWNER_HEADER: &str = "x-amz-expected-bucket-owner";
 
 /// No access key has a longer ID.
 const KEY_ID_MAX: usize = 128;

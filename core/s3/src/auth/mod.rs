@@ -203,7 +203,7 @@ impl SignatureClaim {
     }
 
     /// Verifies the signature with the key's secret, in constant time. `request` must be the one of the claim.
-    pub fn verify(self, secret: &str, request: &Request) -> Result<VerifiedRequest, S3Error> {
+    pub fn verify(&self, secret: &str, request: &Request) -> Result<VerifiedRequest, S3Error> {
         let chain = match &self.proof {
             SignatureProof::V4 { date, scope, signed, signature } => {
                 let key = canonical::signing_key(secret, scope);
@@ -237,7 +237,7 @@ impl SignatureClaim {
                 None
             }
         };
-        Ok(VerifiedRequest { key_id: self.key_id, mode: self.mode, chain })
+        Ok(VerifiedRequest { key_id: self.key_id.clone(), mode: self.mode, chain })
     }
 
     fn mismatch_error(&self, text: &str, signature: &str, request: &Request) -> S3Error {

@@ -2,7 +2,7 @@
 
 use mews_cluster::task::Cx;
 use mews_domain::{
-    bucket::find::{ResolvedBucket, RowSource, find_source_bucket},
+    bucket::find::{ResolvedBucket, RowSource, find_or_confirm},
     data::{Target, Version},
     object::row::StoredObject,
 };
@@ -45,7 +45,9 @@ pub(crate) async fn resolve_and_authorize(
     let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
-        let found = find_source_bucket(cx, &call.view, &call.signer().key, &source.bucket).await?;
+        let (key, name) = (Some(&*call.signer().key), &source.bucket);
+        let found =
+            find_or_confirm(cx, &call.view, key, name, |found| found.permissions.read).await?;
         found.ok_or_else(|| no_such_bucket(&source.bucket))?
     };
     let header = (&call.request, "x-amz-source-expected-bucket-owner");

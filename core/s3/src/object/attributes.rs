@@ -129,7 +129,7 @@ pub(crate) async fn get_object_attributes(cx: Cx, call: &S3Call) -> Result<Respo
     Ok(sse::add_headers(response, call, meta.sse.as_ref()))
 }
 
-fn parse_attribute_names(call: &S3Call) -> Result<Vec<String>, S3Error> {
+pub(crate) fn parse_attribute_names(call: &S3Call) -> Result<Vec<String>, S3Error> {
     let values = call.request.head.get_all("x-amz-object-attributes");
     let names = values.flat_map(|value| value.split(|byte| *byte == b','));
     let names: Vec<_> =

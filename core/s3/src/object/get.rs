@@ -2,7 +2,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_GetObject.html>
 
-use std::ops::Range;
+use std::{borrow::Cow, ops::Range};
 
 use mews_base::id::VersionId;
 use mews_cluster::task::Cx;
@@ -32,7 +32,7 @@ use crate::{
         range::{self, RangeRequest},
         version,
     },
-    sse,
+    resharding, sse,
 };
 
 /// Limits how often the row is read again after a concurrent overwrite dropped its blocks before the first one was
@@ -43,7 +43,10 @@ pub(crate) async fn get_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let target = call.target();
     let mut failed_version = None;
     for _ in 0..ATTEMPTS_MAX {
-        let stored = read_authorized(cx, call, &target, true).await?;
+        let stored = match call.object.as_ref().filter(|_| failed_version.is_none()) {
+            Some(object) => object.stored.clone(),
+            None => read_authorized_with_tags(cx, call, &target, true, None).await?,
+        };
         let version = stored.row.version;
         let result = build_response(cx, call, &target, stored, true).await;
         if !needs_reread(&result, version, &mut failed_version) {
@@ -80,10 +83,30 @@ pub(crate) async fn read_authorized(
     target: &Target,
     payload: bool,
 ) -> Result<StoredObject, S3Error> {
-    read_authorized_with_tags(cx, call, target, payload, None).await
+    match &call.object {
+        Some(object) => Ok(object.stored.clone()),
+        None => read_authorized_with_tags(cx, call, target, payload, None).await,
+    }
 }
 
-/// Like [`read_authorized`], for a request that sets `tags` by a document.
+/// Like [`read_authorized`], also while the bucket is resharded. The call then has the bucket's newer row.
+pub(crate) async fn read_in_any_shard(
+    cx: Cx,
+    call: &mut Cow<'_, S3Call>,
+    key: &[u8],
+    payload: bool,
+) -> Result<StoredObject, S3Error> {
+    loop {
+        resharding::wait_for_key(cx, call, key).await?;
+        let target = Target { version: call.request.version(), ..call.bucket().target(key) };
+        let stored = read_authorized_with_tags(cx, call, &target, payload, None).await;
+        if resharding::passes_freeze_check(cx, call, key).await? {
+            return stored;
+        }
+    }
+}
+
+/// Like [`read_authorized`], but never reuses the row of the call. `tags` are those of the request's document.
 pub(crate) async fn read_authorized_with_tags(
     cx: Cx,
     call: &S3Call,

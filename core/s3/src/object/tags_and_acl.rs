@@ -32,8 +32,13 @@ pub(crate) async fn update_marks(
     change: impl FnOnce(&mut MutableAttrs, Timestamp),
 ) -> Result<ObjectRow, S3Error> {
     let (view, target) = (&call.view, call.target());
-    let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
-    let mut stored = get::read_authorized_with_tags(cx, call, &target, true, tags).await?;
+    let (read_at, mut stored) = match &call.object {
+        Some(object) => (object.read_at, object.stored.clone()),
+        None => {
+            (cx.now().wall, get::read_authorized_with_tags(cx, call, &target, true, tags).await?)
+        }
+    };
+    let deadline = read_at.after(view.config.tombstone_delay / 2);
     let mut row_key = target.row_key.clone();
     if let Some(version) = target.version {
         // The object row has the marks of this version only while it is the current one.

@@ -58,6 +58,8 @@ pub struct Request {
     /// Whether the upload to which the request belongs is encrypted with a key of the cluster. Only read if the policy of
     /// the bucket depends on that.
     pub(super) is_upload_encrypted: bool,
+    /// Whether `x-amz-acl` was made from the `x-amz-grant-*` headers.
+    pub(super) is_acl_translated: bool,
     /// The number of fields in the head that were sent as headers.
     sent_header_count: usize,
 }
@@ -113,6 +115,7 @@ impl Request {
             is_virtual_hosted: true,
             form: None,
             is_upload_encrypted: false,
+            is_acl_translated: false,
         }
     }
 

@@ -104,6 +104,7 @@ fn build_call(host: &Host, req: Req) -> S3Call {
     S3Call {
         view: host.view.clone(),
         request,
+        object: None,
         allowed: crate::access::AccessGrant::Everything,
         signer: Some(call::Signer { id: verified.key_id().to_owned(), verified, key: key.into() }),
         bucket: Some(ResolvedBucket {

@@ -18,8 +18,7 @@ use crate::{
     error::{Code, S3Error},
     object::{get, meta::REDIRECT_HEADER},
     request::{KEY_MAX, Operation, Request, decode_path},
-    resharding,
-    serve::log_error,
+    serve::answer::log_error,
 };
 
 const OBJECT_REDIRECT_STATUS: u16 = 301;
@@ -47,7 +46,7 @@ impl PageRequest {
         let op = if head.method == "HEAD" { Operation::HeadObject } else { Operation::GetObject };
         let request = Request::for_object_read(head, &bucket.name, Vec::new(), op);
         let (view, bucket) = (Arc::clone(view), Some(bucket));
-        let call = S3Call { view, request, signer: None, bucket, allowed: AccessGrant::Website };
+        let call = S3Call { bucket, allowed: AccessGrant::Website, ..S3Call::new(view, request) };
         Self { call, website, requested_key: Vec::new(), host }
     }
 
@@ -134,14 +133,7 @@ impl PageRequest {
 
     /// Reads the row of an object, also while its bucket is resharded.
     async fn read_current_row(&self, cx: Cx, key: &[u8]) -> Result<StoredObject, S3Error> {
-        let mut call = Cow::Borrowed(&self.call);
-        loop {
-            resharding::wait_for_key(cx, &mut call, key).await?;
-            let stored = get::read_authorized(cx, &call, &call.bucket().target(key), false).await;
-            if resharding::passes_freeze_check(cx, &mut call, key).await? {
-                return stored;
-            }
-        }
+        get::read_in_any_shard(cx, &mut Cow::Borrowed(&self.call), key, false).await
     }
 
     async fn has_object(&self, cx: Cx, key: Vec<u8>) -> Result<bool, S3Error> {

@@ -17,7 +17,7 @@ use crate::{
     call::{Body, Response},
     cors::{self, CorsRequest},
     error::{Code, S3Error},
-    serve::{log_error, send_response},
+    serve::answer::{log_error, send_response},
 };
 
 /// The methods of websites.

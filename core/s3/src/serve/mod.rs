@@ -1,0 +1,229 @@
+//! Serves S3 requests in five stages: parse, resolve key and bucket, authorise, run, answer.
+
+pub mod answer;
+mod resolve;
+use std::{borrow::Cow, sync::Arc};
+
+use mews_cluster::{task::Cx, view::View};
+use mews_domain::{bucket::find::find_bucket_locally, request_log::RequestLog};
+use mews_http::RequestHead;
+use mews_store::table::{access::BucketRow, object::MutableAttrs};
+
+use crate::{
+    access::{self, AccessGrant},
+    acl, auth,
+    call::{CheckedObject, Response, S3Call},
+    cors::{self, CorsRequest},
+    dispatch::run_operation,
+    error::{Code, S3Error},
+    event, health,
+    object::{attributes, get},
+    post,
+    request::{self, Operation, Request},
+    serve::{
+        answer::{error_response, host_id, log_error, send_response},
+        resolve::Resolver,
+    },
+    sse,
+};
+
+/// The operation in metrics and logs if a request cannot be parsed.
+const INVALID_LABEL: &str = "Invalid";
+
+/// The operation in metrics and logs of a health check.
+const HEALTH_LABEL: &str = "Health";
+
+/// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no body.
+pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
+    let visit = RequestLog::begin(cx, &head);
+    let mut context = RequestContext::new(&head);
+    let response = match Box::pin(handle_request(cx, view.clone(), head, &mut context)).await {
+        Ok(response) => response,
+        Err(error) => {
+            log_error(cx, &error, &visit);
+            error_response(&error, &visit, &host_id(&view))
+        }
+    };
+    let response = match &context.cors_request {
+        Some(cors) => {
+            response.headers(&Box::pin(context.load_cors_headers(cx, &view, cors, &visit)).await)
+        }
+        None => response,
+    };
+    let status = response.head.status;
+    let is_aborted = send_response(cx, &view, &visit, response).await;
+    visit.end(cx, &view.metrics.s3, context.operation, status, is_aborted);
+}
+
+/// The operator's remedy for a refusal; `None` if only the client can solve it.
+#[allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "most codes are about what a client has asked for"
+)]
+/// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests
+/// without a signature. Also returns the ID of the key.
+pub async fn handle_signed_request(
+    cx: Cx,
+    view: &Arc<View>,
+    head: RequestHead,
+) -> Result<(String, Response), S3Error> {
+    let request = request::parse_unchecked(head.clone(), &view.config)?;
+    // These run without a check of the signature in their head.
+    if matches!(request.op, Operation::PostObject | Operation::Options) {
+        let message = format!("{} is not available here.", request.op.name());
+        return Err(S3Error::new(Code::MethodNotAllowed, message));
+    }
+    let key_id = auth::parse_claim(&request, cx.now().wall, &view.config)?.key_id().to_owned();
+    let mut context = RequestContext::new(&head);
+    let response = Box::pin(handle_request(cx, Arc::clone(view), head, &mut context)).await?;
+    Ok((key_id, response))
+}
+
+/// The stages before the answer.
+async fn handle_request(
+    cx: Cx,
+    view: Arc<View>,
+    head: RequestHead,
+    context: &mut RequestContext,
+) -> Result<Response, S3Error> {
+    if let Some(response) = health::handle_check(cx, &view, &head).await {
+        context.operation = HEALTH_LABEL;
+        return response;
+    }
+    let (request, claim) = parse_request(cx, &view, head, context).await?;
+    let (mut call, mut resolver) = (S3Call::new(view, request), Resolver::new(claim));
+    loop {
+        let verdict = match resolver.resolve_call(cx, &mut call).await {
+            Ok(()) => authorize_call(cx, &mut call).await,
+            Err(error) => Err(error),
+        };
+        context.bucket_row = call.bucket.as_ref().map(|bucket| Arc::clone(&bucket.row));
+        if resolver.is_final(cx, &call, &verdict).await? {
+            break verdict?;
+        }
+    }
+    run_call(cx, &call).await
+}
+
+/// Returns the request with its unverified signature, if any. Reads no rows.
+async fn parse_request(
+    cx: Cx,
+    view: &View,
+    head: RequestHead,
+    context: &mut RequestContext,
+) -> Result<(Request, Option<auth::SignatureClaim>), S3Error> {
+    let mut request = request::parse_unchecked(head, &view.config)?;
+    context.operation = request.op.name();
+    if context.cors_request.is_some() {
+        context.bucket.clone_from(&request.bucket);
+    }
+    if request.op == Operation::PostObject {
+        request = Box::pin(post::read_form(cx, request)).await?;
+    }
+    request::check_duplicates(&request)?;
+    if let Operation::Unsupported { name } = request.op {
+        return Err(S3Error::not_implemented(name));
+    }
+    let claim = if request.op == Operation::Options {
+        // Browsers do not sign preflights, but these have the parameters of the presigned request that follows.
+        None
+    } else if !auth::is_unsigned(&request) {
+        Some(auth::parse_claim(&request, cx.now().wall, &view.config)?)
+    } else if request.bucket.is_none() || request.op == Operation::CreateBucket {
+        return Err(auth::unsigned_error());
+    } else {
+        None
+    };
+    Ok((request, claim))
+}
+
+/// Authorises a request, and then checks its headers and parameters, in this order, as AWS does. Reads no body, and can
+/// be repeated.
+pub(crate) async fn authorize_call(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+    let S3Call { view, request, signer, bucket, .. } = call;
+    let key = signer.as_ref().map(|signer| (&*signer.id, &*signer.key));
+    let (sender, found) = (key.map(|(id, _)| id), bucket.as_ref());
+    request.is_upload_encrypted = sse::has_encrypted_upload(cx, view, request, found).await?;
+    let grants = acl::translate_grant_headers(request, sender, found);
+    let allowed = access::authorize_request(view, cx.now().wall, request, key, found)?;
+    grants?;
+    request::check_supported(request)?;
+    if let Some(bucket) = bucket {
+        bucket.event_context = event::build_context(cx, view, request, sender, bucket);
+    }
+    call.allowed = allowed;
+    if allowed == AccessGrant::ByObject && !call.awaits_document() {
+        Box::pin(authorize_object(cx, call)).await?;
+    }
+    Ok(())
+}
+
+/// Decides by the ACL and the tags of the object. The call keeps its row, so the operation needs no second read.
+async fn authorize_object(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+    let (op, read_at) = (call.request.op, cx.now().wall);
+    if op == Operation::GetObjectAttributes {
+        attributes::parse_attribute_names(call)?;
+    }
+    let key = call.request.key.as_deref().expect("an operation on an object has a key");
+    let payload = matches!(op, Operation::GetObject | Operation::DeleteObjectTagging);
+    let mut moved = Cow::Borrowed(&*call);
+    let stored = get::read_in_any_shard(cx, &mut moved, key, payload).await?;
+    if let Cow::Owned(moved) = moved {
+        *call = moved;
+    }
+    if op == Operation::DeleteObjectTagging {
+        call.access(cx).check_may_share(&stored.row.marks, &MutableAttrs::default())?;
+    }
+    call.object = Some(Box::new(CheckedObject { stored, read_at }));
+    Ok(())
+}
+
+/// Runs the operation of an allowed request.
+pub(crate) async fn run_call(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+    assert_ne!(call.allowed, AccessGrant::Nothing, "only authorised calls run");
+    call.view.check_level(call.request.op.level())?;
+    match run_operation(cx, call).await {
+        // The operation had to read the object again. A retry is authorised by its new state.
+        Err(error) if error.code == Code::AccessDenied && call.object.is_some() => {
+            Err(S3Error::new(Code::SlowDown, "The object has just changed. Please try again."))
+        }
+        result => result,
+    }
+}
+
+/// Facts about a request for its response, its metrics and its logs, whatever the outcome.
+struct RequestContext {
+    operation: &'static str,
+    /// The CORS fields of the request, if any.
+    cors_request: Option<CorsRequest>,
+    /// The bucket's name, for requests with an `Origin`.
+    bucket: Option<String>,
+    /// `None` until the bucket is resolved.
+    bucket_row: Option<Arc<BucketRow>>,
+}
+
+impl RequestContext {
+    fn new(head: &RequestHead) -> Self {
+        let cors_request = CorsRequest::parse(head);
+        Self { operation: INVALID_LABEL, cors_request, bucket: None, bucket_row: None }
+    }
+
+    /// Applies the CORS rules of the bucket. As on AWS, only a rule that allows the request adds fields. If the bucket is
+    /// not resolved, reads this node's copy only, so that no error response waits for other nodes.
+    async fn load_cors_headers(
+        &self,
+        cx: Cx,
+        view: &View,
+        request: &CorsRequest,
+        visit: &RequestLog,
+    ) -> cors::CorsHeaders {
+        let mut row = self.bucket_row.clone();
+        if let (None, Some(name)) = (&row, &self.bucket) {
+            match find_bucket_locally(cx, view, name).await {
+                Ok(bucket) => row = bucket.map(|bucket| bucket.row),
+                Err(error) => log_error(cx, &error.into(), visit),
+            }
+        }
+        row.and_then(|row| cors::allow_headers(&row.cors.value, request)).unwrap_or_default()
+    }
+}

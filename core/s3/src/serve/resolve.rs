@@ -1,0 +1,202 @@
+//! Finds the access key and the bucket of a request, and verifies its signature.
+//!
+//! This node's copy of their rows may lag behind. It is enough to allow a request, but a refusal needs a quorum.
+
+use mews_cluster::{
+    effect::PeerError,
+    node::{
+        control::{Command, Report},
+        lookups::LookupDecision,
+    },
+    quorum,
+    task::Cx,
+};
+use mews_domain::bucket::find::{RowSource, decode_live_key, resolve_alias};
+use mews_store::Table;
+
+use crate::{
+    access::{self, AccessGrant},
+    auth::{self, SignatureClaim},
+    call::{S3Call, Signer},
+    error::{Code, S3Error},
+    request::Request,
+};
+
+/// The readings of a request's rows, in their order. Most requests end after the first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    Local,
+    Quorum,
+    /// From a quorum again, after the creation of the bucket has ended.
+    AfterCreation,
+}
+
+pub(super) struct Resolver {
+    /// `None` for unsigned requests.
+    claim: Option<SignatureClaim>,
+    reading: Reading,
+    /// This node's rows when the request began.
+    local_rows: Vec<Option<Vec<u8>>>,
+}
+
+impl Resolver {
+    pub(super) fn new(claim: Option<SignatureClaim>) -> Self {
+        Self { claim, reading: Reading::Local, local_rows: Vec::new() }
+    }
+
+    /// Sets the signer and the bucket of the call, which then needs authorisation.
+    pub(super) async fn resolve_call(&mut self, cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+        (call.allowed, call.object) = (AccessGrant::Nothing, None);
+        let S3Call { view, request, signer, bucket, .. } = call;
+        let (keys, confirmed) = (self.list_row_keys(request), self.reading != Reading::Local);
+        let (source, rows) = if confirmed {
+            (RowSource::Quorum, &quorum::get_confirmed(cx, view, keys).await?)
+        } else {
+            self.local_rows = quorum::get_local(cx, view, keys).await?;
+            (RowSource::Local, &self.local_rows)
+        };
+        let mut rows = rows.iter();
+        if let Some(claim) = &self.claim {
+            let row = rows.next().and_then(Option::as_deref);
+            *signer = Some(authenticate_request(cx, request, claim, row)?);
+        }
+        if let Some(name) = &request.bucket {
+            let key = signer.as_ref().map(|signer| &*signer.key);
+            let alias = rows.next().and_then(Option::as_deref);
+            *bucket = resolve_alias(cx, view, key, name, alias, source).await?;
+        }
+        access::check_owner(cx, view, (request, access::OWNER_HEADER), bucket.as_ref(), source)
+            .await
+    }
+
+    /// Whether the verdict on the call stands. If not, [`Resolver::resolve_call`] reads newer rows next.
+    pub(super) async fn is_final(
+        &mut self,
+        cx: Cx,
+        call: &S3Call,
+        verdict: &Result<(), S3Error>,
+    ) -> Result<bool, S3Error> {
+        let refusal = match verdict {
+            _ if quorum::has_single_full_copy(&call.view) => return Ok(true),
+            // The body can be read only once, so confirm the permissions before the operation runs.
+            Ok(()) if call.awaits_document() => auth::unsigned_error(),
+            Err(error) if may_be_stale_refusal(error.code) => error.clone(),
+            Ok(()) | Err(_) => return Ok(true),
+        };
+        // Boxed to keep this rarely needed future out of every request's task.
+        let next = Box::pin(self.find_next_reading(cx, call, refusal)).await?;
+        self.reading = next.unwrap_or(self.reading);
+        Ok(next.is_none())
+    }
+
+    /// The reading that may still lift a refusal, if any.
+    async fn find_next_reading(
+        &self,
+        cx: Cx,
+        call: &S3Call,
+        refusal: S3Error,
+    ) -> Result<Option<Reading>, S3Error> {
+        let key = self.claim.as_ref().map(|claim| claim.key_id().to_owned());
+        let may_have_changed = match (self.reading, key, refusal.code) {
+            (Reading::Local, key, code) => {
+                if key.is_none() || code == Code::InvalidAccessKeyId {
+                    check_lookup_limit(cx, key, refusal).await?;
+                }
+                return Ok(Some(Reading::Quorum));
+            }
+            (_, Some(key), Code::InvalidAccessKeyId) => {
+                cx.control(Command::Absent(key)).detach();
+                false
+            }
+            (Reading::Quorum, Some(_), Code::NoSuchBucket) => {
+                finish_bucket_creation(cx, call).await?
+            }
+            (Reading::Quorum, Some(_), Code::AccessDenied) => {
+                self.may_have_new_grant(cx, call).await?
+            }
+            _ => false,
+        };
+        Ok(may_have_changed.then_some(Reading::AfterCreation))
+    }
+
+    /// Whether the creation of the request's bucket may have granted permissions that a quorum did not have yet.
+    /// Anti-entropy can deliver a bucket's name before them.
+    async fn may_have_new_grant(&self, cx: Cx, call: &S3Call) -> Result<bool, PeerError> {
+        match finish_bucket_creation(cx, call).await {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            // This needs a majority. The verdict of a read quorum stands without one.
+            Err(error) => {
+                log::debug!("cannot look for an interrupted creation of a bucket: {error}")
+            }
+        }
+        let keys = self.list_row_keys(&call.request);
+        Ok(quorum::get_local(cx, &call.view, keys).await? != self.local_rows)
+    }
+
+    /// The rows of the access key, if the request is signed, and of the bucket's alias, if any.
+    fn list_row_keys(&self, request: &Request) -> Vec<(Table, Vec<u8>)> {
+        let key = self.claim.iter().map(|claim| (Table::AccessKey, claim.key_id().into()));
+        let alias = request.bucket.iter().map(|name| (Table::Alias, name.as_bytes().to_vec()));
+        key.chain(alias).collect()
+    }
+}
+
+/// Verifies a signature with the row of its access key.
+fn authenticate_request(
+    cx: Cx,
+    request: &Request,
+    claim: &SignatureClaim,
+    row: Option<&[u8]>,
+) -> Result<Signer, S3Error> {
+    let key = decode_live_key(row)?.ok_or_else(|| {
+        let message = "The AWS Access Key Id you provided does not exist in our records.";
+        S3Error::new(Code::InvalidAccessKeyId, message).detail("AWSAccessKeyId", claim.key_id())
+    })?;
+    let verified = claim.verify(&key.secret, request)?;
+    if let Some(form) = &request.form {
+        form.check_policy()?;
+    }
+    access::check_expiration(&key, cx.now().wall)?;
+    Ok(Signer { id: claim.key_id().to_owned(), verified, key })
+}
+
+/// Finishes an interrupted creation of the request's bucket.
+async fn finish_bucket_creation(cx: Cx, call: &S3Call) -> Result<bool, PeerError> {
+    match &call.request.bucket {
+        Some(name) => quorum::finish_alias_change(cx, &call.view, name).await,
+        None => Ok(false),
+    }
+}
+
+/// Limits how often other nodes are asked on behalf of unauthenticated clients. This node has refused the request with
+/// `error`. See [`lookups`](mews_cluster::node::lookups).
+async fn check_lookup_limit(cx: Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
+    let is_signed = key.is_some();
+    let Ok(Report::Lookup(lookup)) = cx.control(Command::LookUp(key)).await else {
+        return Err(S3Error::new(
+            Code::InternalError,
+            "Unexpected answer of the node to a lookup.",
+        ));
+    };
+    match lookup {
+        LookupDecision::Ask => Ok(()),
+        LookupDecision::Later if is_signed => Err(S3Error::new(
+            Code::SlowDown,
+            "This node does not know the access key, and the limit of lookups on other nodes is reached. Please try again.",
+        )),
+        LookupDecision::Absent | LookupDecision::Later => Err(error),
+    }
+}
+
+/// Whether a refusal may be due to a key, a permission or a bucket that is too new for this node's copy.
+fn may_be_stale_refusal(code: Code) -> bool {
+    matches!(
+        code,
+        Code::InvalidAccessKeyId
+            | Code::NoSuchBucket
+            | Code::AccessDenied
+            | Code::AccessForbidden
+            | Code::InvalidBucketOwnerAWSAccountID
+    )
+}
