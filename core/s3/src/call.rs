@@ -223,8 +223,8 @@ impl Response {
     }
 
     #[must_use]
-    pub(crate) fn headers(self, fields: &[(&str, impl AsRef<[u8]>)]) -> Self {
-        fields.iter().fold(self, |response, (name, value)| response.header(name, value))
+    pub(crate) fn headers(self, fields: &[(impl AsRef<str>, String)]) -> Self {
+        fields.iter().fold(self, |response, (name, value)| response.header(name.as_ref(), value))
     }
 
     /// See [`ResponseHead::header`].

@@ -62,13 +62,10 @@ pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, 
             ))
         }
         Some(RequestedSse::Customer(secret)) => Ok(Some(Encryptor::for_customer(cx, secret))),
-        Some(RequestedSse::Cluster) => {
+        None if !call.bucket().row.encryption.value => Ok(None),
+        Some(RequestedSse::Cluster) | None => {
             cluster_encryptor(cx, &call.view.config).map(Some).ok_or_else(no_key_error)
         }
-        None if call.bucket().row.encryption.value => {
-            cluster_encryptor(cx, &call.view.config).map(Some).ok_or_else(no_key_error)
-        }
-        None => Ok(None),
     }
 }
 
@@ -93,9 +90,8 @@ pub(super) fn part_encryptor(
             )),
         };
     };
-    Ok(Some(
-        create_decryptor(call, upload, CUSTOMER_PREFIX)?.to_encryptor(*upload).with_new_salt(cx),
-    ))
+    let decryptor = decryptor_if_encrypted(call, Some(upload), CUSTOMER_PREFIX)?;
+    Ok(decryptor.map(|decryptor| decryptor.to_encryptor(*upload).with_new_salt(cx)))
 }
 
 /// minio-go repeats the request for SSE-S3 in a completion. The parts must be encrypted that way already.
@@ -138,34 +134,25 @@ fn decryptor_if_encrypted(
     sse: Option<&Sse>,
     prefix: &str,
 ) -> Result<Option<Decryptor>, S3Error> {
-    match sse {
-        Some(sse) => create_decryptor(call, sse, prefix).map(Some),
-        None if parse_customer_key(&call.request, prefix)?.is_some() => {
-            Err(S3Error::invalid_request(
-                "The encryption parameters are not applicable to this object.",
-            ))
+    match (sse.map(|sse| (sse.key, sse.salt)), parse_customer_key(&call.request, prefix)?) {
+        (None, None) => Ok(None),
+        (Some((SseKey::Customer(check), salt)), Some(secret))
+            if secret.key_fingerprint(&salt) == check =>
+        {
+            Ok(Some(Decryptor(secret)))
         }
-        None => Ok(None),
-    }
-}
-
-fn create_decryptor(call: &S3Call, sse: &Sse, prefix: &str) -> Result<Decryptor, S3Error> {
-    let sent = parse_customer_key(&call.request, prefix)?;
-    match (sse.key, sent) {
-        (SseKey::Customer(check), Some(secret)) if secret.key_fingerprint(&sse.salt) == check => {
-            Ok(Decryptor(secret))
-        }
-        (SseKey::Customer(_), Some(_)) => Err(S3Error::invalid_request(
+        (Some((SseKey::Customer(_), _)), Some(_)) => Err(S3Error::invalid_request(
             "The provided encryption key is not the one of this object.",
         )),
-        (SseKey::Customer(_), None) => Err(S3Error::invalid_request(
+        (Some((SseKey::Customer(_), _)), None) => Err(S3Error::invalid_request(
             "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve \
              the object.",
         )),
-        (SseKey::Cluster(_), Some(_)) => Err(S3Error::invalid_request(
+        (Some((SseKey::Cluster(_), _)) | None, Some(_)) => Err(S3Error::invalid_request(
             "The encryption parameters are not applicable to this object.",
         )),
-        (SseKey::Cluster(id), None) => cluster_decryptor(&call.view.config, id)
+        (Some((SseKey::Cluster(id), _)), None) => cluster_decryptor(&call.view.config, id)
+            .map(Some)
             .map_err(|message| S3Error::new(Code::InternalError, message)),
     }
 }

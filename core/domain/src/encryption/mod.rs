@@ -3,10 +3,7 @@
 pub mod checksum;
 pub mod cipher;
 use bytes::Bytes;
-use mews_cluster::{
-    task::Cx,
-    view::{Config, EncryptionKey},
-};
+use mews_cluster::{task::Cx, view::Config};
 use mews_store::table::object::{Sse, SseKey};
 
 use crate::encryption::cipher::{Cipher, Salt, Secret};
@@ -67,7 +64,7 @@ pub fn decrypt(decryptor: Option<&Decryptor>, place: Option<(Salt, u64)>, bytes:
 /// `None` if this node's configuration has no key.
 pub fn cluster_encryptor(cx: Cx, config: &Config) -> Option<Encryptor> {
     let key = config.encryption_keys.first()?;
-    Some(Encryptor::new(cx, secret_of(key), |_| SseKey::Cluster(key.id())))
+    Some(Encryptor::new(cx, Secret::new(key.bytes()), |_| SseKey::Cluster(key.id())))
 }
 
 /// Fails if this node's configuration lacks the key with this ID.
@@ -78,9 +75,5 @@ pub fn cluster_decryptor(config: &Config, id: [u8; 8]) -> Result<Decryptor, Stri
             hex::encode(id)
         )
     })?;
-    Ok(Decryptor(secret_of(key)))
-}
-
-fn secret_of(key: &EncryptionKey) -> Secret {
-    Secret::new(key.bytes())
+    Ok(Decryptor(Secret::new(key.bytes())))
 }

@@ -126,12 +126,9 @@ impl AccessCheck<'_> {
         match self.evaluate_policy(tags, KnownTags::Read(document)) {
             refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
             Decision::Allow => Ok(stored),
-            Decision::NoMatch | Decision::NeedsTags if allowed == AccessGrant::Website => {
-                Ok(stored)
-            }
             Decision::NoMatch | Decision::NeedsTags
-                if self.has_permission()
-                    || others::find_public_grant(self) == Some(AccessGrant::Everything)
+                if allowed == AccessGrant::Website
+                    || self.is_granted()
                     || others::object_acl_allows(self, stored.row.marks.acl.value) =>
             {
                 Ok(stored)
@@ -193,10 +190,7 @@ impl AccessCheck<'_> {
         match read.evaluate_policy(KnownTags::Read(tags), KnownTags::Read(None)) {
             Decision::Allow => true,
             Decision::Deny | Decision::OverBudget => false,
-            Decision::NoMatch | Decision::NeedsTags => {
-                read.has_permission()
-                    || others::find_public_grant(&read) == Some(AccessGrant::Everything)
-            }
+            Decision::NoMatch | Decision::NeedsTags => read.is_granted(),
         }
     }
 
@@ -206,12 +200,7 @@ impl AccessCheck<'_> {
         match tagging.evaluate_policy(KnownTags::Read(None), KnownTags::Read(Some(tags))) {
             refusal @ (Decision::Deny | Decision::OverBudget) => Err(describe_refusal(refusal)),
             Decision::Allow => Ok(()),
-            Decision::NoMatch | Decision::NeedsTags
-                if self.has_permission()
-                    || others::find_public_grant(self) == Some(AccessGrant::Everything) =>
-            {
-                Ok(())
-            }
+            Decision::NoMatch | Decision::NeedsTags if self.is_granted() => Ok(()),
             Decision::NoMatch | Decision::NeedsTags => Err(tagging.denied_error()),
         }
     }
@@ -221,6 +210,11 @@ impl AccessCheck<'_> {
         self.version.is_some_and(|version| {
             version != Version::Null || self.bucket.row.new_version_slot().is_some()
         })
+    }
+
+    /// Whether the key's permissions or the bucket's public settings allow the operation.
+    fn is_granted(&self) -> bool {
+        self.has_permission() || others::find_public_grant(self) == Some(AccessGrant::Everything)
     }
 
     fn has_permission(&self) -> bool {

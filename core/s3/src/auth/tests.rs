@@ -13,6 +13,7 @@ use crate::{
     error::Code,
     request::{QueryParams, parse_unchecked},
     sign::{PayloadSigning, RequestSigner},
+    tests::build_head,
 };
 
 const SUITE_SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
@@ -241,14 +242,7 @@ fn the_trailer_example_of_the_documentation_verifies() {
 const NOW: Timestamp = Timestamp(1_790_000_000_000);
 
 fn unsigned_head(method: &str, target: &str) -> RequestHead {
-    RequestHead {
-        method: method.to_owned(),
-        target: target.as_bytes().to_vec(),
-        headers: vec![("host".to_owned(), Bytes::from("127.0.0.1:3900"))],
-        body_len: Some(0),
-        peer: String::new(),
-        is_secure: false,
-    }
+    build_head(method, target.as_bytes(), &[("host", "127.0.0.1:3900")])
 }
 
 fn test_signer() -> RequestSigner {

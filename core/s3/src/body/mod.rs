@@ -21,7 +21,7 @@ use mews_domain::{
     limits::PUT_SIZE_MAX,
 };
 pub use mews_http::decode::{BodyDecoder, BodyError, BodySummary};
-pub(crate) use open::{invalid_checksum_error, open_unsigned_decoder};
+pub(crate) use open::{check_length, invalid_checksum_error, open_unsigned_decoder};
 use ring::digest::Context;
 
 use crate::error::S3Error;

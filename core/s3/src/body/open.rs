@@ -2,11 +2,14 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::checksum::Algorithm;
-use mews_domain::digest::Hasher;
+use mews_domain::{digest::Hasher, limits::PUT_SIZE_MAX};
 use ring::digest::{Context, SHA256};
 
 use crate::{
-    auth::{PayloadMode, SignatureChain, VerifiedRequest, parse_payload_mode, unsigned_error},
+    auth::{
+        PayloadMode, SignatureChain, VerifiedRequest, canonical::EMPTY_SHA256, parse_payload_mode,
+        unsigned_error,
+    },
     body::{
         BodyFraming, ExpectedChecksum, ExpectedDigests, HashingSink, S3BodyDecoder,
         chunked::ChunkedDecoder, form_file::FormFileDecoder,
@@ -185,4 +188,43 @@ pub(crate) fn open_unsigned_decoder(request: &Request) -> Result<S3BodyDecoder, 
     let mode = request.header("x-amz-content-sha256").map(parse_payload_mode).transpose()?;
     open_decoder(request, mode.unwrap_or(PayloadMode::Unsigned), None)
         .map(S3BodyDecoder::unauthenticated)
+}
+
+/// The `Content-MD5` of an empty body.
+const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
+
+/// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
+/// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
+/// A digest of the empty body proves that nothing was lost.
+pub(crate) fn check_length(request: &Request) -> Result<u64, S3Error> {
+    if request.form.is_some() {
+        // Fields of any length may follow the file, so the form's length does not give the file's.
+        return Ok(0);
+    }
+    let head = &request.head;
+    // Only an aws-chunked body is checked against the decoded length.
+    let is_aws_chunked =
+        head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"));
+    let decoded = head.get("x-amz-decoded-content-length");
+    let decoded = decoded.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
+    let framed = head.body_len.filter(|len| *len > 0 || head.get("content-length").is_some());
+    let declared = if is_aws_chunked { decoded.or(framed) } else { framed.or(decoded) };
+    // The length of a body in chunks is known at its end.
+    let is_empty = || {
+        head.get("x-amz-content-sha256") == Some(EMPTY_SHA256.as_bytes())
+            || head.get("content-md5") == Some(EMPTY_MD5.as_bytes())
+    };
+    match declared.or_else(|| (head.body_len.is_none() || is_empty()).then_some(0)) {
+        None => Err(S3Error::new(
+            Code::MissingContentLength,
+            "You must provide the Content-Length HTTP header.",
+        )),
+        Some(len) if len > PUT_SIZE_MAX => Err(S3Error::new(
+            Code::EntityTooLarge,
+            "Your proposed upload exceeds the maximum allowed size",
+        )
+        .detail("ProposedSize", len.to_string())
+        .detail("MaxSizeAllowed", PUT_SIZE_MAX.to_string())),
+        Some(len) => Ok(len),
+    }
 }

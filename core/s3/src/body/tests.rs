@@ -11,6 +11,7 @@ use crate::{
     error::Code,
     request::{Request, parse_unchecked},
     sign::{PayloadSigning, RequestSigner},
+    tests::build_head,
 };
 
 const NOW: Timestamp = Timestamp(1_790_000_000_000);
@@ -22,14 +23,8 @@ fn sign_put(
     body: &[u8],
     chunk: usize,
 ) -> (Result<S3BodyDecoder, S3Error>, Vec<u8>) {
-    let mut head = RequestHead {
-        method: "PUT".to_owned(),
-        target: b"/b/k".to_vec(),
-        headers: vec![("host".to_owned(), Bytes::from("h"))],
-        body_len: None,
-        peer: String::new(),
-        is_secure: false,
-    };
+    let mut head = build_head("PUT", b"/b/k", &[("host", "h")]);
+    head.body_len = None;
     for (name, value) in headers {
         head.headers.push(((*name).to_owned(), Bytes::from(value.clone())));
     }
@@ -150,14 +145,8 @@ fn headers_that_contradict_each_other_are_refused() {
         .0
         .unwrap();
 
-    let mut head = RequestHead {
-        method: "PUT".to_owned(),
-        target: b"/b/k".to_vec(),
-        headers: vec![("host".to_owned(), Bytes::from("h"))],
-        body_len: Some(10),
-        peer: String::new(),
-        is_secure: false,
-    };
+    let mut head = build_head("PUT", b"/b/k", &[("host", "h")]);
+    head.body_len = Some(10);
     RequestSigner::new("k", "s", "r").sign(&mut head, PayloadSigning::Chunked(None), NOW).unwrap();
     assert_eq!(decoder_for(head).unwrap_err().code, Code::MissingContentLength);
 }
@@ -180,17 +169,12 @@ fn decoder_computes_a_required_checksum() {
 
 #[test]
 fn complete_upload_checksum_is_not_checked_against_the_xml_body() {
-    let mut head = RequestHead {
-        method: "POST".to_owned(),
-        target: b"/b/k?uploadId=u".to_vec(),
-        headers: vec![
-            ("host".to_owned(), Bytes::from("h")),
-            ("x-amz-checksum-crc32".to_owned(), Bytes::from("AAAAAA==")),
-        ],
-        body_len: Some(4),
-        peer: String::new(),
-        is_secure: false,
-    };
+    let mut head = build_head(
+        "POST",
+        b"/b/k?uploadId=u",
+        &[("host", "h"), ("x-amz-checksum-crc32", "AAAAAA==")],
+    );
+    head.body_len = Some(4);
     RequestSigner::new("k", "s", "r")
         .sign(&mut head, PayloadSigning::Signed(b"body"), NOW)
         .unwrap();
@@ -220,17 +204,9 @@ fn a_body_must_have_its_declared_length() {
 fn announced_http_trailer_checksum_is_verified() {
     let checksum = digest::compute_checksum(Algorithm::Crc32, b"body").to_base64(None);
     let start = || {
-        let mut head = RequestHead {
-            method: "PUT".to_owned(),
-            target: b"/b/k".to_vec(),
-            headers: vec![
-                ("host".to_owned(), Bytes::from("h")),
-                ("x-amz-trailer".to_owned(), Bytes::from("x-amz-checksum-crc32")),
-            ],
-            body_len: None,
-            peer: String::new(),
-            is_secure: false,
-        };
+        let mut head =
+            build_head("PUT", b"/b/k", &[("host", "h"), ("x-amz-trailer", "x-amz-checksum-crc32")]);
+        head.body_len = None;
         RequestSigner::new("k", "s", "r").sign(&mut head, PayloadSigning::Unsigned, NOW).unwrap();
         let mut intake = decoder_for(head).unwrap();
         intake.push(b"body", &mut BytesMut::new()).unwrap();
@@ -246,17 +222,12 @@ fn announced_http_trailer_checksum_is_verified() {
 
 /// Decodes an unsigned chunked body.
 fn decode_unsigned(raw: &str, len: u64) -> Result<(BodySummary, Vec<u8>), BodyError> {
-    let mut head = RequestHead {
-        method: "PUT".to_owned(),
-        target: b"/b/k".to_vec(),
-        headers: vec![
-            ("host".to_owned(), Bytes::from("h")),
-            ("x-amz-decoded-content-length".to_owned(), Bytes::from(len.to_string())),
-        ],
-        body_len: Some(raw.len() as u64),
-        peer: String::new(),
-        is_secure: false,
-    };
+    let mut head = build_head(
+        "PUT",
+        b"/b/k",
+        &[("host", "h"), ("x-amz-decoded-content-length", &len.to_string())],
+    );
+    head.body_len = Some(raw.len() as u64);
     let payload = PayloadSigning::UnsignedChunked(Algorithm::Crc32);
     RequestSigner::new("k", "s", "r").sign(&mut head, payload, NOW).unwrap();
     decode_body(decoder_for(head).unwrap(), raw.as_bytes(), &[])

@@ -23,11 +23,10 @@ pub fn check(head: &RequestHead, source: Validators<'_>) -> Result<(), S3Error> 
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use mews_base::time::Timestamp;
 
     use super::*;
-    use crate::error::Code;
+    use crate::{error::Code, tests::build_head};
 
     const ETAG: &str = "0cc175b9c0f1b6a831c399e269772661";
     const QUOTED: &str = "\"0cc175b9c0f1b6a831c399e269772661\"";
@@ -38,19 +37,8 @@ mod tests {
     const AFTER: &str = "Wed, 21 Oct 2015 07:28:01 GMT";
 
     fn conditions_hold(conditions: &[(&str, &str)]) -> bool {
-        let head = RequestHead {
-            method: "PUT".to_owned(),
-            target: b"/b/k".to_vec(),
-            headers: conditions
-                .iter()
-                .map(|(name, value)| {
-                    (format!("x-amz-copy-source-if-{name}"), Bytes::from((*value).to_owned()))
-                })
-                .collect(),
-            body_len: Some(0),
-            peer: String::new(),
-            is_secure: false,
-        };
+        let mut head = build_head("PUT", b"/b/k", conditions);
+        head.headers.iter_mut().for_each(|(name, _)| name.insert_str(0, "x-amz-copy-source-if-"));
         match check(&head, Validators { etag: ETAG, modified: MODIFIED, now: Timestamp(u64::MAX) })
         {
             Ok(()) => true,

@@ -112,25 +112,12 @@ fn parse_checksum_algorithm_and_type(head: &RequestHead) -> Result<Option<Checks
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
-    use crate::error::Code;
+    use crate::{error::Code, tests::build_head};
 
     fn parse_headers(headers: &[(&str, &str)]) -> Result<Option<ChecksumKind>, Code> {
-        let head = RequestHead {
-            method: "POST".to_owned(),
-            target: b"/b/k?uploads".to_vec(),
-            headers: headers
-                .iter()
-                .map(|(name, value)| {
-                    (format!("x-amz-checksum-{name}"), Bytes::from((*value).to_owned()))
-                })
-                .collect(),
-            body_len: Some(0),
-            peer: String::new(),
-            is_secure: false,
-        };
+        let mut head = build_head("POST", b"/b/k?uploads", headers);
+        head.headers.iter_mut().for_each(|(name, _)| name.insert_str(0, "x-amz-checksum-"));
         parse_checksum_algorithm_and_type(&head).map_err(|error| error.code)
     }
 

@@ -20,9 +20,9 @@ use mews_store::{
 
 use super::{no_such_upload, requested_upload};
 use crate::{
+    body::check_length,
     call::{Response, S3Call},
     error::S3Error,
-    object::put,
     quota,
     request::query,
     sse,
@@ -33,7 +33,7 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let upload = requested_upload(call)?;
     let number = parse_part_number(call)?;
     // A part may be as long as an object uploaded with one PUT.
-    let len = put::check_length(&call.request)?;
+    let len = check_length(&call.request)?;
     let PartContext { checksum_kind, replaced_stamp, replaced_size, sse } =
         prepare_part(&upload, cx, call, number).await?;
     quota::check(cx, &call.view, call.bucket(), &upload.target, Some(replaced_size), len).await?;

@@ -131,6 +131,22 @@ impl WriteCondition {
         }
     }
 
+    /// Returns whether several replicas decide about a PUT of `len` bytes. Unless they do and the body is short, checks
+    /// the condition first.
+    pub(super) async fn prepare_put(
+        &self,
+        cx: Cx,
+        view: &View,
+        target: &Target,
+        len: u64,
+    ) -> Result<bool, S3Error> {
+        let is_replicated = needs_consensus(cx, view, target).await?;
+        if !is_replicated || len > u64::from(view.config.block_size) {
+            self.precheck(cx, view, target).await?;
+        }
+        Ok(is_replicated)
+    }
+
     /// Fails early if the condition does not hold now, before the client sends a long body.
     pub(crate) async fn precheck(
         &self,

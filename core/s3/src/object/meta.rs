@@ -253,23 +253,12 @@ pub fn encode_rfc2047(value: &[u8]) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use mews_cluster::view::Config;
-    use mews_http::RequestHead;
 
     use super::*;
-    use crate::request;
+    use crate::{request, tests::build_head};
 
     fn put_request(target: &str, headers: &[(&str, &str)]) -> Request {
-        let head = RequestHead {
-            method: "PUT".to_owned(),
-            target: target.as_bytes().to_vec(),
-            headers: headers
-                .iter()
-                .map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec().into()))
-                .collect(),
-            body_len: Some(0),
-            peer: String::new(),
-            is_secure: false,
-        };
+        let head = build_head("PUT", target.as_bytes(), headers);
         request::parse(head, &Config::default()).expect("a request")
     }
 

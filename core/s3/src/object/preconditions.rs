@@ -154,6 +154,7 @@ fn find_date(head: &RequestHead, name: &str) -> Option<Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::build_head;
 
     const CURRENT: Validators<'static> = Validators {
         etag: "abc",
@@ -164,17 +165,7 @@ mod tests {
     const BEFORE: &str = "Tue, 14 Nov 2023 22:13:19 GMT";
 
     fn request_head(headers: &[(&str, &str)]) -> RequestHead {
-        RequestHead {
-            method: "GET".to_owned(),
-            target: b"/b/k".to_vec(),
-            headers: headers
-                .iter()
-                .map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec().into()))
-                .collect(),
-            body_len: Some(0),
-            peer: String::new(),
-            is_secure: false,
-        }
+        build_head("GET", b"/b/k", headers)
     }
 
     fn evaluate_headers(headers: &[(&str, &str)]) -> ConditionResult {

@@ -15,20 +15,17 @@ use mews_domain::{
     data::Target,
     digest::to_hex,
     encryption::{Encryptor, checksum::encrypt_checksum},
-    limits::PUT_SIZE_MAX,
     object::{
         block_writer::{self, ReceivedBody},
-        register,
         row::{self, ObjectWrite, WriteOutcome},
     },
 };
 use mews_store::table::object::{BlockListRef, Content, Meta};
 
 use crate::{
-    auth::canonical::EMPTY_SHA256,
-    body::BodySummary,
+    body::{BodySummary, check_length},
     call::{Response, S3Call},
-    error::{Code, S3Error, no_such_bucket},
+    error::{S3Error, no_such_bucket},
     object::{
         conditional_write::{self, WriteCondition, WriteReport, write_by_consensus},
         expiration, lock,
@@ -36,12 +33,9 @@ use crate::{
         version,
     },
     quota,
-    request::{Request, form::FormUpload, lock::parse_lock_headers},
+    request::{form::FormUpload, lock::parse_lock_headers},
     sse,
 };
-
-/// The `Content-MD5` of an empty body.
-const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
 
 /// Acknowledges an object once it is durable and current.
 pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
@@ -54,13 +48,10 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let options = ObjectOptions::from_request(call)?;
     let (view, bucket) = (&*call.view, call.bucket());
     let condition = WriteCondition::from_headers(call);
-    let needs_consensus =
-        condition.is_some() && register::needs_consensus(cx, view, &target).await?;
-    if let Some(condition) = &condition
-        && (!needs_consensus || len > u64::from(view.config.block_size))
-    {
-        condition.precheck(cx, view, &target).await?;
-    }
+    let needs_consensus = match &condition {
+        Some(condition) => condition.prepare_put(cx, view, &target, len).await?,
+        None => false,
+    };
     quota::check(cx, view, bucket, &target, None, len).await?;
     let encryptor = sse::new_encryptor(cx, call)?;
     let (condition, encryptor) = (condition.as_ref(), encryptor.as_ref());
@@ -213,42 +204,6 @@ impl ObjectPut<'_> {
         let sse = encryptor.map(|encryptor| encryptor.stored);
         let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
         ObjectWrite::new(content, marks, vec![bucket.exists_guard(view, target.position)])
-    }
-}
-
-/// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
-/// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
-/// A digest of the empty body proves that nothing was lost.
-pub(crate) fn check_length(request: &Request) -> Result<u64, S3Error> {
-    if request.form.is_some() {
-        // Fields of any length may follow the file, so the form's length does not give the file's.
-        return Ok(0);
-    }
-    let head = &request.head;
-    // Only an aws-chunked body is checked against the decoded length.
-    let is_aws_chunked =
-        head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"));
-    let decoded = head.get("x-amz-decoded-content-length");
-    let decoded = decoded.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
-    let framed = head.body_len.filter(|len| *len > 0 || head.get("content-length").is_some());
-    let declared = if is_aws_chunked { decoded.or(framed) } else { framed.or(decoded) };
-    // The length of a body in chunks is known at its end.
-    let is_empty = || {
-        head.get("x-amz-content-sha256") == Some(EMPTY_SHA256.as_bytes())
-            || head.get("content-md5") == Some(EMPTY_MD5.as_bytes())
-    };
-    match declared.or_else(|| (head.body_len.is_none() || is_empty()).then_some(0)) {
-        None => Err(S3Error::new(
-            Code::MissingContentLength,
-            "You must provide the Content-Length HTTP header.",
-        )),
-        Some(len) if len > PUT_SIZE_MAX => Err(S3Error::new(
-            Code::EntityTooLarge,
-            "Your proposed upload exceeds the maximum allowed size",
-        )
-        .detail("ProposedSize", len.to_string())
-        .detail("MaxSizeAllowed", PUT_SIZE_MAX.to_string())),
-        Some(len) => Ok(len),
     }
 }
 

@@ -141,10 +141,9 @@ fn invalid_tag_error(message: impl Into<String>) -> S3Error {
 #[cfg(test)]
 mod tests {
     use mews_cluster::view::Config;
-    use mews_http::RequestHead;
 
     use super::*;
-    use crate::request;
+    use crate::{request, tests::build_head};
 
     fn to_tags(pairs: &[(&str, &str)]) -> Tags {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
@@ -159,14 +158,7 @@ mod tests {
     }
 
     fn parse_header_value(value: &str) -> Result<Tags, Code> {
-        let head = RequestHead {
-            method: "PUT".to_owned(),
-            target: b"/b/k".to_vec(),
-            headers: vec![(TAGGING_HEADER.to_owned(), Bytes::from(value.to_owned()))],
-            body_len: Some(0),
-            peer: String::new(),
-            is_secure: false,
-        };
+        let head = build_head("PUT", b"/b/k", &[(TAGGING_HEADER, value)]);
         let request = request::parse(head, &Config::default()).expect("a request");
         parse_header(&request).map_err(|error| error.code)
     }

@@ -1,24 +1,10 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::request::Requirement;
+use crate::{request::Requirement, tests::build_head};
 
 fn test_config() -> Config {
     Config { root_domain: Some("s3.example.org".to_owned()), ..Config::default() }
-}
-
-fn build_head(method: &str, target: &[u8], headers: &[(&str, &str)]) -> RequestHead {
-    let fields = headers.iter();
-    RequestHead {
-        method: method.to_owned(),
-        target: target.to_vec(),
-        headers: fields
-            .map(|(name, value)| ((*name).to_owned(), Bytes::from((*value).to_owned())))
-            .collect(),
-        body_len: Some(0),
-        peer: String::new(),
-        is_secure: false,
-    }
 }
 
 fn parse_target(method: &str, target: &str) -> Result<Request, S3Error> {

@@ -102,13 +102,10 @@ fn operator_advice(code: Code) -> Option<&'static str> {
 
 pub fn error_response(error: &S3Error, visit: &RequestLog, host: &str) -> Response {
     let RequestLog { id, method, path, .. } = visit;
-    let mut response = if method == "HEAD" || error.code == Code::NotModified {
+    let response = if method == "HEAD" || error.code == Code::NotModified {
         Response::empty(error.code.status())
     } else {
         Response::xml(error.code.status(), error.to_xml(path, id, host))
     };
-    for (name, value) in &error.headers {
-        response = response.header(name, value);
-    }
-    response
+    response.headers(&error.headers)
 }

@@ -34,6 +34,7 @@ mod website;
 
 use mews_core::testing::{Host, Req};
 use mews_domain::bucket::find::ResolvedBucket;
+use mews_http::RequestHead;
 use mews_store::{
     Snapshot, Table,
     table::{
@@ -116,5 +117,18 @@ fn build_call(host: &Host, req: Req) -> S3Call {
             prefixes: Default::default(),
             event_context: None,
         }),
+    }
+}
+
+/// The head of an unsigned request without a body.
+pub(crate) fn build_head(method: &str, target: &[u8], headers: &[(&str, &str)]) -> RequestHead {
+    let field = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned().into());
+    RequestHead {
+        method: method.to_owned(),
+        target: target.to_vec(),
+        headers: headers.iter().map(field).collect(),
+        body_len: Some(0),
+        peer: String::new(),
+        is_secure: false,
     }
 }
