@@ -89,7 +89,9 @@ fn find_items() -> BTreeSet<ItemName> {
     let files =
         ENCODED_TYPE_FOLDERS.iter().flat_map(|folder| super::list_sources(&core.join(folder)));
     let files = files.filter(|file| {
-        !file.strip_prefix(core).unwrap_or(file).to_string_lossy().contains("tests")
+        // That file has the JSON and XML of rules, not their rows.
+        !file.ends_with("domain/src/cors.rs")
+            && !file.strip_prefix(core).unwrap_or(file).to_string_lossy().contains("tests")
     });
     let fields = files.flat_map(|file| find_fields(&fs::read_to_string(file).expect("a source")));
     // An operation that is refused, or answered as never set, stores nothing.
