@@ -49,7 +49,7 @@ pub(super) async fn handle_request(
     head.headers.push(("host".to_owned(), Bytes::from_static(SIGNED_HOST.as_bytes())));
     head.headers.extend(authorization.map(|value| ("authorization".to_owned(), value.into())));
     let is_about_key = head.method == "GET" && head.target == b"/";
-    let (key_id, response) = Box::pin(handle_signed_request(cx, view, head)).await?;
+    let (key_id, response) = handle_signed_request(cx, view, head).await?;
     if !is_about_key {
         return Ok(response);
     }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mews_base::{id::BucketId, time::Stamp};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::{flow::BoxFuture, task::Cx, view::View};
 use mews_domain::{
     bucket::find::{RowSource, resolve_alias},
     key::OPERATOR_ID,
@@ -34,38 +34,40 @@ pub(crate) fn is_for_operators(op: Operation) -> bool {
 
 /// Runs the operation of a request that names `bucket` by its ID. `granted` also decides about what else the request
 /// does: reading the source of a copy, comparing the object, or bypassing its lock.
-pub async fn handle_request(
+pub fn handle_request(
     cx: Cx,
     view: &Arc<View>,
     bucket: BucketId,
     granted: Permissions,
     request: Request,
-) -> Result<Response, S3Error> {
-    if let Operation::Unsupported { name } = request.op {
-        return Err(S3Error::not_implemented(name));
-    }
-    if !is_for_operators(request.op) {
-        let message = format!("{} is not available here.", request.op.name());
-        return Err(S3Error::new(Code::MethodNotAllowed, message));
-    }
-    request::check_duplicates(&request)?;
-    let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
-    let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
-    if found.is_none() {
-        // It may be too new for this node's copy.
-        found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Quorum).await?;
-    }
-    let owner = (&request, access::OWNER_HEADER);
-    access::check_owner(cx, view, owner, found.as_ref(), RowSource::Local).await?;
-    if let Some(bucket) = &mut found {
-        // Other clients know the bucket by its name.
-        bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
-    }
-    let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
-    let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
-    let mut call = S3Call { signer, bucket: found, ..S3Call::new(Arc::clone(view), request) };
-    authorize_call(cx, &mut call).await?;
-    run_call(cx, &call).await
+) -> BoxFuture<'_, Result<Response, S3Error>> {
+    Box::pin(async move {
+        if let Operation::Unsupported { name } = request.op {
+            return Err(S3Error::not_implemented(name));
+        }
+        if !is_for_operators(request.op) {
+            let message = format!("{} is not available here.", request.op.name());
+            return Err(S3Error::new(Code::MethodNotAllowed, message));
+        }
+        request::check_duplicates(&request)?;
+        let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
+        let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
+        if found.is_none() {
+            // It may be too new for this node's copy.
+            found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Quorum).await?;
+        }
+        let owner = (&request, access::OWNER_HEADER);
+        access::check_owner(cx, view, owner, found.as_ref(), RowSource::Local).await?;
+        if let Some(bucket) = &mut found {
+            // Other clients know the bucket by its name.
+            bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
+        }
+        let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
+        let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
+        let mut call = S3Call { signer, bucket: found, ..S3Call::new(Arc::clone(view), request) };
+        authorize_call(cx, &mut call).await?;
+        run_call(cx, &call).await
+    })
 }
 
 /// A key that exists for one request. Its local alias for the bucket is the ID.

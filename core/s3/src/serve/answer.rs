@@ -83,6 +83,11 @@ pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &RequestLog) {
     }
 }
 
+/// The operator's remedy for a refusal; `None` if only the client can solve it.
+#[allow(
+    clippy::wildcard_enum_match_arm,
+    reason = "most codes are about what a client has asked for"
+)]
 fn operator_advice(code: Code) -> Option<&'static str> {
     match code {
         Code::AccessDenied => Some(

@@ -2,9 +2,10 @@
 
 pub mod answer;
 mod resolve;
+
 use std::{borrow::Cow, sync::Arc};
 
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::{flow::BoxFuture, task::Cx, view::View};
 use mews_domain::{bucket::find::find_bucket_locally, request_log::RequestLog};
 use mews_http::RequestHead;
 use mews_store::table::{access::BucketRow, object::MutableAttrs};
@@ -55,28 +56,25 @@ pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
     visit.end(cx, &view.metrics.s3, context.operation, status, is_aborted);
 }
 
-/// The operator's remedy for a refusal; `None` if only the client can solve it.
-#[allow(
-    clippy::wildcard_enum_match_arm,
-    reason = "most codes are about what a client has asked for"
-)]
 /// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests
 /// without a signature. Also returns the ID of the key.
-pub async fn handle_signed_request(
+pub fn handle_signed_request(
     cx: Cx,
     view: &Arc<View>,
     head: RequestHead,
-) -> Result<(String, Response), S3Error> {
-    let request = request::parse_unchecked(head.clone(), &view.config)?;
-    // These run without a check of the signature in their head.
-    if matches!(request.op, Operation::PostObject | Operation::Options) {
-        let message = format!("{} is not available here.", request.op.name());
-        return Err(S3Error::new(Code::MethodNotAllowed, message));
-    }
-    let key_id = auth::parse_claim(&request, cx.now().wall, &view.config)?.key_id().to_owned();
-    let mut context = RequestContext::new(&head);
-    let response = Box::pin(handle_request(cx, Arc::clone(view), head, &mut context)).await?;
-    Ok((key_id, response))
+) -> BoxFuture<'_, Result<(String, Response), S3Error>> {
+    Box::pin(async move {
+        let request = request::parse_unchecked(head.clone(), &view.config)?;
+        // These run without a check of the signature in their head.
+        if matches!(request.op, Operation::PostObject | Operation::Options) {
+            let message = format!("{} is not available here.", request.op.name());
+            return Err(S3Error::new(Code::MethodNotAllowed, message));
+        }
+        let key_id = auth::parse_claim(&request, cx.now().wall, &view.config)?.key_id().to_owned();
+        let mut context = RequestContext::new(&head);
+        let response = Box::pin(handle_request(cx, Arc::clone(view), head, &mut context)).await?;
+        Ok((key_id, response))
+    })
 }
 
 /// The stages before the answer.
