@@ -89,11 +89,12 @@ impl Target {
     }
 
     pub fn in_shard(bucket: BucketId, shard: u16, key: &[u8]) -> Self {
+        let row_key = key::object(bucket, shard, key);
         Self {
             bucket,
             shard,
-            position: Position::of_shard(bucket, shard),
-            row_key: key::object(bucket, shard, key),
+            position: key::position_of(&row_key).expect("an object's key begins with its position"),
+            row_key,
             slot: None,
             rules_stamp: None,
             lock: None,

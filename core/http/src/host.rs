@@ -2,12 +2,11 @@
 
 /// The host name: in lower case, without a port and without the final dot of a full name.
 pub fn normalize_name(host: &str) -> String {
-    let host = host.to_ascii_lowercase();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|b| b.is_ascii_digit()) => name,
-        Some(_) | None => &host,
+        Some(_) | None => host,
     };
-    name.trim_end_matches('.').to_owned()
+    name.trim_end_matches('.').to_ascii_lowercase()
 }
 
 /// The host and the port of an HTTP URL that has no path.

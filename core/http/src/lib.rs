@@ -12,6 +12,8 @@ pub mod host;
 pub mod limits;
 pub mod reject;
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,12 +52,15 @@ impl RequestHead {
     }
 }
 
+/// The name of a response's field. Most are constants, which must be in lower case.
+pub type HeaderName = Cow<'static, str>;
+
 /// A response's head. The shell adds `date`, `connection` and framing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResponseHead {
     pub status: u16,
     /// Names in lower case, values free of control characters, which [`ResponseHead::header`] ensures.
-    pub headers: Vec<(String, Vec<u8>)>,
+    pub headers: Vec<(HeaderName, Vec<u8>)>,
     /// The length of the body; for a HEAD, of the body that a GET would have.
     pub len: u64,
 }
@@ -69,14 +74,19 @@ impl ResponseHead {
     /// Adds a header field. Control characters in the value become blanks, so that stored or echoed data cannot inject
     /// a line.
     #[must_use]
-    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+    pub fn header(mut self, name: impl Into<HeaderName>, value: impl AsRef<[u8]>) -> Self {
         let mut value = value.as_ref().to_vec();
         for byte in &mut value {
             // Without branches, many bytes are changed at a time.
             let is_control = ((*byte < 32) & (*byte != b'\t')) | (*byte == 127);
             *byte = if is_control { b' ' } else { *byte };
         }
-        self.headers.push((name.to_ascii_lowercase(), value));
+        let mut name = name.into();
+        match &mut name {
+            Cow::Owned(name) => name.make_ascii_lowercase(),
+            Cow::Borrowed(name) => debug_assert_eq!(*name, name.to_ascii_lowercase()),
+        }
+        self.headers.push((name, value));
         self
     }
 }

@@ -12,7 +12,7 @@ use mews_domain::{
     object::row::StoredObject,
     policy::STEPS_MAX,
 };
-use mews_http::ResponseHead;
+use mews_http::{HeaderName, ResponseHead};
 use mews_store::table::access::AccessKeyRow;
 use serde::{Deserialize, Serialize};
 
@@ -224,12 +224,14 @@ impl Response {
 
     #[must_use]
     pub(crate) fn headers(self, fields: &[(impl AsRef<str>, String)]) -> Self {
-        fields.iter().fold(self, |response, (name, value)| response.header(name.as_ref(), value))
+        fields
+            .iter()
+            .fold(self, |response, (name, value)| response.header(name.as_ref().to_owned(), value))
     }
 
     /// See [`ResponseHead::header`].
     #[must_use]
-    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+    pub fn header(mut self, name: impl Into<HeaderName>, value: impl AsRef<[u8]>) -> Self {
         self.head = self.head.header(name, value);
         self
     }

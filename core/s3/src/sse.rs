@@ -163,10 +163,10 @@ pub(super) fn add_headers(response: Response, call: &S3Call, sse: Option<&Sse>) 
         None => response,
         Some(SseKey::Cluster(_)) => response.header(SSE_HEADER, AES256),
         Some(SseKey::Customer(_)) => {
-            let response = response.header(&format!("{CUSTOMER_PREFIX}algorithm"), AES256);
+            let response = response.header(format!("{CUSTOMER_PREFIX}algorithm"), AES256);
             let field = format!("{CUSTOMER_PREFIX}key-md5");
             match call.request.header(&field) {
-                Some(md5) => response.header(&field, md5),
+                Some(md5) => response.header(field, md5),
                 None => response,
             }
         }

@@ -269,7 +269,8 @@ impl RunningTask {
     fn record_response(&mut self, head: ResponseHead, body: ResponseBody) {
         self.reply.status = head.status;
         self.reply.len = head.len;
-        self.reply.headers = head.headers;
+        self.reply.headers =
+            head.headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
         self.reply.response_count += 1;
         match body {
             ResponseBody::Empty | ResponseBody::Stream => {}

@@ -72,7 +72,7 @@ pub fn has_single_source(view: &View, position: Position) -> bool {
 
 /// The same as [`has_single_replica`] for the full-copy tables.
 pub fn has_single_full_copy(view: &View) -> bool {
-    is_single_node(&view.ring.full_copy_write_sets()) && view.ring.members().len() <= 1
+    view.ring.members().len() <= 1 && is_single_node(&view.ring.full_copy_write_sets())
 }
 
 fn is_single_node(sets: &[Replicas<'_>]) -> bool {

@@ -121,7 +121,7 @@ fn decode_object(answer: Answer) -> Result<Option<StoredObject>, StoreError> {
     let Some(ObjectReply { row: encoded, inline, blocks }) = answer.into_object() else {
         return Ok(None);
     };
-    let row = table::summary::decode_object_row(&encoded)?;
+    let row = table::decode(Table::Object, &encoded)?;
     Ok(Some(StoredObject { row, encoded, inline, blocks }))
 }
 

@@ -89,7 +89,7 @@ impl CanonicalRequest<'_> {
             text.push('\n');
         }
         text.push('\n');
-        text.push_str(&self.signed_headers.join(";"));
+        text.extend(self.signed_headers.iter().flat_map(|name| [";", name]).skip(1));
         text.push('\n');
         text.push_str(self.payload_hash);
         text

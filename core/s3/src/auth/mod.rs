@@ -225,7 +225,9 @@ impl SignatureClaim {
                 if !(is_hex && (is_signed(&text) || was_rewritten())) {
                     return Err(self.mismatch_error(&text, signature, request));
                 }
-                Some(SignatureChain::new(key, date, scope, &bytes))
+                let is_read = matches!(&request.head.method[..], "GET" | "HEAD");
+                let is_needed = !is_read || matches!(self.mode, PayloadMode::Chunked { .. });
+                is_needed.then(|| Box::new(SignatureChain::new(key, date, scope, &bytes)))
             }
             SignatureProof::V2 { text, variant, signature } => {
                 let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
@@ -280,8 +282,8 @@ fn redact_customer_keys(signed: &str) -> String {
 pub struct VerifiedRequest {
     key_id: String,
     mode: PayloadMode,
-    /// Only with Signature V4.
-    chain: Option<SignatureChain>,
+    /// Only with Signature V4, and not for a plain read.
+    chain: Option<Box<SignatureChain>>,
 }
 
 impl VerifiedRequest {
@@ -294,9 +296,9 @@ impl VerifiedRequest {
         &self.key_id
     }
 
-    /// The region for which it is signed.
+    /// The region for which a write is signed.
     pub fn region(&self) -> Option<&str> {
-        self.chain.as_ref().map(SignatureChain::region)
+        self.chain.as_deref().map(SignatureChain::region)
     }
 
     pub fn mode(&self) -> PayloadMode {
@@ -304,7 +306,7 @@ impl VerifiedRequest {
     }
 
     pub(crate) fn chain(&self) -> Option<&SignatureChain> {
-        self.chain.as_ref()
+        self.chain.as_deref()
     }
 }
 

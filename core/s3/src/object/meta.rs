@@ -177,7 +177,7 @@ pub fn add_cache_headers(head: ResponseHead, meta: &Meta, modified: Timestamp) -
     let mut head = add_etag(head, &meta.etag).header("last-modified", date::to_http(modified));
     for (name, value) in &meta.headers {
         if name == "cache-control" || name == "expires" {
-            head = head.header(name, value);
+            head = head.header(name.clone(), value);
         }
     }
     head
@@ -201,9 +201,11 @@ pub fn add_object_headers(
     for (name, value) in &meta.headers {
         named.push(name);
         head = match overridden(name) {
-            Some(instead) => head.header(name, instead),
-            None if name.starts_with(USER_META_PREFIX) => head.header(name, encode_rfc2047(value)),
-            None => head.header(name, value),
+            Some(instead) => head.header(name.clone(), instead),
+            None if name.starts_with(USER_META_PREFIX) => {
+                head.header(name.clone(), encode_rfc2047(value))
+            }
+            None => head.header(name.clone(), value),
         };
     }
     for name in OVERRIDABLE_HEADERS {
@@ -211,9 +213,9 @@ pub fn add_object_headers(
             continue;
         }
         if let Some(value) = overridden(name) {
-            head = head.header(name, value);
+            head = head.header(*name, value);
         } else if *name == "content-type" {
-            head = head.header(name, DEFAULT_CONTENT_TYPE);
+            head = head.header(*name, DEFAULT_CONTENT_TYPE);
         }
     }
     head
@@ -262,7 +264,7 @@ mod tests {
         request::parse(head, &Config::default()).expect("a request")
     }
 
-    fn format_headers(headers: &[(String, Vec<u8>)]) -> String {
+    fn format_headers(headers: &[(impl std::fmt::Display, Vec<u8>)]) -> String {
         let lines = headers.iter();
         let lines =
             lines.map(|(name, value)| format!("{name}: {}\n", String::from_utf8_lossy(value)));

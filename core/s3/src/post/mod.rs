@@ -153,7 +153,7 @@ pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     // The entity tag, and the version if there is one.
     for (name, value) in &stored.head.headers {
         if name != "content-length" {
-            response = response.header(name, value);
+            response = response.header(name.clone(), value);
         }
     }
     Ok(response.header("location", location))

@@ -198,8 +198,8 @@ impl PageRequest {
     }
 }
 
-fn find_redirect<V: AsRef<[u8]>>(headers: &[(String, V)]) -> Option<Vec<u8>> {
-    let found = headers.iter().find(|(name, _)| name == REDIRECT_HEADER);
+fn find_redirect<V: AsRef<[u8]>>(headers: &[(impl AsRef<str>, V)]) -> Option<Vec<u8>> {
+    let found = headers.iter().find(|(name, _)| name.as_ref() == REDIRECT_HEADER);
     found.map(|(_, location)| location.as_ref().to_vec())
 }
 
@@ -217,7 +217,7 @@ fn with_status(mut response: Response, status: u16) -> Response {
     let head = &mut response.head;
     if head.status == 200 && status != 200 {
         head.status = status;
-        head.headers.retain(|(name, _)| !OBJECT_ONLY_HEADERS.contains(&name.as_str()));
+        head.headers.retain(|(name, _)| !OBJECT_ONLY_HEADERS.contains(&name.as_ref()));
     }
     response
 }

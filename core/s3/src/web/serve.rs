@@ -157,7 +157,7 @@ pub(super) fn error_page(error: &S3Error, note: Option<&str>, visit: &RequestLog
 /// Adds the error's header fields, like AWS.
 pub(super) fn add_error_headers(mut response: Response, error: &S3Error) -> Response {
     for (name, value) in &error.headers {
-        response = response.header(name, value);
+        response = response.header(name.clone(), value);
     }
     response
         .header("x-amz-error-code", error.code.name())

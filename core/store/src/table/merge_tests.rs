@@ -24,7 +24,7 @@ use crate::table::{
     lock::{DefaultRetention, Lock, ObjectLock, Period, RetentionMode},
     object::{BlockListRef, Content, ManifestRef, Meta, Sse, SseKey, VersionSlot},
     public::{Acl, Ownership, PublicAccessBlock},
-    summary::{ObjectSummary, decode_object_row},
+    summary::ObjectSummary,
     token,
     upload::{ManifestPart, RowRef, UploadOptions},
 };
@@ -493,6 +493,8 @@ proptest! {
     fn object_rows_decode_equally_with_and_without_serde(any in any_object(), meta in any_full_meta()) {
         for row in [ObjectRow::new(any.version, Content::Inline(meta)), any] {
             let encoded = crate::table::encode(&row);
+            let decode_object_row = |bytes: &[u8]| crate::table::decode::<ObjectRow>(Table::Object, bytes);
+            prop_assert_eq!(crate::table::deserialize_row(Table::Object, &encoded), Ok(row.clone()));
             prop_assert_eq!(decode_object_row(&encoded), Ok(row));
             prop_assert!(decode_object_row(&encoded[..encoded.len() - 1]).is_err());
             prop_assert!(decode_object_row(&[&encoded[..], &[0]].concat()).is_err());

@@ -11,7 +11,7 @@ use mews_base::{
 use serde::{Deserialize, de::value::StrDeserializer};
 
 use super::{
-    ROW_VERSION,
+    Decode, ROW_VERSION, deserialize_row,
     object::{Content, Meta, ObjectRow},
 };
 use crate::{StoreError, Table};
@@ -102,13 +102,11 @@ impl<'a> ObjectSummary<'a> {
     }
 }
 
-/// Decodes an object row. Serde takes a tenth of the time of a small GET for that, so the usual row of a small object is
-/// read directly.
-///
-/// # Errors
-/// [`StoreError::Damaged`] if it is no object row.
-pub fn decode_object_row(encoded: &[u8]) -> Result<ObjectRow, StoreError> {
-    read_plain_row(encoded).map_or_else(|| super::decode(Table::Object, encoded), Ok)
+/// Serde takes a tenth of the time of a small GET, so the usual row of a small object is read directly.
+impl Decode for ObjectRow {
+    fn decode_row(table: Table, encoded: &[u8]) -> Result<Self, StoreError> {
+        read_plain_row(encoded).map_or_else(|| deserialize_row(table, encoded), Ok)
+    }
 }
 
 /// An inline object without optional fields, except for headers and checksum. `None` for any other row.
@@ -164,6 +162,8 @@ const MAP: u8 = 5;
 const TAG: u8 = 6;
 
 /// The unread rest of CBOR with definite lengths, as all rows have. Methods return `None` for anything else.
+///
+/// This crate is optimised for size, which would turn each field of a listing into several calls.
 struct CborReader<'a>(&'a [u8]);
 
 impl<'a> CborReader<'a> {
@@ -173,6 +173,7 @@ impl<'a> CborReader<'a> {
     }
 
     /// Reads the head of an item of this type, and returns its number or length.
+    #[inline(always)]
     fn read_head(&mut self, kind: u8) -> Option<u64> {
         let first = self.0.split_off_first().filter(|first| **first >> 5 == kind)?;
         match first & 0x1f {
@@ -185,6 +186,7 @@ impl<'a> CborReader<'a> {
         }
     }
 
+    #[inline(always)]
     fn read_string(&mut self, kind: u8) -> Option<&'a [u8]> {
         let len = usize::try_from(self.read_head(kind)?).ok()?;
         self.0.split_off(..len)
