@@ -1,5 +1,4 @@
-//! The IO of both daemons: files, locks, threads, clocks, connections. It makes no decisions, and is generic over the
-//! runtime.
+//! The IO of both daemons: files, locks, threads, clocks, connections. It is generic over the runtime.
 
 #![forbid(unsafe_code)]
 

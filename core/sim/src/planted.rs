@@ -42,7 +42,7 @@
 //! | a restored database served reads although it lacked rows | starts, recovering |
 //!
 //! The time that reads take is not simulated. So the core's own tests cover large buckets that never converged
-//! (`job/tests/sync.rs`).
+//! (`job/src/tests/sync.rs`).
 
 use crate::{
     disaster::Disaster,

@@ -1,4 +1,4 @@
-//! Golden files for the tests of all crates: `BLESS=1 cargo test` rewrites them.
+//! Golden files for the tests of all crates: `BLESS=1 cargo test --workspace` rewrites them.
 //!
 //! A crate of its own, because the core reads no files, not even behind a feature. All paths start at the top of the repository.
 
@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const BLESS_HINT: &str = "run BLESS=1 cargo test to accept";
+const BLESS_HINT: &str = "run BLESS=1 cargo test --workspace to accept";
 
 /// The most lines of a difference that are printed.
 const DIFF_LINES_MAX: usize = 60;
