@@ -92,7 +92,10 @@ async fn handle_request(
     let (mut call, mut resolver) = (S3Call::new(view, request), Resolver::new(claim));
     loop {
         let verdict = match resolver.resolve_call(cx, &mut call).await {
-            Ok(()) => authorize_call(cx, &mut call).await,
+            Ok(()) => {
+                context.bucket = None;
+                authorize_call(cx, &mut call).await
+            }
             Err(error) => Err(error),
         };
         context.bucket_row = call.bucket.as_ref().map(|bucket| Arc::clone(&bucket.row));
@@ -194,7 +197,7 @@ struct RequestContext {
     operation: &'static str,
     /// The CORS fields of the request, if any.
     cors_request: Option<CorsRequest>,
-    /// The bucket's name, for requests with an `Origin`.
+    /// The bucket's name, for requests with an `Origin`, until it is resolved.
     bucket: Option<String>,
     /// `None` until the bucket is resolved.
     bucket_row: Option<Arc<BucketRow>>,
