@@ -12,6 +12,7 @@ pub mod error;
 pub mod id;
 pub mod level;
 pub mod metrics;
+mod named_enum;
 pub mod rate;
 pub mod release;
 pub mod seed;

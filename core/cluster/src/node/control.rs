@@ -139,9 +139,9 @@ pub enum Report {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     #[error("{0}")]
-    Stage(StageError),
+    Stage(#[from] StageError),
     #[error("{0}")]
-    Apply(ApplyError),
+    Apply(#[from] ApplyError),
     /// No such version is in force.
     #[error("layout version {0} is not active")]
     NoSuchVersion(u64),
@@ -216,9 +216,7 @@ impl Node {
                 return Ok(Report::Lookup(self.lookups.admit_lookup(now.mono, key)));
             }
             Command::Absent(key) => self.lookups.record_absent(now.mono, key.as_bytes()),
-            Command::WantedCertificates => {
-                return Ok(Report::Names(self.wanted_certificates()));
-            }
+            Command::WantedCertificates => return Ok(Report::Names(self.wanted_certificates())),
             Command::SettleCertificate(name) => self.end_certificate_wait(&name),
             Command::Certificate(info) => self.report_certificate(now, info),
             Command::Watched(watched) => self.record_watch_report(now, watched),
@@ -253,8 +251,7 @@ impl Node {
                         .into_iter()
                         .try_for_each(|(node, role)| history.stage_role(node, role, wall))?;
                     parameters.map_or(Ok(()), |new| history.stage_parameters(new, wall))
-                })
-                .map_err(CommandError::Stage)?;
+                })?;
             }
             Command::Drain(node) => {
                 self.stage_change(now, |history| history.stage_drain(node, wall))?
@@ -276,9 +273,7 @@ impl Node {
                 let new_cluster = ClusterId(self.seed.bytes());
                 let plan =
                     self.change_layout(now, |history| history.apply(*draft, new_cluster, wall));
-                return plan
-                    .map(|plan| Report::Applied(Box::new(plan)))
-                    .map_err(CommandError::Apply);
+                return Ok(Report::Applied(Box::new(plan?)));
             }
             Command::Continue(resolution) => self.end_fork(now, &resolution)?,
             Command::Revert => self.stage_change(now, |history| {

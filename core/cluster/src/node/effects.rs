@@ -1,8 +1,10 @@
 //! Effects that the host has not fetched yet.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, time::Duration};
 
-use super::NodeEffect;
+use mews_wire::{Message, Priority};
+
+use super::{LinkId, NodeEffect};
 use crate::effect::EffectId;
 
 /// In order of creation.
@@ -22,5 +24,10 @@ impl Effects {
 
     pub(super) fn pop(&mut self) -> Option<(EffectId, NodeEffect)> {
         self.queue.pop_front()
+    }
+
+    /// Sends a request of this node's state machine to that of a peer.
+    pub(super) fn call(&mut self, link: LinkId, message: Message, timeout: Duration) -> EffectId {
+        self.push(NodeEffect::Call { link, priority: Priority::Control, message, timeout })
     }
 }

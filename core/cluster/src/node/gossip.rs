@@ -169,28 +169,30 @@ pub struct Notices {
     pub may_lack_writes: bool,
 }
 
-/// The problems that level 3 knows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum NoticeKind {
-    /// Acknowledged writes are lost, or may be.
-    #[serde(rename = "l")]
-    Loss,
-    /// Listed objects or versions cannot be read.
-    #[serde(rename = "u")]
-    Unreadable,
-    /// The clock of the only storage node has jumped ahead.
-    #[serde(rename = "c")]
-    Clock,
-    /// A disk has no free inodes.
-    #[serde(rename = "i")]
-    Inodes,
+mews_base::named_enum! {
+    /// The problems that level 3 knows.
+    /// The names appear in the Admin API.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub enum NoticeKind {
+        /// Acknowledged writes are lost, or may be.
+        #[serde(rename = "l")]
+        Loss = "loss",
+        /// Listed objects or versions cannot be read.
+        #[serde(rename = "u")]
+        Unreadable = "unreadable",
+        /// The clock of the only storage node has jumped ahead.
+        #[serde(rename = "c")]
+        Clock = "clock",
+        /// A disk has no free inodes.
+        #[serde(rename = "i")]
+        Inodes = "inodes",
+    }
 }
 
 impl NoticeKind {
     /// The kind of a problem, if level 3 knows it.
     pub fn of(problem: &Problem) -> Option<Self> {
-        let kinds = [Self::Loss, Self::Unreadable, Self::Clock, Self::Inodes];
-        kinds.into_iter().find(|kind| problem.is(kind.code()))
+        Self::ALL.into_iter().find(|kind| problem.is(kind.code()))
     }
 
     fn code(self) -> Code {
@@ -199,16 +201,6 @@ impl NoticeKind {
             Self::Unreadable => code::UNREADABLE_OBJECTS,
             Self::Clock => code::CLOCK_JUMP,
             Self::Inodes => code::NO_INODES,
-        }
-    }
-
-    /// The name in the Admin API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Loss => "loss",
-            Self::Unreadable => "unreadable",
-            Self::Clock => "clock",
-            Self::Inodes => "inodes",
         }
     }
 }

@@ -95,6 +95,7 @@ struct CachedRing {
 }
 
 /// See the [module](self).
+#[derive(Default)]
 pub(super) struct Layouts {
     me: NodeId,
     saved: Arc<History>,
@@ -138,24 +139,8 @@ impl Layouts {
             history.record_step(Step::Sync, me, history.read_version());
         }
         let synced_version = history.trackers().get(Step::Sync, me).min(complete_version);
-        let mut this = Self {
-            me,
-            saved: Arc::default(),
-            vouched_version: 0,
-            summary: HistorySummary::default(),
-            working: history.clone(),
-            dirty: false,
-            save_counts: (0, 0),
-            saving: None,
-            save_at: Instant(0),
-            synced_version,
-            offloaded_version: 0,
-            complete_version,
-            epoch: 0,
-            epochs: BTreeMap::new(),
-            renewed: BTreeSet::new(),
-            cached_ring: None,
-        };
+        let working = history.clone();
+        let mut this = Self { me, working, synced_version, complete_version, ..Self::default() };
         let bytes = Bytes::from(history.encode());
         this.activate_history(Arc::new(history), bytes);
         Ok(this)

@@ -9,7 +9,7 @@ use mews_base::{id::NodeId, time::Instant};
 pub struct LinkId(pub u64);
 
 /// An established connection.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Link {
     pub(super) peer: NodeId,
     /// The version of the protocol.
@@ -58,18 +58,7 @@ impl Link {
         address: String,
         now: Instant,
     ) -> Self {
-        Self {
-            peer,
-            protocol,
-            outbound,
-            relay: None,
-            address,
-            since: now,
-            boot: None,
-            process: None,
-            used_at: now,
-            answered_at: None,
-        }
+        Self { peer, protocol, outbound, address, since: now, used_at: now, ..Self::default() }
     }
 }
 

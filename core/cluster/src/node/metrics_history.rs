@@ -32,7 +32,7 @@ pub struct MetricsSample {
     pub commit: Option<f64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct MetricsHistory {
     next_sample_at: Instant,
     samples: VecDeque<MetricsSample>,
@@ -113,11 +113,7 @@ fn count_observations<S: mews_base::metrics::value::Scale>(histogram: &Histogram
 
 impl MetricsHistory {
     pub(super) fn new(now: Instant) -> Self {
-        Self {
-            next_sample_at: now.after(INTERVAL),
-            samples: VecDeque::new(),
-            last: Totals::default(),
-        }
+        Self { next_sample_at: now.after(INTERVAL), ..Self::default() }
     }
 
     pub(super) fn next_timeout(&self) -> Instant {

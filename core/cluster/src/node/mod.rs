@@ -492,12 +492,11 @@ impl Node {
                 }
             }
             NodeEvent::Saved(result) => match self.layouts.handle_saved(now, id, &result) {
-                Some(changed) => {
-                    if changed {
-                        self.use_saved_history(now);
-                        self.membership.broadcast_history(now, self.layouts.summary());
-                    }
+                Some(true) => {
+                    self.use_saved_history(now);
+                    self.membership.broadcast_history(now, self.layouts.summary());
                 }
+                Some(false) => {}
                 None => self.membership.handle_saved(now, id, result),
             },
         }

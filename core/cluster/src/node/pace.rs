@@ -17,8 +17,7 @@ use std::time::Duration;
 
 use mews_base::time::{Instant, Now};
 
-use super::Node;
-use crate::{effect::PeerEffect, view::Pace};
+use crate::{effect::PeerEffect, node::Node, view::Pace};
 
 /// The longest rest between two steps. It guarantees a minimum rate of steps.
 pub const REST_MAX: Duration = Duration::from_secs(10);
@@ -51,23 +50,23 @@ const IDLE_REST_FACTOR: u32 = 9;
 /// Half a millisecond, in nanoseconds: smaller differences are ignored.
 const NOISE_NANOS: u64 = 500_000;
 
-/// The operations that tasks wait for: slow ones that background work can slow down further.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Operation {
-    Read,
-    Commit,
-    /// Writing a block to the own disk, with its rows.
-    StoreBlock,
-    /// Reading a block from the own disk.
-    LoadBlock,
-    /// The answer of another node.
-    Remote,
+mews_base::named_enum! {
+    /// The operations that tasks wait for: slow ones that background work can slow down further.
+    /// The names appear in metrics.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Operation {
+        Read = "Read",
+        Commit = "Commit",
+        /// Writing a block to the own disk, with its rows.
+        StoreBlock = "StoreBlock",
+        /// Reading a block from the own disk.
+        LoadBlock = "LoadBlock",
+        /// The answer of another node.
+        Remote = "Remote",
+    }
 }
 
 impl Operation {
-    pub const ALL: [Self; 5] =
-        [Self::Read, Self::Commit, Self::StoreBlock, Self::LoadBlock, Self::Remote];
-
     /// The operation that an effect on the own node causes, if it is measured.
     pub fn of_effect(effect: &PeerEffect) -> Option<Self> {
         match effect {
@@ -76,17 +75,6 @@ impl Operation {
             PeerEffect::StoreBlock { .. } => Some(Self::StoreBlock),
             PeerEffect::LoadBlock { .. } => Some(Self::LoadBlock),
             PeerEffect::Holds(_) | PeerEffect::Ask(_) => None,
-        }
-    }
-
-    /// The name in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Read => "Read",
-            Self::Commit => "Commit",
-            Self::StoreBlock => "StoreBlock",
-            Self::LoadBlock => "LoadBlock",
-            Self::Remote => "Remote",
         }
     }
 }

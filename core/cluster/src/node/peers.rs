@@ -216,10 +216,7 @@ impl PeerState {
     }
 
     pub(super) fn next_address(&mut self) -> Option<String> {
-        if self.addresses.is_empty() {
-            return None;
-        }
-        let address = self.addresses[self.address_index % self.addresses.len()].clone();
+        let address = self.addresses[self.address_index.checked_rem(self.addresses.len())?].clone();
         self.address_index = (self.address_index + 1) % self.addresses.len();
         Some(address)
     }

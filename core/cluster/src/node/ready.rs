@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use mews_base::{id::NodeId, time::Now};
 
-use super::Node;
-use crate::view::Replicas;
+use crate::{node::Node, view::Replicas};
 
 /// After this time, a node serves in any case, and reports errors to clients itself. Clients usually wait a minute for
 /// an answer.
@@ -39,7 +38,7 @@ impl Node {
     /// Whether every row and block can be read and written.
     fn has_quorums(&self) -> bool {
         let ring = &self.view.ring;
-        let is_reachable = |id: &&NodeId| **id == self.view.node || self.membership.is_up(**id);
+        let is_reachable = |id: &&NodeId| self.is_reachable(**id);
         let reached = |set: Replicas<'_>| {
             set.nodes.iter().filter(is_reachable).count()
                 >= set.write_quorum().max(set.read_quorum())

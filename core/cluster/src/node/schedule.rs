@@ -92,16 +92,9 @@ struct JobState {
     timing: &'static JobTiming,
     /// From the end of a run to the next: as planned, or sooner.
     interval: Duration,
-    /// When it is due; `None` while it runs.
-    due: Option<Instant>,
     /// It was requested during a run, which may have missed the reason for the request.
     rerun: bool,
-    failures: u32,
-    /// The number of failures since the start, regardless of later successes.
-    errors: u64,
-    last_error: Option<JobError>,
-    /// Why its last run has made no progress.
-    stall: Option<&'static str>,
+    status: JobStatus,
 }
 
 pub(super) struct Schedule {
@@ -128,15 +121,12 @@ impl Schedule {
                 Duration::ZERO
             }
         };
-        let state = |timing: &'static JobTiming| JobState {
-            timing,
-            interval: timing.interval.min(most(timing)).max(least(timing)),
-            due: Some(now.after(timing.delay.min(most(timing)).max(least(timing)))),
-            rerun: false,
-            failures: 0,
-            errors: 0,
-            last_error: None,
-            stall: None,
+        let state = |timing: &'static JobTiming| {
+            let clamp = |time: Duration| time.min(most(timing)).max(least(timing));
+            let (job, due) = (timing.job, Some(now.after(clamp(timing.delay))));
+            let status =
+                JobStatus { job, due, failures: 0, errors: 0, last_error: None, stall: None };
+            JobState { timing, interval: clamp(timing.interval), rerun: false, status }
         };
         let is_needed = |timing: &&JobTiming| {
             (resharding.is_some() || timing.job != Job::Reshard)
@@ -157,76 +147,69 @@ impl Schedule {
         if due > now {
             return None;
         }
-        self.state_mut(job).due = None;
+        self.state_mut(job).status.due = None;
         Some(job)
     }
 
     /// Ends a job's run. Returns the wait until its next run.
     pub(super) fn end_run(&mut self, now: Instant, job: Job, outcome: JobOutcome) -> Duration {
-        let state = self.state_mut(job);
-        state.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
+        let JobState { timing, interval, rerun, status } = self.state_mut(job);
+        status.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
         let wait = match outcome {
-            JobOutcome::Stalled(_) => state.timing.retry.min(state.interval),
+            JobOutcome::Stalled(_) => timing.retry.min(*interval),
             JobOutcome::Done | JobOutcome::Synced { .. } => {
-                state.failures = 0;
-                state.interval
+                status.failures = 0;
+                *interval
             }
             JobOutcome::Paused => {
-                state.failures = 0;
+                status.failures = 0;
                 Duration::ZERO
             }
             JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. } => {
-                let delay =
-                    Backoff::new(state.timing.retry, state.timing.retry_max).delay(state.failures);
-                state.failures = state.failures.saturating_add(1);
+                let delay = Backoff::new(timing.retry, timing.retry_max).delay(status.failures);
+                status.failures = status.failures.saturating_add(1);
                 delay
             }
         };
-        let wait = if std::mem::take(&mut state.rerun) { Duration::ZERO } else { wait };
-        state.due = Some(now.after(wait));
+        let wait = if std::mem::take(rerun) { Duration::ZERO } else { wait };
+        status.due = Some(now.after(wait));
         wait
     }
 
     /// Records the reason for a failure, for the status.
     pub(super) fn record_error(&mut self, now: Instant, job: Job, reason: String) {
         let state = self.state_mut(job);
-        state.errors += 1;
-        state.last_error = Some(JobError { at: now, reason });
+        state.status.errors += 1;
+        state.status.last_error = Some(JobError { at: now, reason });
     }
 
     /// Makes an aborted job due again at once.
     pub(super) fn record_cancel(&mut self, now: Instant, job: Job) {
         let state = self.state_mut(job);
-        (state.due, state.rerun) = (Some(now), false);
+        (state.status.due, state.rerun) = (Some(now), false);
     }
 
     /// Makes a job due now. If it is running, it runs once more after that.
     pub(super) fn make_due(&mut self, now: Instant, job: Job) {
         let state = self.state_mut(job);
-        state.rerun |= state.due.is_none();
-        state.due = state.due.map(|due| due.min(now));
+        state.rerun |= state.status.due.is_none();
+        state.status.due = state.status.due.map(|due| due.min(now));
     }
 
     /// The status of each job.
     pub(super) fn list_statuses(&self) -> impl Iterator<Item = JobStatus> {
-        self.jobs.iter().map(|state| JobStatus {
-            job: state.timing.job,
-            due: state.due,
-            failures: state.failures,
-            errors: state.errors,
-            last_error: state.last_error.clone(),
-            stall: state.stall,
-        })
+        self.jobs.iter().map(|state| state.status.clone())
     }
 
     /// The next job among those that are allowed and whose slot is free.
     pub(super) fn find_next_job(&self) -> Option<(Instant, Job)> {
+        let running = || self.jobs.iter().filter(|state| state.status.due.is_none());
         let free = |state: &&JobState| {
             (self.may_delete || !state.timing.job.may_delete())
-                && self.jobs.iter().all(|other| other.due.is_some() || !shares_slot(state, other))
+                && !running().any(|other| shares_slot(state, other))
         };
-        let due =
-            self.jobs.iter().filter(free).filter_map(|state| Some((state.due?, state.timing.job)));
+        let startable = self.jobs.iter().filter(free);
+        let due = startable.filter_map(|state| Some((state.status.due?, state.timing.job)));
         // Equal times keep the order of the plans.
         due.min_by_key(|(due, _)| *due)
     }

@@ -95,11 +95,8 @@ impl FromStr for Contact {
         let (id, address) = match text.split_once('@') {
             None => (None, text),
             Some((id, address)) => {
-                let id = NodeId::from_hex(id);
-                (
-                    Some(id.ok_or("expected a node ID of 64 hexadecimal digits before the @")?),
-                    address,
-                )
+                let invalid = "expected a node ID of 64 hexadecimal digits before the @";
+                (Some(NodeId::from_hex(id).ok_or(invalid)?), address)
             }
         };
         if !address.contains(':') {

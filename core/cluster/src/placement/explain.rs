@@ -140,19 +140,11 @@ impl std::fmt::Display for LayoutPlan {
             (self.tolerance.data, "no data is lost", "loses some data"),
         ];
         for (ToleratedFailures { zones, nodes }, still, or_else) in kinds {
+            let (any_zones, any_nodes) = (counted(zones, "zone"), counted(nodes, "node"));
             match (zones, nodes) {
                 (0, 0) => writeln!(f, "The failure of one node {or_else}.")?,
-                (0, _) => writeln!(
-                    f,
-                    "With any {} down, but no whole zone, {still}.",
-                    counted(nodes, "node")
-                )?,
-                (_, _) => writeln!(
-                    f,
-                    "With any {} or any {} down, {still}.",
-                    counted(zones, "zone"),
-                    counted(nodes, "node")
-                )?,
+                (0, _) => writeln!(f, "With any {any_nodes} down, but no whole zone, {still}.")?,
+                (_, _) => writeln!(f, "With any {any_zones} or any {any_nodes} down, {still}.")?,
             }
         }
         if self.has_fewer_copies {
@@ -278,12 +270,8 @@ pub fn compare_layouts(old: Option<&Layout>, new: &Layout) -> LayoutPlan {
             }
         }
     }
-    let zones: BTreeSet<&str> = new
-        .storage
-        .iter()
-        .filter_map(|node| new.roles.get(node))
-        .map(|r| r.zone.as_str())
-        .collect();
+    let storage = new.storage.iter().filter_map(|node| new.roles.get(node));
+    let zones: BTreeSet<&str> = storage.map(|role| role.zone.as_str()).collect();
     LayoutPlan {
         version: new.version,
         replication: new.parameters.replication,
@@ -318,13 +306,8 @@ fn compute_fault_tolerance(layout: &Layout) -> FaultTolerance {
     let failures = |needed: usize| {
         let spare = copies.saturating_sub(needed);
         let zones = spreads.iter().map(|spread| {
-            let mut lost = 0;
-            spread
-                .iter()
-                .take_while(|copies| {
-                    lost += **copies;
-                    lost <= spare
-                })
+            (1..=spread.len())
+                .take_while(|lost| spread[..*lost].iter().sum::<usize>() <= spare)
                 .count()
         });
         ToleratedFailures { zones: zones.min().unwrap_or(0), nodes: spare }

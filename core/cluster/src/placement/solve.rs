@@ -92,11 +92,10 @@ pub fn compute_layout(
         previous: (0..1 << parameters.bits).map(before).collect(),
     };
     let assignment = match &parameters.primary_zone {
-        Some(name) => primary::assign_with_primary(
-            &problem,
-            name,
-            zones.iter().position(|zone| zone == name),
-        )?,
+        Some(name) => {
+            let zone = zones.iter().position(|zone| zone == name);
+            primary::assign_with_primary(&problem, name, zone)?
+        }
         None => problem.solve()?,
     };
     let assignment = assignment.iter().flatten();

@@ -107,10 +107,8 @@ impl Staged {
             let ours = self.unstaged.entry(*node).or_insert(*theirs);
             *ours = (*theirs).max(*ours);
         }
-        self.parameters = match (self.parameters.take(), other.parameters.clone()) {
-            (Some(ours), Some(theirs)) => Some(ours.merge(theirs)),
-            (ours, theirs) => ours.or(theirs),
-        };
+        let both = self.parameters.take().into_iter().chain(other.parameters.clone());
+        self.parameters = both.reduce(|ours, theirs| ours.merge(theirs));
         self.forget_cleared();
     }
 

@@ -85,15 +85,11 @@ impl Trackers {
 
     /// These trackers, capped below `version`: the claims from there on were made for other layouts.
     pub(super) fn capped_below(&self, version: u64) -> Self {
-        let cap = |of: &BTreeMap<NodeId, u64>| {
-            of.iter().map(|(node, at)| (*node, (*at).min(version - 1))).collect()
-        };
-        Self {
-            ack: cap(&self.ack),
-            sync: cap(&self.sync),
-            read: cap(&self.read),
-            offload: cap(&self.offload),
+        let mut capped = self.clone();
+        for step in Step::ALL {
+            capped.of_step_mut(step).values_mut().for_each(|at| *at = (*at).min(version - 1));
         }
+        capped
     }
 
     /// Drops trackers that say nothing about `version` and later ones.

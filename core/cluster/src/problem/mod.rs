@@ -35,28 +35,20 @@ pub const REPORTED_MAX: usize = 20;
 /// The items that a sentence names.
 const LISTED_MAX: usize = 4;
 
-/// The effect of a problem on the health of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Severity {
-    /// The cluster stays healthy.
-    #[serde(rename = "w")]
-    Warning,
-    /// The cluster is degraded.
-    #[serde(rename = "e")]
-    Error,
-    /// Data is lost, or cannot be read or written. The cluster is degraded or unavailable.
-    #[serde(rename = "c")]
-    Critical,
-}
-
-impl Severity {
-    /// The name in the Admin API and in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Warning => "warning",
-            Self::Error => "error",
-            Self::Critical => "critical",
-        }
+mews_base::named_enum! {
+    /// The effect of a problem on the health of the cluster.
+    /// The names appear in the Admin API and in metrics.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub enum Severity {
+        /// The cluster stays healthy.
+        #[serde(rename = "w")]
+        Warning = "warning",
+        /// The cluster is degraded.
+        #[serde(rename = "e")]
+        Error = "error",
+        /// Data is lost, or cannot be read or written. The cluster is degraded or unavailable.
+        #[serde(rename = "c")]
+        Critical = "critical",
     }
 }
 

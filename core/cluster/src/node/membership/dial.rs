@@ -94,12 +94,8 @@ impl Membership {
                 log::debug!("{} is the address of this node itself", attempt.address);
                 let bootstrap = &mut self.bootstrap[index];
                 (bootstrap.dialling, bootstrap.last_peer) = (false, Some(self.me));
-                bootstrap.backoff.record_failure_capped(
-                    SELF_DIAL_BACKOFF_MAX,
-                    now.mono,
-                    1,
-                    &mut self.seed,
-                );
+                let backoff = &mut bootstrap.backoff;
+                backoff.record_failure_capped(SELF_DIAL_BACKOFF_MAX, now.mono, 1, &mut self.seed);
             }
         }
     }

@@ -8,7 +8,7 @@ use mews_base::{
     level::{Feature, Level},
     time::{Now, Timestamp},
 };
-use mews_wire::{Message, Priority};
+use mews_wire::Message;
 
 use super::{
     GOSSIP_ADDRESSES_MAX, GossipExchange, HistorySummary, Membership, TRACKER_GOSSIP_DELAY,
@@ -149,17 +149,10 @@ impl Membership {
         let (gossip, payload) = self.build_gossip(id, now, summary);
         let (reported_missed, progress) = (gossip.missed_write, gossip.info.progress);
         let message = rpc::encode_request(&Request::Gossip(Box::new(gossip)), payload);
-        let call = NodeEffect::Call {
-            link,
-            priority: Priority::Control,
-            message,
-            timeout: GOSSIP_TIMEOUT,
-        };
-        let effect = effects.push(call);
-        self.exchanges.insert(
-            effect,
-            GossipExchange { peer: id, link, sent_at: now.mono, reported_missed, progress },
-        );
+        let effect = effects.call(link, message, GOSSIP_TIMEOUT);
+        let exchange =
+            GossipExchange { peer: id, link, sent_at: now.mono, reported_missed, progress };
+        self.exchanges.insert(effect, exchange);
         self.peers.entry(id).and_modify(|peer| peer.pending_gossip = Some(effect));
     }
 

@@ -5,9 +5,8 @@ use std::{cmp::Reverse, time::Duration};
 use mews_base::time::Instant;
 use mews_wire::{Rate, Rates};
 
-use super::Membership;
 use crate::{
-    node::{gossip::Line, links::LinkId, peers::PeerState},
+    node::{gossip::Line, links::LinkId, membership::Membership, peers::PeerState},
     view::{LOCAL_RTT, SlowRates},
 };
 

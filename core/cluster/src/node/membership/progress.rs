@@ -12,10 +12,9 @@ use mews_base::{
     time::{Instant, Now},
 };
 
-use super::Membership;
 use crate::{
     effect::EffectId,
-    node::{NodeEffect, StateFile, effects::Effects},
+    node::{NodeEffect, StateFile, effects::Effects, membership::Membership},
 };
 
 /// Time between two increments, each of which writes a small file. A restore to a state of the same run that is younger

@@ -15,14 +15,13 @@ use mews_base::{
     level::{Feature, Level},
     time::{Instant, Now},
 };
-use mews_wire::{Message, Priority, limits::HANDSHAKE_TIMEOUT};
+use mews_wire::{Message, limits::HANDSHAKE_TIMEOUT};
 use serde::{Deserialize, Serialize};
 
 use super::{DialTarget, HistorySummary, Membership, dial::DIALS_MAX, exchange::GOSSIP_TIMEOUT};
 use crate::{
     effect::{EffectId, PeerError},
     node::{
-        NodeEffect,
         effects::Effects,
         links::LinkId,
         peers::{DIAL_BACKOFF, PeerState},
@@ -204,10 +203,5 @@ impl Membership {
 
 fn send_meeting(link: LinkId, meeting: Meeting, effects: &mut Effects) -> EffectId {
     let message = rpc::encode_request(&Request::Meet(meeting), Bytes::new());
-    effects.push(NodeEffect::Call {
-        link,
-        priority: Priority::Control,
-        message,
-        timeout: GOSSIP_TIMEOUT,
-    })
+    effects.call(link, message, GOSSIP_TIMEOUT)
 }

@@ -54,7 +54,7 @@ pub enum ApplyError {
     Changed,
     /// No layout satisfies the staged changes.
     #[error("{0}")]
-    Unsolvable(SolveError),
+    Unsolvable(#[from] SolveError),
 }
 
 /// The reason for which a change cannot be staged.
@@ -73,7 +73,7 @@ pub enum StageError {
     BitsAreFixed,
     /// Parameters that are invalid in any layout.
     #[error("{0}")]
-    Invalid(LayoutError),
+    Invalid(#[from] LayoutError),
 }
 
 impl History {
@@ -87,7 +87,7 @@ impl History {
         if role.is_none() && self.role(node).is_none() && !self.staged.has_change_for(node) {
             return Err(StageError::NoRole(node));
         }
-        role.as_ref().map_or(Ok(()), Role::check).map_err(StageError::Invalid)?;
+        role.as_ref().map_or(Ok(()), Role::check)?;
         if self.staged.len() >= NODES_MAX && !self.staged.has_change_for(node) {
             return Err(StageError::Invalid(LayoutError::Nodes(self.staged.len() + 1)));
         }
@@ -96,7 +96,7 @@ impl History {
     }
 
     pub fn stage_parameters(&mut self, new: Parameters, now: Timestamp) -> Result<(), StageError> {
-        new.check().map_err(StageError::Invalid)?;
+        new.check()?;
         if self.current().is_some_and(|layout| layout.parameters.bits != new.bits) {
             return Err(StageError::BitsAreFixed);
         }
@@ -167,8 +167,7 @@ impl History {
         }
         let (roles, parameters) = self.proposed();
         let (base, version) = (self.current().cloned(), self.version() + 1);
-        let layout = solve::compute_layout(base.as_deref(), version, roles, parameters)
-            .map_err(ApplyError::Unsolvable)?;
+        let layout = solve::compute_layout(base.as_deref(), version, roles, parameters)?;
         let plan = explain::compare_layouts(base.as_deref(), &layout);
         Ok(Draft { base, staged: self.staged.clone(), lost: Vec::new(), layout, plan })
     }
@@ -197,9 +196,7 @@ impl History {
             solve::compute_layout(Some(&base), self.version() + 1, roles.clone(), parameters)
         };
         // Too little may be left of the primary zone, or of the others.
-        let layout = solve_with(primary_zone)
-            .or_else(|_| solve_with(None))
-            .map_err(ApplyError::Unsolvable)?;
+        let layout = solve_with(primary_zone).or_else(|_| solve_with(None))?;
         let plan = explain::compare_layouts(Some(&base), &layout);
         Ok(Draft { base: Some(base), staged: self.staged.clone(), lost, layout, plan })
     }

@@ -138,10 +138,8 @@ impl History {
             ));
         }
         if !(Level::default()..=self.required_level).contains(&self.level) {
-            return Err(format!(
-                "it has level {}, and requires {}",
-                self.level, self.required_level
-            ));
+            let Self { level, required_level, .. } = self;
+            return Err(format!("it has level {level}, and requires {required_level}"));
         }
         if self.lost_nodes.len() > TRACKERS_MAX {
             return Err(format!("{} nodes are lost", self.lost_nodes.len()));

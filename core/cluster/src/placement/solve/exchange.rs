@@ -92,7 +92,8 @@ impl<'a> ExchangeGraph<'a> {
         let first = path[0];
         let kept = self.addable_counts[first][0] > 0;
         let partition = (0..assigned.len()).find(|partition| {
-            self.can_add(&assigned[*partition], first) && self.was_holder(*partition, first) == kept
+            self.problem.can_add(&assigned[*partition], first)
+                && self.was_holder(*partition, first) == kept
         });
         let partition = partition.expect("what was counted is there");
         let mut changes = self.list_moves(path, assigned);
@@ -159,7 +160,7 @@ impl<'a> ExchangeGraph<'a> {
         let change = |count: &mut u32| *count = if is_added { *count + 1 } else { *count - 1 };
         for to in (0..self.nodes).filter(|node| !nodes.contains(node)) {
             let fresh = usize::from(!self.was_holder(partition, to));
-            if self.can_add(nodes, to) {
+            if self.problem.can_add(nodes, to) {
                 change(&mut self.addable_counts[to][fresh]);
             }
             for from in nodes {
@@ -187,10 +188,6 @@ impl<'a> ExchangeGraph<'a> {
         i8::from(self.was_holder(partition, from)) - i8::from(self.was_holder(partition, to))
     }
 
-    fn can_add(&self, nodes: &[usize], to: usize) -> bool {
-        nodes.len() < self.problem.replication && self.problem.can_add(nodes, to)
-    }
-
     /// Whether `to`, which does not have the partition, can replace `from`, which does.
     fn can_replace_holder(&self, nodes: &[usize], from: usize, to: usize) -> bool {
         self.problem.zone_of[from] == self.problem.zone_of[to]
@@ -212,12 +209,7 @@ impl Paths {
 
     /// The nodes on the path to `node`, in order.
     pub fn path_to(&self, node: usize) -> Vec<usize> {
-        let mut path = vec![node];
-        let mut at = node;
-        while let Some(parent) = self.parent[at] {
-            path.push(parent);
-            at = parent;
-        }
+        let mut path: Vec<_> = std::iter::successors(Some(node), |at| self.parent[*at]).collect();
         path.reverse();
         path
     }

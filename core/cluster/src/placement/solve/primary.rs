@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use mews_base::id::NodeId;
+
 use super::{AssignmentProblem, SolveError, assign};
 use crate::{
     placement::layout::{Layout, Parameters},
@@ -91,13 +93,8 @@ pub fn propose_primary_zone(layout: &Layout) -> Option<Layout> {
     let zones: BTreeSet<&str> = layout.storage.iter().copied().filter_map(zone_of).collect();
     let quorum = write_quorum_size(usize::from(layout.parameters.replication));
     let works_alone = |zone: &&str| {
-        let count = |partition| {
-            layout
-                .replicas(partition)
-                .into_iter()
-                .filter(|node| zone_of(*node) == Some(zone))
-                .count()
-        };
+        let is_inside = |node: &NodeId| zone_of(*node) == Some(zone);
+        let count = |partition| layout.replicas(partition).into_iter().filter(is_inside).count();
         (0..layout.partitions()).all(|partition| count(partition) >= quorum)
     };
     if zones.len() != 2 || zones.iter().any(works_alone) {

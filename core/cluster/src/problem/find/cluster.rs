@@ -62,22 +62,18 @@ fn find_unreachable_blocks(status: &Status, availability: Availability) -> Optio
     (availability.lacking_blocks > 0).then(|| {
         let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
         let down = list_down(status, holders.collect());
+        let (names, percent) =
+            (format_ids(&down), availability.to_percent(availability.lacking_blocks));
         let start = (!down.is_empty()).then(|| {
             format!(
-                "Start or reconnect {}, and keep the disks: they may have the only copies. ",
-                format_ids(&down)
+                "Start or reconnect {names}, and keep the disks: they may have the only copies. "
             )
         });
+        let start = start.unwrap_or_default();
         code::UNREACHABLE_BLOCKS.report(
             Subject::Cluster,
-            format!(
-                "For {} % of the data, no reachable node is known to have all blocks.",
-                availability.to_percent(availability.lacking_blocks)
-            ),
-            format!(
-                "{}`mews lost` lists the objects that cannot be read.",
-                start.unwrap_or_default()
-            ),
+            format!("For {percent} % of the data, no reachable node is known to have all blocks."),
+            format!("{start}`mews lost` lists the objects that cannot be read."),
         )
     })
 }

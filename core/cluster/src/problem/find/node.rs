@@ -181,11 +181,8 @@ impl CheckedNode<'_> {
         let lag = self.status.count_lag_bytes(self.node);
         (lag > self.node.missing.map_or(0, |missing| missing.bytes)).then(|| {
             let seen = format!("{} has missed about {} of writes.", self.name, BinarySize(lag));
-            code::MISSED_WRITES.report(
-                Subject::Node,
-                seen,
-                "It fetches them while it is connected.",
-            )
+            let advice = "It fetches them while it is connected.";
+            code::MISSED_WRITES.report(Subject::Node, seen, advice)
         })
     }
 
