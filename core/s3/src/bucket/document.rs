@@ -2,12 +2,11 @@
 
 use mews_domain::policy::{BucketPolicy, SIZE_MAX};
 
-use super::{
+use crate::bucket::{
     cors::BucketCors, lifecycle::BucketLifecycle, lock::BucketLock, ownership::BucketOwnership,
-    public_access_block::BucketPublicAccess, setting::Setting, versioning::BucketVersioning,
-    website::BucketWebsite,
+    public_access_block::BucketPublicAccess, setting::Setting, tagging::BucketTagging,
+    versioning::BucketVersioning, website::BucketWebsite,
 };
-use crate::bucket::tagging::BucketTagging;
 
 /// The maximum size of a bucket policy.
 pub const POLICY_SIZE_MAX: usize = SIZE_MAX;

@@ -158,13 +158,8 @@ impl Setting for BucketLifecycle {
     }
 
     fn to_xml(rules: &Vec<LifecycleRule>) -> Result<Bytes, S3Error> {
-        xml::to_xml(
-            ROOT,
-            &LifecycleXml {
-                rule: rules.iter().map(LifecycleRuleXml::from).collect(),
-                _updated_at: None,
-            },
-        )
+        let rule = rules.iter().map(LifecycleRuleXml::from).collect();
+        xml::to_xml(ROOT, &LifecycleXml { rule, _updated_at: None })
     }
 }
 

@@ -53,10 +53,8 @@ pub async fn list_buckets(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let region = &call.view.config.region;
     let limit = parse_max_buckets(call)?;
     let prefix = query.get("prefix").unwrap_or_default();
-    let after = match query.get("continuation-token") {
-        Some(text) => Some(token::decode_token("buckets", text)?),
-        None => None,
-    };
+    let after = query.get("continuation-token");
+    let after = after.map(|text| token::decode_token("buckets", text)).transpose()?;
     let mut buckets = match query.get("bucket-region") {
         Some(asked) if asked != region => Vec::new(),
         Some(_) | None => list_accessible(cx, call).await?,
@@ -65,12 +63,10 @@ pub async fn list_buckets(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     buckets.retain(|(name, _)| {
         name.starts_with(prefix) && after.as_ref().is_none_or(|after| name.as_bytes() > &after[..])
     });
-    let next = if buckets.len() > limit {
-        buckets.truncate(limit);
-        buckets.last().map(|(name, _)| token::encode_token("buckets", name.as_bytes()))
-    } else {
-        None
-    };
+    let is_truncated = buckets.len() > limit;
+    buckets.truncate(limit);
+    let last = buckets.last().filter(|_| is_truncated);
+    let next = last.map(|(name, _)| token::encode_token("buckets", name.as_bytes()));
     // AWS sends the region only to clients that know the parameters.
     let parameters = ["prefix", "continuation-token", "max-buckets", "bucket-region"];
     let region = parameters.iter().any(|name| query.has(name)).then_some(region);

@@ -100,13 +100,8 @@ impl Setting for BucketLock {
                 Period::Days(days) => (Some(i64::from(days)), None),
                 Period::Years(years) => (None, Some(i64::from(years))),
             };
-            LockRuleXml {
-                default_retention: DefaultRetentionXml {
-                    mode: mode_name(mode).to_owned(),
-                    days,
-                    years,
-                },
-            }
+            let mode = mode_name(mode).to_owned();
+            LockRuleXml { default_retention: DefaultRetentionXml { mode, days, years } }
         });
         xml::to_xml(ROOT, &ObjectLockXml { object_lock_enabled: "Enabled".to_owned(), rule })
     }

@@ -285,15 +285,10 @@ impl ObjectCopy<'_> {
         let write = ObjectWrite { inline, ops, ..ObjectWrite::new(content, marks, guards) };
         let result = match (condition, base) {
             (Some(condition), _) => {
-                return Box::pin(conditional_write::write(
-                    cx,
-                    &call.view,
-                    &call.bucket().name,
-                    target,
-                    condition,
-                    write,
-                ))
-                .await;
+                let name = &call.bucket().name;
+                let write =
+                    conditional_write::write(cx, &call.view, name, target, condition, write);
+                return Box::pin(write).await;
             }
             (None, Some(base)) => {
                 Box::pin(row::write_self_copy(cx, &call.view, target, write, base)).await

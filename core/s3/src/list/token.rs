@@ -9,11 +9,7 @@ const FORMAT_VERSION: u8 = 1;
 
 /// The checksum covers the listing's name, so other buckets refuse the token. `after` is the last key of the page.
 pub fn encode_token(listing: &str, after: &[u8]) -> String {
-    let mut bytes = Vec::with_capacity(5 + after.len());
-    bytes.push(FORMAT_VERSION);
-    bytes.extend_from_slice(&token_checksum(listing, after));
-    bytes.extend_from_slice(after);
-    URL_SAFE_NO_PAD.encode(bytes)
+    URL_SAFE_NO_PAD.encode([&[FORMAT_VERSION][..], &token_checksum(listing, after), after].concat())
 }
 
 /// Returns the key after which the listing continues.

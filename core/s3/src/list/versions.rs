@@ -86,13 +86,8 @@ pub(crate) async fn list_object_versions(cx: Cx, call: &S3Call) -> Result<Respon
     let next_version = last.and_then(|entry| entry.version.as_ref());
     let owner = OwnerXml::of_listing(call);
     let versions = entries.iter().filter_map(|entry| {
-        let VersionEntry { key, version, .. } = entry;
-        Some(version_element(
-            params.encode_key(key),
-            version.as_ref()?,
-            entry.is_latest,
-            owner.as_ref(),
-        ))
+        let VersionEntry { key, version, is_latest } = entry;
+        Some(version_element(params.encode_key(key), version.as_ref()?, *is_latest, owner.as_ref()))
     });
     let prefixes = entries.iter().filter(|entry| entry.version.is_none());
     let document = VersionsXml {
@@ -186,11 +181,9 @@ async fn list_entries(
         ..page::build_query(call, Table::Object, params, from)
     };
     let row = &call.bucket().row;
-    let (current, versions) = flow::join(
-        index::list_page(cx, &call.view, row, ListKind::Objects, plan(current_from)),
-        index::list_page(cx, &call.view, row, ListKind::Versions, plan(versions_from)),
-    )
-    .await;
+    let list = |kind, from| index::list_page(cx, &call.view, row, kind, plan(from));
+    let current = list(ListKind::Objects, current_from);
+    let (current, versions) = flow::join(current, list(ListKind::Versions, versions_from)).await;
     let (mut entries, mut truncated) = merge_listings(current?, versions?, resumed)?;
     truncated |= entries.len() > params.max_keys;
     entries.truncate(params.max_keys);
@@ -218,11 +211,8 @@ async fn read_resumed_key(
     }
     let target = call.bucket().target(key.as_bytes());
     let null = target.version_row(Version::Null);
-    let (current, null) = flow::join(
-        row::read(cx, &call.view, &target, false),
-        row::read(cx, &call.view, &null, false),
-    )
-    .await;
+    let read = |target| row::read(cx, &call.view, target, false);
+    let (current, null) = flow::join(read(&target), read(&null)).await;
     let (current, null) = (current?.map(|stored| stored.row), null?.map(|stored| stored.row));
     let after = match version {
         Version::Id(id) => id,
@@ -282,11 +272,7 @@ fn merge_listings(
         }
     }
     let prefixes = prefixes.into_iter().filter(|prefix| is_covered(prefix));
-    entries.extend(prefixes.map(|place| VersionEntry {
-        key: place,
-        version: None,
-        is_latest: false,
-    }));
+    entries.extend(prefixes.map(|key| VersionEntry { key, version: None, is_latest: false }));
     // Stable: the versions of a key stay in order.
     entries.sort_by(|a, b| a.key.cmp(&b.key));
     Ok((entries, truncated))

@@ -128,21 +128,13 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
         meta.checksum = encrypt_checksum(&call.view, encryptor.as_ref(), &meta.etag, meta.checksum);
         let write = build_write(call, &upload, (meta, marks), chosen, &stored);
+        let (view, name, target) = (&call.view, &call.bucket().name, &upload.target);
         let written = match &condition {
             Some(condition) => {
-                let write = conditional_write::write(
-                    cx,
-                    &call.view,
-                    &call.bucket().name,
-                    &upload.target,
-                    condition,
-                    write,
-                );
+                let write = conditional_write::write(cx, view, name, target, condition, write);
                 Box::pin(write).await.result
             }
-            None => Box::pin(row::write(cx, &call.view, &upload.target, write, None))
-                .await
-                .map_err(S3Error::from),
+            None => Ok(Box::pin(row::write(cx, view, target, write, None)).await?),
         };
         match written? {
             WriteOutcome::Done(version, _) => {
@@ -351,28 +343,23 @@ impl ExpectedObject {
                 ),
             ));
         }
+        let name = kind.algorithm.name();
         let computed = parts::combine_checksums(parts, kind).ok_or_else(|| {
             S3Error::invalid_request(format!(
-                "The {} checksum of the object cannot be computed: not every part has one of this algorithm.",
-                kind.algorithm.name()
+                "The {name} checksum of the object cannot be computed: not every part has one of this algorithm."
             ))
         })?;
         match &self.checksum {
             Some((algorithm, _)) if *algorithm != kind.algorithm => {
                 Err(S3Error::invalid_request(format!(
-                    "The upload was created using the {} checksum algorithm, and {} is named at its completion.",
-                    kind.algorithm.name(),
+                    "The upload was created using the {name} checksum algorithm, and {} is named at its completion.",
                     algorithm.name()
                 )))
             }
             Some((_, value)) if !checksum_matches(value, &computed, parts.len()) => {
-                Err(S3Error::new(
-                    Code::BadDigest,
-                    format!(
-                        "The {} you specified did not match the calculated checksum.",
-                        kind.algorithm.name()
-                    ),
-                ))
+                let message =
+                    format!("The {name} you specified did not match the calculated checksum.");
+                Err(S3Error::new(Code::BadDigest, message))
             }
             Some(_) | None => Ok(Some(computed)),
         }
@@ -410,14 +397,12 @@ fn result_xml(call: &S3Call, meta: &Meta, parts: usize) -> Result<Bytes, S3Error
     let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
     let scheme = if call.request.head.is_secure { "https" } else { "http" };
     let parts = u16::try_from(parts).ok();
-    xml::to_xml(
-        "CompleteMultipartUploadResult",
-        &CompletedXml {
-            location: format!("{scheme}://{host}{}", call.request.resource()),
-            bucket: &call.bucket().name,
-            key: key_element(call),
-            etag: format!("\"{}\"", meta.etag),
-            checksum: ChecksumXml::of_object(meta.checksum.as_ref(), parts),
-        },
-    )
+    let document = CompletedXml {
+        location: format!("{scheme}://{host}{}", call.request.resource()),
+        bucket: &call.bucket().name,
+        key: key_element(call),
+        etag: format!("\"{}\"", meta.etag),
+        checksum: ChecksumXml::of_object(meta.checksum.as_ref(), parts),
+    };
+    xml::to_xml("CompleteMultipartUploadResult", &document)
 }

@@ -78,16 +78,13 @@ pub(crate) fn parse_algorithm(name: &[u8]) -> Result<Algorithm, S3Error> {
 
 /// Parses `x-amz-checksum-algorithm` and `x-amz-checksum-type`.
 fn parse_checksum_algorithm_and_type(head: &RequestHead) -> Result<Option<ChecksumKind>, S3Error> {
-    let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
     let get = |name| head.get(name).filter(|value| !value.is_empty());
     let scope = get("x-amz-checksum-type").map(|value| {
-        let unknown = || {
-            S3Error::invalid_request(format!(
-                "Value for x-amz-checksum-type header is invalid: {}",
-                text(value)
-            ))
-        };
-        Scope::from_name(value).ok_or_else(unknown)
+        Scope::from_name(value).ok_or_else(|| {
+            let value = String::from_utf8_lossy(value);
+            let message = format!("Value for x-amz-checksum-type header is invalid: {value}");
+            S3Error::invalid_request(message)
+        })
     });
     let scope = scope.transpose()?;
     let Some(value) = get("x-amz-checksum-algorithm") else {

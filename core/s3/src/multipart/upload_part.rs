@@ -36,7 +36,9 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let len = check_length(&call.request)?;
     let PartContext { checksum_kind, replaced_stamp, replaced_size, sse } =
         prepare_part(&upload, cx, call, number).await?;
-    quota::check(cx, &call.view, call.bucket(), &upload.target, Some(replaced_size), len).await?;
+    let check_quota =
+        |len| quota::check(cx, &call.view, call.bucket(), &upload.target, Some(replaced_size), len);
+    check_quota(len).await?;
     let encryptor = sse::part_encryptor(cx, call, sse.as_ref())?;
     // The completion needs this checksum, even if the client does not send it.
     let algorithm = checksum_kind.map(|kind| kind.algorithm);
@@ -46,16 +48,7 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
     let (position, part) = (upload.target.position, upload.part_ref(number));
     let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await?;
-    if let Err(error) = quota::check(
-        cx,
-        &call.view,
-        call.bucket(),
-        &upload.target,
-        Some(replaced_size),
-        body.summary.len,
-    )
-    .await
-    {
+    if let Err(error) = check_quota(body.summary.len).await {
         block_writer::discard_body(cx, view, position, &body).await;
         return Err(error);
     }
