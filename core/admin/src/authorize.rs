@@ -145,12 +145,9 @@ fn check_token_row(
         scope if name == Call::GetKeyInfo.name() && scope.covers(KEY_INFO_WITHOUT_SECRET) => {
             Ok(row)
         }
-        Scope::Calls(names) if names.is_empty() => Err(AdminError::denied(format!(
-            "this token has no access to {name}: its scope is empty"
-        ))),
         Scope::Calls(names) => {
             let names: Vec<&str> = names.iter().map(|name| &**name).collect();
-            let names = names.join(", ");
+            let names = if names.is_empty() { "empty".to_owned() } else { names.join(", ") };
             Err(AdminError::denied(format!(
                 "this token has no access to {name}: its scope is {names}"
             )))

@@ -191,12 +191,7 @@ async fn build_info(
         public_access: Some(describe_public_access(view, bucket)),
         public_read: api::GetBucketInfoPublicRead {
             enabled: public.is_some(),
-            prefixes: public
-                .map(|public| &public.prefixes)
-                .into_iter()
-                .flatten()
-                .cloned()
-                .collect(),
+            prefixes: public.iter().flat_map(|public| &public.prefixes).cloned().collect(),
         },
     })
 }

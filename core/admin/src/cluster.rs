@@ -32,7 +32,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn read_status(cx: Cx) -> Result<Status, AdminError> {
     let Report::Status(status) = cx.control(Command::Status).await? else {
-        return Err(AdminError::internal("unexpected answer of the node to a status request"));
+        return Err(unexpected_answer("a status request"));
     };
     Ok(*status)
 }
@@ -151,6 +151,12 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
     let space =
         |space: Space| api::FreeSpaceResp { available: space.available, total: space.total };
     let seen = node.last_seen.map(|seen| status.now.wall.0.saturating_sub(seen.0) / 1000);
+    let errors = node.problems.iter().filter(|problem| problem.severity >= Severity::Error);
+    let problems = errors.map(|problem| api::NodeProblem {
+        kind: NoticeKind::of(problem).map_or(&*problem.code, |kind| kind.name()).to_owned(),
+        text: problem.text(),
+    });
+    let now = status.now.wall;
     api::NodeResp {
         id: node.id.to_string(),
         garage_version: node.version.clone(),
@@ -186,23 +192,13 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
         may_be_switched_off: is_drained,
         lag_bytes: status.count_lag_bytes(node),
         catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
-        problems: node
-            .problems
-            .iter()
-            .filter(|problem| problem.severity >= Severity::Error)
-            .map(|problem| api::NodeProblem {
-                kind: NoticeKind::of(problem).map_or(&*problem.code, |kind| kind.name()).to_owned(),
-                text: problem.text(),
-            })
-            .collect(),
+        problems: problems.collect(),
         certificate: node.certificate.as_ref().map(|certificate| api::CertificateResp {
             name: certificate.name.clone(),
             expires_in_secs: certificate
                 .valid
-                .map(|valid| valid.until.seconds().saturating_sub(status.now.wall.seconds())),
-            warning: certificate
-                .needs_attention(status.now.wall)
-                .then(|| certificate.describe(status.now.wall)),
+                .map(|valid| valid.until.seconds().saturating_sub(now.seconds())),
+            warning: certificate.needs_attention(now).then(|| certificate.describe(now)),
         }),
         missing_blocks: node.missing.map(|missing| api::MissingBlocksResp {
             blocks: missing.blocks(),
@@ -309,4 +305,8 @@ pub(super) async fn forget_node(cx: Cx, request: NodeRequest) -> Result<api::Don
     cx.control(Command::Forget(parse_node_id(&request.node)?)).await?;
     wait_for_save(cx).await?;
     Ok(api::Done {})
+}
+
+pub(super) fn unexpected_answer(request: &str) -> AdminError {
+    AdminError::internal(format!("unexpected answer of the node to {request}"))
 }

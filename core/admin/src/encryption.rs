@@ -5,7 +5,7 @@ use mews_cluster::{task::Cx, view::View};
 use mews_job::repair::encryption_keys;
 use mews_store::Table;
 
-use crate::{cluster, error::AdminError};
+use crate::{cluster, error::AdminError, row};
 
 pub(super) async fn list_objects(
     cx: Cx,
@@ -14,9 +14,7 @@ pub(super) async fn list_objects(
 ) -> Result<api::LocalListObjectsWithOldKeyResponse, AdminError> {
     let cursor = match request.unwrap_or_default().after {
         None => (Table::Object, Vec::new()),
-        Some(text) => parse_cursor(&text).ok_or_else(|| {
-            AdminError::invalid("after: expected the value of `next` in the last answer")
-        })?,
+        Some(text) => parse_cursor(&text).ok_or_else(row::invalid_after)?,
     };
     let (found, next) = encryption_keys::list_old(cx, view, cursor).await?;
     let objects = found.into_iter().map(|(name, key)| api::ObjectWithOldKey {

@@ -1,7 +1,5 @@
 //! Errors of the Admin API.
 
-use std::fmt;
-
 use mews_admin_api::api;
 use mews_cluster::{effect::PeerError, node::control::CommandError};
 use mews_domain as domain;
@@ -10,7 +8,8 @@ use mews_http::decode::BodyError;
 use mews_s3::error::S3Error;
 use mews_store::StoreError;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{code}: {message}")]
 pub struct AdminError {
     pub status: u16,
     pub code: &'static str,
@@ -50,12 +49,6 @@ impl AdminError {
             region: region.to_owned(),
             path: path.to_owned(),
         }
-    }
-}
-
-impl fmt::Display for AdminError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, self.message)
     }
 }
 

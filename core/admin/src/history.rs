@@ -15,9 +15,7 @@ pub(super) async fn get_node_history(
     cx: Cx,
 ) -> Result<api::LocalGetNodeHistoryResponse, AdminError> {
     let Report::History(samples) = cx.control(Command::History).await? else {
-        return Err(AdminError::internal(
-            "unexpected answer of the node to a request for its history",
-        ));
+        return Err(crate::cluster::unexpected_answer("a request for its history"));
     };
     let round = |seconds: f64| (seconds * 10_000.0).round() / 10.0;
     let column = |of: fn(&MetricsSample) -> u64| samples.iter().map(of).collect();

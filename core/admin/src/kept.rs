@@ -25,7 +25,7 @@ use mews_store::{
     table::{self, access::BucketRow, key},
 };
 
-use crate::error::AdminError;
+use crate::{error::AdminError, row};
 
 const OBJECTS_PER_PAGE: usize = 500;
 
@@ -37,10 +37,7 @@ pub async fn list_objects(
     view: &View,
     request: Option<api::KeptListRequest>,
 ) -> Result<api::LocalListKeptObjectsResponse, AdminError> {
-    let from = hex::decode(request.unwrap_or_default().after.unwrap_or_default());
-    let from = from.map_err(|_| {
-        AdminError::invalid("after: expected the value of `next` in the last answer")
-    })?;
+    let from = row::parse_after(request.unwrap_or_default().after)?;
     let is_busy = keep::is_working(cx, view.node, view.ring.forced_version()).await?;
     let losses = inventory::count_losses(cx, view.node).await?;
     let mut kept = KeptObjects::new(cx, view, view.node, from);

@@ -276,6 +276,16 @@ pub(super) fn summarize_plan(plan: &LayoutPlan) -> api::LayoutPlanResp {
         zones: failures.zones,
         nodes: failures.nodes,
     };
+    let nodes = plan.nodes.iter().map(|node| api::LayoutPlanNode {
+        id: node.node.to_string(),
+        before: node.before.as_ref().map(describe_role),
+        after: node.after.as_ref().map(describe_role),
+        partitions: node.partitions(),
+        kept: node.kept,
+        gained: node.gained,
+        lost: node.lost,
+        bytes_gained: plan.estimate_bytes(node.gained),
+    });
     api::LayoutPlanResp {
         version: plan.version,
         replication_factor: plan.replication.into(),
@@ -292,20 +302,7 @@ pub(super) fn summarize_plan(plan: &LayoutPlan) -> api::LayoutPlanResp {
             reads: failures(plan.tolerance.reads),
             data: failures(plan.tolerance.data),
         },
-        nodes: plan
-            .nodes
-            .iter()
-            .map(|node| api::LayoutPlanNode {
-                id: node.node.to_string(),
-                before: node.before.as_ref().map(describe_role),
-                after: node.after.as_ref().map(describe_role),
-                partitions: node.partitions(),
-                kept: node.kept,
-                gained: node.gained,
-                lost: node.lost,
-                bytes_gained: plan.estimate_bytes(node.gained),
-            })
-            .collect(),
+        nodes: nodes.collect(),
     }
 }
 
@@ -320,9 +317,7 @@ pub(super) async fn apply(
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     kept::check_offers_stay(&status, &draft.layout)?;
-    let Report::Applied(mut plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
-        return Err(AdminError::internal("unexpected answer of the node to a layout request"));
-    };
+    let mut plan = apply_draft(cx, draft).await?;
     plan.stored_bytes = stored;
     let layout = get(&cluster::wait_for_save(cx).await?);
     Ok(api::ApplyClusterLayoutResponse {
@@ -340,9 +335,7 @@ pub(super) async fn skip_dead(
     let nodes = nodes.iter().map(|id| parse_node_id(id)).collect::<Result<_, _>>()?;
     let command = Command::SkipDead { version, nodes, missing_data };
     let Report::Skipped(nodes) = cx.control(command).await? else {
-        return Err(AdminError::internal(
-            "unexpected answer of the node to a request for lost nodes",
-        ));
+        return Err(cluster::unexpected_answer("a request for lost nodes"));
     };
     cluster::wait_for_save(cx).await?;
     let ack_updated: Vec<String> = nodes.iter().map(ToString::to_string).collect();
@@ -393,4 +386,11 @@ pub(super) fn describe_wait(waiting: &PendingStep) -> api::LayoutWait {
         step: api::WaitingStep(step.to_owned()),
         nodes: waiting.nodes.iter().map(ToString::to_string).collect(),
     }
+}
+
+pub(super) async fn apply_draft(cx: Cx, draft: Draft) -> Result<Box<LayoutPlan>, AdminError> {
+    let Report::Applied(plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
+        return Err(cluster::unexpected_answer("a layout request"));
+    };
+    Ok(plan)
 }

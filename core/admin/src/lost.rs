@@ -8,17 +8,14 @@ use mews_cluster::{node::status::Status, problem::code, task::Cx, view::View};
 use mews_job::block::lost::{self, Loss, LostPage};
 use mews_store::table::key;
 
-use crate::{cluster, error::AdminError};
+use crate::{cluster, error::AdminError, row};
 
 pub(super) async fn list_objects(
     cx: Cx,
     view: &View,
     request: Option<LostListRequest>,
 ) -> Result<api::ListLostObjectsResponse, AdminError> {
-    let from =
-        hex::decode(request.unwrap_or_default().after.unwrap_or_default()).map_err(|_| {
-            AdminError::invalid("after: expected the value of `next` in the last answer")
-        })?;
+    let from = row::parse_after(request.unwrap_or_default().after)?;
     if !view.has_role() || view.recovering {
         return Err(AdminError::invalid(
             "this node has no role or is catching up, so it may not know all buckets; retry later, or use --admin with another node",

@@ -55,11 +55,8 @@ pub(super) fn format_page(
     write_api(&mut page, &metrics.s3, s3);
     page.sample(&family::S3_RECEIVED, &[], metrics.s3.received.get());
     page.sample(&family::S3_SENT, &[], metrics.s3.sent.get());
-    write_api(
-        &mut page,
-        &metrics.web,
-        [&family::WEB_REQUESTS, &family::WEB_ERRORS, &family::WEB_DURATION],
-    );
+    let web = [&family::WEB_REQUESTS, &family::WEB_ERRORS, &family::WEB_DURATION];
+    write_api(&mut page, &metrics.web, web);
     page.sample(&family::WEB_SENT, &[], metrics.web.sent.get());
     let admin =
         [&family::API_ADMIN_REQUESTS, &family::API_ADMIN_ERRORS, &family::API_ADMIN_DURATION];
@@ -153,11 +150,8 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
     let members = status.history.members();
     let members = || status.nodes.iter().filter(|node| members.contains(&node.id));
     let sample = |page: &mut MetricsPage, family, node: &NodeStatus, value: f64| {
-        page.sample(
-            family,
-            &node_labels(&status.history, node).each_ref().map(String::as_str),
-            value,
-        );
+        let labels = node_labels(&status.history, node);
+        page.sample(family, &labels.each_ref().map(String::as_str), value);
     };
     for node in members() {
         sample(page, &family::CLUSTER_NODE_CONNECTED, node, f64::from(u8::from(node.up)));
@@ -195,11 +189,8 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
         page.sample(&family::LAG_BYTES, &[&node.id.to_string()], status.count_lag_bytes(node));
     }
     for node in storage().filter(|node| node.up) {
-        page.sample(
-            &family::CATCH_UP,
-            &[&node.id.to_string()],
-            node.network.fetch_seconds.unwrap_or(0),
-        );
+        let seconds = node.network.fetch_seconds.unwrap_or(0);
+        page.sample(&family::CATCH_UP, &[&node.id.to_string()], seconds);
     }
     page.sample(&family::COPIES, &[], u64::from(layout.parameters.replication));
     page.sample(&family::COMPLETE_COPIES, &[], status.assess().complete_copies.0);

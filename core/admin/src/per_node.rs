@@ -45,11 +45,7 @@ pub(super) async fn fan_out(
     let parameters =
         std::str::from_utf8(body).map_err(|_| AdminError::invalid("the body is not UTF-8"))?;
     // All nodes are asked concurrently. There are hundreds at most.
-    let request = AdminCall {
-        call: call.name().to_owned(),
-        parameters: parameters.to_owned(),
-        request: None,
-    };
+    let request = build_call(call, parameters);
     let others = nodes.iter().filter(|node| **node != view.node);
     let others: Vec<_> =
         others.map(|node| (*node, cx.call_admin(*node, request.clone()))).collect();
@@ -63,12 +59,8 @@ pub(super) async fn fan_out(
         }
     }
     for (node, reply) in others {
-        let answer = match reply.await {
-            Ok(Ok(text)) => serde_json::from_str(&text).map_err(|error| error.to_string()),
-            Ok(Err(message)) => Err(message),
-            Err(error) => Err(error.to_string()),
-        };
-        match answer {
+        let text = reply.await.unwrap_or_else(|error| Err(error.to_string()));
+        match text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string())) {
             Ok(answer) => drop(success.insert(node.to_string(), answer)),
             Err(message) => drop(failed.insert(node.to_string(), message)),
         }
@@ -166,4 +158,8 @@ fn get_node_info(view: &View) -> api::LocalGetNodeInfoResponse {
             root_domain: config.web.root_domain.clone(),
         },
     }
+}
+
+pub(super) fn build_call(call: Call, parameters: &str) -> AdminCall {
+    AdminCall { call: call.name().to_owned(), parameters: parameters.to_owned(), request: None }
 }

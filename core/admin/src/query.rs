@@ -20,10 +20,8 @@ impl AdminQuery {
         let mut found: Vec<(String, String)> = Vec::new();
         for pair in text.split(|b| *b == b'&').filter(|pair| !pair.is_empty()) {
             let at = pair.iter().position(|b| *b == b'=').unwrap_or(pair.len());
-            let (key, value) = (
-                decode_component(&pair[..at]),
-                decode_component(pair.get(at + 1..).unwrap_or(&[])),
-            );
+            let key = decode_component(&pair[..at]);
+            let value = decode_component(pair.get(at + 1..).unwrap_or(&[]));
             if !accepted.contains(&&*key) {
                 return Err(AdminError::invalid(match accepted {
                     [] => format!("unknown parameter `{key}`: {name} takes no parameters"),

@@ -3,10 +3,7 @@
 use mews_admin_api::api::{self, RecoverRequest};
 use mews_base::id::NodeId;
 use mews_cluster::{
-    node::{
-        control::{Command, Report},
-        status::{NodeStatus, Status},
-    },
+    node::status::{NodeStatus, Status},
     placement::{history::Draft, survivors::Survivors},
     task::Cx,
     view::{Consistency, View},
@@ -16,7 +13,7 @@ use mews_job::watch;
 use crate::{
     cluster::{self, parse_node_id},
     error::AdminError,
-    kept,
+    kept, layout,
 };
 
 pub(super) async fn recover_layout(
@@ -39,12 +36,8 @@ pub(super) async fn recover_layout(
         return Err(AdminError::invalid(format!("node {unknown} has no role in an active layout")));
     }
     let history = &status.history;
-    let draft = match recover.version {
-        Some(version) => {
-            history.check_next_version(version).and_then(|()| history.draft_without(lost))
-        }
-        None => history.draft_without(lost),
-    };
+    let checked = recover.version.map_or(Ok(()), |version| history.check_next_version(version));
+    let draft = checked.and_then(|()| history.draft_without(lost));
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
     let lost = draft.lost.clone();
     let survivors = count_survivors(&status, &lost);
@@ -60,9 +53,7 @@ pub(super) async fn recover_layout(
         applied: recover.version.is_some(),
     };
     if recover.version.is_some() {
-        let Report::Applied(_) = cx.control(Command::Apply(Box::new(draft))).await? else {
-            return Err(AdminError::internal("unexpected answer of the node to a layout request"));
-        };
+        layout::apply_draft(cx, draft).await?;
         cluster::wait_for_save(cx).await?;
         if answer.partitions_lost + answer.partitions_stale > 0 {
             watch::record_given_up(cx, view, answer.partitions_lost > 0).await?;

@@ -51,3 +51,12 @@ pub(super) fn describe_prefixes(granted: &PrefixPermissions) -> Vec<api::GetBuck
     });
     each.collect()
 }
+
+/// Decodes the parameter `after` of a listing. Without it, the listing begins with the first row.
+pub(super) fn parse_after(after: Option<String>) -> Result<Vec<u8>, AdminError> {
+    hex::decode(after.unwrap_or_default()).map_err(|_| invalid_after())
+}
+
+pub(super) fn invalid_after() -> AdminError {
+    AdminError::invalid("after: expected the value of `next` in the last answer")
+}

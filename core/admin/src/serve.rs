@@ -250,23 +250,18 @@ async fn dispatch_call(
         true => Ok(json!({ "id": id.to_string() })),
         false => bucket::read_info(cx, view, id).await.map(|info| json!(info)),
     };
+    let (status, id) = (|| cluster::read_status(cx), || query.require("id"));
     Ok(match call {
         Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
-        Call::GetClusterHealth => {
-            json!(health::get_health(&cluster::read_status(cx).await?))
-        }
-        Call::GetClusterStatistics => {
-            json!(cluster::get_statistics(&cluster::read_status(cx).await?))
-        }
+        Call::GetClusterHealth => json!(health::get_health(&status().await?)),
+        Call::GetClusterStatistics => json!(cluster::get_statistics(&status().await?)),
         Call::ConnectClusterNodes => json!(cluster::connect_nodes(cx, parse_body(body)?).await?),
-        Call::GetClusterLayout => json!(layout::get(&cluster::read_status(cx).await?)),
+        Call::GetClusterLayout => json!(layout::get(&status().await?)),
         Call::UpdateClusterLayout => json!(layout::update(cx, parse_body(body)?).await?),
         Call::PreviewClusterLayoutChanges => json!(layout::preview(cx, view).await?),
         Call::ApplyClusterLayout => json!(layout::apply(cx, view, parse_body(body)?).await?),
         Call::RevertClusterLayout => json!(layout::revert(cx).await?),
-        Call::GetClusterLayoutHistory => {
-            json!(layout::get_history(&cluster::read_status(cx).await?))
-        }
+        Call::GetClusterLayoutHistory => json!(layout::get_history(&status().await?)),
         Call::ClusterLayoutSkipDeadNodes => json!(layout::skip_dead(cx, parse_body(body)?).await?),
         Call::RecoverClusterLayout => {
             json!(recovery::recover_layout(cx, view, parse_body(body)?).await?)
@@ -284,9 +279,7 @@ async fn dispatch_call(
         Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
         Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),
         Call::CreateAdminToken => json!(token::create(cx, view, parse_body(body)?).await?),
-        Call::UpdateAdminToken => {
-            json!(token::update(cx, view, query.require("id")?, parse_body(body)?).await?)
-        }
+        Call::UpdateAdminToken => json!(token::update(cx, view, id()?, parse_body(body)?).await?),
         Call::DeleteAdminToken => json!(token::delete(cx, view, query).await?),
         Call::ListKeys => json!(key::list(cx, view, query.page(key::LIST_MAX)?).await?),
         Call::ListKeysInfo => {
@@ -295,10 +288,8 @@ async fn dispatch_call(
         Call::GetKeyInfo => json!(key::get(cx, view, &request.principal, query).await?),
         Call::CreateKey => json!(key::create(cx, view, parse_body(body)?).await?),
         Call::ImportKey => json!(key::import(cx, view, parse_body(body)?).await?),
-        Call::UpdateKey => {
-            json!(key::update(cx, view, query.require("id")?, parse_body(body)?).await?)
-        }
-        Call::DeleteKey => json!(key::delete(cx, view, query.require("id")?).await?),
+        Call::UpdateKey => json!(key::update(cx, view, id()?, parse_body(body)?).await?),
+        Call::DeleteKey => json!(key::delete(cx, view, id()?).await?),
         Call::ListBuckets => json!(bucket::list(cx, view, query.page(key::LIST_MAX)?).await?),
         Call::ListBucketsInfo => {
             json!(bucket::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
@@ -306,10 +297,9 @@ async fn dispatch_call(
         Call::GetBucketInfo => json!(bucket::get(cx, view, query).await?),
         Call::CreateBucket => changed(bucket::create(cx, view, parse_body(body)?).await?).await?,
         Call::UpdateBucket => {
-            changed(bucket::update(cx, view, query.require("id")?, parse_body(body)?).await?)
-                .await?
+            changed(bucket::update(cx, view, id()?, parse_body(body)?).await?).await?
         }
-        Call::DeleteBucket => json!(bucket::delete(cx, view, query.require("id")?).await?),
+        Call::DeleteBucket => json!(bucket::delete(cx, view, id()?).await?),
         Call::AllowBucketKey => {
             changed(permission::allow(cx, view, parse_body(body)?).await?).await?
         }

@@ -129,12 +129,10 @@ async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, A
     let mut pager = Pager::local(cx, view, Table::AdminToken, key::ALL)
         .limit(PAGE_ROWS)
         .paging(Paging::UntilEmpty);
-    while let Some(rows) = pager.next_page().await? {
-        for (key, value) in rows {
-            let row: AdminTokenRow = table::decode(Table::AdminToken, &value)?;
-            if !row.deleted {
-                found.push((String::from_utf8_lossy(&key).into_owned(), row));
-            }
+    while let Some((key, value)) = pager.next_row().await? {
+        let row: AdminTokenRow = table::decode(Table::AdminToken, &value)?;
+        if !row.deleted {
+            found.push((String::from_utf8_lossy(&key).into_owned(), row));
         }
     }
     Ok(found)
@@ -259,10 +257,7 @@ fn check_in_cluster(view: &View) -> Result<(), AdminError> {
 async fn write_token(cx: Cx, view: &View, id: &str, row: &AdminTokenRow) -> Result<(), AdminError> {
     check_in_cluster(view)?;
     let batch = Batch::new(cx.now().wall, vec![Op::merge(id, row)]);
-    match quorum::write_full_copy_to_majority(cx, view, batch).await? {
-        Outcome::Applied(_) => Ok(()),
-        Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
-    }
+    Ok(quorum::write_full_copy_to_majority(cx, view, batch).await.map(Outcome::assert_applied)?)
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use mews_base::id::NodeId;
 use mews_cluster::{
     node::status::Status,
     placement::{explain::BinarySize, layout::Layout},
-    rpc::AdminCall,
     task::Cx,
     view::View,
 };
@@ -16,7 +15,7 @@ use mews_store::{
 };
 use serde_json::Value;
 
-use crate::error::AdminError;
+use crate::{error::AdminError, per_node};
 
 /// Buckets whose counters are read at a time: some 30 bytes each.
 const PAGE_ROWS: usize = 1000;
@@ -45,14 +44,12 @@ async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
     let mut pager = Pager::local(cx, view, Table::Counter, key::ALL)
         .limit(PAGE_ROWS)
         .paging(Paging::UntilEmpty);
-    while let Some(rows) = pager.next_page().await? {
-        for (_, value) in &rows {
-            let row: CounterRow = table::decode(Table::Counter, value)
-                .map_err(|error| AdminError::internal(error.to_string()))?;
-            sum.objects = sum.objects.saturating_add(row.objects);
-            sum.bytes = sum.bytes.saturating_add(row.bytes);
-            sum.uploads = sum.uploads.saturating_add(row.uploads);
-        }
+    while let Some((_, value)) = pager.next_row().await? {
+        let row: CounterRow = table::decode(Table::Counter, &value)
+            .map_err(|error| AdminError::internal(error.to_string()))?;
+        sum.objects = sum.objects.saturating_add(row.objects);
+        sum.bytes = sum.bytes.saturating_add(row.bytes);
+        sum.uploads = sum.uploads.saturating_add(row.uploads);
     }
     Ok(sum)
 }
@@ -65,11 +62,7 @@ pub(super) async fn estimate_cluster_bytes(
     status: &Status,
 ) -> Result<Option<u64>, AdminError> {
     let Some(layout) = status.history.current() else { return Ok(None) };
-    let call = AdminCall {
-        call: Call::GetNodeStatistics.name().to_owned(),
-        parameters: String::new(),
-        request: None,
-    };
+    let call = per_node::build_call(Call::GetNodeStatistics, "");
     let others = layout.storage.iter().filter(|node| **node != view.node && status.is_up(**node));
     let asked: Vec<_> = others.map(|node| (*node, cx.call_admin(*node, call.clone()))).collect();
     let mut counts = Vec::new();
@@ -77,12 +70,8 @@ pub(super) async fn estimate_cluster_bytes(
         counts.push((view.node, sum_counters(cx, view).await?.bytes));
     }
     for (node, asked) in asked {
-        let bytes = match asked.await {
-            Ok(Ok(text)) => parse_stored_bytes(&text),
-            Ok(Err(message)) => Err(message),
-            Err(error) => Err(error.to_string()),
-        };
-        match bytes {
+        let text = asked.await.unwrap_or_else(|error| Err(error.to_string()));
+        match text.and_then(|text| parse_stored_bytes(&text)) {
             Ok(bytes) => counts.push((node, bytes)),
             // The other nodes are enough for an estimate.
             Err(error) => log::debug!("cannot get the usage of {node}: {error}"),

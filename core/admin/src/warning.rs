@@ -4,7 +4,7 @@ use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
 use mews_cluster::{task::Cx, view::View};
 use mews_job::{rebalance::offload, sync::held_rows, watch};
 
-use crate::error::AdminError;
+use crate::{error::AdminError, row};
 
 pub(super) async fn confirm_warning(
     cx: Cx,
@@ -41,10 +41,7 @@ pub(super) async fn list_held(
     view: &View,
     request: Option<HeldListRequest>,
 ) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
-    let from =
-        hex::decode(request.unwrap_or_default().after.unwrap_or_default()).map_err(|_| {
-            AdminError::invalid("after: expected the value of `next` in the last answer")
-        })?;
+    let from = row::parse_after(request.unwrap_or_default().after)?;
     let (names, next) = held_rows::list_names(cx, view, &from).await?;
     let objects = names.into_iter().map(|name| api::HeldObject {
         bucket: name.bucket,

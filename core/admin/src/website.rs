@@ -75,11 +75,8 @@ impl WebsiteChange {
                     )));
                 }
                 let index = index.clone().unwrap_or_else(|| default.to_owned());
-                let rules = match (rules, stored) {
-                    (Some(rules), _) => rules.clone(),
-                    (None, Some(site)) => site.rules.clone(),
-                    (None, None) => Vec::new(),
-                };
+                let rules = rules.as_ref().or(stored.map(|site| &site.rules));
+                let rules = rules.cloned().unwrap_or_default();
                 Website { index, error: error.clone(), redirect_all: None, rules }
             }
         };

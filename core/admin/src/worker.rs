@@ -34,10 +34,9 @@ async fn control_scrub(
     cx: Cx,
     view: &View,
     command: ScrubAction,
-    cancel: bool,
-    pause: Option<u64>,
+    request: &RepairRequest,
 ) -> Result<api::Nothing, AdminError> {
-    let pause = match (pause, command) {
+    let pause = match (request.pause_secs, command) {
         (Some(secs), ScrubAction::Pause) => Duration::from_secs(secs),
         (None, _) => scrub::DEFAULT_PAUSE,
         (Some(_), _) => {
@@ -50,7 +49,7 @@ async fn control_scrub(
     }
     let status = scrub::read_status(cx, view).await?;
     let command = match command {
-        _ if cancel => scrub::ScrubRequest::Cancel,
+        _ if request.cancel => scrub::ScrubRequest::Cancel,
         ScrubAction::Start => scrub::ScrubRequest::Start,
         ScrubAction::Pause => scrub::ScrubRequest::Pause(pause),
         ScrubAction::Resume => scrub::ScrubRequest::Resume,
@@ -106,9 +105,7 @@ pub(super) async fn launch_repair(
         RepairType::Objects => Repair::Objects,
         RepairType::Encryption => Repair::Encryption,
         RepairType::HandOver => return hand_over_rows(cx, view, &request).await,
-        RepairType::Scrub(command) => {
-            return control_scrub(cx, view, command, request.cancel, request.pause_secs).await;
-        }
+        RepairType::Scrub(command) => return control_scrub(cx, view, command, &request).await,
     };
     if request.pause_secs.is_some() {
         return Err(AdminError::invalid("pauseSecs requires the scrub command pause"));

@@ -36,14 +36,11 @@ pub(super) fn list_lines(status: &Status) -> BTreeMap<(&str, &str), ZoneLine> {
 }
 
 pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
-    let describe = |((from, to), line): ((&str, &str), ZoneLine)| {
-        let rtt = line.rtt_micros.map(|micros| micros as f64 / 1000.0);
-        api::ZoneLineResp {
-            from: from.to_owned(),
-            to: to.to_owned(),
-            rtt_millis: rtt,
-            bytes_per_second: line.rate,
-        }
+    let describe = |((from, to), line): ((&str, &str), ZoneLine)| api::ZoneLineResp {
+        from: from.to_owned(),
+        to: to.to_owned(),
+        rtt_millis: line.rtt_micros.map(|micros| micros as f64 / 1000.0),
+        bytes_per_second: line.rate,
     };
     list_lines(status).into_iter().map(describe).collect()
 }

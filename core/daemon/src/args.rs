@@ -227,17 +227,7 @@ fn check_command(
 impl Quickstart {
     /// The default arguments, with this directory.
     fn with_dir(dir: String) -> Self {
-        Self {
-            dir,
-            s3_addr: localhost_address(3900),
-            rpc_addr: localhost_address(3901),
-            web_addr: None,
-            admin_addr: localhost_address(3903),
-            bucket: Vec::new(),
-            access_key: None,
-            secret_key: None,
-            adopt_data: false,
-        }
+        Self { dir, ..Self::from_args(&["quickstart"], &[]).expect("no option is required") }
     }
 
     pub fn web_address(&self) -> SocketAddr {

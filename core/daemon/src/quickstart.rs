@@ -78,40 +78,23 @@ pub struct QuickstartOutcome {
     pub bucket: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuickstartError {
-    Peer(PeerError),
+    #[error(transparent)]
+    Peer(#[from] PeerError),
     /// `--access-key` names a key with another secret.
+    #[error(
+        "the access key {0} exists with another secret. Use that secret, another --access-key, or omit both options"
+    )]
     OtherSecret(String),
     /// `--access-key` names a deleted key. Deleted IDs are never reused.
+    #[error(
+        "the access key {0} was deleted, and its ID cannot be reused. Use another --access-key"
+    )]
     KeyDeleted(String),
     /// Another client changed the same rows meanwhile.
+    #[error("buckets or keys changed during the start; start again")]
     Raced,
-}
-
-impl std::fmt::Display for QuickstartError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Peer(error) => error.fmt(f),
-            Self::OtherSecret(id) => write!(
-                f,
-                "the access key {id} exists with another secret. Use that secret, another --access-key, or omit both options"
-            ),
-            Self::KeyDeleted(id) => write!(
-                f,
-                "the access key {id} was deleted, and its ID cannot be reused. Use another --access-key"
-            ),
-            Self::Raced => write!(f, "buckets or keys changed during the start; start again"),
-        }
-    }
-}
-
-impl std::error::Error for QuickstartError {}
-
-impl From<PeerError> for QuickstartError {
-    fn from(error: PeerError) -> Self {
-        Self::Peer(error)
-    }
 }
 
 impl From<StoreError> for QuickstartError {
@@ -272,21 +255,17 @@ async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, 
     let source = if confirmed { ScanSource::Majority } else { ScanSource::Node(view.node) };
     let mut pager =
         Pager::new(cx, view, source, Table::AccessKey, table::key::ALL).limit(PAGE_ROWS);
-    while let Some(rows) = pager.next_page().await? {
-        for (id, bytes) in &rows {
-            let row: AccessKeyRow = table::decode(Table::AccessKey, bytes)?;
-            if row.name.value != KEY_NAME {
-                continue;
-            }
-            if !row.deleted {
-                let id = String::from_utf8_lossy(id).into_owned();
-                return Ok(FoundKey::Live(
-                    KeyPair { id, secret: row.secret.clone() },
-                    Box::new(row),
-                ));
-            }
-            found = FoundKey::Deleted;
+    while let Some((id, bytes)) = pager.next_row().await? {
+        let row: AccessKeyRow = table::decode(Table::AccessKey, &bytes)?;
+        if row.name.value != KEY_NAME {
+            continue;
         }
+        if !row.deleted {
+            let id = String::from_utf8_lossy(&id).into_owned();
+            let key = KeyPair { id, secret: row.secret.clone() };
+            return Ok(FoundKey::Live(key, Box::new(row)));
+        }
+        found = FoundKey::Deleted;
     }
     Ok(found)
 }

@@ -1,47 +1,65 @@
 //! Errors that prevent a start, with their solutions.
 
-use std::fmt;
-
 use mews_base::id::NodeId;
 
-use crate::{messages, plan};
+use crate::{
+    messages::UNKNOWN_BLOCKS,
+    plan::{DATA_DIR, META_DIR, NODE_KEY},
+};
 
-/// An error at the start. [`fmt::Display`] prints the problem and its solution.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// An error at the start. `Display` prints the problem and its solution.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartupError {
     /// The directory contains foreign files.
+    #[error(
+        "{dir} is not a Mews data directory: it contains {foreign_file:?}. Choose an empty or new directory with --dir."
+    )]
     NotMewsDir {
         dir: String,
         /// One of these files.
         foreign_file: String,
     },
     /// Another daemon uses the directory.
+    #[error(
+        "{dir} is in use by another Mews daemon{}. Stop it, or choose another directory.",
+        pid.map(|pid| format!(" (process {pid})")).unwrap_or_default()
+    )]
     Locked {
         dir: String,
         /// The process ID in its lock file, if any.
         pid: Option<u32>,
     },
-    PermissionDenied {
-        path: String,
-    },
-    ReadOnly {
-        path: String,
-    },
+    #[error(
+        "no permission to read and write {path}. Start the daemon as its owner, or change the owner (chown -R)."
+    )]
+    PermissionDenied { path: String },
+    #[error(
+        "{path} is on a read-only file system. Check the kernel log (`dmesg`) for disk errors, and replace a failing disk. Otherwise, remount the file system writable (see `findmnt`)."
+    )]
+    ReadOnly { path: String },
     /// Any other error of a file.
+    #[error("cannot use {path}: {reason}.")]
     File {
         path: String,
         /// From the operating system.
         reason: String,
     },
-    NoSpace {
-        path: String,
-    },
+    #[error(
+        "no space left for {path}. Free disk space, then start again. No acknowledged data is lost."
+    )]
+    NoSpace { path: String },
+    #[error(
+        "{address} is in use by another program. Stop it, or choose another address with {option}."
+    )]
     AddressInUse {
         /// The option that sets the address.
         option: &'static str,
         address: String,
     },
     /// Any other error of a listening address.
+    #[error(
+        "cannot listen on {address}: {reason}. Choose an address of this machine with {option}."
+    )]
     Address {
         /// The option that sets the address.
         option: &'static str,
@@ -50,51 +68,68 @@ pub enum StartupError {
         reason: String,
     },
     /// The database does not open.
-    Database {
-        path: String,
-        reason: String,
-    },
+    #[error(
+        "cannot open the database {path}: {reason}. Nothing in {DATA_DIR} was changed. Check the disk. Then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config, or restore the {META_DIR} directory from a backup. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them."
+    )]
+    Database { path: String, reason: String },
     /// The restore was given no valid snapshot.
+    #[error("cannot restore {from}: {reason}. Nothing was changed.")]
     Snapshot {
         from: String,
         /// The error, and the existing snapshots.
         reason: String,
     },
     /// The node's key file is invalid.
-    NodeKey {
-        path: String,
-    },
+    #[error(
+        "{path} is not a node key (64 hexadecimal digits). Restore this file from a backup: it is the identity of the node."
+    )]
+    NodeKey { path: String },
     /// The file of the cluster's secret is invalid.
-    RpcSecret {
-        path: String,
-    },
+    #[error(
+        "{path} is not a cluster secret (64 hexadecimal digits). Copy it from another node of the cluster."
+    )]
+    RpcSecret { path: String },
     /// The file of the layouts is damaged, or has another version.
-    InvalidLayout {
-        path: String,
-        reason: String,
-    },
+    #[error(
+        "cannot read the cluster layout {path}: {}. If there are other nodes, move the file away: this node fetches the layout from them. Otherwise, restore it from a backup.",
+        reason.trim_end_matches('.')
+    )]
+    InvalidLayout { path: String, reason: String },
     /// The node was in a cluster, but the file of its layouts is missing.
+    #[error(
+        "{path} is missing, but this node belongs to a cluster, and quickstart would create a new one. Restore the file from a backup. Or start with `serve` and a configuration with these directories and another node in bootstrap_peers: this node then fetches the layout from it."
+    )]
     NoLayout {
         /// The expected path.
         path: String,
     },
     /// The database was restored, and the file of its layouts is missing.
+    #[error(
+        "the database was restored, but {path} is missing. If this was a single node, start once with --adopt-data: it then serves the objects in that database. {JOIN_INSTEAD}."
+    )]
     RestoredWithoutLayout {
         /// The expected path.
         path: String,
     },
     /// A data directory belongs to this database, but the node has another key now.
-    OtherKey {
-        dir: String,
-        former_owner: NodeId,
-    },
+    #[error(
+        "data directory {dir} belongs to node {former_owner}, whose key this node lacks. If you have a backup of the file {NODE_KEY}, restore it. Otherwise, start once with --adopt-data: this creates a new node with this database and these blocks. {UNKNOWN_BLOCKS}. {JOIN_INSTEAD}, and replace the old node: `mews node replace {former_owner} NEW`, then `mews layout apply`."
+    )]
+    OtherKey { dir: String, former_owner: NodeId },
     /// A data directory belongs to another node or database.
+    #[error(
+        "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory, start once with --adopt-data. {UNKNOWN_BLOCKS}."
+    )]
     ForeignDataDir {
         dir: String,
         /// The owner.
         owner: String,
     },
     /// There are blocks, but no database that counts them.
+    #[error(
+        "{} {UNKNOWN_BLOCKS}.",
+        describe_no_database(meta, data, *former_owner)
+    )]
     NoDatabase {
         /// The metadata directory.
         meta: String,
@@ -104,16 +139,28 @@ pub enum StartupError {
         former_owner: Option<NodeId>,
     },
     /// The directories cannot be used, or quickstart cannot create its key or bucket.
+    #[error(
+        "{}.",
+        reason.trim_end_matches('.')
+    )]
     Explained {
         /// The error, and its solution.
         reason: String,
     },
     /// The database failed while the daemon was running.
+    #[error(
+        "stopped, because the database rejects writes: {}. Check the disk and its free space, then start again. No acknowledged data is lost.",
+        reason.trim_end_matches('.')
+    )]
     DatabaseFailed {
         /// From the database engine.
         reason: String,
     },
     /// The operating system refused a basic resource: a thread, a signal handler or randomness.
+    #[error(
+        "operating system error: {}.",
+        reason.trim_end_matches('.')
+    )]
     System {
         /// The resource, and the error of the operating system.
         reason: String,
@@ -154,107 +201,16 @@ impl StartupError {
 /// Quickstart would separate a node from its cluster.
 const JOIN_INSTEAD: &str = "If its cluster has other nodes, do not use quickstart: start with `serve` and one of them in bootstrap_peers";
 
-impl fmt::Display for StartupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotMewsDir { dir, foreign_file } => write!(
-                f,
-                "{dir} is not a Mews data directory: it contains {foreign_file:?}. Choose an empty or new directory with --dir."
-            ),
-            Self::Locked { dir, pid: Some(pid) } => write!(
-                f,
-                "{dir} is in use by another Mews daemon (process {pid}). Stop it, or choose another directory."
-            ),
-            Self::Locked { dir, pid: None } => write!(
-                f,
-                "{dir} is in use by another Mews daemon. Stop it, or choose another directory."
-            ),
-            Self::PermissionDenied { path } => write!(
-                f,
-                "no permission to read and write {path}. Start the daemon as its owner, or change the owner (chown -R)."
-            ),
-            Self::ReadOnly { path } => write!(
-                f,
-                "{path} is on a read-only file system. Check the kernel log (`dmesg`) for disk errors, and replace a failing disk. Otherwise, remount the file system writable (see `findmnt`)."
-            ),
-            Self::File { path, reason } => write!(f, "cannot use {path}: {reason}."),
-            Self::NoSpace { path } => write!(
-                f,
-                "no space left for {path}. Free disk space, then start again. No acknowledged data is lost."
-            ),
-            Self::AddressInUse { option, address } => write!(
-                f,
-                "{address} is in use by another program. Stop it, or choose another address with {option}."
-            ),
-            Self::Address { option, address, reason } => write!(
-                f,
-                "cannot listen on {address}: {reason}. Choose an address of this machine with {option}."
-            ),
-            Self::Database { path, reason } => write!(
-                f,
-                "cannot open the database {path}: {reason}. Nothing in {} was changed. Check the disk. Then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config, or restore the {} directory from a backup. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them.",
-                plan::DATA_DIR,
-                plan::META_DIR
-            ),
-            Self::NodeKey { path } => write!(
-                f,
-                "{path} is not a node key (64 hexadecimal digits). Restore this file from a backup: it is the identity of the node."
-            ),
-            Self::RpcSecret { path } => write!(
-                f,
-                "{path} is not a cluster secret (64 hexadecimal digits). Copy it from another node of the cluster."
-            ),
-            Self::InvalidLayout { path, reason } => write!(
-                f,
-                "cannot read the cluster layout {path}: {}. If there are other nodes, move the file away: this node fetches the layout from them. Otherwise, restore it from a backup.",
-                reason.trim_end_matches('.')
-            ),
-            Self::NoLayout { path } => write!(
-                f,
-                "{path} is missing, but this node belongs to a cluster, and quickstart would create a new one. Restore the file from a backup. Or start with `serve` and a configuration with these directories and another node in bootstrap_peers: this node then fetches the layout from it."
-            ),
-            Self::Snapshot { from, reason } => {
-                write!(f, "cannot restore {from}: {reason}. Nothing was changed.")
-            }
-            Self::RestoredWithoutLayout { path } => write!(
-                f,
-                "the database was restored, but {path} is missing. If this was a single node, start once with --adopt-data: it then serves the objects in that database. {JOIN_INSTEAD}."
-            ),
-            Self::OtherKey { dir, former_owner: node } => write!(
-                f,
-                "data directory {dir} belongs to node {node}, whose key this node lacks. If you have a backup of the file {}, restore it. Otherwise, start once with --adopt-data: this creates a new node with this database and these blocks. {}. {JOIN_INSTEAD}, and replace the old node: `mews node replace {node} NEW`, then `mews layout apply`.",
-                plan::NODE_KEY,
-                messages::UNKNOWN_BLOCKS
-            ),
-            Self::ForeignDataDir { dir, owner } => write!(
-                f,
-                "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory, start once with --adopt-data. {}.",
-                messages::UNKNOWN_BLOCKS
-            ),
-            Self::NoDatabase { meta, data, former_owner: None } => write!(
-                f,
-                "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database instead, start once with --adopt-data: a node of a cluster fetches its rows from the others, but a single node loses all its objects. {}.",
-                messages::UNKNOWN_BLOCKS
-            ),
-            Self::NoDatabase { meta, data, former_owner: Some(node) } => write!(
-                f,
-                "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty database instead, start once with --adopt-data. In a cluster, then replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects. {}.",
-                messages::UNKNOWN_BLOCKS
-            ),
-            Self::Explained { reason } => write!(f, "{}.", reason.trim_end_matches('.')),
-            Self::DatabaseFailed { reason } => write!(
-                f,
-                "stopped, because the database rejects writes: {}. Check the disk and its free space, then start again. No acknowledged data is lost.",
-                reason.trim_end_matches('.')
-            ),
-            Self::System { reason } => {
-                write!(f, "operating system error: {}.", reason.trim_end_matches('.'))
-            }
-        }
+fn describe_no_database(meta: &str, data: &str, former_owner: Option<NodeId>) -> String {
+    match former_owner {
+        None => format!(
+            "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database instead, start once with --adopt-data: a node of a cluster fetches its rows from the others, but a single node loses all its objects."
+        ),
+        Some(node) => format!(
+            "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty database instead, start once with --adopt-data. In a cluster, then replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
+        ),
     }
 }
-
-impl std::error::Error for StartupError {}
 
 #[cfg(test)]
 mod tests {

@@ -64,6 +64,8 @@ pub struct Pager<'a> {
     paging: Paging,
     /// When the read of the latest page began.
     pub began: Instant,
+    /// The rest of the page that [`Self::next_row`] has read.
+    unread: std::vec::IntoIter<(Vec<u8>, Vec<u8>)>,
 }
 
 impl<'a> Pager<'a> {
@@ -75,7 +77,8 @@ impl<'a> Pager<'a> {
         (from, until): RowRange,
     ) -> Self {
         let (limit, paging, began) = (PAGE_ROWS, Paging::UntilShort, cx.now().mono);
-        Self { cx, view, source, table, next: Some(from), until, limit, paging, began }
+        let unread = Rows::new().into_iter();
+        Self { cx, view, source, table, next: Some(from), until, limit, paging, began, unread }
     }
 
     pub fn local(cx: Cx, view: &'a View, table: Table, range: RowRange) -> Self {
@@ -126,6 +129,15 @@ impl<'a> Pager<'a> {
         let page = RowPage::new(rows, if paging == Paging::UntilEmpty { 1 } else { limit });
         self.next = page.next.map(|next| start.unwrap_or(next));
         Ok(Some(page.rows))
+    }
+
+    /// The next row, for callers that do nothing between pages. Do not mix it with [`Self::next_page`].
+    pub async fn next_row(&mut self) -> Result<Option<(Vec<u8>, Vec<u8>)>, PeerError> {
+        while self.unread.len() == 0 {
+            let Some(rows) = self.next_page().await? else { break };
+            self.unread = rows.into_iter();
+        }
+        Ok(self.unread.next())
     }
 
     /// Reads a single page, for callers that store or choose the start of the next one.

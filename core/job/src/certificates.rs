@@ -428,21 +428,11 @@ async fn wait_for_peer_order(cx: Cx, view: &View, name: &str) -> Result<(), Peer
     }
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 enum OrderError {
-    Peer(PeerError),
-    Acme(AcmeError),
-}
-
-impl From<PeerError> for OrderError {
-    fn from(error: PeerError) -> Self {
-        Self::Peer(error)
-    }
-}
-
-impl From<AcmeError> for OrderError {
-    fn from(error: AcmeError) -> Self {
-        Self::Acme(error)
-    }
+    Peer(#[from] PeerError),
+    Acme(#[from] AcmeError),
 }
 
 async fn place_order(

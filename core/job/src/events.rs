@@ -24,7 +24,7 @@ use mews_domain::{
     pager::Pager,
 };
 use mews_store::{
-    Op, Read, Table,
+    Op, Read, Rows, Table,
     events::{QueueRow, queue_key},
     is_damaged,
     table::{
@@ -36,8 +36,8 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, TimeSlice, commit_local, commit_quorum, order_for_turn, parse_position, remove_op,
-    save_meta, scan_from,
+    JobOutcome, TimeSlice, commit_local, commit_quorum, merge_op, order_for_turn, parse_position,
+    remove_op, save_meta, scan_from,
 };
 
 /// How long it is a replica's turn to deliver an event.
@@ -250,7 +250,7 @@ impl WebhookQueue<'_> {
     /// The events that this node has to deliver now. Drops old ones, and passes on those that other nodes hold by now.
     async fn collect_due(
         self,
-        rows: Vec<(Vec<u8>, Vec<u8>)>,
+        rows: Rows,
         state: &mut StateRow,
     ) -> Result<Vec<QueuedEvent>, PeerError> {
         let Self { cx, view, webhook, .. } = self;
@@ -272,8 +272,7 @@ impl WebhookQueue<'_> {
                 expired += 1;
                 ops.push(remove_op(Table::Event, row_key));
             } else if !view.ring.holds(view.node, position) {
-                let (table, key) = (Table::Event, row_key.clone());
-                let event = Op::Merge { table, key, value, inline: None };
+                let event = merge_op(Table::Event, row_key.clone(), value);
                 match commit_quorum(cx, view, position, vec![event]).await {
                     Ok(()) => ops.push(remove_op(Table::Event, row_key)),
                     Err(error) => log::debug!("an event waits for its new holders: {error}"),
@@ -354,7 +353,7 @@ impl WebhookQueue<'_> {
         let QueuedEvent { key, position, event, may_be_delivered } = queued;
         let delivered = || {
             let value = table::encode(&DeliveredRow { at: cx.now().wall });
-            vec![Op::Merge { table: Table::Delivered, key: key.clone(), value, inline: None }]
+            vec![merge_op(Table::Delivered, key.clone(), value)]
         };
         let is_sole = quorum::has_single_replica(view, *position);
         if !is_sole {

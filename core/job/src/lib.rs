@@ -51,7 +51,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::{PAGE_ROWS, Pager, RowPage};
 use mews_store::{
-    Batch, Op, Outcome, Read, StoreError, Table, is_damaged,
+    Batch, Guard, Op, Outcome, Read, StoreError, Table, is_damaged,
     table::{self, block::BlockCountRow, key},
 };
 use serde::Serialize;
@@ -183,7 +183,7 @@ async fn save_meta<T: Serialize>(
 }
 
 fn set_meta_op<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
-    Op::Merge { table: Table::Meta, key: row_key.into(), value: table::encode(row), inline: None }
+    merge_op(Table::Meta, row_key.into(), table::encode(row))
 }
 
 /// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
@@ -259,10 +259,7 @@ async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError
     if ops.is_empty() {
         return Ok(());
     }
-    match cx.commit(view.node, Batch::new(cx.now().wall, ops)).await? {
-        Outcome::Applied(_) => Ok(()),
-        Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
-    }
+    cx.commit(view.node, Batch::new(cx.now().wall, ops)).await.map(Outcome::assert_applied)
 }
 
 /// Commits changes without guards on a write quorum of the position, if there are any.
@@ -275,11 +272,9 @@ async fn commit_quorum(
     if ops.is_empty() {
         return Ok(());
     }
-    let batch = Batch::new(cx.now().wall, ops);
-    match quorum::write(cx, view, position, batch).await? {
-        Outcome::Applied(_) => Ok(()),
-        Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
-    }
+    quorum::write(cx, view, position, Batch::new(cx.now().wall, ops))
+        .await
+        .map(Outcome::assert_applied)
 }
 
 /// Whether this node has a reference to the block. A damaged count means yes.
@@ -353,4 +348,24 @@ fn malformed_key(table: Table, key: &[u8]) -> PeerError {
 /// Whether the database itself has failed, and not just one of its rows. That ends a run.
 fn is_database_failure(error: &PeerError) -> bool {
     matches!(error, PeerError::Store(StoreError::Engine(_) | StoreError::Closed))
+}
+
+/// Commits on this node if the guard holds. Returns whether it did.
+async fn commit_if(cx: Cx, view: &View, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
+    let batch = Batch::new(cx.now().wall, ops).with_guard(guard);
+    Ok(matches!(cx.commit(view.node, batch).await?, Outcome::Applied(_)))
+}
+
+/// Holds while a row of [`Table::Meta`] has this value, or stays absent.
+fn meta_guard(row_key: &[u8], value: Option<Vec<u8>>) -> Guard {
+    let (table, key) = (Table::Meta, row_key.to_vec());
+    match value {
+        Some(value) => Guard::Unchanged { table, key, value },
+        None => Guard::Absent { table, key },
+    }
+}
+
+/// Merges an encoded row without a payload.
+fn merge_op(table: Table, key: Vec<u8>, value: Vec<u8>) -> Op {
+    Op::Merge { table, key, value, inline: None }
 }

@@ -17,12 +17,12 @@ use mews_cluster::{
     view::{Pace, Tuning, View},
 };
 use mews_store::{
-    Batch, Guard, Outcome, Table,
+    Table,
     snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
     table,
 };
 
-use crate::{Job, JobOutcome, get_value, repair, set_meta_op};
+use crate::{Job, JobOutcome, commit_if, get_value, meta_guard, repair, set_meta_op};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -188,13 +188,8 @@ async fn edit_own(
     loop {
         let (mut own, before) = load_own(cx, view).await?;
         change(&mut own);
-        let (table, key) = (Table::Meta, OWN_SNAPSHOTS_KEY.to_vec());
-        let guard = match before {
-            Some(value) => Guard::Unchanged { table, key, value },
-            None => Guard::Absent { table, key },
-        };
-        let batch = Batch::new(cx.now().wall, vec![set_meta_op(OWN_SNAPSHOTS_KEY, &own)]);
-        if let Outcome::Applied(_) = cx.commit(view.node, batch.with_guard(guard)).await? {
+        let ops = vec![set_meta_op(OWN_SNAPSHOTS_KEY, &own)];
+        if commit_if(cx, view, ops, meta_guard(OWN_SNAPSHOTS_KEY, before)).await? {
             return Ok(());
         }
     }

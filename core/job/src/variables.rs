@@ -10,9 +10,9 @@ use mews_cluster::{
     task::Cx,
     view::{DailyHours, Pace, Tuning, View},
 };
-use mews_store::{Batch, Guard, Outcome, Snapshot, StoreError, Table, table};
+use mews_store::{Snapshot, StoreError, Table, table};
 
-use crate::{block::scrub, get_value, set_meta_op};
+use crate::{block::scrub, commit_if, get_value, meta_guard, set_meta_op};
 
 /// The key of the row in [`Table::Meta`] with all changed settings, as they were entered: name → value.
 const VARIABLES_KEY: &[u8] = b"variables";
@@ -27,56 +27,32 @@ const NEVER: &str = "never";
 /// 100 kbit/s: about a gigabyte a day.
 const RATE_MIN: u64 = 12_500;
 
-/// A setting, or a value that can only be read. Names are those of Garage, where it has the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Variable {
-    /// How much of the machine background jobs may use.
-    Pace,
-    /// The duration of a pass of the scrub.
-    ScrubInterval,
-    /// Damaged and missing blocks that the scrub has found in this pass. Read-only.
-    ScrubCorruptions,
-    /// Whether to keep a daily snapshot of the metadata.
-    DailySnapshot,
-    /// The number of other snapshots to keep.
-    SnapshotsKept,
-    /// How long after a snapshot the blocks of deleted data are kept, so that the snapshot can be restored completely.
-    SnapshotHold,
-    /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
-    OrphansMax,
-    /// The rate limit for blocks that this node sends for the repairs and rebalancing of others.
-    BackgroundRate,
-    /// When that limit is lifted.
-    BackgroundHours,
+mews_base::named_enum! {
+    /// A setting, or a value that can only be read. Names are those of Garage, where it has the same.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Variable {
+        /// How much of the machine background jobs may use.
+        Pace = "pace",
+        /// The duration of a pass of the scrub.
+        ScrubInterval = "scrub-interval",
+        /// Damaged and missing blocks that the scrub has found in this pass. Read-only.
+        ScrubCorruptions = "scrub-corruptions_detected",
+        /// Whether to keep a daily snapshot of the metadata.
+        DailySnapshot = "metadata-daily-snapshot",
+        /// The number of other snapshots to keep.
+        SnapshotsKept = "metadata-snapshots-kept",
+        /// How long after a snapshot the blocks of deleted data are kept, so that the snapshot can be restored completely.
+        SnapshotHold = "metadata-snapshot-hold",
+        /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
+        OrphansMax = "orphans-max-percent",
+        /// The rate limit for blocks that this node sends for the repairs and rebalancing of others.
+        BackgroundRate = "background-rate",
+        /// When that limit is lifted.
+        BackgroundHours = "background-hours",
+    }
 }
 
 impl Variable {
-    pub const ALL: [Self; 9] = [
-        Self::Pace,
-        Self::ScrubInterval,
-        Self::ScrubCorruptions,
-        Self::DailySnapshot,
-        Self::SnapshotsKept,
-        Self::SnapshotHold,
-        Self::OrphansMax,
-        Self::BackgroundRate,
-        Self::BackgroundHours,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Pace => "pace",
-            Self::ScrubInterval => "scrub-interval",
-            Self::ScrubCorruptions => "scrub-corruptions_detected",
-            Self::DailySnapshot => "metadata-daily-snapshot",
-            Self::SnapshotsKept => "metadata-snapshots-kept",
-            Self::SnapshotHold => "metadata-snapshot-hold",
-            Self::OrphansMax => "orphans-max-percent",
-            Self::BackgroundRate => "background-rate",
-            Self::BackgroundHours => "background-hours",
-        }
-    }
-
     /// The error suggests the nearest name.
     pub fn from_name(name: &str) -> Result<Self, String> {
         let found = Self::ALL.into_iter().find(|variable| variable.name() == name);
@@ -144,21 +120,17 @@ impl Variable {
             Self::BackgroundRate => {
                 let rate = rate::parse(value).filter(|rate| *rate >= RATE_MIN);
                 let least = rate::format_exact(RATE_MIN);
-                let wrong = || {
-                    format!(
-                        "{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit"
-                    )
-                };
-                tuning.background_rate = Some(rate.ok_or_else(wrong)?);
+                let wrong = format!(
+                    "{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit"
+                );
+                tuning.background_rate = Some(rate.ok_or(wrong)?);
             }
             Self::BackgroundHours if value == NEVER => tuning.background_hours = None,
             Self::BackgroundHours => {
-                let wrong = || {
-                    format!(
-                        "{name} must be {NEVER}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
-                    )
-                };
-                tuning.background_hours = Some(DailyHours::parse(value).ok_or_else(wrong)?);
+                let wrong = format!(
+                    "{name} must be {NEVER}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
+                );
+                tuning.background_hours = Some(DailyHours::parse(value).ok_or(wrong)?);
             }
         }
         Ok(())
@@ -199,18 +171,13 @@ pub async fn set(cx: Cx, view: &View, variable: Variable, value: &str) -> Result
     let mut tuning = view.config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
     loop {
-        let (table, key) = (Table::Meta, VARIABLES_KEY.to_vec());
-        let before = get_value(cx, view, table, &key).await?;
+        let before = get_value(cx, view, Table::Meta, VARIABLES_KEY).await?;
         let mut row: SavedVariables =
-            table::decode_optional(table, before.as_ref())?.unwrap_or_default();
+            table::decode_optional(Table::Meta, before.as_ref())?.unwrap_or_default();
         row.insert(variable.name().to_owned(), value.to_owned());
-        let guard = match before {
-            Some(value) => Guard::Unchanged { table, key, value },
-            None => Guard::Absent { table, key },
-        };
-        let batch = Batch::new(cx.now().wall, vec![set_meta_op(VARIABLES_KEY, &row)]);
+        let ops = vec![set_meta_op(VARIABLES_KEY, &row)];
         // It is refused if another variable was set concurrently.
-        if let Outcome::Applied(_) = cx.commit(view.node, batch.with_guard(guard)).await? {
+        if commit_if(cx, view, ops, meta_guard(VARIABLES_KEY, before)).await? {
             apply_saved(&row, &mut tuning);
             cx.control(Command::Tune(tuning)).await?;
             return Ok(tuning);

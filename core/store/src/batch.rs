@@ -254,6 +254,15 @@ pub enum Outcome {
     },
 }
 
+impl Outcome {
+    /// For a batch without guards, which nothing can refuse.
+    pub fn assert_applied(self) {
+        if let Self::Refused { guard } = self {
+            panic!("guard {guard} of a batch without guards");
+        }
+    }
+}
+
 impl Refusable for Outcome {
     fn refused_index(&self) -> Option<usize> {
         if let Self::Refused { guard } = self { Some(*guard) } else { None }

@@ -127,13 +127,9 @@ impl RingFile {
 fn create_unnamed_file(directory: &Path) -> io::Result<File> {
     use std::os::unix::fs::OpenOptionsExt;
     let path = directory.join("mews-block-cache");
-    let file = File::options()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&path)?;
+    let mut options = File::options();
+    let file =
+        options.read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
     std::fs::remove_file(path)?;
     Ok(file)
 }

@@ -57,12 +57,9 @@ fn run_block_writer(
     queue: &mut mpsc::Receiver<(Payload, StoreWaiter)>,
 ) {
     let (mut blocks, mut waiters) = (Vec::new(), Vec::new());
-    while let Some((block, waiter)) = queue.blocking_recv() {
-        blocks.push(block);
-        waiters.push(waiter);
-        while blocks.len() < GROUP_BLOCKS_MAX
-            && let Ok((block, waiter)) = queue.try_recv()
-        {
+    while let Some(first) = queue.blocking_recv() {
+        let waiting = std::iter::from_fn(|| queue.try_recv().ok());
+        for (block, waiter) in std::iter::once(first).chain(waiting).take(GROUP_BLOCKS_MAX) {
             blocks.push(block);
             waiters.push(waiter);
         }

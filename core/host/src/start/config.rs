@@ -62,11 +62,8 @@ pub fn check_paths(setup: &Setup) -> Vec<String> {
 
 /// The problem with a directory, if any. A missing one is fine if its parent allows the daemon to create it.
 fn find_dir_problem(key: &str, path: &str, needs_write: bool) -> Option<String> {
-    let needed = if needs_write {
-        Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK
-    } else {
-        Access::READ_OK | Access::EXEC_OK
-    };
+    let mut needed = Access::READ_OK | Access::EXEC_OK;
+    needed.set(Access::WRITE_OK, needs_write);
     match fs::metadata(path) {
         Ok(meta) if !meta.is_dir() => Some(format!("{key}: {path} is not a directory")),
         Ok(_) => access(path, needed).err().map(|_| {

@@ -32,8 +32,7 @@ use tokio_rustls::rustls::{
 };
 use yasna::{ASN1Error, ASN1ErrorKind, BERReader, BERReaderSeq, Tag, tags::TAG_UTCTIME};
 
-use super::crypto_provider;
-use crate::{disk, host::Host, runtime::Runtime};
+use crate::{disk, host::Host, runtime::Runtime, tls::crypto_provider};
 
 /// The interval between checks whether the certificate has changed.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);

@@ -151,16 +151,9 @@ pub struct TlsSniffer<S> {
     is_tls: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("not TLS")]
 struct NotTls;
-
-impl std::fmt::Display for NotTls {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("not TLS")
-    }
-}
-
-impl std::error::Error for NotTls {}
 
 impl<S: Read + Unpin> Read for TlsSniffer<S> {
     fn poll_read(
@@ -225,16 +218,10 @@ pub enum MaybeTlsStream<R: Runtime> {
 }
 
 macro_rules! each {
-    ($stream:expr, $inner:ident => $result:expr) => {
+    ($stream:expr, $($call:tt)*) => {
         match $stream.get_mut() {
-            Self::Plain($inner) => {
-                let $inner = Pin::new($inner);
-                $result
-            }
-            Self::Secure($inner) => {
-                let $inner = Pin::new(&mut **$inner);
-                $result
-            }
+            Self::Plain(inner) => Pin::new(inner).$($call)*,
+            Self::Secure(inner) => Pin::new(&mut **inner).$($call)*,
         }
     };
 }
@@ -245,7 +232,7 @@ impl<R: Runtime> Read for MaybeTlsStream<R> {
         cx: &mut Context<'_>,
         buffer: ReadBufCursor<'_>,
     ) -> Poll<io::Result<()>> {
-        each!(self, inner => inner.poll_read(cx, buffer))
+        each!(self, poll_read(cx, buffer))
     }
 }
 
@@ -255,7 +242,7 @@ impl<R: Runtime> Write for MaybeTlsStream<R> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        each!(self, inner => inner.poll_write(cx, bytes))
+        each!(self, poll_write(cx, bytes))
     }
 
     fn poll_write_vectored(
@@ -263,7 +250,7 @@ impl<R: Runtime> Write for MaybeTlsStream<R> {
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        each!(self, inner => inner.poll_write_vectored(cx, pieces))
+        each!(self, poll_write_vectored(cx, pieces))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -274,10 +261,10 @@ impl<R: Runtime> Write for MaybeTlsStream<R> {
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        each!(self, inner => inner.poll_flush(cx))
+        each!(self, poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        each!(self, inner => inner.poll_shutdown(cx))
+        each!(self, poll_shutdown(cx))
     }
 }

@@ -23,7 +23,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, Op, Outcome, Read, Rows, Table,
     block::{
         Payload,
         chore::{BlockChore, BlockHealth, ChoreReport},
@@ -40,10 +40,9 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 use sources::{BlockSources, FetchError};
 
-use super::inspect;
 use crate::{
-    JobOutcome, TimeSlice, commit_local, get_value, is_referenced, keep::catch_up,
-    load_progress_row, parse_block, remove_op, rest_after_page, save_meta,
+    JobOutcome, TimeSlice, block::inspect, commit_local, get_value, is_referenced, keep::catch_up,
+    load_progress_row, merge_op, parse_block, remove_op, rest_after_page, save_meta,
 };
 
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
@@ -81,17 +80,13 @@ pub(crate) struct FetchedRow {
 mews_store::impl_decode!(FetchedRow);
 
 /// State that all fetches of one run share.
-struct FetchRun {
+struct FetchRun<'a> {
+    cx: Cx,
+    view: &'a View,
+    slice: TimeSlice,
     sources: BlockSources,
     /// It is not specific to any block, so the remaining ones stay in the queue.
     stop_reason: OnceLock<PeerError>,
-}
-
-impl FetchRun {
-    fn postpone_rest(&self, obstacle: PeerError) -> FetchOutcome {
-        self.stop_reason.get_or_init(|| obstacle);
-        FetchOutcome::Postponed
-    }
 }
 
 /// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
@@ -100,7 +95,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx, view);
     requeue_failed(cx, view).await?;
     let mut progress = load_progress(cx, view).await?;
-    let run = FetchRun { sources: BlockSources::new(view), stop_reason: OnceLock::new() };
+    let sources = BlockSources::new(view);
+    let run = FetchRun { cx, view, slice, sources, stop_reason: OnceLock::new() };
     let end = || run.stop_reason.get().cloned().map_or(Ok(()), Err);
     let mut round = catch_up::Step::begin_fetch(cx, view).await?;
     let range = (round.first_key(), None);
@@ -111,7 +107,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             if progress.checked == 0 {
                 progress.since = cx.now().wall;
             }
-            let work = process_page(cx, view, slice, rows, &run, &mut progress);
+            let work = run.process_page(rows, &mut progress);
             let (Either::Left(worked) | Either::Right(worked)) =
                 either(work, report_counts(cx, view)).await;
             save_meta(cx, view, PROGRESS_KEY, &progress).await?;
@@ -189,8 +185,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
                 row.reason = "a holder is back".to_owned();
             }
             row.next_attempt = now.after(retry_delay(row.errors));
-            let value = table::encode(&row);
-            ops.push(Op::Merge { table: Table::BlockError, key: row_key, value, inline: None });
+            ops.push(merge_op(Table::BlockError, row_key, table::encode(&row)));
             ops.push(Op::Enqueue { due: now, job: QueueItem::Fetch { block } });
         }
         commit_local(cx, view, ops).await?;
@@ -204,41 +199,162 @@ pub(crate) fn retry_delay(errors: u32) -> Duration {
     BACKOFF.delay(errors.saturating_sub(1))
 }
 
-async fn process_page(
-    cx: Cx,
-    view: &View,
-    slice: TimeSlice,
-    rows: Vec<(Vec<u8>, Vec<u8>)>,
-    run: &FetchRun,
-    progress: &mut FetchedRow,
-) -> Result<(), PeerError> {
-    let lines = view.peers.values().filter(|peer| peer.slow_rates.incoming.is_some()).count();
-    let for_lines = if slice.blocks_in_flight() > 1 {
-        (lines * FETCHES_PER_SLOW_LINE).min(SLOW_FETCHES_MAX)
-    } else {
-        0
-    };
-    let mut window = Window::new(slice.blocks_in_flight().max(for_lines));
-    let mut count = |outcome: FetchOutcome| {
-        progress.checked += u64::from(!matches!(outcome, FetchOutcome::Postponed));
-        if let FetchOutcome::Fetched { len } = outcome {
-            progress.fetched += 1;
-            progress.bytes += u64::from(len);
-        }
-    };
-    for (row_key, value) in rows {
-        if window.is_full() {
-            count(window.next_ready().await.expect("a full window is not empty")?);
-        }
-        if slice.is_over(cx) {
-            break;
-        }
-        window.push(process_block(cx, view, row_key, value, run));
+impl FetchRun<'_> {
+    fn postpone_rest(&self, obstacle: PeerError) -> FetchOutcome {
+        self.stop_reason.get_or_init(|| obstacle);
+        FetchOutcome::Postponed
     }
-    while let Some(outcome) = window.next_ready().await {
-        count(outcome?);
+
+    async fn process_page(&self, rows: Rows, progress: &mut FetchedRow) -> Result<(), PeerError> {
+        let Self { cx, view, slice, .. } = *self;
+        let lines = view.peers.values().filter(|peer| peer.slow_rates.incoming.is_some()).count();
+        let for_lines = if slice.blocks_in_flight() > 1 {
+            (lines * FETCHES_PER_SLOW_LINE).min(SLOW_FETCHES_MAX)
+        } else {
+            0
+        };
+        let mut window = Window::new(slice.blocks_in_flight().max(for_lines));
+        let mut count = |outcome: FetchOutcome| {
+            progress.checked += u64::from(!matches!(outcome, FetchOutcome::Postponed));
+            if let FetchOutcome::Fetched { len } = outcome {
+                progress.fetched += 1;
+                progress.bytes += u64::from(len);
+            }
+        };
+        for (row_key, value) in rows {
+            if window.is_full() {
+                count(window.next_ready().await.expect("a full window is not empty")?);
+            }
+            if slice.is_over(cx) {
+                break;
+            }
+            window.push(self.process_block(row_key, value));
+        }
+        while let Some(outcome) = window.next_ready().await {
+            count(outcome?);
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Checks a block and removes it from the queue. If the database or the disk fails, so does the run: blocks that cannot
+    /// be stored are not worth a transfer each.
+    async fn process_block(
+        &self,
+        row_key: Vec<u8>,
+        value: Vec<u8>,
+    ) -> Result<FetchOutcome, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let block = parse_block(Table::Fetch, &row_key)?;
+        let began = cx.now().mono;
+        let outcome = self.verify_or_fetch(block, &value).await?;
+        record_metrics(view, &outcome, cx.now().mono.since(began));
+        match &outcome {
+            FetchOutcome::NotNeeded | FetchOutcome::Sound => {
+                cx.commit(view.node, dequeue_batch(cx, block, value)).await?;
+            }
+            FetchOutcome::Fetched { .. } | FetchOutcome::Postponed => {}
+            FetchOutcome::Failed { reason } => self.record_failure(block, value, reason).await?,
+            FetchOutcome::StoreFailed { reason } => {
+                // The next run begins with another block, whose data directory may work.
+                self.record_failure(block, value, reason).await?;
+                return Err(PeerError::Disk(reason.clone()));
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn verify_or_fetch(&self, block: Hash, value: &[u8]) -> Result<FetchOutcome, PeerError> {
+        let Self { cx, view, .. } = *self;
+        if !is_referenced(cx, view, block).await? {
+            return Ok(FetchOutcome::NotNeeded);
+        }
+        let mut damaged = false;
+        match cx.run_chore(BlockChore::VerifyAndSync(block)).await.map(ChoreReport::into_health) {
+            Ok(BlockHealth::Sound) => return Ok(FetchOutcome::Sound),
+            Ok(BlockHealth::Damaged) => damaged = true,
+            Ok(BlockHealth::Missing) => {}
+            // The disk cannot read or sync the file. A fetched file replaces it.
+            Err(PeerError::Disk(reason)) => log::error!("block {block}: {reason}"),
+            Err(error) => return Err(error),
+        }
+        if !view.ring.holds(view.node, Position::of_block(block)) {
+            // Keep an error row: a layout may return the partition before the reference is offloaded.
+            let reason = "its partition moved to other nodes; it is removed here once they have it";
+            return Ok(FetchOutcome::Failed { reason: reason.to_owned() });
+        }
+        if self.stop_reason.get().is_some() {
+            return Ok(FetchOutcome::Postponed);
+        }
+        // A damaged row only loses this hint.
+        let writer = table::decode::<FetchRow>(Table::Fetch, value).ok().and_then(|row| row.writer);
+        let payload = match self.sources.load_block(cx, view, block, writer).await {
+            Ok(payload) => payload,
+            Err(FetchError::Busy) => {
+                cx.sleep(BUSY_WAIT, Reason("the holders are busy")).await;
+                return Ok(FetchOutcome::Postponed);
+            }
+            Err(FetchError::NoPeerReachable) => {
+                return Ok(self.postpone_rest(PeerError::Unreachable));
+            }
+            Err(FetchError::AllFailed(reason)) => return Ok(FetchOutcome::Failed { reason }),
+        };
+        let len = payload.len();
+        // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
+        let held = Guard::Held { block };
+        let then = dequeue_batch(cx, block, value.to_vec()).with_guard(held);
+        match cx.store_block(view.node, compress_if_configured(view, payload), then).await {
+            Ok(Outcome::Applied(_)) => {
+                if damaged && let Err(error) = cx.run_chore(BlockChore::Verify(block)).await {
+                    // The verification removes the damaged file. The next scrub does that, too.
+                    log::warn!("cannot verify fetched block {block}: {error}");
+                }
+                Ok(FetchOutcome::Fetched { len })
+            }
+            Ok(Outcome::Refused { .. }) => Ok(FetchOutcome::Fetched { len: 0 }),
+            Err(PeerError::Disk(reason)) => Ok(FetchOutcome::StoreFailed { reason }),
+            Err(PeerError::Full) => Ok(self.postpone_rest(PeerError::Full)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Moves a block from the queue to the list of errors.
+    async fn record_failure(
+        &self,
+        block: Hash,
+        value: Vec<u8>,
+        reason: &str,
+    ) -> Result<(), PeerError> {
+        let Self { cx, view, .. } = *self;
+        let row_key = key::block_count(block);
+        // A damaged row is replaced.
+        let before = get_value(cx, view, Table::BlockError, &row_key).await?;
+        let before: Option<BlockErrorRow> =
+            before.and_then(|value| table::decode(Table::BlockError, &value).ok());
+        let now = cx.now().wall;
+        let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
+        let wait = retry_delay(errors);
+        // The log has one line for a node that is down, and needs none for each of its blocks.
+        let level = if view.ring.holds(view.node, Position::of_block(block))
+            && sources::list_unreached(view, block, reason).is_empty()
+        {
+            log::Level::Error
+        } else {
+            log::Level::Debug
+        };
+        log::log!(level, "cannot fetch block {block}: {reason}; retrying in {} s", wait.as_secs());
+        let row = BlockErrorRow {
+            errors,
+            first_failure: before.map_or(now, |row| row.first_failure),
+            last_failure: now,
+            next_attempt: now.after(wait),
+            reason: reason.to_owned(),
+        };
+        let error = merge_op(Table::BlockError, row_key.clone(), table::encode(&row));
+        let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
+        let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key, value };
+        cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
+        Ok(())
+    }
 }
 
 enum FetchOutcome {
@@ -254,34 +370,6 @@ enum FetchOutcome {
     StoreFailed { reason: String },
     /// It stays in the queue, because of [`FetchRun::stop_reason`] or a busy holder.
     Postponed,
-}
-
-/// Checks a block and removes it from the queue. If the database or the disk fails, so does the run: blocks that cannot
-/// be stored are not worth a transfer each.
-async fn process_block(
-    cx: Cx,
-    view: &View,
-    row_key: Vec<u8>,
-    value: Vec<u8>,
-    run: &FetchRun,
-) -> Result<FetchOutcome, PeerError> {
-    let block = parse_block(Table::Fetch, &row_key)?;
-    let began = cx.now().mono;
-    let outcome = verify_or_fetch(cx, view, block, &value, run).await?;
-    record_metrics(view, &outcome, cx.now().mono.since(began));
-    match &outcome {
-        FetchOutcome::NotNeeded | FetchOutcome::Sound => {
-            cx.commit(view.node, dequeue_batch(cx, block, value)).await?;
-        }
-        FetchOutcome::Fetched { .. } | FetchOutcome::Postponed => {}
-        FetchOutcome::Failed { reason } => record_failure(cx, view, block, value, reason).await?,
-        FetchOutcome::StoreFailed { reason } => {
-            // The next run begins with another block, whose data directory may work.
-            record_failure(cx, view, block, value, reason).await?;
-            return Err(PeerError::Disk(reason.clone()));
-        }
-    }
-    Ok(outcome)
 }
 
 fn record_metrics(view: &View, outcome: &FetchOutcome, took: Duration) {
@@ -305,107 +393,10 @@ fn dequeue_batch(cx: Cx, block: Hash, value: Vec<u8>) -> Batch {
     Batch::new(cx.now().wall, ops).with_guard(unchanged)
 }
 
-async fn verify_or_fetch(
-    cx: Cx,
-    view: &View,
-    block: Hash,
-    value: &[u8],
-    run: &FetchRun,
-) -> Result<FetchOutcome, PeerError> {
-    if !is_referenced(cx, view, block).await? {
-        return Ok(FetchOutcome::NotNeeded);
-    }
-    let mut damaged = false;
-    match cx.run_chore(BlockChore::VerifyAndSync(block)).await.map(ChoreReport::into_health) {
-        Ok(BlockHealth::Sound) => return Ok(FetchOutcome::Sound),
-        Ok(BlockHealth::Damaged) => damaged = true,
-        Ok(BlockHealth::Missing) => {}
-        // The disk cannot read or sync the file. A fetched file replaces it.
-        Err(PeerError::Disk(reason)) => log::error!("block {block}: {reason}"),
-        Err(error) => return Err(error),
-    }
-    if !view.ring.holds(view.node, Position::of_block(block)) {
-        // Keep an error row: a layout may return the partition before the reference is offloaded.
-        let reason = "its partition moved to other nodes; it is removed here once they have it";
-        return Ok(FetchOutcome::Failed { reason: reason.to_owned() });
-    }
-    if run.stop_reason.get().is_some() {
-        return Ok(FetchOutcome::Postponed);
-    }
-    // A damaged row only loses this hint.
-    let writer = table::decode::<FetchRow>(Table::Fetch, value).ok().and_then(|row| row.writer);
-    let payload = match run.sources.load_block(cx, view, block, writer).await {
-        Ok(payload) => payload,
-        Err(FetchError::Busy) => {
-            cx.sleep(BUSY_WAIT, Reason("the holders are busy")).await;
-            return Ok(FetchOutcome::Postponed);
-        }
-        Err(FetchError::NoPeerReachable) => return Ok(run.postpone_rest(PeerError::Unreachable)),
-        Err(FetchError::AllFailed(reason)) => return Ok(FetchOutcome::Failed { reason }),
-    };
-    let len = payload.len();
-    // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
-    let held = Guard::Held { block };
-    let then = dequeue_batch(cx, block, value.to_vec()).with_guard(held);
-    match cx.store_block(view.node, compress_if_configured(view, payload), then).await {
-        Ok(Outcome::Applied(_)) => {
-            if damaged && let Err(error) = cx.run_chore(BlockChore::Verify(block)).await {
-                // The verification removes the damaged file. The next scrub does that, too.
-                log::warn!("cannot verify fetched block {block}: {error}");
-            }
-            Ok(FetchOutcome::Fetched { len })
-        }
-        Ok(Outcome::Refused { .. }) => Ok(FetchOutcome::Fetched { len: 0 }),
-        Err(PeerError::Disk(reason)) => Ok(FetchOutcome::StoreFailed { reason }),
-        Err(PeerError::Full) => Ok(run.postpone_rest(PeerError::Full)),
-        Err(error) => Err(error),
-    }
-}
-
 /// Compresses the block as this node stores blocks, if it arrived uncompressed.
 fn compress_if_configured(view: &View, payload: Payload) -> Payload {
     match (payload.plain_bytes(), view.config.compression) {
         (Some(plain), level @ Some(_)) => encoding::encode_block(plain, level),
         (Some(_), None) | (None, _) => payload,
     }
-}
-
-/// Moves a block from the queue to the list of errors.
-async fn record_failure(
-    cx: Cx,
-    view: &View,
-    block: Hash,
-    value: Vec<u8>,
-    reason: &str,
-) -> Result<(), PeerError> {
-    let row_key = key::block_count(block);
-    // A damaged row is replaced.
-    let before = get_value(cx, view, Table::BlockError, &row_key).await?;
-    let before: Option<BlockErrorRow> =
-        before.and_then(|value| table::decode(Table::BlockError, &value).ok());
-    let now = cx.now().wall;
-    let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
-    let wait = retry_delay(errors);
-    // The log has one line for a node that is down, and needs none for each of its blocks.
-    let level = if view.ring.holds(view.node, Position::of_block(block))
-        && sources::list_unreached(view, block, reason).is_empty()
-    {
-        log::Level::Error
-    } else {
-        log::Level::Debug
-    };
-    log::log!(level, "cannot fetch block {block}: {reason}; retrying in {} s", wait.as_secs());
-    let row = BlockErrorRow {
-        errors,
-        first_failure: before.map_or(now, |row| row.first_failure),
-        last_failure: now,
-        next_attempt: now.after(wait),
-        reason: reason.to_owned(),
-    };
-    let (table, key) = (Table::BlockError, row_key.clone());
-    let error = Op::Merge { table, key, value: table::encode(&row), inline: None };
-    let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
-    let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key, value };
-    cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
-    Ok(())
 }

@@ -15,7 +15,7 @@ use mews_domain::{
     pager::{PAGE_ROWS, Pager},
 };
 use mews_store::{
-    StoreError, Table,
+    Rows, StoreError, Table,
     table::{
         self, key,
         object::{Content, ObjectRow},
@@ -100,7 +100,7 @@ pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPag
 async fn check_rows(
     cx: Cx,
     views: [&View; 2],
-    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    rows: Rows,
     found: &mut LostPage,
 ) -> Result<(), PeerError> {
     let (mut window, mut results) = (Window::new(CHECKS_IN_FLIGHT), Vec::new());

@@ -131,60 +131,54 @@ async fn purge_position(
     let mut uploads = BTreeSet::new();
     for table in [Table::Manifest, Table::Part] {
         let mut pager = scan(table);
-        while let Some(page) = pager.next_page().await? {
-            for (row_key, value) in page {
-                let named =
-                    reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
-                if named.iter().any(|id| data.contains(id)) {
-                    let upload = key::data_of(&row_key);
-                    uploads.insert(upload.ok_or_else(|| malformed_key(table, &row_key))?);
-                }
+        while let Some((row_key, value)) = pager.next_row().await? {
+            let named =
+                reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+            if named.iter().any(|id| data.contains(id)) {
+                let upload = key::data_of(&row_key);
+                uploads.insert(upload.ok_or_else(|| malformed_key(table, &row_key))?);
             }
         }
     }
     let mut pager = scan(Table::Object);
-    while let Some(page) = pager.next_page().await? {
-        for (row_key, value) in page {
-            let row: ObjectRow = table::decode(Table::Object, &value)?;
-            let is_affected = match &row.content {
-                Content::Blocks(_, listed) => data.contains(&listed.data),
-                Content::Parts(_, parts) => uploads.contains(&parts.upload),
-                Content::Deleted | Content::Marker | Content::Inline(_) => false,
-            };
-            if !is_affected || !may_delete(cx, &row_key, &row) {
-                continue;
+    while let Some((row_key, value)) = pager.next_row().await? {
+        let row: ObjectRow = table::decode(Table::Object, &value)?;
+        let is_affected = match &row.content {
+            Content::Blocks(_, listed) => data.contains(&listed.data),
+            Content::Parts(_, parts) => uploads.contains(&parts.upload),
+            Content::Deleted | Content::Marker | Content::Inline(_) => false,
+        };
+        if !is_affected || !may_delete(cx, &row_key, &row) {
+            continue;
+        }
+        if let Some(names) = names {
+            purged.objects += 1;
+            if names.len() < NAMES_MAX {
+                names.extend(name_version(cx, view, Table::Object, &row_key).await?);
             }
-            if let Some(names) = names {
-                purged.objects += 1;
-                if names.len() < NAMES_MAX {
-                    names.extend(name_version(cx, view, Table::Object, &row_key).await?);
-                }
-            } else {
-                let deleted = delete_version(cx, view, position, row_key, value, &row).await?;
-                purged.objects += u64::from(deleted);
-            }
+        } else {
+            let deleted = delete_version(cx, view, position, row_key, value, &row).await?;
+            purged.objects += u64::from(deleted);
         }
     }
     let mut pager = scan(Table::Upload);
-    while let Some(page) = pager.next_page().await? {
-        for (row_key, value) in page {
-            let row: UploadRow = table::decode(Table::Upload, &value)?;
-            let parts = key::parse_key_and_id(&row_key);
-            let (_, upload) = parts.ok_or_else(|| malformed_key(Table::Upload, &row_key))?;
-            if !row.is_open() || !uploads.contains(&upload) {
-                continue;
+    while let Some((row_key, value)) = pager.next_row().await? {
+        let row: UploadRow = table::decode(Table::Upload, &value)?;
+        let parts = key::parse_key_and_id(&row_key);
+        let (_, upload) = parts.ok_or_else(|| malformed_key(Table::Upload, &row_key))?;
+        if !row.is_open() || !uploads.contains(&upload) {
+            continue;
+        }
+        if let Some(names) = names {
+            purged.uploads += 1;
+            if names.len() < NAMES_MAX {
+                names.extend(name_version(cx, view, Table::Upload, &row_key).await?);
             }
-            if let Some(names) = names {
-                purged.uploads += 1;
-                if names.len() < NAMES_MAX {
-                    names.extend(name_version(cx, view, Table::Upload, &row_key).await?);
-                }
-            } else {
-                let closed = table::encode(&UploadRow::Closed { etag: None });
-                let changed =
-                    replace_if_unchanged(cx, view, position, Table::Upload, row_key, value, closed);
-                purged.uploads += u64::from(changed.await?);
-            }
+        } else {
+            let closed = table::encode(&UploadRow::Closed { etag: None });
+            let changed =
+                replace_if_unchanged(cx, view, position, Table::Upload, row_key, value, closed);
+            purged.uploads += u64::from(changed.await?);
         }
     }
     Ok(())

@@ -12,15 +12,15 @@ use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Guard, Table,
+    Table,
     block::chore::{BlockChore, BlockHealth, ChoreReport},
     table::{self, key},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, TimeSlice, get_row, is_referenced, load_progress_row, parse_block, remove_op,
-    repair, save_meta, yield_to_requests,
+    JobOutcome, TimeSlice, commit_if, get_row, is_referenced, load_progress_row, meta_guard,
+    parse_block, remove_op, repair, save_meta, yield_to_requests,
 };
 
 /// The default duration of a pass.
@@ -89,25 +89,6 @@ pub enum ScrubRequest {
     Resume,
     /// End this pass. The next one begins on schedule.
     Cancel,
-}
-
-impl ScrubRequest {
-    /// With the default pause.
-    pub const ALL: [Self; 4] =
-        [Self::Start, Self::Pause(DEFAULT_PAUSE), Self::Resume, Self::Cancel];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Start => "start",
-            Self::Pause(_) => "pause",
-            Self::Resume => "resume",
-            Self::Cancel => "cancel",
-        }
-    }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|command| command.name() == name)
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -246,13 +227,12 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if control.is_paused(cx.now().wall) {
         return Ok(JobOutcome::Done);
     }
-    let mut row = match load_progress(cx, view).await? {
-        Some(row)
-            if !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(&row) =>
-        {
-            row
-        }
-        Some(_) | None => {
+    let is_current = |row: &ScrubRow| {
+        !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(row)
+    };
+    let mut row = match load_progress(cx, view).await?.filter(is_current) {
+        Some(row) => row,
+        None => {
             log::info!("scrub: starting a new pass");
             let row = ScrubRow::new(cx.now().wall);
             save_meta(cx, view, PROGRESS_KEY, &row).await?;
@@ -293,10 +273,9 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         }
         if row.ended && is_requested {
             // The next pass runs on schedule. A command that arrived just now stays.
-            let (key, value) = (CONTROL_KEY.to_vec(), table::encode(&control));
-            let unchanged = Guard::Unchanged { table: Table::Meta, key: key.clone(), value };
-            let batch = Batch::new(cx.now().wall, vec![remove_op(Table::Meta, key)]);
-            cx.commit(view.node, batch.with_guard(unchanged)).await?;
+            let ops = vec![remove_op(Table::Meta, CONTROL_KEY.to_vec())];
+            commit_if(cx, view, ops, meta_guard(CONTROL_KEY, Some(table::encode(&control))))
+                .await?;
         }
         if caught_up {
             break;

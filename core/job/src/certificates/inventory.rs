@@ -151,13 +151,11 @@ async fn visit_settings<T: DeserializeOwned>(
     mut visit: impl FnMut(String, T),
 ) -> Result<(), PeerError> {
     let mut pager = Pager::local(cx, view, Table::Setting, key::prefix_range(row_key(prefix, "")));
-    while let Some(rows) = pager.next_page().await? {
-        for (row_key, value) in &rows {
-            if let (Some(name), Some(contents)) =
-                (name_from_key(prefix, row_key), decode_value(Some(value))?)
-            {
-                visit(name, contents);
-            }
+    while let Some((row_key, value)) = pager.next_row().await? {
+        if let (Some(name), Some(contents)) =
+            (name_from_key(prefix, &row_key), decode_value(Some(&value))?)
+        {
+            visit(name, contents);
         }
     }
     Ok(())

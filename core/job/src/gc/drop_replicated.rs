@@ -30,7 +30,6 @@ use mews_store::{
     },
 };
 
-use super::{drop_single, reference_check, upload_cleanup};
 use crate::{
     commit_local, commit_quorum, get_row, malformed_key, remove_op, rest_after_page,
     sync::held_rows,
@@ -38,222 +37,290 @@ use crate::{
 
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]
-pub(crate) struct DataRef {
+pub(crate) struct DataRef<'a> {
+    pub(crate) cx: Cx,
+    pub(crate) view: &'a View,
     pub(crate) position: Position,
     pub(crate) id: VersionId,
 }
 
-/// Drops the data or upload, unless the object row at the key `unless` refers to it.
-pub(crate) async fn drop_replicated(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-    unless: Option<&[u8]>,
-) -> Result<(), PeerError> {
-    if needs_drop(cx, view, listed, unless).await? {
-        mark_dropped(cx, view, listed).await?;
+impl DataRef<'_> {
+    /// Drops the data or upload, unless the object row at the key `unless` refers to it.
+    pub(crate) async fn drop_replicated(self, unless: Option<&[u8]>) -> Result<(), PeerError> {
+        if self.needs_drop(unless).await? {
+            self.mark_dropped().await?;
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Drops data with a single holder. An intent that is already *dropped* can be collected only after everything
-/// under it, parts and manifests included.
-pub(crate) async fn drop_sole(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-    unless: Option<&[u8]>,
-) -> Result<(), PeerError> {
-    if needs_drop(cx, view, listed, unless).await? {
-        drop_single::drop_data(cx, view, listed.position, listed.id).await?;
+    /// Drops data with a single holder. An intent that is already *dropped* can be collected only after everything
+    /// under it, parts and manifests included.
+    pub(crate) async fn drop_sole(self, unless: Option<&[u8]>) -> Result<(), PeerError> {
+        if self.needs_drop(unless).await? {
+            self.drop_data().await?;
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id.
-async fn needs_drop(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-    unless: Option<&[u8]>,
-) -> Result<bool, PeerError> {
-    if read_local_intent(cx, view, listed).await? == Some(IntentRow::Dropped) {
-        remove_local_rows(cx, view, listed).await?;
-        return Ok(false);
-    }
-    match unless {
-        Some(row_key) => Ok(!is_referenced(cx, view, listed, row_key).await?),
-        None => Ok(true),
-    }
-}
-
-/// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this node, queues its cleanup.
-/// If nothing is left under the id, it was dropped and collected long ago, and another mark would only have to be
-/// collected again.
-pub(crate) async fn mark_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
-    if !has_rows(cx, view, listed).await? {
-        return Ok(());
-    }
-    let DataRef { position, id } = listed;
-    commit_quorum(cx, view, position, vec![intent_op(position, id, IntentRow::Dropped)]).await
-}
-
-/// Whether this node or a read quorum has rows under an id.
-async fn has_rows(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
-    let DataRef { position, id } = listed;
-    for table in [Table::Intent, Table::BlockList, Table::Part, Table::Manifest] {
-        let range = key::data_range(position, id);
-        if Pager::local(cx, view, table, range.clone()).has_rows().await?
-            || Pager::quorum(cx, view, position, table, range).has_rows().await?
-        {
-            return Ok(true);
+    /// Whether the data or upload is still to be dropped. If it has been, clears what is left under its id.
+    async fn needs_drop(self, unless: Option<&[u8]>) -> Result<bool, PeerError> {
+        if self.read_local_intent().await? == Some(IntentRow::Dropped) {
+            self.remove_local_rows().await?;
+            return Ok(false);
+        }
+        match unless {
+            Some(row_key) => Ok(!self.is_referenced(row_key).await?),
+            None => Ok(true),
         }
     }
-    Ok(false)
-}
 
-/// Drops an upload that was aborted here, unless it was completed elsewhere. If both happen concurrently on different
-/// replicas, completion wins, as it does in the upload's row.
-pub(crate) async fn drop_aborted(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-    object: Option<&[u8]>,
-) -> Result<(), PeerError> {
-    match read_local_intent(cx, view, listed).await? {
-        Some(IntentRow::Dropped) => remove_local_rows(cx, view, listed).await,
-        // The hook of that row queues the remaining cleanup.
-        Some(IntentRow::Done) => Ok(()),
-        None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
-            if !drop_if_unused(cx, view, listed, DataKind::Upload(object)).await? {
-                log::info!(
-                    "upload {:?} was aborted and completed concurrently; keeping it as complete",
-                    listed.id
-                );
-            }
-            Ok(())
+    /// Marks an id as *dropped* on a write quorum. Each replica that merges this, including this node, queues its cleanup.
+    /// If nothing is left under the id, it was dropped and collected long ago, and another mark would only have to be
+    /// collected again.
+    pub(crate) async fn mark_dropped(self) -> Result<(), PeerError> {
+        let Self { cx, view, position, id } = self;
+        if !self.has_rows().await? {
+            return Ok(());
         }
+        commit_quorum(cx, view, position, vec![intent_op(position, id, IntentRow::Dropped)]).await
     }
-}
 
-/// The intent of an id on this node.
-pub(crate) async fn read_local_intent(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-) -> Result<Option<IntentRow>, PeerError> {
-    get_row(cx, view, Table::Intent, &key::intent(listed.position, listed.id)).await
-}
-
-/// Whether the object contains this data after all, because its writer has retried with a later version, or another
-/// version of it does. Several versions have the same data if a completed upload seemed to have failed and was completed
-/// again.
-async fn is_referenced(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-    row_key: &[u8],
-) -> Result<bool, PeerError> {
-    let is_named = |value: &[u8]| -> Result<bool, PeerError> {
-        Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(listed.id))
-    };
-    let current = if key::is_version(row_key) {
-        key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?
-    } else {
-        row_key.to_vec()
-    };
-    let versions = key::prefix_range(key::versions_prefix(&current));
-    // First the current version: once another one replaces it, it is among the others.
-    let version = key::is_version(row_key).then(|| row_key.to_vec());
-    let null_version = key::version(&current, None);
-    for key in [current].into_iter().chain(version) {
-        // Read as a client does. Then the row that has replaced this version is on a write quorum, and no client sees
-        // this version again. Before, only this node may have known the replacement.
-        let read = Read::Object { key, payload: false };
-        let found = quorum::read_from_write_quorum(cx, view, listed.position, read).await?;
-        if let Some(found) = found.into_object()
-            && is_named(&found.row)?
-        {
-            return Ok(true);
-        }
-    }
-    let mut has_versions = false;
-    let mut pager = Pager::quorum(cx, view, listed.position, Table::Object, versions.clone());
-    while let Some(rows) = pager.next_page().await? {
-        for (_, value) in &rows {
-            has_versions = true;
-            if is_named(value)? {
+    /// Whether this node or a read quorum has rows under an id.
+    async fn has_rows(self) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        for table in [Table::Intent, Table::BlockList, Table::Part, Table::Manifest] {
+            let range = key::data_range(position, id);
+            if Pager::local(cx, view, table, range.clone()).has_rows().await?
+                || Pager::quorum(cx, view, position, table, range).has_rows().await?
+            {
                 return Ok(true);
             }
         }
+        Ok(false)
     }
-    let is_null = row_key == null_version || !key::is_version(row_key) && has_versions;
-    if !is_null {
-        return Ok(false);
+
+    /// Drops an upload that was aborted here, unless it was completed elsewhere. If both happen concurrently on different
+    /// replicas, completion wins, as it does in the upload's row.
+    pub(crate) async fn drop_aborted(self, object: Option<&[u8]>) -> Result<(), PeerError> {
+        match self.read_local_intent().await? {
+            Some(IntentRow::Dropped) => self.remove_local_rows().await,
+            // The hook of that row queues the remaining cleanup.
+            Some(IntentRow::Done) => Ok(()),
+            None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
+                if !self.drop_if_unused(DataKind::Upload(object)).await? {
+                    log::info!(
+                        "upload {:?} was aborted and completed concurrently; keeping it as complete",
+                        self.id
+                    );
+                }
+                Ok(())
+            }
+        }
     }
-    // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
-    for holder in view.ring.possible_holders(listed.position) {
-        let mut pager = Pager::holder(cx, view, holder, Table::Object, versions.clone());
-        while let Some(rows) = pager.next_page().await? {
-            for (_, value) in &rows {
-                if is_named(value)? {
+
+    /// The intent of an id on this node.
+    pub(crate) async fn read_local_intent(self) -> Result<Option<IntentRow>, PeerError> {
+        let Self { cx, view, position, id } = self;
+        get_row(cx, view, Table::Intent, &key::intent(position, id)).await
+    }
+
+    /// Whether the object contains this data after all, because its writer has retried with a later version, or another
+    /// version of it does. Several versions have the same data if a completed upload seemed to have failed and was completed
+    /// again.
+    async fn is_referenced(self, row_key: &[u8]) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        let is_named = |value: &[u8]| -> Result<bool, PeerError> {
+            Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(id))
+        };
+        let current = if key::is_version(row_key) {
+            key::current_of_version(row_key).ok_or_else(|| malformed_key(Table::Object, row_key))?
+        } else {
+            row_key.to_vec()
+        };
+        let versions = key::prefix_range(key::versions_prefix(&current));
+        // First the current version: once another one replaces it, it is among the others.
+        let version = key::is_version(row_key).then(|| row_key.to_vec());
+        let null_version = key::version(&current, None);
+        for key in [current].into_iter().chain(version) {
+            // Read as a client does. Then the row that has replaced this version is on a write quorum, and no client sees
+            // this version again. Before, only this node may have known the replacement.
+            let read = Read::Object { key, payload: false };
+            let found = quorum::read_from_write_quorum(cx, view, position, read).await?;
+            if let Some(found) = found.into_object()
+                && is_named(&found.row)?
+            {
+                return Ok(true);
+            }
+        }
+        let mut has_versions = false;
+        let mut pager = Pager::quorum(cx, view, position, Table::Object, versions.clone());
+        while let Some((_, value)) = pager.next_row().await? {
+            has_versions = true;
+            if is_named(&value)? {
+                return Ok(true);
+            }
+        }
+        let is_null = row_key == null_version || !key::is_version(row_key) && has_versions;
+        if !is_null {
+            return Ok(false);
+        }
+        // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
+        for holder in view.ring.possible_holders(position) {
+            let mut pager = Pager::holder(cx, view, holder, Table::Object, versions.clone());
+            while let Some((_, value)) = pager.next_row().await? {
+                if is_named(&value)? {
                     return Ok(true);
                 }
             }
         }
+        Ok(false)
     }
-    Ok(false)
-}
 
-/// Removes this node's rows under an id that is dropped.
-async fn remove_local_rows(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
-    upload_cleanup::drop_all_rows(cx, view, listed, true).await?;
-    let DataRef { position, id } = listed;
-    let list = key::data_range(position, id);
-    let mut pager = Pager::local(cx, view, Table::BlockList, list).paging(Paging::Draining);
-    while let Some(rows) = pager.next_page().await? {
-        let mut blocks = Vec::with_capacity(rows.len());
-        let mut ops = Vec::with_capacity(rows.len());
-        for (row_key, value) in rows {
-            blocks.push(table::decode::<BlockListRow>(Table::BlockList, &value)?.block);
-            ops.push(remove_op(Table::BlockList, row_key));
+    /// Removes this node's rows under an id that is dropped.
+    async fn remove_local_rows(self) -> Result<(), PeerError> {
+        let Self { cx, view, position, id } = self;
+        self.drop_all_rows(true).await?;
+        let list = key::data_range(position, id);
+        let mut pager = Pager::local(cx, view, Table::BlockList, list).paging(Paging::Draining);
+        while let Some(rows) = pager.next_page().await? {
+            let mut blocks = Vec::with_capacity(rows.len());
+            let mut ops = Vec::with_capacity(rows.len());
+            for (row_key, value) in rows {
+                blocks.push(table::decode::<BlockListRow>(Table::BlockList, &value)?.block);
+                ops.push(remove_op(Table::BlockList, row_key));
+            }
+            self.drop_references(blocks).await?;
+            commit_local(cx, view, ops).await?;
+            rest_after_page(&pager, WorkKind::Backlog).await;
         }
-        drop_references(cx, view, id, blocks).await?;
-        commit_local(cx, view, ops).await?;
-        rest_after_page(&pager, WorkKind::Backlog).await;
+        Ok(())
     }
-    Ok(())
-}
 
-/// Drops the references of the data to these blocks, in one batch for each replica set. The other replicas of the list
-/// do the same, and the later ones find it done.
-async fn drop_references(
-    cx: Cx,
-    view: &View,
-    data: VersionId,
-    blocks: Vec<Hash>,
-) -> Result<(), PeerError> {
-    // At most as many groups as a page has rows.
-    let mut groups: Vec<(Position, Vec<Hash>)> = Vec::new();
-    for block in blocks {
-        let at = Position::of_block(block);
-        match groups.iter_mut().find(|(first, _)| quorum::have_same_replicas(view, *first, at)) {
-            Some((_, blocks)) => blocks.push(block),
-            None => groups.push((at, vec![block])),
-        }
-    }
-    for (at, blocks) in groups {
-        let keys = blocks.iter().map(|block| (Table::BlockRef, key::block_ref(*block, data)));
-        let rows = quorum::read(cx, view, at, Read::Get(keys.collect())).await?.into_values();
-        let mut ops = Vec::new();
-        for (block, value) in blocks.into_iter().zip(rows) {
-            if table::decode_optional(Table::BlockRef, value)? != Some(BlockRefRow::Dropped) {
-                ops.push(drop_reference_op(view, block, data));
+    /// Drops the references of the data to these blocks, in one batch for each replica set. The other replicas of the list
+    /// do the same, and the later ones find it done.
+    async fn drop_references(self, blocks: Vec<Hash>) -> Result<(), PeerError> {
+        let Self { cx, view, id, .. } = self;
+        // At most as many groups as a page has rows.
+        let mut groups: Vec<(Position, Vec<Hash>)> = Vec::new();
+        for block in blocks {
+            let at = Position::of_block(block);
+            match groups.iter_mut().find(|(first, _)| quorum::have_same_replicas(view, *first, at))
+            {
+                Some((_, blocks)) => blocks.push(block),
+                None => groups.push((at, vec![block])),
             }
         }
-        commit_quorum(cx, view, at, ops).await?;
+        for (at, blocks) in groups {
+            let keys = blocks.iter().map(|block| (Table::BlockRef, key::block_ref(*block, id)));
+            let rows = quorum::read(cx, view, at, Read::Get(keys.collect())).await?.into_values();
+            let mut ops = Vec::new();
+            for (block, value) in blocks.into_iter().zip(rows) {
+                if table::decode_optional(Table::BlockRef, value)? != Some(BlockRefRow::Dropped) {
+                    ops.push(drop_reference_op(view, block, id));
+                }
+            }
+            commit_quorum(cx, view, at, ops).await?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Drops the data of an intent whose writer is gone, or an aborted upload, unless it is in use. Returns false if it is.
+    ///
+    /// First, every holder marks the id as abandoned. From then on, it refuses batches that refer to the id and are still
+    /// in flight. Then every holder is asked whether the id is in use. All have to answer, because the missing one may be
+    /// the only one that knows.
+    ///
+    /// In between, the proposals of conditional writes are completed. Some replicas may have accepted one that refers to the
+    /// data, and any later writer would complete it.
+    ///
+    /// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It does so even if its row
+    /// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
+    /// then on, the row itself is the sign, and every replica that holds the current version has it.
+    pub(crate) async fn drop_if_unused(self, kind: DataKind<'_>) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        let holders = view.ring.holders(position);
+        // If an old intent has come back, the first holder usually shows that its data is in use. Then no holder has to
+        // refuse batches.
+        let mut in_use = self.is_used_by_any(&holders[..holders.len().min(1)], kind).await?;
+        if !in_use {
+            for node in &holders {
+                let ops = vec![intent_op(position, id, IntentRow::Abandoned)];
+                cx.commit(*node, Batch::new(cx.now().wall, ops)).await?;
+            }
+            self.complete_proposals(&holders, kind).await?;
+            // An old snapshot may have the open intent of data whose object is held back.
+            let is_data = matches!(kind, DataKind::Data(_));
+            in_use = is_data && held_rows::has_rows_at(cx, view, position).await?
+                || self.is_used_by_any(&view.ring.possible_holders(position), kind).await?;
+        }
+        let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
+        commit_quorum(cx, view, position, vec![intent_op(position, id, verdict)]).await?;
+        Ok(!in_use)
+    }
+
+    /// Completes the proposals of conditional writes that may refer to the id.
+    async fn complete_proposals(
+        self,
+        holders: &[NodeId],
+        kind: DataKind<'_>,
+    ) -> Result<(), PeerError> {
+        let Self { cx, view, id, .. } = self;
+        let mut referrer = match kind {
+            DataKind::Data(referrer) => referrer.cloned(),
+            DataKind::Upload(None) => return Ok(()),
+            DataKind::Upload(Some(key)) => Some(RowRef { table: Table::Object, key: key.to_vec() }),
+        };
+        for holder in holders {
+            if referrer.is_some() {
+                break;
+            }
+            // A holder that has missed the writer's intent knows only that it is abandoned.
+            if let Some(IntentRow::Writing { referrer: known, .. }) =
+                self.read_intent_at(*holder).await?
+            {
+                referrer = known;
+            }
+        }
+        let target = referrer.filter(|row| row.table == Table::Object);
+        let Some(target) = target.and_then(|row| Target::from_row_key(row.key)) else {
+            return Ok(());
+        };
+        match register::complete_proposals(cx, view, &target, ClaimQuorum::All).await {
+            Ok(()) => Ok(()),
+            // No object appears in a deleted bucket.
+            Err(ObjectError::BucketDeleted(_)) => Ok(()),
+            Err(error) => {
+                log::info!("{id} may belong to a conditional write that has not ended: {error}");
+                Err(PeerError::Busy)
+            }
+        }
+    }
+
+    async fn is_used_by_any(
+        self,
+        holders: &[NodeId],
+        kind: DataKind<'_>,
+    ) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        for holder in holders {
+            let uses = match kind {
+                DataKind::Data(referrer) => {
+                    // In this order: a row that is written and replaced in between leaves the intent.
+                    self.is_referenced_at(*holder, referrer).await?
+                        || self.read_intent_at(*holder).await? == Some(IntentRow::Done)
+                }
+                DataKind::Upload(_) => {
+                    let page = |number| key::manifest(position, id, number);
+                    let range = (page(0), Some(page(u16::MAX)));
+                    Pager::holder(cx, view, *holder, Table::Manifest, range).has_rows().await?
+                }
+            };
+            if uses {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
 }
 
 /// The minimum age of data before this node examines another node's intent. By then, its writer can no longer refer to
@@ -272,112 +339,4 @@ pub(crate) enum DataKind<'a> {
     /// that intent may have reached this node alone, and be all that is left.
     /// Contains the key of the object row that was to refer to it, if known.
     Upload(Option<&'a [u8]>),
-}
-
-/// Drops the data of an intent whose writer is gone, or an aborted upload, unless it is in use. Returns false if it is.
-///
-/// First, every holder marks the id as abandoned. From then on, it refuses batches that refer to the id and are still
-/// in flight. Then every holder is asked whether the id is in use. All have to answer, because the missing one may be
-/// the only one that knows.
-///
-/// In between, the proposals of conditional writes are completed. Some replicas may have accepted one that refers to the
-/// data, and any later writer would complete it.
-///
-/// Both signs of use are needed. A done intent shows a batch that was applied a moment ago. It does so even if its row
-/// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
-/// then on, the row itself is the sign, and every replica that holds the current version has it.
-pub(crate) async fn drop_if_unused(
-    cx: Cx,
-    view: &View,
-    listed: DataRef,
-    kind: DataKind<'_>,
-) -> Result<bool, PeerError> {
-    let DataRef { position, id } = listed;
-    let holders = view.ring.holders(position);
-    // If an old intent has come back, the first holder usually shows that its data is in use. Then no holder has to
-    // refuse batches.
-    let mut in_use =
-        is_used_by_any(cx, view, &holders[..holders.len().min(1)], listed, kind).await?;
-    if !in_use {
-        for node in &holders {
-            let ops = vec![intent_op(position, id, IntentRow::Abandoned)];
-            cx.commit(*node, Batch::new(cx.now().wall, ops)).await?;
-        }
-        complete_proposals(cx, view, &holders, listed, kind).await?;
-        // An old snapshot may have the open intent of data whose object is held back.
-        let is_data = matches!(kind, DataKind::Data(_));
-        in_use = is_data && held_rows::has_rows_at(cx, view, position).await?
-            || is_used_by_any(cx, view, &view.ring.possible_holders(position), listed, kind)
-                .await?;
-    }
-    let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
-    commit_quorum(cx, view, position, vec![intent_op(position, id, verdict)]).await?;
-    Ok(!in_use)
-}
-
-/// Completes the proposals of conditional writes that may refer to the id.
-async fn complete_proposals(
-    cx: Cx,
-    view: &View,
-    holders: &[NodeId],
-    DataRef { position, id }: DataRef,
-    kind: DataKind<'_>,
-) -> Result<(), PeerError> {
-    let mut referrer = match kind {
-        DataKind::Data(referrer) => referrer.cloned(),
-        DataKind::Upload(None) => return Ok(()),
-        DataKind::Upload(Some(key)) => Some(RowRef { table: Table::Object, key: key.to_vec() }),
-    };
-    for holder in holders {
-        if referrer.is_some() {
-            break;
-        }
-        // A holder that has missed the writer's intent knows only that it is abandoned.
-        if let Some(IntentRow::Writing { referrer: known, .. }) =
-            reference_check::read_intent_at(cx, view, *holder, position, id).await?
-        {
-            referrer = known;
-        }
-    }
-    let target = referrer.filter(|row| row.table == Table::Object);
-    let Some(target) = target.and_then(|row| Target::from_row_key(row.key)) else { return Ok(()) };
-    match register::complete_proposals(cx, view, &target, ClaimQuorum::All).await {
-        Ok(()) => Ok(()),
-        // No object appears in a deleted bucket.
-        Err(ObjectError::BucketDeleted(_)) => Ok(()),
-        Err(error) => {
-            log::info!("{id} may belong to a conditional write that has not ended: {error}");
-            Err(PeerError::Busy)
-        }
-    }
-}
-
-async fn is_used_by_any(
-    cx: Cx,
-    view: &View,
-    holders: &[NodeId],
-    listed: DataRef,
-    kind: DataKind<'_>,
-) -> Result<bool, PeerError> {
-    let DataRef { position, id } = listed;
-    for holder in holders {
-        let uses = match kind {
-            DataKind::Data(referrer) => {
-                // In this order: a row that is written and replaced in between leaves the intent.
-                reference_check::is_referenced_at(cx, view, *holder, (position, id), referrer)
-                    .await?
-                    || reference_check::read_intent_at(cx, view, *holder, position, id).await?
-                        == Some(IntentRow::Done)
-            }
-            DataKind::Upload(_) => {
-                let from = key::manifest(position, id, 0);
-                let until = Some(key::manifest(position, id, u16::MAX));
-                Pager::holder(cx, view, *holder, Table::Manifest, (from, until)).has_rows().await?
-            }
-        };
-        if uses {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }

@@ -1,8 +1,8 @@
 //! Drops data that only one node holds: its references, then its block list. Blocks without other references are
 //! deleted later. For data on several nodes see [`super::drop_replicated`].
 
-use mews_base::id::{Position, VersionId};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_base::id::Position;
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
 use mews_domain::{
     data::drop_reference_op,
     pager::{Pager, Paging},
@@ -12,39 +12,38 @@ use mews_store::{
     table::{self, block::BlockListRow, key},
 };
 
+use super::drop_replicated::DataRef;
 use crate::{commit_quorum, remove_op, rest_after_page, run_concurrently};
 
 /// References that are dropped concurrently, if their replicas are not those of the list.
 const CONCURRENT_DROPS: usize = 16;
 
-/// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
-/// transaction as its line in the list, or before it.
-pub(crate) async fn drop_data(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    data: VersionId,
-) -> Result<(), PeerError> {
-    let list = key::data_range(position, data);
-    let mut pager =
-        Pager::quorum(cx, view, position, Table::BlockList, list).paging(Paging::Draining);
-    while let Some(rows) = pager.next_page().await? {
-        let mut ops = Vec::with_capacity(2 * rows.len());
-        let mut elsewhere = Vec::new();
-        for (row_key, value) in rows {
-            let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
-            let reference = drop_reference_op(view, block, data);
-            let at = Position::of_block(block);
-            if quorum::have_same_replicas(view, position, at) {
-                ops.push(reference);
-            } else {
-                elsewhere.push(commit_quorum(cx, view, at, vec![reference]));
+impl DataRef<'_> {
+    /// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
+    /// transaction as its line in the list, or before it.
+    pub(crate) async fn drop_data(self) -> Result<(), PeerError> {
+        let Self { cx, view, position, id } = self;
+        let list = key::data_range(position, id);
+        let mut pager =
+            Pager::quorum(cx, view, position, Table::BlockList, list).paging(Paging::Draining);
+        while let Some(rows) = pager.next_page().await? {
+            let mut ops = Vec::with_capacity(2 * rows.len());
+            let mut elsewhere = Vec::new();
+            for (row_key, value) in rows {
+                let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
+                let reference = drop_reference_op(view, block, id);
+                let at = Position::of_block(block);
+                if quorum::have_same_replicas(view, position, at) {
+                    ops.push(reference);
+                } else {
+                    elsewhere.push(commit_quorum(cx, view, at, vec![reference]));
+                }
+                ops.push(remove_op(Table::BlockList, row_key));
             }
-            ops.push(remove_op(Table::BlockList, row_key));
+            run_concurrently(CONCURRENT_DROPS, elsewhere).await?;
+            commit_quorum(cx, view, position, ops).await?;
+            rest_after_page(&pager, WorkKind::Backlog).await;
         }
-        run_concurrently(CONCURRENT_DROPS, elsewhere).await?;
-        commit_quorum(cx, view, position, ops).await?;
-        rest_after_page(&pager, WorkKind::Backlog).await;
+        Ok(())
     }
-    Ok(())
 }

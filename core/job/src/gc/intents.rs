@@ -1,7 +1,7 @@
 //! Drops data whose writer is gone, because its process has ended.
 
 use mews_base::{
-    id::{NodeId, VersionId},
+    id::{NodeId, Position, VersionId},
     time::Now,
 };
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
@@ -25,8 +25,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let mut pager = Pager::local(cx, view, Table::Intent, key::ALL);
     while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {
-            let StaleIntent { data, referrer } = match find_stale(view, cx.now(), &row_key, &value)
-            {
+            let stale = match find_stale(view, cx.now(), &row_key, &value) {
                 Ok(Some(stale)) => stale,
                 Ok(None) => continue,
                 Err(error) => {
@@ -36,8 +35,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
                     continue;
                 }
             };
-            let kind = DataKind::Data(referrer.as_ref());
-            match drop_replicated::drop_if_unused(cx, view, data, kind).await {
+            let data = DataRef { cx, view, position: stale.position, id: stale.id };
+            match data.drop_if_unused(DataKind::Data(stale.referrer.as_ref())).await {
                 Ok(gone) => dropped += u64::from(gone),
                 Err(error) if is_database_failure(&error) => return Err(error),
                 Err(error) => {
@@ -56,7 +55,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 
 /// The intent of data whose writer is gone.
 struct StaleIntent {
-    data: DataRef,
+    position: Position,
+    id: VersionId,
     /// The row that was to refer to the data, if known.
     referrer: Option<RowRef>,
 }
@@ -74,7 +74,7 @@ fn find_stale(
     // Only holders decide: rows that are left on a former holder may be outdated.
     let referrer =
         find_stale_referrer(view, now, id, intent).filter(|_| view.ring.holds(view.node, position));
-    Ok(referrer.map(|referrer| StaleIntent { data: DataRef { position, id }, referrer }))
+    Ok(referrer.map(|referrer| StaleIntent { position, id, referrer }))
 }
 
 /// The row that was to refer to the data, if known. The outer `None` means that the writer may be alive, or has ended

@@ -29,9 +29,8 @@ use mews_store::{
 };
 
 use super::{
-    drop_replicated::{self, DataRef},
+    drop_replicated::DataRef,
     tombstones::{self, Tombstone},
-    upload_cleanup,
 };
 use crate::{
     JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
@@ -100,13 +99,9 @@ async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
                     // If a quorum is missing, the queue need not wait for each key.
                     Ok(ClaimState::Unfinished) if is_holder(view, &key) => {
                         if is_reachable && let Some(target) = Target::from_row_key(key) {
-                            let done = register::complete_proposals(
-                                cx,
-                                view,
-                                &target,
-                                ClaimQuorum::Majority,
-                            )
-                            .await;
+                            let quorum = ClaimQuorum::Majority;
+                            let done =
+                                register::complete_proposals(cx, view, &target, quorum).await;
                             is_reachable = !done.is_err_and(|error| error.is_unavailable());
                         }
                         continue;
@@ -323,19 +318,20 @@ async fn process_entry(
     mut job: QueueItem,
 ) -> Result<(), PeerError> {
     let mut retry_delay = None;
+    let at =
+        |position: &Position, id: &VersionId| DataRef { cx, view, position: *position, id: *id };
     let done = match &mut job {
         QueueItem::DropData { position, data: id, unless } if is_sole_holder(view, *position) => {
-            let listed = DataRef { position: *position, id: *id };
-            drop_replicated::drop_sole(cx, view, listed, unless.as_deref()).await
+            at(position, id).drop_sole(unless.as_deref()).await
         }
         QueueItem::DropUpload { position, upload, .. } if is_sole_holder(view, *position) => {
-            upload_cleanup::drop_sole_upload(cx, view, *position, *upload).await
+            at(position, upload).drop_sole_upload().await
         }
         QueueItem::DropPart { position, upload, data, .. } if is_sole_holder(view, *position) => {
-            upload_cleanup::drop_sole_part(cx, view, *position, *upload, *data).await
+            at(position, upload).drop_sole_part(*data).await
         }
         QueueItem::DropPart { position, upload, data, since } => {
-            let done = upload_cleanup::drop_part(cx, view, *position, *upload, *data).await;
+            let done = at(position, upload).drop_part(*data).await;
             done.map(|done| {
                 if !done {
                     let now = cx.now().wall;
@@ -345,16 +341,14 @@ async fn process_entry(
             })
         }
         QueueItem::DropUpload { position, upload, unless: None, aborted } => {
-            let listed = DataRef { position: *position, id: *upload };
-            drop_replicated::drop_aborted(cx, view, listed, aborted.as_deref()).await
+            at(position, upload).drop_aborted(aborted.as_deref()).await
         }
         QueueItem::DropData { position, data: id, unless }
         | QueueItem::DropUpload { position, upload: id, unless, .. } => {
-            let listed = DataRef { position: *position, id: *id };
-            drop_replicated::drop_replicated(cx, view, listed, unless.as_deref()).await
+            at(position, id).drop_replicated(unless.as_deref()).await
         }
         QueueItem::TidyUpload { position, upload } => {
-            let done = upload_cleanup::drop_unused_parts(cx, view, *position, *upload).await;
+            let done = at(position, upload).drop_unused_parts().await;
             done.map(|done| {
                 if !done {
                     let since = upload.stamp().wall();

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use mews_base::id::{NodeId, Position, VersionId};
+use mews_base::id::{NodeId, VersionId};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
@@ -21,58 +21,57 @@ use mews_store::{
     },
 };
 
-use crate::{malformed_key, page_limit, rest_after_page};
+use crate::{gc::drop_replicated::DataRef, malformed_key, page_limit, rest_after_page};
 
-/// The intent of the data on this holder.
-pub(crate) async fn read_intent_at(
-    cx: Cx,
-    view: &View,
-    holder: NodeId,
-    position: Position,
-    id: VersionId,
-) -> Result<Option<IntentRow>, PeerError> {
-    let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-    let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
-    Ok(table::decode_optional(Table::Intent, values.into_iter().flatten().next())?)
-}
+impl DataRef<'_> {
+    /// The intent of the data on this holder.
+    pub(crate) async fn read_intent_at(
+        self,
+        holder: NodeId,
+    ) -> Result<Option<IntentRow>, PeerError> {
+        let Self { cx, view, position, id } = self;
+        let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
+        let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
+        Ok(table::decode_optional(Table::Intent, values.into_iter().flatten().next())?)
+    }
 
-/// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
-/// two lookups. Without, as in intents of earlier releases, it reads all rows of the position.
-pub(crate) async fn is_referenced_at(
-    cx: Cx,
-    view: &View,
-    holder: NodeId,
-    (position, data): (Position, VersionId),
-    referrer: Option<&RowRef>,
-) -> Result<bool, PeerError> {
-    let (mut unreferenced, mut ranges) = (BTreeSet::from([data]), Vec::new());
-    match referrer {
-        Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
-            let read = Read::Get(vec![(*table, row_key.clone())]);
-            let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
-            for value in values.into_iter().flatten() {
-                for id in list_referenced_ids(*table, row_key, &value, IdKind::Data)? {
-                    unreferenced.remove(&id);
+    /// Whether a row on this holder refers to the data. With `referrer`, the row that was to refer to it, this takes one or
+    /// two lookups. Without, as in intents of earlier releases, it reads all rows of the position.
+    pub(crate) async fn is_referenced_at(
+        self,
+        holder: NodeId,
+        referrer: Option<&RowRef>,
+    ) -> Result<bool, PeerError> {
+        let Self { cx, view, position, .. } = self;
+        let (mut unreferenced, mut ranges) = (BTreeSet::from([self.id]), Vec::new());
+        match referrer {
+            Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
+                let read = Read::Get(vec![(*table, row_key.clone())]);
+                let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
+                for value in values.into_iter().flatten() {
+                    for id in list_referenced_ids(*table, row_key, &value, IdKind::Data)? {
+                        unreferenced.remove(&id);
+                    }
+                }
+                // In a bucket with versioning, another version may have replaced the object that refers to it.
+                if *table == Table::Object && !key::is_version(row_key) {
+                    ranges.push((Table::Object, key::prefix_range(key::versions_prefix(row_key))));
+                }
+                // The completion of its upload moves a part into the manifest.
+                if let (Table::Part, Some(upload)) = (table, key::intent_of(row_key)) {
+                    ranges.push((Table::Manifest, key::prefix_range(upload)));
                 }
             }
-            // In a bucket with versioning, another version may have replaced the object that refers to it.
-            if *table == Table::Object && !key::is_version(row_key) {
-                ranges.push((Table::Object, key::prefix_range(key::versions_prefix(row_key))));
-            }
-            // The completion of its upload moves a part into the manifest.
-            if let (Table::Part, Some(upload)) = (table, key::intent_of(row_key)) {
-                ranges.push((Table::Manifest, key::prefix_range(upload)));
+            Some(_) | None => {
+                let tables = [Table::Object, Table::Part, Table::Manifest];
+                ranges.extend(tables.map(|table| (table, key::position_range(position))));
             }
         }
-        Some(_) | None => {
-            let tables = [Table::Object, Table::Part, Table::Manifest];
-            ranges.extend(tables.map(|table| (table, key::position_range(position))));
+        for rows in ranges {
+            remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
         }
+        Ok(unreferenced.is_empty())
     }
-    for rows in ranges {
-        remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
-    }
-    Ok(unreferenced.is_empty())
 }
 
 /// The kind of ids to look for.

@@ -19,8 +19,7 @@ use mews_store::{
     table::queue::QueueItem,
 };
 
-use super::queue;
-use crate::{commit_local, malformed_key, parse_position, remove_op, run_concurrently};
+use crate::{commit_local, gc::queue, malformed_key, parse_position, remove_op, run_concurrently};
 
 /// Retry delays of a tombstone that waits for a node. While a node is away for weeks, a million tombstones cost
 /// some ten rows a second.
@@ -109,19 +108,19 @@ async fn collect_group(
     tombstones: Vec<Tombstone>,
 ) -> Result<Vec<Op>, PeerError> {
     let is_current = are_current(cx, view, &tombstones).await?;
-    let (tombstones, gone): (Vec<_>, Vec<_>) =
-        tombstones.into_iter().zip(is_current).partition(|(_, is_current)| *is_current);
+    let (tombstones, gone) = split_by_flags(tombstones, is_current);
     let mut ops: Vec<Op> =
-        gone.into_iter().map(|(gone, _)| remove_op(Table::Queue, gone.queue_key)).collect();
+        gone.into_iter().map(|gone| remove_op(Table::Queue, gone.queue_key)).collect();
     let (now, delay) = (cx.now().wall, view.config.tombstone_delay);
     let is_recent = |each: &Tombstone| {
         each.table().is_ok_and(|table| {
             digest::is_recent_tombstone(table, &each.value, now, delay).unwrap_or(false)
         })
     };
-    let tombstones = tombstones.into_iter().map(|(tombstone, _)| tombstone);
+
     // Holders keep what is recent by their own clocks.
-    let (mut waiting, mut collectable): (Vec<_>, Vec<_>) = tombstones.partition(is_recent);
+    let (mut waiting, mut collectable): (Vec<_>, Vec<_>) =
+        tombstones.into_iter().partition(is_recent);
     let others = holders.iter().filter(|node| **node != view.node);
     let is_down = |node: &NodeId| view.peers.get(node).is_some_and(|peer| !peer.up);
     if others.clone().chain(&former).any(is_down) {
@@ -189,11 +188,13 @@ async fn split_collectable(
             vec![false; tombstones.len()]
         }
     };
-    let (collectable, rest): (Vec<_>, Vec<_>) =
-        tombstones.into_iter().zip(flags).partition(|(_, flag)| *flag);
-    let without_flags =
-        |pairs: Vec<(Tombstone, bool)>| pairs.into_iter().map(|(each, _)| each).collect();
-    Ok((without_flags(collectable), without_flags(rest)))
+    Ok(split_by_flags(tombstones, flags))
+}
+
+/// Returns the items whose flag is set, and the others.
+fn split_by_flags<T>(items: Vec<T>, flags: Vec<bool>) -> (Vec<T>, Vec<T>) {
+    let mut flags = flags.into_iter();
+    items.into_iter().take(flags.len()).partition(|_| flags.next() == Some(true))
 }
 
 /// For each tombstone, whether a holder has exactly this row, and none that it voids.

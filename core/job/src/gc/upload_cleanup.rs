@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use mews_base::id::{Position, VersionId};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_base::id::VersionId;
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
 use mews_domain::{
     data::intent_op,
     pager::{Pager, Paging, ScanSource},
@@ -19,255 +19,209 @@ use mews_store::{
 };
 
 use super::{
-    drop_replicated::{self, DataKind, DataRef},
-    drop_single,
-    reference_check::{self, IdKind},
+    drop_replicated::{DataKind, DataRef},
+    reference_check::{IdKind, list_referenced_ids, remove_referenced},
 };
 use crate::{commit_local, commit_quorum, page_limit, remove_op, rest_after_page};
 
-/// Drops an upload that one replica holds, unless its object exists: queues the data of every part to be dropped, and
-/// removes the parts and the manifest. One transaction removes a row and queues the data that it refers to.
-///
-/// The job may date from a time when several nodes held the upload, and this one knew of an abort and another of a
-/// completion.
-pub(crate) async fn drop_sole_upload(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    upload: VersionId,
-) -> Result<(), PeerError> {
-    let manifest = key::data_range(position, upload);
-    let completed = Pager::quorum(cx, view, position, Table::Manifest, manifest).has_rows().await?;
-    let mut left = BTreeSet::from([upload]);
-    if completed {
-        let rows = (Table::Object, key::position_range(position));
-        reference_check::remove_referenced(cx, view, view.node, rows, IdKind::Uploads, &mut left)
-            .await?;
-    }
-    if left.is_empty() {
-        return Ok(());
-    }
-    drop_all_rows(cx, view, DataRef { position, id: upload }, false).await
-}
-
-/// Removes the parts and the manifest of an upload, and queues all their data to be dropped.
-pub(crate) async fn drop_all_rows(
-    cx: Cx,
-    view: &View,
-    upload: DataRef,
-    is_local: bool,
-) -> Result<(), PeerError> {
-    drop_rows(cx, view, upload, Table::Part, is_local, &BTreeSet::new()).await?;
-    drop_rows(cx, view, upload, Table::Manifest, is_local, &BTreeSet::new()).await
-}
-
-/// Queues the data of parts that the completed object does not contain to be dropped, and removes all part rows. If the
-/// object has been deleted since, its manifest is removed too, now or soon, and all remaining parts are dropped.
-/// Returns false if this has to be retried later.
-pub(crate) async fn drop_unused_parts(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    upload: VersionId,
-) -> Result<bool, PeerError> {
-    if !view.ring.holds(view.node, position) {
-        // Other nodes hold the position now. They know of the completion themselves, and rows that are left here are
-        // offloaded. Until then, another layout may return the position to this node, with these rows.
-        let left = Pager::local(cx, view, Table::Part, key::data_range(position, upload));
-        return Ok(!left.has_rows().await?);
-    }
-    let listed = DataRef { position, id: upload };
-    let mut used = read_used_parts(cx, view, ScanSource::Quorum(position), listed).await?;
-    let is_local = !quorum::has_single_source(view, position);
-    if is_local {
-        let intent_state = drop_replicated::read_local_intent(cx, view, listed).await?;
-        if intent_state == Some(IntentRow::Dropped) {
-            // The object is already deleted, and so is the upload.
-            return Ok(true);
+impl DataRef<'_> {
+    /// Drops an upload that one replica holds, unless its object exists: queues the data of every part to be dropped, and
+    /// removes the parts and the manifest. One transaction removes a row and queues the data that it refers to.
+    ///
+    /// The job may date from a time when several nodes held the upload, and this one knew of an abort and another of a
+    /// completion.
+    pub(crate) async fn drop_sole_upload(self) -> Result<(), PeerError> {
+        let Self { cx, view, position, id } = self;
+        let manifest = key::data_range(position, id);
+        let completed =
+            Pager::quorum(cx, view, position, Table::Manifest, manifest).has_rows().await?;
+        let mut left = BTreeSet::from([id]);
+        if completed {
+            let rows = (Table::Object, key::position_range(position));
+            remove_referenced(cx, view, view.node, rows, IdKind::Uploads, &mut left).await?;
         }
-        let has_unused_parts = !used.is_empty() && has_unused_part(cx, view, listed, &used).await?;
-        if has_unused_parts {
-            // From now on, no holder accepts another completion, which might name these parts.
-            for holder in view.ring.holders(position) {
-                let done = intent_op(position, upload, IntentRow::Done);
-                cx.commit(holder, Batch::new(cx.now().wall, vec![done])).await?;
+        if left.is_empty() {
+            return Ok(());
+        }
+        self.drop_all_rows(false).await
+    }
+
+    /// Removes the parts and the manifest of an upload, and queues all their data to be dropped.
+    pub(crate) async fn drop_all_rows(self, is_local: bool) -> Result<(), PeerError> {
+        self.drop_rows(Table::Part, is_local, &BTreeSet::new()).await?;
+        self.drop_rows(Table::Manifest, is_local, &BTreeSet::new()).await
+    }
+
+    /// Queues the data of parts that the completed object does not contain to be dropped, and removes all part rows. If the
+    /// object has been deleted since, its manifest is removed too, now or soon, and all remaining parts are dropped.
+    /// Returns false if this has to be retried later.
+    pub(crate) async fn drop_unused_parts(self) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        if !view.ring.holds(view.node, position) {
+            // Other nodes hold the position now. They know of the completion themselves, and rows that are left here are
+            // offloaded. Until then, another layout may return the position to this node, with these rows.
+            let left = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+            return Ok(!left.has_rows().await?);
+        }
+
+        let mut used = self.read_used_parts(ScanSource::Quorum(position)).await?;
+        let is_local = !quorum::has_single_source(view, position);
+        if is_local {
+            let intent_state = self.read_local_intent().await?;
+            if intent_state == Some(IntentRow::Dropped) {
+                // The object is already deleted, and so is the upload.
+                return Ok(true);
+            }
+            let has_unused_parts = !used.is_empty() && self.has_unused_part(&used).await?;
+            if has_unused_parts {
+                // From now on, no holder accepts another completion, which might name these parts.
+                for holder in view.ring.holders(position) {
+                    let done = intent_op(position, id, IntentRow::Done);
+                    cx.commit(holder, Batch::new(cx.now().wall, vec![done])).await?;
+                }
+            }
+            if used.is_empty() || has_unused_parts {
+                // The completion may have been applied on replicas that were not asked.
+                used = self.read_used_parts_everywhere().await?;
+            }
+            if used.is_empty() {
+                return self.drop_orphaned_upload().await.map(|()| true);
+            }
+            if intent_state != Some(IntentRow::Done) {
+                // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
+                let job = QueueItem::TidyUpload { position, upload: id };
+                let tidy = Op::Enqueue { due: cx.now().wall, job };
+                let done = intent_op(position, id, IntentRow::Done);
+                commit_quorum(cx, view, position, vec![done, tidy]).await?;
             }
         }
-        if used.is_empty() || has_unused_parts {
-            // The completion may have been applied on replicas that were not asked.
-            used = read_used_parts_everywhere(cx, view, listed).await?;
-        }
-        if used.is_empty() {
-            return drop_orphaned_upload(cx, view, listed).await.map(|()| true);
-        }
-        if intent_state != Some(IntentRow::Done) {
-            // From now on, rows of parts are void, whichever replica sends them. Others may have got some from this one.
-            let tidy =
-                Op::Enqueue { due: cx.now().wall, job: QueueItem::TidyUpload { position, upload } };
-            let done = intent_op(position, upload, IntentRow::Done);
-            commit_quorum(cx, view, position, vec![done, tidy]).await?;
+        self.drop_rows(Table::Part, is_local, &used).await.map(|()| true)
+    }
+
+    /// Cleans up an upload that is complete according to this node, but whose object no node knows. Either the object was
+    /// deleted and its tombstone collected, or its only copy is lost. The upload is treated like an aborted one: if an
+    /// object exists after all, it is kept.
+    async fn drop_orphaned_upload(self) -> Result<(), PeerError> {
+        if self.drop_if_unused(DataKind::Upload(None)).await? {
+            log::debug!("upload {:?}: its object was deleted", self.id);
+            Ok(())
+        } else {
+            Err(PeerError::Syncing)
         }
     }
-    drop_rows(cx, view, listed, Table::Part, is_local, &used).await.map(|()| true)
-}
 
-/// Cleans up an upload that is complete according to this node, but whose object no node knows. Either the object was
-/// deleted and its tombstone collected, or its only copy is lost. The upload is treated like an aborted one: if an
-/// object exists after all, it is kept.
-async fn drop_orphaned_upload(cx: Cx, view: &View, listed: DataRef) -> Result<(), PeerError> {
-    if drop_replicated::drop_if_unused(cx, view, listed, DataKind::Upload(None)).await? {
-        log::debug!("upload {:?}: its object was deleted", listed.id);
-        Ok(())
-    } else {
-        Err(PeerError::Syncing)
-    }
-}
-
-/// Whether this node has a part that the completed object does not use.
-async fn has_unused_part(
-    cx: Cx,
-    view: &View,
-    DataRef { position, id }: DataRef,
-    used: &BTreeSet<VersionId>,
-) -> Result<bool, PeerError> {
-    let mut pager = Pager::local(cx, view, Table::Part, key::data_range(position, id));
-    while let Some(rows) = pager.next_page().await? {
-        for (_, value) in &rows {
-            let row = table::decode::<PartRow>(Table::Part, value)?;
+    /// Whether this node has a part that the completed object does not use.
+    async fn has_unused_part(self, used: &BTreeSet<VersionId>) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        let mut pager = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+        while let Some((_, value)) = pager.next_row().await? {
+            let row = table::decode::<PartRow>(Table::Part, &value)?;
             if !used.contains(&row.data) {
                 return Ok(true);
             }
         }
+        Ok(false)
     }
-    Ok(false)
-}
 
-/// Like [`read_used_parts`], but according to any holder. All have to answer, because the missing one may be the only one that
-/// knows.
-async fn read_used_parts_everywhere(
-    cx: Cx,
-    view: &View,
-    upload: DataRef,
-) -> Result<BTreeSet<VersionId>, PeerError> {
-    let mut used = BTreeSet::new();
-    for node in view.ring.possible_holders(upload.position) {
-        used.extend(read_used_parts(cx, view, ScanSource::Node(node), upload).await?);
-    }
-    Ok(used)
-}
-
-/// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16 bytes.
-async fn read_used_parts(
-    cx: Cx,
-    view: &View,
-    source: ScanSource,
-    upload: DataRef,
-) -> Result<BTreeSet<VersionId>, PeerError> {
-    let (table, range) = (Table::Manifest, key::data_range(upload.position, upload.id));
-    let mut pager = Pager::new(cx, view, source, table, range).limit(page_limit(table));
-    let mut used = BTreeSet::new();
-    while let Some(rows) = pager.next_page().await? {
-        for (row_key, value) in &rows {
-            used.extend(reference_check::list_referenced_ids(table, row_key, value, IdKind::Data)?);
+    /// Like [`Self::read_used_parts`], but according to any holder. All have to answer, because the missing one may be the only one that
+    /// knows.
+    async fn read_used_parts_everywhere(self) -> Result<BTreeSet<VersionId>, PeerError> {
+        let mut used = BTreeSet::new();
+        for node in self.view.ring.possible_holders(self.position) {
+            used.extend(self.read_used_parts(ScanSource::Node(node)).await?);
         }
+        Ok(used)
     }
-    Ok(used)
-}
 
-/// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false while the upload is
-/// open: until it is closed, a completion that has read the earlier part may still use it.
-pub(crate) async fn drop_part(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    upload: VersionId,
-    data: VersionId,
-) -> Result<bool, PeerError> {
-    let intent = Read::Get(vec![(Table::Intent, key::intent(position, upload))]);
-    let value = quorum::read(cx, view, position, intent).await?.into_values().pop().flatten();
-    match table::decode_optional(Table::Intent, value)? {
-        Some(IntentRow::Dropped) => {}
-        Some(IntentRow::Done) => {
-            if is_part_used(cx, view, DataRef { position, id: upload }, data).await? {
-                return Ok(true);
+    /// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16 bytes.
+    async fn read_used_parts(self, source: ScanSource) -> Result<BTreeSet<VersionId>, PeerError> {
+        let Self { cx, view, position, id } = self;
+        let (table, range) = (Table::Manifest, key::data_range(position, id));
+        let mut pager = Pager::new(cx, view, source, table, range).limit(page_limit(table));
+        let mut used = BTreeSet::new();
+        while let Some((row_key, value)) = pager.next_row().await? {
+            used.extend(list_referenced_ids(table, &row_key, &value, IdKind::Data)?);
+        }
+        Ok(used)
+    }
+
+    /// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false while the upload is
+    /// open: until it is closed, a completion that has read the earlier part may still use it.
+    pub(crate) async fn drop_part(self, data: VersionId) -> Result<bool, PeerError> {
+        let Self { cx, view, position, id } = self;
+        let intent = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
+        let value = quorum::read(cx, view, position, intent).await?.into_values().pop().flatten();
+        match table::decode_optional(Table::Intent, value)? {
+            Some(IntentRow::Dropped) => {}
+            Some(IntentRow::Done) => {
+                if self.is_part_used(data).await? {
+                    return Ok(true);
+                }
+            }
+            None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
+                // An open upload has at least the part that replaced this one. Without it, the upload has ended, and its
+                // intent has been collected.
+                let parts = key::data_range(position, id);
+                let open = Pager::quorum(cx, view, position, Table::Part, parts).has_rows().await?;
+                // In this order: the last part is removed only after the manifest was read, so a manifest is visible by
+                // then.
+                if open {
+                    return Ok(false);
+                }
+                if self.is_part_used(data).await? {
+                    return Ok(true);
+                }
             }
         }
-        None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
-            // An open upload has at least the part that replaced this one. Without it, the upload has ended, and its
-            // intent has been collected.
-            let parts = key::data_range(position, upload);
-            let open = Pager::quorum(cx, view, position, Table::Part, parts).has_rows().await?;
-            // In this order: the last part is removed only after the manifest was read, so a manifest is visible by
-            // then.
-            if open {
-                return Ok(false);
-            }
-            if is_part_used(cx, view, DataRef { position, id: upload }, data).await? {
-                return Ok(true);
-            }
-        }
+        Self { id: data, ..self }.mark_dropped().await?;
+        Ok(true)
     }
-    drop_replicated::mark_dropped(cx, view, DataRef { position, id: data }).await?;
-    Ok(true)
-}
 
-/// Drops the data of a part that was uploaded again, where one node holds it. The upload may have been completed with
-/// that part while several nodes held it.
-pub(crate) async fn drop_sole_part(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    upload: VersionId,
-    data: VersionId,
-) -> Result<(), PeerError> {
-    let upload = DataRef { position, id: upload };
-    if read_used_parts(cx, view, ScanSource::Quorum(position), upload).await?.contains(&data) {
-        return Ok(());
+    /// Drops the data of a part that was uploaded again, where one node holds it. The upload may have been completed with
+    /// that part while several nodes held it.
+    pub(crate) async fn drop_sole_part(self, data: VersionId) -> Result<(), PeerError> {
+        if self.read_used_parts(ScanSource::Quorum(self.position)).await?.contains(&data) {
+            return Ok(());
+        }
+        Self { id: data, ..self }.drop_data().await
     }
-    drop_single::drop_data(cx, view, position, data).await
-}
 
-/// Whether the completed object contains this data, according to any holder.
-async fn is_part_used(
-    cx: Cx,
-    view: &View,
-    upload: DataRef,
-    data: VersionId,
-) -> Result<bool, PeerError> {
-    let used = read_used_parts(cx, view, ScanSource::Quorum(upload.position), upload).await?;
-    Ok(used.contains(&data) || read_used_parts_everywhere(cx, view, upload).await?.contains(&data))
-}
+    /// Whether the completed object contains this data, according to any holder.
+    async fn is_part_used(self, data: VersionId) -> Result<bool, PeerError> {
+        let used = self.read_used_parts(ScanSource::Quorum(self.position)).await?;
+        Ok(used.contains(&data) || self.read_used_parts_everywhere().await?.contains(&data))
+    }
 
-/// Removes the rows of an upload from a table, on a write quorum or only on this node. Queues their data to be dropped,
-/// unless it is in `spared`.
-async fn drop_rows(
-    cx: Cx,
-    view: &View,
-    DataRef { position, id }: DataRef,
-    table: Table,
-    is_local: bool,
-    spared: &BTreeSet<VersionId>,
-) -> Result<(), PeerError> {
-    let source = if is_local { ScanSource::Node(view.node) } else { ScanSource::Quorum(position) };
-    let pager = Pager::new(cx, view, source, table, key::data_range(position, id));
-    let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
-    while let Some(rows) = pager.next_page().await? {
-        let mut ops = Vec::new();
-        for (row_key, value) in rows {
-            let named =
-                reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
-            for data in named.into_iter().filter(|data| !spared.contains(data)) {
-                let job = QueueItem::DropData { position, data, unless: None };
-                ops.push(Op::Enqueue { due: cx.now().wall, job });
+    /// Removes the rows of an upload from a table, on a write quorum or only on this node. Queues their data to be dropped,
+    /// unless it is in `spared`.
+    async fn drop_rows(
+        self,
+        table: Table,
+        is_local: bool,
+        spared: &BTreeSet<VersionId>,
+    ) -> Result<(), PeerError> {
+        let Self { cx, view, position, id } = self;
+        let source =
+            if is_local { ScanSource::Node(view.node) } else { ScanSource::Quorum(position) };
+        let pager = Pager::new(cx, view, source, table, key::data_range(position, id));
+        let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
+        while let Some(rows) = pager.next_page().await? {
+            let mut ops = Vec::new();
+            for (row_key, value) in rows {
+                let named = list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
+                for data in named.into_iter().filter(|data| !spared.contains(data)) {
+                    let job = QueueItem::DropData { position, data, unless: None };
+                    ops.push(Op::Enqueue { due: cx.now().wall, job });
+                }
+                ops.push(remove_op(table, row_key));
             }
-            ops.push(remove_op(table, row_key));
+            if is_local {
+                commit_local(cx, view, ops).await?;
+            } else {
+                commit_quorum(cx, view, position, ops).await?;
+            }
+            rest_after_page(&pager, WorkKind::Backlog).await;
         }
-        if is_local {
-            commit_local(cx, view, ops).await?;
-        } else {
-            commit_quorum(cx, view, position, ops).await?;
-        }
-        rest_after_page(&pager, WorkKind::Backlog).await;
+        Ok(())
     }
-    Ok(())
 }

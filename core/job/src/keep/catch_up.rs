@@ -7,8 +7,7 @@ use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{Op, Read, Table, table};
 use serde::{Deserialize, Serialize};
 
-use super::commit_if_unchanged;
-use crate::{get_value, remove_op, set_meta_op};
+use crate::{get_value, keep::commit_if_unchanged, remove_op, set_meta_op};
 
 /// The key of the [`CatchUp`] in [`Table::Meta`].
 pub(super) const KEY: &[u8] = b"keep-catch-up";

@@ -22,8 +22,7 @@ use mews_store::{
     },
 };
 
-use super::read_meta_at;
-use crate::rest_after_page;
+use crate::{keep::read_meta_at, rest_after_page};
 
 /// Kept versions per page: some 600 KiB with their payloads.
 const VERSIONS_PER_PAGE: usize = 64;

@@ -23,7 +23,7 @@ use mews_cluster::{
     view::{Site, View},
 };
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, Op, Outcome, Read, Rows, Table,
     kept::{self, KeepSwitch},
     key_use::KeyId,
     table,
@@ -32,7 +32,8 @@ use restore::Restoration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Job, JobOutcome, commit_local, get_value, read_meta, remove_op, scan_meta, set_meta_op,
+    Job, JobOutcome, commit_if, commit_local, get_value, meta_guard, read_meta, remove_op,
+    scan_meta, set_meta_op,
 };
 
 /// The key of the [`KeepState`] in [`Table::Meta`].
@@ -124,10 +125,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         Err(error) => {
             log::debug!("keep: waiting for other nodes: {error}");
             let is_restoring = keeper.state.restoration.is_some();
-            (
-                if is_restoring { JobOutcome::Stalled(WAITS_FOR_NODES) } else { JobOutcome::Done },
-                Progress::Waiting,
-            )
+            let stall = is_restoring.then_some(WAITS_FOR_NODES);
+            (stall.map_or(JobOutcome::Done, JobOutcome::Stalled), Progress::Waiting)
         }
     };
     keeper.take_inventory().await?.report(cx, progress == Progress::Waiting).await;
@@ -333,14 +332,10 @@ pub async fn submit_request(cx: Cx, view: &View, request: KeepRequest) -> Result
     if get_value(cx, view, Table::Meta, STATE_KEY).await?.is_none() {
         return Ok(());
     }
-    let batch = Batch::new(cx.now().wall, vec![set_meta_op(REQUEST_KEY, &request)]);
-    let is_free = Guard::Absent { table: Table::Meta, key: REQUEST_KEY.to_vec() };
-    let outcome = cx.commit(view.node, batch.with_guard(is_free)).await?;
+    let ops = vec![set_meta_op(REQUEST_KEY, &request)];
+    let is_stored = commit_if(cx, view, ops, meta_guard(REQUEST_KEY, None)).await?;
     cx.control(Command::Start(Job::Keep)).await.expect("a job may always be started");
-    match outcome {
-        Outcome::Applied(_) => Ok(()),
-        Outcome::Refused { .. } => Err(PeerError::Busy),
-    }
+    if is_stored { Ok(()) } else { Err(PeerError::Busy) }
 }
 
 /// Whether a node has yet to carry out a request, or to restore its kept objects after the loss in layout `version`.
@@ -365,7 +360,7 @@ pub(super) async fn list_encryption_keys(cx: Cx, view: &View) -> Result<Vec<KeyI
 async fn commit_if_unchanged(
     cx: Cx,
     view: &View,
-    rows: Vec<(Vec<u8>, Vec<u8>)>,
+    rows: Rows,
     ops: Vec<Op>,
 ) -> Result<bool, PeerError> {
     if ops.is_empty() {

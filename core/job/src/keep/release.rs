@@ -187,10 +187,8 @@ impl Keeper<'_> {
         let mut pager = Pager::local(cx, view, Table::Meta, key::prefix_range(PIN_PREFIX));
         while let Some(rows) = pager.next_page().await? {
             let parse = |(pin, value): (_, Vec<u8>)| {
-                Some((
-                    pin,
-                    (Table::Meta, table::decode::<ByteBuf>(Table::Meta, &value).ok()?.into_vec()),
-                ))
+                let owner: ByteBuf = table::decode(Table::Meta, &value).ok()?;
+                Some((pin, (Table::Meta, owner.into_vec())))
             };
             let (pins, owners): (Vec<Vec<u8>>, _) = rows.into_iter().filter_map(parse).unzip();
             let pins = pins.into_iter().zip(quorum::get_local(cx, view, owners).await?);

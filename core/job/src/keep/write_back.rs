@@ -28,7 +28,7 @@ use mews_store::{
 };
 
 use super::contents::{ListCursor, Reader};
-use crate::{commit_quorum, run_concurrently};
+use crate::{commit_quorum, merge_op, run_concurrently};
 
 const CONCURRENT_BLOCKS: usize = 8;
 
@@ -73,12 +73,9 @@ pub(super) async fn restore_version(
             let Some(value) = value else { continue };
             let stored: ObjectRow = table::decode(Table::Object, &value)?;
             if lost.is_some_and(|lost| lost.version == stored.version) {
-                batch.ops.push(Op::Forget { table: Table::Object, key: key.clone() });
-                batch.guards.push(Guard::Unchanged {
-                    table: Table::Object,
-                    key: key.clone(),
-                    value,
-                });
+                let table = Table::Object;
+                batch.ops.push(Op::Forget { table, key: key.clone() });
+                batch.guards.push(Guard::Unchanged { table, key: key.clone(), value });
             }
         }
         batch.ops.extend(ops.iter().cloned());
@@ -150,12 +147,7 @@ async fn copy_data(
             let upload = reader.cx.new_version_after(Stamp(0));
             *parts = ManifestRef { upload, ..parts.clone() };
             let pages = parts.mark_completion(to, upload, &pages).into_iter();
-            ops.extend(pages.map(|(key, value)| Op::Merge {
-                table: Table::Manifest,
-                key,
-                value,
-                inline: None,
-            }));
+            ops.extend(pages.map(|(key, value)| merge_op(Table::Manifest, key, value)));
             ops.push(done(upload));
             Ok(ops)
         }
@@ -244,11 +236,8 @@ async fn forget_rows(
         let may_have = |key: &&Vec<u8>| {
             key::position_of(key).is_some_and(|at| view.ring.sources(at).contains(node))
         };
-        let ops: Vec<Op> = keys
-            .iter()
-            .filter(may_have)
-            .map(|key| Op::Forget { table, key: key.clone() })
-            .collect();
+        let forget = |key: &Vec<u8>| Op::Forget { table, key: key.clone() };
+        let ops: Vec<Op> = keys.iter().filter(may_have).map(forget).collect();
         commits.extend((!ops.is_empty()).then(|| cx.commit(*node, Batch::new(cx.now().wall, ops))));
     }
     for commit in commits {

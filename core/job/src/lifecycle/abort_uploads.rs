@@ -19,8 +19,7 @@ use mews_store::{
     table::{self, access::BucketRow, key, lifecycle::LifecycleRule, upload::UploadRow},
 };
 
-use super::confirm_rules;
-use crate::{JobOutcome, rest_after_page};
+use crate::{JobOutcome, lifecycle::confirm_rules, rest_after_page};
 
 /// Upload rows contain their object's headers: up to a few KiB each.
 const UPLOADS_PER_PAGE: usize = 64;

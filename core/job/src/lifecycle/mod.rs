@@ -2,7 +2,7 @@
 //!
 //! A pass begins after midnight UTC. It reads every index shard of the buckets with rules once, on one of the shard's
 //! holders: the first that is up, in an order that changes each day. So a row that one holder lacks is found on another
-//! day. If two holders read a shard, no harm is done: see [`remove::remove_if_due`].
+//! day. If two holders read a shard, no harm is done: see [`remove::Remover::remove_if_due`].
 
 pub(super) mod abort_uploads;
 mod remove;
@@ -24,7 +24,7 @@ use mews_domain::{
     pager::{Pager, RowPage},
 };
 use mews_store::{
-    StoreError, Table, is_damaged,
+    Rows, StoreError, Table, is_damaged,
     table::{
         self, access::BucketRow, event::EventSource, key, lifecycle::LifecycleRule,
         object::ObjectRow,
@@ -255,7 +255,7 @@ impl LifecyclePass<'_> {
     fn collect_due(
         &mut self,
         bucket: &LifecycleBucket,
-        rows: Vec<(Vec<u8>, Vec<u8>)>,
+        rows: Rows,
         is_last: bool,
     ) -> Result<Vec<Candidate>, PeerError> {
         let mut candidates = Vec::new();
@@ -288,11 +288,10 @@ impl LifecyclePass<'_> {
         bucket: &LifecycleBucket,
         found: &[Candidate],
     ) -> Result<(), PeerError> {
+        let remover = remove::Remover { cx: self.cx, view: self.view, bucket, now: self.now };
         for chunk in found.chunks(CONCURRENT_REMOVALS) {
             let mut window = Window::new(CONCURRENT_REMOVALS);
-            chunk.iter().for_each(|found| {
-                window.push(remove::remove_if_due(self.cx, self.view, bucket, found, self.now));
-            });
+            chunk.iter().for_each(|found| window.push(remover.remove_if_due(found)));
             while let Some(ended) = window.next().await {
                 match ended {
                     Ok(removed) => self.removed += u64::from(removed),

@@ -30,7 +30,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Answer, Batch, Guard, Op, Outcome, Read, StoreError, Table,
+    Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table,
     digest::{
         self, CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
     },
@@ -207,12 +207,7 @@ impl HandOver<'_> {
     }
 
     /// The rows that are not the same on a write quorum.
-    async fn find_underreplicated(
-        &self,
-        table: Table,
-        sets: &[Replicas<'_>],
-        rows: Vec<(Vec<u8>, Vec<u8>)>,
-    ) -> Vec<(Vec<u8>, Vec<u8>)> {
+    async fn find_underreplicated(&self, table: Table, sets: &[Replicas<'_>], rows: Rows) -> Rows {
         if rows.is_empty() {
             return rows;
         }

@@ -2,7 +2,7 @@
 //! rows.
 
 use mews_base::id::{BucketId, Position};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum};
 use mews_domain::pager::Pager;
 use mews_store::{
     Op, Read, Table,
@@ -10,7 +10,7 @@ use mews_store::{
     table::{self, access::BucketRow, key},
 };
 
-use super::{Repair, RepairRow, launch, rows};
+use super::{Repair, RepairRun, launch};
 use crate::{commit_local, malformed_key};
 
 const BLOCKS_PER_RECOUNT: usize = 64;
@@ -18,69 +18,64 @@ const BLOCKS_PER_RECOUNT: usize = 64;
 /// Large, because most positions are empty.
 const POSITIONS_PER_STEP: u16 = 256;
 
-/// Recounts the next bucket. After the last bucket, recounts the next blocks.
-pub(super) async fn repair_counters(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    if row.pass == 0 {
-        let pager = Pager::local(cx, view, Table::Bucket, (row.after.clone(), None));
-        let page = pager.limit(1).first_page().await?;
-        if let Some((row_key, value)) = page.rows.first() {
-            let bucket = BucketId::from_slice(row_key);
-            let bucket = bucket.ok_or_else(|| malformed_key(Table::Bucket, row_key))?;
-            let shards = table::decode::<BucketRow>(Table::Bucket, value)?.all_shards();
-            let shards = shards.last().map_or(0, |last| last + 1);
-            recount_and_correct(cx, view, row, RecountQuery::Bucket { bucket, shards }).await?;
+impl RepairRun<'_> {
+    /// Recounts the next bucket. After the last bucket, recounts the next blocks.
+    pub(super) async fn repair_counters(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        if self.row.pass == 0 {
+            let pager = Pager::local(cx, view, Table::Bucket, (self.row.after.clone(), None));
+            let page = pager.limit(1).first_page().await?;
+            if let Some((row_key, value)) = page.rows.first() {
+                let bucket = BucketId::from_slice(row_key);
+                let bucket = bucket.ok_or_else(|| malformed_key(Table::Bucket, row_key))?;
+                let shards = table::decode::<BucketRow>(Table::Bucket, value)?.all_shards();
+                let shards = shards.last().map_or(0, |last| last + 1);
+                self.recount_and_correct(RecountQuery::Bucket { bucket, shards }).await?;
+            }
+            if !self.row.advance_to(page.next) {
+                self.row.pass = 1;
+            }
+            return Ok(true);
         }
-        if !row.advance_to(page.next) {
-            row.pass = 1;
+        let question =
+            RecountQuery::Blocks { from: self.row.after.clone(), limit: BLOCKS_PER_RECOUNT };
+        let next = self.recount_and_correct(question).await?.next;
+        Ok(self.row.advance_to(next))
+    }
+
+    /// Verifies the next rows. After the last, recomputes the fingerprints of the next positions, for the comparisons of
+    /// the next sync.
+    pub(super) async fn repair_tables(&mut self) -> Result<bool, PeerError> {
+        if self.verify_rows().await? {
+            return Ok(true);
         }
-        return Ok(true);
+        let first = key::position_of(&self.row.after).map_or(0, |position| position.0);
+        let last = first.saturating_add(POSITIONS_PER_STEP - 1);
+        for at in first..=last {
+            self.recount_and_correct(RecountQuery::Position(Position(at))).await?;
+        }
+        let more = self.row.advance_to(key::partition_range((Position(first), Position(last))).1);
+        if !more && self.row.repaired > 0 {
+            // The replacement of a damaged row may count for more or less than the original did.
+            launch(self.cx, self.view, Repair::Counters).await?;
+        }
+        Ok(more)
     }
-    let question = RecountQuery::Blocks { from: row.after.clone(), limit: BLOCKS_PER_RECOUNT };
-    let next = recount_and_correct(cx, view, row, question).await?.next;
-    Ok(row.advance_to(next))
-}
 
-/// Verifies the next rows. After the last, recomputes the fingerprints of the next positions, for the comparisons of
-/// the next sync.
-pub(super) async fn repair_tables(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    if rows::verify_page(cx, view, row).await? {
-        return Ok(true);
+    async fn recount_and_correct(
+        &mut self,
+        question: RecountQuery,
+    ) -> Result<RecountResult, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let answer = quorum::read_local(cx, view, Read::Recount(question)).await?;
+        let recounted = answer.into_recounted();
+        self.row.checked += recounted.counts;
+        self.row.repaired += recounted.corrections.len() as u64;
+        if !recounted.corrections.is_empty() {
+            log::warn!("corrected the counters of {:?}", recounted.corrections);
+            let ops = recounted.corrections.iter().cloned().map(Op::Correct);
+            commit_local(cx, view, ops.collect()).await?;
+        }
+        Ok(recounted)
     }
-    let first = key::position_of(&row.after).map_or(0, |position| position.0);
-    let last = first.saturating_add(POSITIONS_PER_STEP - 1);
-    for at in first..=last {
-        recount_and_correct(cx, view, row, RecountQuery::Position(Position(at))).await?;
-    }
-    let more = row.advance_to(key::partition_range((Position(first), Position(last))).1);
-    if !more && row.repaired > 0 {
-        // The replacement of a damaged row may count for more or less than the original did.
-        launch(cx, view, Repair::Counters).await?;
-    }
-    Ok(more)
-}
-
-async fn recount_and_correct(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-    question: RecountQuery,
-) -> Result<RecountResult, PeerError> {
-    let answer = quorum::read_local(cx, view, Read::Recount(question)).await?;
-    let recounted = answer.into_recounted();
-    row.checked += recounted.counts;
-    row.repaired += recounted.corrections.len() as u64;
-    if !recounted.corrections.is_empty() {
-        log::warn!("corrected the counters of {:?}", recounted.corrections);
-        let ops = recounted.corrections.iter().cloned().map(Op::Correct);
-        commit_local(cx, view, ops.collect()).await?;
-    }
-    Ok(recounted)
 }

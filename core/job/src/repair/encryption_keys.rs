@@ -16,7 +16,7 @@ use mews_store::{
     table::{self, access::BucketRow, key, object::ObjectRow, upload::UploadRow},
 };
 
-use super::{RepairRow, is_first_holder};
+use super::{RepairRun, is_first_holder};
 use crate::{PAGE_ROWS, get_row, malformed_key, parse_position, scan_from};
 
 /// Pages that one call of [`list_old`] reads at most: it takes well below a second.
@@ -126,38 +126,39 @@ pub async fn list_old(
     Ok((found, Some(cursor)))
 }
 
-/// Rewrites the next object with an old key. Older versions cannot change, and keep theirs.
-pub(crate) async fn rewrite_next(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let page = scan_from(cx, view, Table::Object, &row.after).await?;
-    for (row_key, value) in &page.rows {
-        row.checked += 1;
-        if key::is_version(row_key) || find_old_key(view, Table::Object, row_key, value).is_none() {
-            continue;
-        }
-        let Some((id, bucket, key)) = locate_row(cx, view, Table::Object, row_key).await? else {
-            continue;
-        };
-        match Box::pin(reencrypt_object(cx, view, &Target::with_bucket_rules(id, &bucket, &key)))
-            .await
-        {
-            Ok(is_rewritten) => row.repaired += u64::from(is_rewritten),
-            Err(ReencryptError::Temporary(error)) => {
-                log::warn!("repair encryption: retrying an object later: {error}");
-                return Err(PeerError::Busy);
+impl RepairRun<'_> {
+    /// Rewrites the next object with an old key. Older versions cannot change, and keep theirs.
+    pub(super) async fn rewrite_next(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let page = scan_from(cx, view, Table::Object, &self.row.after).await?;
+        for (row_key, value) in &page.rows {
+            self.row.checked += 1;
+            if key::is_version(row_key)
+                || find_old_key(view, Table::Object, row_key, value).is_none()
+            {
+                continue;
             }
-            Err(ReencryptError::Permanent(error)) => {
-                if let Some(name) = name_version(cx, view, Table::Object, row_key).await? {
-                    log::error!("cannot rewrite {name}: {error}");
-                    row.record_unrepaired(name.to_string());
+            let Some((id, bucket, key)) = locate_row(cx, view, Table::Object, row_key).await?
+            else {
+                continue;
+            };
+            let target = Target::with_bucket_rules(id, &bucket, &key);
+            match Box::pin(reencrypt_object(cx, view, &target)).await {
+                Ok(is_rewritten) => self.row.repaired += u64::from(is_rewritten),
+                Err(ReencryptError::Temporary(error)) => {
+                    log::warn!("repair encryption: retrying an object later: {error}");
+                    return Err(PeerError::Busy);
+                }
+                Err(ReencryptError::Permanent(error)) => {
+                    if let Some(name) = name_version(cx, view, Table::Object, row_key).await? {
+                        log::error!("cannot rewrite {name}: {error}");
+                        self.row.record_unrepaired(name.to_string());
+                    }
                 }
             }
+            // An object may take long, so the progress is saved after each.
+            return Ok(self.row.advance_to(Some(key::successor(row_key))));
         }
-        // An object may take long, so the progress is saved after each.
-        return Ok(row.advance_to(Some(key::successor(row_key))));
+        Ok(self.row.advance_to(page.next))
     }
-    Ok(row.advance_to(page.next))
 }

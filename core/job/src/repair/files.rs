@@ -4,12 +4,12 @@ use mews_base::id::Hash;
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Op, Table,
+    Op, Rows, Table,
     block::chore::{BlockChore, ChoreReport},
     table::{self, block::BlockCountRow, key, queue::QueueItem},
 };
 
-use super::{Repair, RepairRow, launch};
+use super::{Repair, RepairRun, launch};
 use crate::{commit_local, is_referenced, parse_block, scan_from};
 
 /// Blocks per [`check_sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
@@ -21,22 +21,45 @@ const MOVES_PER_STEP: usize = 64;
 /// Failed moves that a rebalance logs as errors.
 const ERRORS_LOGGED: u64 = 10;
 
-/// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
-pub(super) async fn queue_missing(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let page = scan_from(cx, view, Table::BlockCount, &row.after).await?;
-    let blocks = list_referenced(page.rows)?;
-    row.checked += blocks.len() as u64;
-    let due = cx.now().wall;
-    let missing = list_missing(cx, view, blocks).await?.into_iter();
-    let ops = missing.map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block } });
-    let ops: Vec<Op> = ops.collect();
-    row.repaired += ops.len() as u64;
-    commit_local(cx, view, ops).await?;
-    Ok(row.advance_to(page.next))
+impl RepairRun<'_> {
+    /// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
+    pub(super) async fn queue_missing(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let page = scan_from(cx, view, Table::BlockCount, &self.row.after).await?;
+        let blocks = list_referenced(page.rows)?;
+        self.row.checked += blocks.len() as u64;
+        let due = cx.now().wall;
+        let missing = list_missing(cx, view, blocks).await?.into_iter();
+        let ops = missing.map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block } });
+        let ops: Vec<Op> = ops.collect();
+        self.row.repaired += ops.len() as u64;
+        commit_local(cx, view, ops).await?;
+        Ok(self.row.advance_to(page.next))
+    }
+
+    /// Moves the next files to the directories where they belong.
+    pub(super) async fn rebalance_page(&mut self) -> Result<bool, PeerError> {
+        let cx = self.cx;
+        let after = Hash::from_slice(&self.row.after);
+        let files =
+            cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await?.into_files();
+        for file in &cx.run_chore(BlockChore::Sort(files.clone())).await?.into_files() {
+            self.row.checked += 1;
+            match cx.run_chore(BlockChore::Rebalance(*file)).await {
+                Ok(ChoreReport::Moved(moved)) => self.row.repaired += u64::from(moved),
+                Ok(other) => panic!("the block store answered Rebalance with {other:?}"),
+                // The file stays in place, where reads still find it.
+                Err(error) => {
+                    // A full or dead disk would fill the log with a line for each block.
+                    let is_logged = self.row.failed < ERRORS_LOGGED;
+                    let level = if is_logged { log::Level::Error } else { log::Level::Debug };
+                    log::log!(level, "rebalance: cannot move block {file}: {error}");
+                    self.row.failed += 1;
+                }
+            }
+        }
+        Ok(self.row.advance_to(files.last().map(|last| last.0.to_vec())))
+    }
 }
 
 /// Checks that a few random blocks have files. If one is missing and not queued to be fetched, launches
@@ -70,7 +93,7 @@ pub(crate) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
 }
 
 /// The blocks with references among these rows of [`Table::BlockCount`].
-fn list_referenced(rows: Vec<(Vec<u8>, Vec<u8>)>) -> Result<Vec<Hash>, PeerError> {
+fn list_referenced(rows: Rows) -> Result<Vec<Hash>, PeerError> {
     let mut blocks = Vec::new();
     for (row_key, value) in rows {
         if table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0 {
@@ -94,26 +117,4 @@ async fn list_missing(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash
         Err(error) => return Err(error),
     };
     Ok(blocks.into_iter().zip(held).filter(|(_, held)| !held).map(|(block, _)| block).collect())
-}
-
-/// Moves the next files to the directories where they belong.
-pub(super) async fn rebalance_page(cx: Cx, row: &mut RepairRow) -> Result<bool, PeerError> {
-    let after = Hash::from_slice(&row.after);
-    let files = cx.run_chore(BlockChore::List { after, limit: MOVES_PER_STEP }).await?.into_files();
-    for file in &cx.run_chore(BlockChore::Sort(files.clone())).await?.into_files() {
-        row.checked += 1;
-        match cx.run_chore(BlockChore::Rebalance(*file)).await {
-            Ok(ChoreReport::Moved(moved)) => row.repaired += u64::from(moved),
-            Ok(other) => panic!("the block store answered Rebalance with {other:?}"),
-            // The file stays in place, where reads still find it.
-            Err(error) => {
-                // A full or dead disk would fill the log with a line for each block.
-                let level =
-                    if row.failed < ERRORS_LOGGED { log::Level::Error } else { log::Level::Debug };
-                log::log!(level, "rebalance: cannot move block {file}: {error}");
-                row.failed += 1;
-            }
-        }
-    }
-    Ok(row.advance_to(files.last().map(|last| last.0.to_vec())))
 }

@@ -18,72 +18,44 @@ pub(super) use files::check_sample;
 use mews_base::{id::Position, time::Timestamp};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
 use mews_store::{
-    Batch, DAMAGED_COUNT_KEY, Guard, Op, Outcome, Table,
+    DAMAGED_COUNT_KEY, Op, Table,
     table::{self, key},
 };
 pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, read_meta, remove_op, save_meta,
-    scan_meta, set_meta_op, yield_to_requests,
+    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_if, commit_local, meta_guard, read_meta,
+    remove_op, save_meta, scan_meta, set_meta_op, yield_to_requests,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Repair {
-    /// Verifies the checksum of every row, and fetches damaged rows from other replicas. Then recomputes the
-    /// fingerprints, and compares every table with the other replicas.
-    Tables,
-    /// Looks for the file of every referenced block, and fetches missing blocks.
-    Blocks,
-    /// Drops data that no object and no part refers to.
-    Versions,
-    /// Drops parts whose upload is gone.
-    Uploads,
-    /// Restores missing references of listed blocks, and drops references whose data is gone.
-    BlockRefs,
-    /// Recounts the objects and bytes of buckets, and the references of blocks.
-    Counters,
-    /// Moves every block file to the data directory where it belongs.
-    Rebalance,
-    /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and finds the encryption keys in use.
-    Objects,
-    /// Encrypts objects with the current key of the cluster that have an older one.
-    Encryption,
+mews_base::named_enum! {
+    /// The names appear on the command line and in the keys of their rows.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Repair {
+        /// Verifies the checksum of every row, and fetches damaged rows from other replicas. Then recomputes the
+        /// fingerprints, and compares every table with the other replicas.
+        Tables = "tables",
+        /// Looks for the file of every referenced block, and fetches missing blocks.
+        Blocks = "blocks",
+        /// Drops data that no object and no part refers to.
+        Versions = "versions",
+        /// Drops parts whose upload is gone.
+        Uploads = "uploads",
+        /// Restores missing references of listed blocks, and drops references whose data is gone.
+        BlockRefs = "block-refs",
+        /// Recounts the objects and bytes of buckets, and the references of blocks.
+        Counters = "counters",
+        /// Moves every block file to the data directory where it belongs.
+        Rebalance = "rebalance",
+        /// Lists objects and versions that cannot be read, finishes interrupted undeletes, and finds the encryption keys in use.
+        Objects = "objects",
+        /// Encrypts objects with the current key of the cluster that have an older one.
+        Encryption = "encryption",
+    }
 }
 
 impl Repair {
-    pub const ALL: [Self; 9] = [
-        Self::Tables,
-        Self::Blocks,
-        Self::Versions,
-        Self::Uploads,
-        Self::BlockRefs,
-        Self::Counters,
-        Self::Rebalance,
-        Self::Objects,
-        Self::Encryption,
-    ];
-
-    /// The name on the command line and in the keys of its rows.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Tables => "tables",
-            Self::Blocks => "blocks",
-            Self::Versions => "versions",
-            Self::Uploads => "uploads",
-            Self::BlockRefs => "block-refs",
-            Self::Counters => "counters",
-            Self::Rebalance => "rebalance",
-            Self::Objects => "objects",
-            Self::Encryption => "encryption",
-        }
-    }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|repair| repair.name() == name)
-    }
-
     /// Whether it drops data without references.
     fn drops_data(self) -> bool {
         matches!(self, Self::Versions | Self::Uploads | Self::BlockRefs)
@@ -303,7 +275,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             verdict = verdict.and(JobOutcome::Stalled(NO_AGREED_TIME));
             continue;
         }
-        match continue_repair(cx, view, slice, repair, row).await {
+        let mut run = RepairRun { cx, view, row };
+        match run.continue_repair(slice, repair).await {
             Ok(true) => {}
             Ok(false) => return Ok(JobOutcome::Paused),
             // A repair that fails does not block the others, and continues from the same position.
@@ -316,52 +289,59 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     Ok(verdict)
 }
 
-/// Continues a repair. Returns false if the time slice ends first.
-async fn continue_repair(
+/// A running repair. Each step advances its row.
+struct RepairRun<'a> {
     cx: Cx,
-    view: &View,
-    slice: TimeSlice,
-    repair: Repair,
-    mut row: RepairRow,
-) -> Result<bool, PeerError> {
-    loop {
-        let began = cx.now().mono;
-        let before = row.clone();
-        let more = match repair {
-            Repair::Tables => counts::repair_tables(cx, view, &mut row).await?,
-            Repair::Counters => counts::repair_counters(cx, view, &mut row).await?,
-            Repair::Blocks => files::queue_missing(cx, view, &mut row).await?,
-            Repair::Rebalance => files::rebalance_page(cx, &mut row).await?,
-            Repair::BlockRefs => refs::repair_page(cx, view, &mut row).await?,
-            Repair::Versions => orphaned_data::drop_orphaned_data(cx, view, &mut row).await?,
-            Repair::Uploads => orphaned_data::drop_orphaned_uploads(cx, view, &mut row).await?,
-            Repair::Objects => objects::check_page(cx, view, &mut row).await?,
-            Repair::Encryption => encryption_keys::rewrite_next(cx, view, &mut row).await?,
-        };
-        let ops = if more {
-            vec![set_meta_op(repair.key(), &row)]
-        } else {
-            let RepairRow { checked, repaired, .. } = row;
-            log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
-            let ended = set_meta_op(repair.ended_key(), &cx.now().wall);
-            [vec![remove_op(Table::Meta, repair.key()), ended], unrepaired_ops(repair, &row)]
-                .concat()
-        };
-        // If the row has changed, the repair was cancelled.
-        let value = table::encode(&before);
-        let unchanged = Guard::Unchanged { table: Table::Meta, key: repair.key(), value };
-        let batch = Batch::new(cx.now().wall, ops).with_guard(unchanged);
-        let is_saved = matches!(cx.commit(view.node, batch).await?, Outcome::Applied(_));
-        if !more || !is_saved {
-            return Ok(true);
+    view: &'a View,
+    row: RepairRow,
+}
+
+impl RepairRun<'_> {
+    /// Continues a repair. Returns false if the time slice ends first.
+    async fn continue_repair(
+        &mut self,
+        slice: TimeSlice,
+        repair: Repair,
+    ) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        loop {
+            let began = cx.now().mono;
+            let before = self.row.clone();
+            let more = match repair {
+                Repair::Tables => self.repair_tables().await?,
+                Repair::Counters => self.repair_counters().await?,
+                Repair::Blocks => self.queue_missing().await?,
+                Repair::Rebalance => self.rebalance_page().await?,
+                Repair::BlockRefs => self.repair_references().await?,
+                Repair::Versions => self.drop_orphaned_data().await?,
+                Repair::Uploads => self.drop_orphaned_uploads().await?,
+                Repair::Objects => self.check_object_page().await?,
+                Repair::Encryption => self.rewrite_next().await?,
+            };
+            let row = &self.row;
+            let ops = if more {
+                vec![set_meta_op(repair.key(), row)]
+            } else {
+                let RepairRow { checked, repaired, .. } = row;
+                log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
+                let ended = set_meta_op(repair.ended_key(), &cx.now().wall);
+                [vec![remove_op(Table::Meta, repair.key()), ended], unrepaired_ops(repair, row)]
+                    .concat()
+            };
+            // If the row has changed, the repair was cancelled.
+            let unchanged = meta_guard(&repair.key(), Some(table::encode(&before)));
+            let is_saved = commit_if(cx, view, ops, unchanged).await?;
+            if !more || !is_saved {
+                return Ok(true);
+            }
+            if slice.is_over(cx) {
+                return Ok(false);
+            }
+            // After the loss of a disk, this repair finds the missing copies.
+            let work =
+                if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
+            yield_to_requests(cx, work, began, 1).await;
         }
-        if slice.is_over(cx) {
-            return Ok(false);
-        }
-        // After the loss of a disk, this repair finds the missing copies.
-        let work =
-            if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
-        yield_to_requests(cx, work, began, 1).await;
     }
 }
 

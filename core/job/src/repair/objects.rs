@@ -11,7 +11,7 @@ use mews_domain::object::{
     slices::{BlockSlices, DataSource},
 };
 use mews_store::{
-    Batch, Guard, Op, Read, StoreError, Table,
+    Op, Read, StoreError, Table,
     key_use::{self, KeyId},
     table::{
         self, key,
@@ -21,51 +21,83 @@ use mews_store::{
     },
 };
 
-use super::{RepairRow, is_first_holder, read_damage_count};
+use super::{RepairRun, is_first_holder, read_damage_count};
 use crate::{
-    PAGE_ROWS, commit_local, parse_position, remove_op, repair::encryption_keys, scan_from,
-    scan_meta, set_meta_op, sync::held_rows,
+    PAGE_ROWS, commit_if, commit_local, meta_guard, parse_position, remove_op,
+    repair::encryption_keys, scan_from, scan_meta, set_meta_op, sync::held_rows,
 };
 
-/// Checks the next rows: objects in the first pass, uploads in the second.
-pub(super) async fn check_page(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    if row.pass == 0 && row.after.is_empty() {
-        let known = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
-        let ops = known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect();
+impl RepairRun<'_> {
+    /// Checks the next rows: objects in the first pass, uploads in the second.
+    pub(super) async fn check_object_page(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        if self.row.pass == 0 && self.row.after.is_empty() {
+            let known =
+                scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
+            let ops = known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect();
+            commit_local(cx, view, ops).await?;
+        }
+        let table = if self.row.pass == 0 { Table::Object } else { Table::Upload };
+        let page = scan_from(cx, view, table, &self.row.after).await?;
+        self.row.checked += page.rows.len() as u64;
+        // The repair of tables replaces damaged rows.
+        let used: BTreeSet<KeyId> = if table == Table::Object {
+            let decode = |(row_key, value): (_, Vec<u8>)| {
+                Some((row_key, table::decode(table, &value).ok()?))
+            };
+            let objects: Vec<(Vec<u8>, ObjectRow)> =
+                page.rows.into_iter().filter_map(decode).collect();
+            self.check_objects(&objects).await?;
+            let metas = objects.iter().filter_map(|(_, object)| object.content.meta());
+            metas.filter_map(|meta| key_use::find_cluster_key(meta.sse)).collect()
+        } else {
+            let values = page.rows.iter().map(|(_, value)| value);
+            let uploads = values.filter_map(|value| table::decode::<UploadRow>(table, value).ok());
+            uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
+        };
+        let ops = used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect();
         commit_local(cx, view, ops).await?;
+        if self.row.advance_to(page.next) {
+            return Ok(true);
+        }
+        self.row.pass += 1;
+        if table == Table::Upload {
+            forget_unused_keys(cx, view).await?;
+        }
+        Ok(table == Table::Object)
     }
-    let table = if row.pass == 0 { Table::Object } else { Table::Upload };
-    let page = scan_from(cx, view, table, &row.after).await?;
-    row.checked += page.rows.len() as u64;
-    // The repair of tables replaces damaged rows.
-    let used: BTreeSet<KeyId> = if table == Table::Object {
-        let decode =
-            |(row_key, value): (_, Vec<u8>)| Some((row_key, table::decode(table, &value).ok()?));
-        let objects: Vec<(Vec<u8>, ObjectRow)> = page.rows.into_iter().filter_map(decode).collect();
-        check_objects(cx, view, &objects, row).await?;
-        objects
-            .iter()
-            .filter_map(|(_, object)| key_use::find_cluster_key(object.content.meta()?.sse))
-            .collect()
-    } else {
-        let uploads =
-            page.rows.iter().filter_map(|(_, value)| table::decode::<UploadRow>(table, value).ok());
-        uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
-    };
-    let ops = used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect();
-    commit_local(cx, view, ops).await?;
-    if row.advance_to(page.next) {
-        return Ok(true);
+
+    async fn check_objects(&mut self, objects: &[(Vec<u8>, ObjectRow)]) -> Result<(), PeerError> {
+        let Self { cx, view, .. } = *self;
+        // The newest version of each object on this page.
+        let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
+        for (row_key, row) in objects {
+            let position = parse_position(Table::Object, row_key)?;
+            if !is_first_holder(view, position) || row.content == Content::Deleted {
+                continue;
+            }
+            if let Some(current) =
+                key::current_of_version(row_key).filter(|_| key::is_version(row_key))
+            {
+                let known = newest.entry(current).or_insert(row);
+                *known = if row.version > known.version { row } else { known };
+            } else if row.slot.is_some() {
+                // The row that keeps this version is checked.
+                continue;
+            }
+            if !has_local_lists(cx, view, position, row).await?
+                && !is_readable(cx, view, position, row_key, row.version).await?
+                && let Some(name) =
+                    encryption_keys::name_version(cx, view, Table::Object, row_key).await?
+            {
+                log::error!("{name} cannot be read: the list of its blocks or parts is lost");
+                self.row.record_unrepaired(name.to_string());
+            }
+        }
+        newest.retain(|_, row| row.content.meta().is_some());
+        self.row.repaired += queue_promotions(cx, view, newest.into_keys().collect()).await?;
+        Ok(())
     }
-    row.pass += 1;
-    if table == Table::Upload {
-        forget_unused_keys(cx, view).await?;
-    }
-    Ok(table == Table::Object)
 }
 
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
@@ -75,45 +107,9 @@ async fn forget_unused_keys(cx: Cx, view: &View) -> Result<(), PeerError> {
         return Ok(());
     }
     for (key, _) in scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
-        let batch = Batch::new(cx.now().wall, vec![remove_op(Table::Meta, key.clone())]);
-        let is_unused = Guard::Unchanged { table: Table::Meta, key, value: table::encode(&false) };
-        cx.commit(view.node, batch.with_guard(is_unused)).await?;
+        let is_unused = meta_guard(&key, Some(table::encode(&false)));
+        commit_if(cx, view, vec![remove_op(Table::Meta, key)], is_unused).await?;
     }
-    Ok(())
-}
-
-async fn check_objects(
-    cx: Cx,
-    view: &View,
-    objects: &[(Vec<u8>, ObjectRow)],
-    progress: &mut RepairRow,
-) -> Result<(), PeerError> {
-    // The newest version of each object on this page.
-    let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
-    for (row_key, row) in objects {
-        let position = parse_position(Table::Object, row_key)?;
-        if !is_first_holder(view, position) || row.content == Content::Deleted {
-            continue;
-        }
-        if let Some(current) = key::current_of_version(row_key).filter(|_| key::is_version(row_key))
-        {
-            let known = newest.entry(current).or_insert(row);
-            *known = if row.version > known.version { row } else { known };
-        } else if row.slot.is_some() {
-            // The row that keeps this version is checked.
-            continue;
-        }
-        if !has_local_lists(cx, view, position, row).await?
-            && !is_readable(cx, view, position, row_key, row.version).await?
-            && let Some(name) =
-                encryption_keys::name_version(cx, view, Table::Object, row_key).await?
-        {
-            log::error!("{name} cannot be read: the list of its blocks or parts is lost");
-            progress.record_unrepaired(name.to_string());
-        }
-    }
-    newest.retain(|_, row| row.content.meta().is_some());
-    progress.repaired += queue_promotions(cx, view, newest.into_keys().collect()).await?;
     Ok(())
 }
 

@@ -14,11 +14,11 @@ use mews_store::{
     table::{key, queue::QueueItem, upload::IntentRow},
 };
 
-use super::{ORPHAN_AGE_MIN, RepairRow, is_first_holder};
+use super::{ORPHAN_AGE_MIN, RepairRun, is_first_holder};
 use crate::{
     commit_local,
     gc::{
-        drop_replicated::{self, DataRef},
+        drop_replicated::DataRef,
         queue,
         reference_check::{self, IdKind},
     },
@@ -29,93 +29,88 @@ use crate::{
 /// Ids gathered at a time, of 16 bytes each. For each such group, all rows of the position are read once.
 const DATA_IDS_PER_SCAN: usize = 4096;
 
-/// Queues the next orphaned data to be dropped.
-pub(super) async fn drop_orphaned_data(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let Some((position, mut ids)) = collect_old_ids(cx, view, Table::BlockList, row).await? else {
-        return Ok(false);
-    };
-    for table in [Table::Claim, Table::Object, Table::Part, Table::Manifest] {
-        remove_referenced(cx, view, position, table, IdKind::Data, &mut ids).await?;
-    }
-    let mut ops = Vec::new();
-    for data in ids {
-        if !has_open_intent(cx, view, position, data).await? {
-            log::warn!("data {data} is orphaned and has blocks");
-            let job = QueueItem::DropData { position, data, unless: None };
-            ops.push(Op::Enqueue { due: cx.now().wall, job });
+impl RepairRun<'_> {
+    /// Queues the next orphaned data to be dropped.
+    pub(super) async fn drop_orphaned_data(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let Some((position, mut ids)) = self.collect_old_ids(Table::BlockList).await? else {
+            return Ok(false);
+        };
+        for table in [Table::Claim, Table::Object, Table::Part, Table::Manifest] {
+            remove_referenced(cx, view, position, table, IdKind::Data, &mut ids).await?;
         }
+        let mut ops = Vec::new();
+        for data in ids {
+            if !has_open_intent(DataRef { cx, view, position, id: data }).await? {
+                log::warn!("data {data} is orphaned and has blocks");
+                let job = QueueItem::DropData { position, data, unless: None };
+                ops.push(Op::Enqueue { due: cx.now().wall, job });
+            }
+        }
+        self.row.repaired += ops.len() as u64;
+        commit_local(cx, view, ops).await.map(|()| true)
     }
-    row.repaired += ops.len() as u64;
-    commit_local(cx, view, ops).await.map(|()| true)
-}
 
-/// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload or object row refers to
-/// them.
-pub(super) async fn drop_orphaned_uploads(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let table = if row.pass == 0 { Table::Part } else { Table::Manifest };
-    let Some((position, mut ids)) = collect_old_ids(cx, view, table, row).await? else {
-        let more = row.pass == 0;
-        row.pass = 1;
-        row.after.clear();
-        return Ok(more);
-    };
-    for table in [Table::Claim, Table::Upload, Table::Object] {
-        remove_referenced(cx, view, position, table, IdKind::Uploads, &mut ids).await?;
-    }
-    let mut ops = Vec::new();
-    for upload in ids {
-        log::warn!("upload {upload} is orphaned and has rows");
-        if queue::is_sole_holder(view, position) {
-            let job = QueueItem::DropUpload { position, upload, unless: None, aborted: None };
-            ops.push(Op::Enqueue { due: cx.now().wall, job });
-        } else {
-            // Not treated as an aborted upload, which would be kept if it has a manifest.
-            drop_replicated::mark_dropped(cx, view, DataRef { position, id: upload }).await?;
-            row.repaired += 1;
+    /// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload or object row refers to
+    /// them.
+    pub(super) async fn drop_orphaned_uploads(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let table = if self.row.pass == 0 { Table::Part } else { Table::Manifest };
+        let Some((position, mut ids)) = self.collect_old_ids(table).await? else {
+            let more = self.row.pass == 0;
+            self.row.pass = 1;
+            self.row.after.clear();
+            return Ok(more);
+        };
+        for table in [Table::Claim, Table::Upload, Table::Object] {
+            remove_referenced(cx, view, position, table, IdKind::Uploads, &mut ids).await?;
         }
+        let mut ops = Vec::new();
+        for upload in ids {
+            log::warn!("upload {upload} is orphaned and has rows");
+            if queue::is_sole_holder(view, position) {
+                let job = QueueItem::DropUpload { position, upload, unless: None, aborted: None };
+                ops.push(Op::Enqueue { due: cx.now().wall, job });
+            } else {
+                // Not treated as an aborted upload, which would be kept if it has a manifest.
+                DataRef { cx, view, position, id: upload }.mark_dropped().await?;
+                self.row.repaired += 1;
+            }
+        }
+        self.row.repaired += ops.len() as u64;
+        commit_local(cx, view, ops).await.map(|()| true)
     }
-    row.repaired += ops.len() as u64;
-    commit_local(cx, view, ops).await.map(|()| true)
-}
 
-/// The next ids with rows in a table: of one position, old enough, at most [`DATA_IDS_PER_SCAN`]. `None` after the last.
-async fn collect_old_ids(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    row: &mut RepairRow,
-) -> Result<Option<(Position, BTreeSet<VersionId>)>, PeerError> {
-    let mut ids = BTreeSet::new();
-    let mut at = None;
-    while ids.len() < DATA_IDS_PER_SCAN {
-        // Reads one row for each id, and seeks past the others.
-        let range = (row.after.clone(), at.and_then(|at| key::position_range(at).1));
-        let page = Pager::local(cx, view, table, range).limit(1).first_page().await?;
-        let Some((row_key, _)) = page.rows.first() else { break };
-        let position = parse_position(table, row_key)?;
-        if !is_first_holder(view, position) {
-            let (_, Some(end)) = key::position_range(position) else { break };
-            row.after = end;
-            continue;
+    /// The next ids with rows in a table: of one position, old enough, at most [`DATA_IDS_PER_SCAN`]. `None` after the last.
+    async fn collect_old_ids(
+        &mut self,
+        table: Table,
+    ) -> Result<Option<(Position, BTreeSet<VersionId>)>, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let mut ids = BTreeSet::new();
+        let mut at = None;
+        while ids.len() < DATA_IDS_PER_SCAN {
+            // Reads one row for each id, and seeks past the others.
+            let range = (self.row.after.clone(), at.and_then(|at| key::position_range(at).1));
+            let page = Pager::local(cx, view, table, range).limit(1).first_page().await?;
+            let Some((row_key, _)) = page.rows.first() else { break };
+            let position = parse_position(table, row_key)?;
+            if !is_first_holder(view, position) {
+                let (_, Some(end)) = key::position_range(position) else { break };
+                self.row.after = end;
+                continue;
+            }
+            at = Some(position);
+            let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
+            self.row.checked += 1;
+            if view.has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now()) {
+                ids.insert(id);
+            }
+            // No key follows those of the greatest id.
+            self.row.after = key::data_range(position, id).1.unwrap_or_else(|| vec![0xff; 64]);
         }
-        at = Some(position);
-        let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
-        row.checked += 1;
-        if view.has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now()) {
-            ids.insert(id);
-        }
-        // No key follows those of the greatest id.
-        row.after = key::data_range(position, id).1.unwrap_or_else(|| vec![0xff; 64]);
+        Ok(at.map(|position| (position, ids)))
     }
-    Ok(at.map(|position| (position, ids)))
 }
 
 /// Removes from `ids` those that rows of a table refer to at this position, on any holder.
@@ -142,14 +137,9 @@ async fn remove_referenced(
 }
 
 /// Asks all holders. `job::gc::intents` handles data with an open intent.
-async fn has_open_intent(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    data: VersionId,
-) -> Result<bool, PeerError> {
-    for holder in view.ring.possible_holders(position) {
-        let intent = reference_check::read_intent_at(cx, view, holder, position, data).await?;
+async fn has_open_intent(data: DataRef<'_>) -> Result<bool, PeerError> {
+    for holder in data.view.ring.possible_holders(data.position) {
+        let intent = data.read_intent_at(holder).await?;
         if let Some(IntentRow::Writing { .. } | IntentRow::Abandoned) = intent {
             return Ok(true);
         }

@@ -21,12 +21,12 @@ use mews_store::{
     },
 };
 
-use super::{ORPHAN_AGE_MIN, RepairRow, is_first_holder};
+use super::{ORPHAN_AGE_MIN, RepairRun, is_first_holder};
 use crate::{
     commit_quorum,
     gc::{
-        drop_replicated::{self, DataKind, DataRef},
-        intents, reference_check,
+        drop_replicated::{DataKind, DataRef},
+        intents,
     },
     malformed_key, parse_block_ref, parse_position, run_concurrently, scan_from,
     sync::held_rows,
@@ -34,75 +34,95 @@ use crate::{
 
 const CONCURRENT_READS: usize = 16;
 
-/// Checks the next page: references in the first pass, lists in the second.
-pub(super) async fn repair_page(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    if row.pass == 0 {
-        if !drop_orphaned_references(cx, view, row).await? {
-            row.pass = 1;
+impl RepairRun<'_> {
+    /// Checks the next page: references in the first pass, lists in the second.
+    pub(super) async fn repair_references(&mut self) -> Result<bool, PeerError> {
+        if self.row.pass == 0 {
+            if !self.drop_orphaned_references().await? {
+                self.row.pass = 1;
+            }
+            return Ok(true);
         }
-        return Ok(true);
+        self.restore_missing_references().await
     }
-    restore_missing_references(cx, view, row).await
-}
 
-/// Drops the next references whose data is gone.
-async fn drop_orphaned_references(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let page = scan_from(cx, view, Table::BlockRef, &row.after).await?;
-    let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
-    // The repair of tables replaces damaged rows.
-    for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1)) {
-        let (block, data) = parse_block_ref(row_key)?;
-        let reference = table::decode(Table::BlockRef, value)?;
-        let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
-        if let BlockRefRow::Live { owner: Some(owner) } = reference
-            && old
-            && is_first_holder(view, Position::of_block(block))
+    /// Drops the next references whose data is gone.
+    async fn drop_orphaned_references(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let page = scan_from(cx, view, Table::BlockRef, &self.row.after).await?;
+        let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
+        // The repair of tables replaces damaged rows.
+        for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1))
         {
-            row.checked += 1;
-            by_data.entry((owner, data)).or_default().push(block);
-        }
-    }
-    let checks = by_data
-        .keys()
-        .map(|&(position, id)| is_dropped(cx, view, DataRef { position, id }))
-        .collect();
-    let are_dropped = run_concurrently(CONCURRENT_READS, checks).await?;
-    let gone: BTreeSet<VersionId> = by_data
-        .keys()
-        .zip(are_dropped)
-        .filter_map(|((_, id), is_gone)| is_gone.then_some(*id))
-        .collect();
-    for ((_, data), blocks) in by_data {
-        if gone.contains(&data) {
-            for block in blocks {
-                let ops = vec![drop_reference_op(view, block, data)];
-                commit_quorum(cx, view, Position::of_block(block), ops).await?;
-                row.repaired += 1;
+            let (block, data) = parse_block_ref(row_key)?;
+            let reference = table::decode(Table::BlockRef, value)?;
+            let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+            if let BlockRefRow::Live { owner: Some(owner) } = reference
+                && old
+                && is_first_holder(view, Position::of_block(block))
+            {
+                self.row.checked += 1;
+                by_data.entry((owner, data)).or_default().push(block);
             }
         }
+        let checks =
+            by_data.keys().map(|&(position, id)| is_dropped(DataRef { cx, view, position, id }));
+        let are_dropped = run_concurrently(CONCURRENT_READS, checks.collect()).await?;
+        let gone = by_data.keys().zip(are_dropped).filter(|(_, is_gone)| *is_gone);
+        let gone: BTreeSet<VersionId> = gone.map(|((_, id), _)| *id).collect();
+        for ((_, data), blocks) in by_data {
+            if gone.contains(&data) {
+                for block in blocks {
+                    let ops = vec![drop_reference_op(view, block, data)];
+                    commit_quorum(cx, view, Position::of_block(block), ops).await?;
+                    self.row.repaired += 1;
+                }
+            }
+        }
+        Ok(self.row.advance_to(page.next))
     }
-    Ok(row.advance_to(page.next))
+
+    /// Checks the next page of block lists.
+    async fn restore_missing_references(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let page = scan_from(cx, view, Table::BlockList, &self.row.after).await?;
+        let mut window = Window::new(CONCURRENT_READS);
+        for (row_key, value) in page.rows {
+            if is_damaged(Table::BlockList, &value) {
+                continue;
+            }
+            let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
+            let position = parse_position(Table::BlockList, &row_key)?;
+            let data =
+                key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
+            let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+            if !old || !is_first_holder(view, position) {
+                continue;
+            }
+            self.row.checked += 1;
+            if window.is_full() {
+                let repaired = window.next().await.expect("a full window is not empty")?;
+                self.row.repaired += u64::from(repaired);
+            }
+            window.push(restore_reference(cx, view, position, row_key, data, block));
+        }
+        while let Some(repaired) = window.next().await {
+            self.row.repaired += u64::from(repaired?);
+        }
+        Ok(self.row.advance_to(page.next))
+    }
 }
 
 /// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
-async fn is_dropped(cx: Cx, view: &View, listed: DataRef) -> Result<bool, PeerError> {
-    let DataRef { position, id } = listed;
-    match read_remains(cx, view, &view.ring.possible_holders(position), position, id).await? {
+async fn is_dropped(listed: DataRef<'_>) -> Result<bool, PeerError> {
+    let DataRef { cx, view, position, id } = listed;
+    match read_remains(listed, &view.ring.possible_holders(position)).await? {
         // A node that is no holder may have the list of a held row.
         DataRemains::Nothing => Ok(!held_rows::has_rows_at(cx, view, position).await?),
         DataRemains::Unfinished(intent) => {
             let referrer = intents::find_stale_referrer(view, cx.now(), id, intent);
             let Some(referrer) = referrer else { return Ok(false) };
-            drop_replicated::drop_if_unused(cx, view, listed, DataKind::Data(referrer.as_ref()))
-                .await
+            listed.drop_if_unused(DataKind::Data(referrer.as_ref())).await
         }
         DataRemains::List => Ok(false),
     }
@@ -120,21 +140,19 @@ pub(crate) enum DataRemains {
 
 /// The rows of the data on these holders.
 pub(crate) async fn read_remains(
-    cx: Cx,
-    view: &View,
+    data: DataRef<'_>,
     holders: &[NodeId],
-    owner: Position,
-    data: VersionId,
 ) -> Result<DataRemains, PeerError> {
+    let DataRef { cx, view, position, id } = data;
     for holder in holders.iter().copied() {
-        match reference_check::read_intent_at(cx, view, holder, owner, data).await? {
+        match data.read_intent_at(holder).await? {
             Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
                 return Ok(DataRemains::Unfinished(intent));
             }
             Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
             Some(IntentRow::Done) | None => {}
         }
-        let list = Pager::holder(cx, view, holder, Table::BlockList, key::data_range(owner, data));
+        let list = Pager::holder(cx, view, holder, Table::BlockList, key::data_range(position, id));
         if list.has_rows().await? {
             return Ok(DataRemains::List);
         }
@@ -152,41 +170,8 @@ pub(crate) async fn is_listed(
     let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)? else {
         return Ok(false);
     };
-    let (_, data) = parse_block_ref(row_key)?;
-    Ok(read_remains(cx, view, &view.ring.holders(owner), owner, data).await? == DataRemains::List)
-}
-
-/// Checks the next page of block lists.
-async fn restore_missing_references(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let page = scan_from(cx, view, Table::BlockList, &row.after).await?;
-    let mut window = Window::new(CONCURRENT_READS);
-    for (row_key, value) in page.rows {
-        if is_damaged(Table::BlockList, &value) {
-            continue;
-        }
-        let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
-        let position = parse_position(Table::BlockList, &row_key)?;
-        let data =
-            key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
-        let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
-        if !old || !is_first_holder(view, position) {
-            continue;
-        }
-        row.checked += 1;
-        if window.is_full() {
-            let repaired = window.next().await.expect("a full window is not empty")?;
-            row.repaired += u64::from(repaired);
-        }
-        window.push(restore_reference(cx, view, position, row_key, data, block));
-    }
-    while let Some(repaired) = window.next().await {
-        row.repaired += u64::from(repaired?);
-    }
-    Ok(row.advance_to(page.next))
+    let data = DataRef { cx, view, position: owner, id: parse_block_ref(row_key)?.1 };
+    Ok(read_remains(data, &view.ring.holders(owner)).await? == DataRemains::List)
 }
 
 /// Restores the reference of a listed block. Returns false if it was not missing.

@@ -11,7 +11,7 @@ use mews_store::{
     },
 };
 
-use super::{Repair, RepairRow};
+use super::{Repair, RepairRow, RepairRun};
 use crate::{
     commit_local, full_row_read, get_row, parse_position, save_meta, scan_from, set_meta_op,
 };
@@ -19,64 +19,58 @@ use crate::{
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 2] = [Table::BlockCount, Table::Counter];
 
-/// Verifies the next rows of the table of the current pass. Returns false after the last table.
-pub(super) async fn verify_page(
-    cx: Cx,
-    view: &View,
-    row: &mut RepairRow,
-) -> Result<bool, PeerError> {
-    let mut tables = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES);
-    let Some(table) = tables.nth(usize::from(row.pass)) else { return Ok(false) };
-    let page = scan_from(cx, view, table, &row.after).await?;
-    row.checked += page.rows.len() as u64;
-    let failed = row.failed;
-    for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
-        repair_row(cx, view, table, row_key, row).await;
-    }
-    if table == Table::Object {
-        for (row_key, object) in find_lost_payloads(cx, view, &page.rows).await? {
-            // At any time, the object may be replaced, and kept as a version with the same payload.
-            let kept = object.to_version_row(row_key, true).map(|(key, _)| key);
-            for key in [row_key].into_iter().chain(&kept) {
-                let read = Read::Object { key: key.clone(), payload: true };
-                if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await
-                    && !repair_row(cx, view, table, key, row).await
-                {
-                    break;
+impl RepairRun<'_> {
+    /// Verifies the next rows of the table of the current pass. Returns false after the last table.
+    pub(super) async fn verify_rows(&mut self) -> Result<bool, PeerError> {
+        let Self { cx, view, .. } = *self;
+        let mut tables = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES);
+        let Some(table) = tables.nth(usize::from(self.row.pass)) else { return Ok(false) };
+        let page = scan_from(cx, view, table, &self.row.after).await?;
+        self.row.checked += page.rows.len() as u64;
+        let failed = self.row.failed;
+        for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
+            self.repair_row(table, row_key).await;
+        }
+        if table == Table::Object {
+            for (row_key, object) in find_lost_payloads(cx, view, &page.rows).await? {
+                // At any time, the object may be replaced, and kept as a version with the same payload.
+                let kept = object.to_version_row(row_key, true).map(|(key, _)| key);
+                for key in [row_key].into_iter().chain(&kept) {
+                    let read = Read::Object { key: key.clone(), payload: true };
+                    if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await
+                        && !self.repair_row(table, key).await
+                    {
+                        break;
+                    }
                 }
             }
         }
+        if self.row.failed > failed {
+            // Reported at once, because the steps after the last table take long.
+            save_meta(cx, view, DAMAGED_COUNT_KEY, &self.row.failed).await?;
+        }
+        if !self.row.advance_to(page.next) {
+            self.row.pass += 1;
+        }
+        Ok(true)
     }
-    if row.failed > failed {
-        // Reported at once, because the steps after the last table take long.
-        save_meta(cx, view, DAMAGED_COUNT_KEY, &row.failed).await?;
-    }
-    if !row.advance_to(page.next) {
-        row.pass += 1;
-    }
-    Ok(true)
-}
 
-/// Returns whether it has succeeded, and counts that in `progress`.
-async fn repair_row(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    row_key: &[u8],
-    progress: &mut RepairRow,
-) -> bool {
-    if !COUNTER_TABLES.contains(&table)
-        && let Err(error) = restore_with_retry(cx, view, table, row_key).await
-    {
-        progress.failed += 1;
-        log::error!(
-            "cannot repair damaged row {}: {error}; upload the object again, or restore a snapshot",
-            describe_row(table, row_key)
-        );
-        return false;
+    /// Returns whether it has succeeded, and counts that in `progress`.
+    async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> bool {
+        let Self { cx, view, .. } = *self;
+        if !COUNTER_TABLES.contains(&table)
+            && let Err(error) = restore_with_retry(cx, view, table, row_key).await
+        {
+            self.row.failed += 1;
+            log::error!(
+                "cannot repair damaged row {}: {error}; upload the object again, or restore a snapshot",
+                describe_row(table, row_key)
+            );
+            return false;
+        }
+        self.row.repaired += 1;
+        true
     }
-    progress.repaired += 1;
-    true
 }
 
 /// The row's key in readable form.

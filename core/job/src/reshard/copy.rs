@@ -113,11 +113,8 @@ impl ShardCopier {
         keys: KeySlice<'_>,
         phase: CopyPhase,
     ) -> Result<(), PeerError> {
-        let position = Position::of_shard(mover.id, self.shard);
-        let (from, until) = mover.row_range(self.shard, ListKind::Uploads, keys);
-        let pager =
-            Pager::quorum(mover.cx, mover.view, position, Table::Upload, (from, Some(until)));
-        let mut pager = pager.limit(CONCURRENT_ROWS);
+        let mut pager =
+            mover.scan_shard(self.shard, ListKind::Uploads, keys).limit(CONCURRENT_ROWS);
         while let Some(rows) = pager.next_page().await? {
             let copies =
                 rows.iter().map(|(row_key, _)| self.prepare_upload(mover, row_key)).collect();
@@ -397,10 +394,8 @@ async fn read_list_page(
 ) -> Result<Rows, PeerError> {
     let (cx, view, table) = (mover.cx, mover.view, Table::BlockList);
     if !is_stuck(mover) {
-        return Ok(Pager::quorum(cx, view, position, table, (from, until))
-            .first_page()
-            .await?
-            .rows);
+        let pager = Pager::quorum(cx, view, position, table, (from, until));
+        return Ok(pager.first_page().await?.rows);
     }
     let (read, mut all) = (Read::Scan { table, from, until, limit: PAGE_ROWS }, BTreeMap::new());
     for node in view.ring.replicas(position).nodes {

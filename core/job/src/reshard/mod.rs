@@ -107,29 +107,27 @@ async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), Peer
         return Ok(());
     }
     let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
-    while let Some(rows) = pager.next_page().await? {
-        for (id, value) in rows {
-            // The repair of counters replaces damaged rows.
-            let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
-            let is_large = counts.objects.max(counts.versions) >= config.objects_min;
-            let Some(id) = BucketId::from_slice(&id).filter(|_| is_large) else { continue };
-            if index::read_local_row(cx, view, id).await?.filter(may_move).is_none() {
-                continue;
-            }
-            probe_nodes(cx, view, id).await?;
-            // The time of the move would hide a change of the rules that this node has missed.
-            let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
-            let Some(mut row) = row.filter(may_move) else { continue };
-            let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
-            let (since, shards) =
-                (Stamp::later_than(cx.now().wall, row.rules_changed_at()), config.shards);
-            row.reshard =
-                Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
-            let batch = Batch::new(cx.now().wall, vec![Op::merge(id.0, &row)]);
-            quorum::write_full_copy_to_majority(cx, view, batch).await?;
-            log::info!("resharding bucket {id} from {} to {shards} index shards", row.shards);
-            return Ok(());
+    while let Some((id, value)) = pager.next_row().await? {
+        // The repair of counters replaces damaged rows.
+        let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
+        let is_large = counts.objects.max(counts.versions) >= config.objects_min;
+        let Some(id) = BucketId::from_slice(&id).filter(|_| is_large) else { continue };
+        if index::read_local_row(cx, view, id).await?.filter(may_move).is_none() {
+            continue;
         }
+        probe_nodes(cx, view, id).await?;
+        // The time of the move would hide a change of the rules that this node has missed.
+        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+        let Some(mut row) = row.filter(may_move) else { continue };
+        let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
+        let (since, shards) =
+            (Stamp::later_than(cx.now().wall, row.rules_changed_at()), config.shards);
+        row.reshard =
+            Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
+        let batch = Batch::new(cx.now().wall, vec![Op::merge(id.0, &row)]);
+        quorum::write_full_copy_to_majority(cx, view, batch).await?;
+        log::info!("resharding bucket {id} from {} to {shards} index shards", row.shards);
+        return Ok(());
     }
     Ok(())
 }
@@ -352,12 +350,17 @@ impl BucketMove<'_> {
         listed: ListKind,
         keys: KeySlice<'_>,
     ) -> Result<Option<KeyBound>, PeerError> {
-        let (table, (from, until)) = (listed.table(), self.row_range(shard, listed, keys));
-        let (position, range) = (Position::of_shard(self.id, shard), (from, Some(until)));
-        let pager = Pager::quorum(self.cx, self.view, position, table, range);
+        let pager = self.scan_shard(shard, listed, keys);
         let page = pager.limit(self.config.page_rows).first_page().await?;
         let Some((row_key, _)) = page.next.and(page.rows.last()) else { return Ok(None) };
-        Ok(Some(KeyBound::Through(s3_key(table, row_key)?)))
+        Ok(Some(KeyBound::Through(s3_key(listed.table(), row_key)?)))
+    }
+
+    /// Reads the rows of a slice of keys from a quorum.
+    fn scan_shard(&self, shard: u16, listed: ListKind, keys: KeySlice<'_>) -> Pager<'_> {
+        let (from, until) = self.row_range(shard, listed, keys);
+        let position = Position::of_shard(self.id, shard);
+        Pager::quorum(self.cx, self.view, position, listed.table(), (from, Some(until)))
     }
 
     /// The rows of these keys in an old shard.
@@ -394,8 +397,7 @@ impl BucketMove<'_> {
             return Ok(false);
         }
         let end = self.slice_end((&cleaned, &expiring)).await?;
-        let shards =
-            (0..self.row.shards).map(|shard| clean::clean_shard(self, shard, (&cleaned, &end)));
+        let shards = (0..self.row.shards).map(|shard| self.clean_shard(shard, (&cleaned, &end)));
         run_concurrently(CONCURRENT_SHARDS, shards.collect()).await?;
         self.reshard.cleaned = end;
         self.publish_progress().await.map(|()| true)

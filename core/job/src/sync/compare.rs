@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_base::id::{NodeId, Position};
 use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum};
 use mews_store::{
-    Batch, COLLECTED_COUNT_KEY, Guard, Op, Outcome, StoreError, Table,
+    COLLECTED_COUNT_KEY, Guard, Op, StoreError, Table,
     digest::{
         CompareQuery, CompareResult, FULL_COPY_TABLES, Fingerprint, FullRow, KeyRange, RowHash,
         RowKey, to_inline_bytes,
@@ -17,7 +17,7 @@ use mews_store::{
 };
 
 use super::{SyncError, SyncRun};
-use crate::{get_value, yield_to_requests};
+use crate::{commit_if, get_value, meta_guard, yield_to_requests};
 
 /// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
 const FAN_OUT: u32 = 16;
@@ -398,11 +398,8 @@ impl SyncRun<'_> {
     /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
     /// collected it, nothing rejects the old row.
     async fn collection_guard(&self) -> Result<Guard, PeerError> {
-        let (table, key) = (Table::Meta, COLLECTED_COUNT_KEY.to_vec());
-        Ok(match get_value(self.cx, self.view, table, &key).await? {
-            Some(value) => Guard::Unchanged { table, key, value },
-            None => Guard::Absent { table, key },
-        })
+        let count = get_value(self.cx, self.view, Table::Meta, COLLECTED_COUNT_KEY).await?;
+        Ok(meta_guard(COLLECTED_COUNT_KEY, count))
     }
 
     /// Merges rows into this node's tables. A row that does not decode does not block the others. Returns false if the
@@ -416,12 +413,12 @@ impl SyncRun<'_> {
         if ops.is_empty() {
             return Ok(true);
         }
-        match self.commit_guarded(ops.clone(), guard.clone()).await {
+        match commit_if(self.cx, self.view, ops.clone(), guard.clone()).await {
             Err(PeerError::Store(StoreError::Damaged { .. })) => {}
             done => return done,
         }
         for op in ops {
-            match self.commit_guarded(vec![op], guard.clone()).await {
+            match commit_if(self.cx, self.view, vec![op], guard.clone()).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
@@ -431,11 +428,6 @@ impl SyncRun<'_> {
             }
         }
         Ok(true)
-    }
-
-    async fn commit_guarded(&self, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
-        let batch = Batch::new(self.cx.now().wall, ops).with_guard(guard);
-        Ok(matches!(self.cx.commit(self.view.node, batch).await?, Outcome::Applied(_)))
     }
 }
 

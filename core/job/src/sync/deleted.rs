@@ -35,7 +35,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Guard, Op, Outcome, Table,
+    Batch, Guard, Op, Outcome, Rows, Table,
     digest::{CompareQuery, RowHash, RowKey, SHARDED_TABLES},
     table::{
         self,
@@ -55,6 +55,7 @@ use super::{
 };
 use crate::{
     PAGE_ROWS,
+    gc::drop_replicated::DataRef,
     rebalance::row_origin,
     remove_op,
     repair::refs::{self, DataRemains},
@@ -200,7 +201,7 @@ impl SyncRun<'_> {
         judge: Judge,
         peer: NodeId,
         range: PositionRange,
-        rows: Vec<(Vec<u8>, Vec<u8>)>,
+        rows: Rows,
     ) -> Result<Vec<SuspectRow>, SyncError> {
         let suspect = |(key, value): (Vec<u8>, Vec<u8>)| {
             let written = find_live_write_time(range.0, &key, &value)?;
@@ -357,7 +358,8 @@ impl SyncRun<'_> {
         }
         let mut holders = view.ring.possible_holders(owner);
         holders.retain(|node| *node != view.node);
-        Ok(refs::read_remains(cx, view, &holders, owner, data).await? == DataRemains::Nothing)
+        let data = DataRef { cx, view, position: owner, id: data };
+        Ok(refs::read_remains(data, &holders).await? == DataRemains::Nothing)
     }
 
     /// Removes rows, unless they were written again.

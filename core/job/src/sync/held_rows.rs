@@ -16,7 +16,7 @@ use serde_bytes::ByteBuf;
 
 use super::origin;
 use crate::{
-    commit_local, get_value, malformed_key, parse_position, read_meta, remove_op,
+    commit_local, get_value, malformed_key, meta_guard, parse_position, read_meta, remove_op,
     repair::{
         encryption_keys::{VersionName, name_version},
         refs,
@@ -54,15 +54,11 @@ impl HeldCount {
         mut batch: Batch,
         rows: u64,
     ) -> Result<(), PeerError> {
-        let (table, key) = (Table::Meta, COUNT_KEY.to_vec());
         batch.ops.push(match rows {
-            0 => remove_op(table, key.clone()),
-            rows => set_meta_op(key.clone(), &rows),
+            0 => remove_op(Table::Meta, COUNT_KEY.to_vec()),
+            rows => set_meta_op(COUNT_KEY, &rows),
         });
-        batch.guards.push(match self.0 {
-            Some(value) => Guard::Unchanged { table, key, value },
-            None => Guard::Absent { table, key },
-        });
+        batch.guards.push(meta_guard(COUNT_KEY, self.0));
         match cx.commit(view.node, batch).await? {
             Outcome::Applied(_) => Ok(()),
             // A client or the operator has changed one of them just now.

@@ -106,16 +106,12 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 }
 
 /// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the run.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
 enum SyncError {
     Peer(PeerError),
-    Local(PeerError),
-}
-
-/// Errors are this node's, unless a call to a peer marks them.
-impl From<PeerError> for SyncError {
-    fn from(error: PeerError) -> Self {
-        Self::Local(error)
-    }
+    /// Errors are this node's, unless a call to a peer marks them.
+    Local(#[from] PeerError),
 }
 
 /// How many holders have reported their rows.

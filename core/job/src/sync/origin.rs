@@ -7,14 +7,14 @@
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx, view::View};
 use mews_store::{
-    Batch, Guard, Op, Table,
+    Op,
     table::{
         self,
         origin::{ORIGIN_KEY, OriginRow},
     },
 };
 
-use crate::{commit_local, read_meta, rebalance::offload, set_meta_op};
+use crate::{commit_if, commit_local, meta_guard, read_meta, rebalance::offload, set_meta_op};
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
 async fn read_origin(cx: Cx, view: &View) -> Result<Option<OriginRow>, PeerError> {
@@ -72,7 +72,5 @@ pub(super) async fn end_foreign_time(
     };
     let ops = vec![set_meta_op(ORIGIN_KEY, &OriginRow { foreign_since, ..stored })];
     // If rows were published meanwhile, a later sync looks again.
-    let (key, value) = (ORIGIN_KEY.to_vec(), table::encode(&stored));
-    let unchanged = Guard::Unchanged { table: Table::Meta, key, value };
-    cx.commit(view.node, Batch::new(cx.now().wall, ops).with_guard(unchanged)).await.map(drop)
+    commit_if(cx, view, ops, meta_guard(ORIGIN_KEY, Some(table::encode(&stored)))).await.map(drop)
 }

@@ -6,7 +6,7 @@ use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
 use super::{Coverage, SyncRun, held_rows, origin};
-use crate::{commit_local, read_meta, rebalance::offload, watch};
+use crate::{commit_local, merge_op, read_meta, rebalance::offload, watch};
 
 /// See [`Witness::compared`].
 pub(super) async fn read_compared_time(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
@@ -50,8 +50,7 @@ impl SyncRun<'_> {
         let rows = [self.view.ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
         let rows = keys.into_iter().zip(rows).zip(stored);
         let changed = rows.filter(|((_, value), stored)| Some(value) != stored.as_ref());
-        let ops =
-            changed.map(|(((table, key), value), _)| Op::Merge { table, key, value, inline: None });
+        let ops = changed.map(|(((table, key), value), _)| merge_op(table, key, value));
         // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
         // member has lost nothing, but cannot be told apart.
         let lost = self.view.recovering && self.view.complete_version == 0;

@@ -131,7 +131,8 @@ fn scrub_can_be_started_paused_resumed_and_cancelled() {
 #[test]
 fn scrub_commands_from_a_clock_that_was_ahead_affect_no_later_pass() {
     use mews_core::testing::{START, YEAR};
-    for command in scrub::ScrubRequest::ALL {
+    use scrub::ScrubRequest::{Cancel, Pause, Resume, Start};
+    for command in [Start, Pause(scrub::DEFAULT_PAUSE), Resume, Cancel] {
         let mut host = bare_host(6);
         host.put_data(POSITION, test_id(1), &(0..10).map(test_block).collect::<Vec<_>>());
         host.set_date(START.after(YEAR));

@@ -12,10 +12,10 @@ use mews_cluster::{
     task::Cx,
     view::{CLOCK_JUMP_MAX, PeerClock, View},
 };
-use mews_store::{Batch, Guard, Table, table};
+use mews_store::{Batch, table};
 use serde::{Deserialize, Serialize};
 
-use crate::{read_meta, save_meta, set_meta_op};
+use crate::{meta_guard, read_meta, save_meta, set_meta_op};
 
 /// The key of the [`ClockRow`] in the table `Meta`.
 const CLOCK_KEY: &[u8] = b"clock";
@@ -83,9 +83,7 @@ pub(super) async fn check_clock(
     if is_due {
         let mut batch = Batch::new(now.wall, vec![set_meta_op(CLOCK_KEY, &row)]);
         // A confirmation since the read must stay. The next run reports it.
-        let (table, key) = (Table::Meta, CLOCK_KEY.to_vec());
-        let value = stored.map(|row| table::encode(&row));
-        batch.guards.extend(value.map(|value| Guard::Unchanged { table, key, value }));
+        batch.guards.extend(stored.map(|row| meta_guard(CLOCK_KEY, Some(table::encode(&row)))));
         cx.commit(view.node, batch).await?;
     }
     let jump = row.doubted_seconds.filter(|_| now.wall > row.time).map(|doubted| {
