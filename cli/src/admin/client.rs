@@ -2,7 +2,6 @@
 
 use std::{fmt::Display, path::Path, sync::OnceLock, time::Duration};
 
-use http_types::{Method, Request, Url};
 use mews_core::admin::{
     api::ErrorResponse,
     call::Call,
@@ -16,19 +15,24 @@ use super::{
     locate::{AdminOptions, Sourced, locate_api},
     value::{as_list, parse_answer},
 };
-use crate::{
-    client::{CONNECT_TIMEOUT, Endpoint, HttpResponse, md5_base64, send_once, with_timeout},
-    terminal,
+use crate::client::{
+    CONNECT_TIMEOUT, HttpClient, HttpResponse, ServerUrl, md5_base64, uri_encode, with_timeout,
 };
+use crate::terminal;
+
+/// 10,000 block errors have about 3 MB.
+const BODY_MAX: usize = 64 << 20;
 
 /// A layout plan for a hundred nodes takes some seconds, a snapshot of a large database minutes.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// Names and values, not encoded.
+type Query<'a> = [(&'a str, &'a str)];
+
 /// The address of the Admin API, and the token.
 #[derive(Clone, Debug)]
 pub struct Client {
-    /// `http://HOST:PORT/` or `https://HOST:PORT/`.
-    url: Sourced<Url>,
+    url: Sourced<ServerUrl>,
     token: Sourced<String>,
     timeout: Duration,
     /// Whether this is the cluster that `mews import` reads from.
@@ -71,11 +75,10 @@ impl Client {
 
     /// The usual S3 endpoint beside this Admin API. It has the same scheme, so that objects are as protected as the token.
     pub fn default_s3_endpoint(&self) -> String {
-        format!("{}://{}:{S3_PORT}", self.url().scheme(), self.url().host_str().unwrap_or_default())
+        format!("{}://{}:{S3_PORT}", self.url().scheme, self.url().host)
     }
 
-    /// The URL of the Admin API, with a slash at the end.
-    pub fn url(&self) -> &Url {
+    pub fn url(&self) -> &ServerUrl {
         &self.url.value
     }
 
@@ -119,67 +122,43 @@ impl Client {
     }
 
     /// A read-only call.
-    pub fn get(&self, call: impl AsRef<str>, query: &[(&str, &str)]) -> Result<Value, Failure> {
-        self.send(Method::Get, call.as_ref(), query, None)
+    pub fn get(&self, call: Call, query: &Query) -> Result<Value, Failure> {
+        self.send(call, query, None)
     }
 
     /// A read-only call whose answer `--json` does not print.
-    pub fn fetch<T: DeserializeOwned>(
-        &self,
-        call: Call,
-        query: &[(&str, &str)],
-    ) -> Result<T, Failure> {
+    pub fn fetch<T: DeserializeOwned>(&self, call: Call, query: &Query) -> Result<T, Failure> {
         parse_answer(&self.get(call, query)?)
     }
 
     /// A call with a body.
-    pub fn post(&self, call: impl AsRef<str>, body: &impl Serialize) -> Result<Value, Failure> {
+    pub fn post(&self, call: Call, body: &impl Serialize) -> Result<Value, Failure> {
         self.post_with_query(call, &[], body)
     }
 
     pub fn post_with_query(
         &self,
-        call: impl AsRef<str>,
-        query: &[(&str, &str)],
+        call: Call,
+        query: &Query,
         body: &impl Serialize,
     ) -> Result<Value, Failure> {
-        self.send(Method::Post, call.as_ref(), query, Some(&json!(body)))
-    }
-
-    /// A call with a query, but without a body.
-    pub fn post_empty(
-        &self,
-        call: impl AsRef<str>,
-        query: &[(&str, &str)],
-    ) -> Result<Value, Failure> {
-        self.send(Method::Post, call.as_ref(), query, None)
+        self.send(call, query, Some(&json!(body)))
     }
 
     /// Sends a request and returns the answer's document.
-    pub fn send(
-        &self,
-        method: Method,
-        call: &str,
-        query: &[(&str, &str)],
-        body: Option<&Value>,
-    ) -> Result<Value, Failure> {
-        let mut url = self.url().clone();
-        url.set_path(&format!("/v2/{call}"));
-        if !query.is_empty() {
-            url.query_pairs_mut().extend_pairs(query);
+    pub fn send(&self, call: Call, query: &Query, body: Option<&Value>) -> Result<Value, Failure> {
+        let mut target = format!("/v2/{}", call.name());
+        for (at, (name, value)) in query.iter().enumerate() {
+            let separator = if at == 0 { "?" } else { "&" };
+            target.extend([separator, &uri_encode(name, false), "=", &uri_encode(value, false)]);
         }
-        let mut request = Request::new(method, url);
-        if self.is_minimal {
-            request.insert_header("prefer", "return=minimal");
-        }
-        if let Some(body) = body {
-            request.set_body(body.to_string());
-            request.insert_header("content-type", "application/json");
-        }
-        let (status, body) = smol::block_on(self.exchange(request))?;
-        let document = serde_json::from_slice(&body);
-        match document {
-            _ if status < 300 && body.is_empty() => Ok(Value::Null),
+        let mut headers = Vec::from_iter(self.is_minimal.then_some(("prefer", "return=minimal")));
+        headers.extend(body.map(|_| ("content-type", "application/json")));
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let HttpResponse { status, body, .. } =
+            self.exchange(call.method().name(), target, &headers, &body)?;
+        match serde_json::from_slice(&body) {
+_ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
             Ok(document) => Err(self.server_error(status, &parse_answer(&document)?)),
             Err(_) => Err(self.request_error(format!(
@@ -206,8 +185,7 @@ impl Client {
     }
 
     fn request_error(&self, reason: impl Display) -> Failure {
-        let at = self.url().as_str().trim_end_matches('/');
-        let url_file = self.url.file.as_ref();
+        let (at, url_file) = (self.url(), self.url.file.as_ref());
         let source = url_file.map(|path| format!(" (from {})", path.display())).unwrap_or_default();
         Failure::Failed(format!("the Admin API at {at}{source}: {reason}"))
     }
@@ -215,35 +193,40 @@ impl Client {
     /// Sends a request of the S3 API for a bucket, which the token authorizes. The query must be encoded.
     pub fn send_to_bucket(
         &self,
-        method: Method,
+        method: &str,
         bucket_id: &str,
         query: &str,
         body: &str,
     ) -> Result<HttpResponse, Failure> {
-        let mut url = self.url().clone();
-        url.set_path(&format!("/s3/{bucket_id}"));
-        url.set_query(Some(query));
-        let mut request = Request::new(method, url);
-        if !body.is_empty() {
-            request.set_body(body);
-            request.insert_header("content-md5", md5_base64(body.as_bytes()));
-        }
-        let (status, body) = smol::block_on(self.exchange(request))?;
-        Ok(HttpResponse { status, body, ..HttpResponse::default() })
+        let sum = md5_base64(body.as_bytes());
+        let header = (!body.is_empty()).then_some(("content-md5", &*sum));
+        self.exchange(method, format!("/s3/{bucket_id}?{query}"), header.as_slice(), body)
     }
 
-    async fn exchange(&self, mut request: Request) -> Result<(u16, Vec<u8>), Failure> {
-        request.insert_header("authorization", format!("Bearer {}", self.token.value));
-        let host = self.url().host_str().unwrap_or_default();
-        let server = format!("{host}:{}", self.url().port_or_known_default().unwrap_or(80));
-        let endpoint = Endpoint::resolve(server, (self.url().scheme() == "https").then_some(host));
-        let endpoint = endpoint.map_err(|error| self.request_error(error))?;
-        let socket = endpoint.dial(CONNECT_TIMEOUT.min(self.timeout)).await.map_err(|error| {
+    fn exchange(
+        &self,
+        method: &str,
+        target: String,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> Result<HttpResponse, Failure> {
+        let mut head = self.url().build_head(method, target, Some(body.len() as u64));
+        let bearer = format!("Bearer {}", self.token.value);
+        let common = [("authorization", &*bearer), ("connection", "close")];
+        for &(name, value) in common.iter().chain(headers) {
+            head.headers.push((name.to_owned(), value.to_owned().into()));
+        }
+        let endpoint = self.url().resolve().map_err(|error| self.request_error(error))?;
+        let socket = endpoint.dial(CONNECT_TIMEOUT.min(self.timeout));
+        let socket = smol::block_on(socket).map_err(|error| {
             let set = if self.is_import_source { "" } else { ", or set --admin or MEWS_ADMIN_URL" };
             self.request_error(format!("{error}. Check that the daemon runs{set}"))
         })?;
-        let answer = async { send_once(endpoint.secure(socket).await?, request).await };
-        let answer = with_timeout(self.timeout, "request timed out", answer).await;
+        let answer = smol::block_on(with_timeout(self.timeout, "request timed out", async {
+            let stream = endpoint.secure(socket).await?;
+            let mut client = HttpClient::with_stream(&endpoint, stream, BODY_MAX);
+            client.request(&head, body.as_bytes(), true).await
+        }));
         answer.map_err(|error| self.request_error(error))
     }
 }
@@ -269,7 +252,7 @@ mod tests {
         let get = |len: usize| {
             let answer = response_with_body(&format!("\"{}\"", "x".repeat(len - 2)));
             let (addr, _server) = start_server(vec![vec![answer]]);
-            client_at(&format!("http://{addr}")).get("ListKeys", &[])
+            client_at(&format!("http://{addr}")).get(Call::ListKeys, &[])
         };
         assert_eq!(get(9 << 20).unwrap().as_str().map(str::len), Some((9 << 20) - 2));
         let Err(Failure::Failed(text)) = get((64 << 20) + 1) else { panic!("it is too large") };

@@ -25,7 +25,7 @@ const LINK_TOKEN_NAME: &str = "console link";
 
 /// `mews console`.
 pub fn run_console(client: &Client) -> Result<Output, Failure> {
-    let url = format!("{}console/", client.url());
+    let url = format!("{}/console/", client.url());
     let status = find::fetch_status(client)?;
     if status.advice.is_empty() {
         let reason = "the daemon runs 0.1.0, which has no web console; upgrade it first";

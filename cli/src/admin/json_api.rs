@@ -3,7 +3,6 @@
 use std::io::Read;
 
 use argh::{ArgsInfo, FromArgs};
-use http_types::Method;
 use mews_core::{
     admin::call::{self, Call},
     spelling,
@@ -55,13 +54,9 @@ pub fn run_json_api(client: &Client, args: &JsonApiArgs) -> Result<Output, Failu
     if let Some(node) = &args.node {
         sent.query.push(("node".to_owned(), find::node_selector(client, node)?));
     }
-    let method = match call.method() {
-        call::Method::Get => Method::Get,
-        call::Method::Post => Method::Post,
-    };
     let query: Vec<(&str, &str)> =
         sent.query.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    let json = client.send(method, call.name(), &query, sent.body.as_ref())?;
+    let json = client.send(call, &query, sent.body.as_ref())?;
     let text = terminal::escape_json(&format!("{json:#}\n"));
     Ok(Output::with_page(json, text))
 }

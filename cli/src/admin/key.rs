@@ -215,7 +215,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
                 args.yes,
                 &format!("this permanently deletes the access key {shown}"),
             )?;
-            let json = client.post_empty(Call::DeleteKey, &[("id", &key.id)])?;
+            let json = client.send(Call::DeleteKey, &[("id", &key.id)], None)?;
             Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
         }
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),

@@ -208,7 +208,7 @@ pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> 
         LayoutCommand::Plan(_) => preview_layout(client),
         LayoutCommand::Apply(args) => apply_layout(client, &args),
         LayoutCommand::Revert(_) => {
-            show_staged_layout(client.post_empty(Call::RevertClusterLayout, &[])?)
+            show_staged_layout(client.send(Call::RevertClusterLayout, &[], None)?)
         }
         LayoutCommand::History(_) => {
             Output::parse(client.get(Call::GetClusterLayoutHistory, &[])?, show_history)
@@ -233,7 +233,7 @@ struct LayoutPreview {
 }
 
 fn preview_layout(client: &Client) -> Result<Output, Failure> {
-    let json = client.post_empty(Call::PreviewClusterLayoutChanges, &[])?;
+    let json = client.send(Call::PreviewClusterLayoutChanges, &[], None)?;
     let LayoutPreview { error, message, new_layout } = parse_answer(&json)?;
     if let Some(error) = error {
         return Err(Failure::Failed(error));

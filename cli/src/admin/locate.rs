@@ -6,12 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use http_types::Url;
 use mews_core::daemon::{messages, plan, setup::parse_listen_address};
 use toml::de::DeTable;
 
 use super::Failure;
-use crate::client::{complete_address, read_env};
+use crate::client::{ServerUrl, complete_address, read_env};
 
 /// The default data directory of quickstart.
 const QUICKSTART_DIR: &str = "./mews-data";
@@ -52,8 +51,10 @@ impl Sourced<String> {
     }
 }
 
+type UrlAndToken = (Sourced<ServerUrl>, Sourced<String>);
+
 /// The URL and the token that the options and the environment select.
-pub fn locate_api(options: AdminOptions) -> Result<(Sourced<Url>, Sourced<String>), Failure> {
+pub fn locate_api(options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let (url, mut token) = match (options.config.clone(), &options.dir) {
         (Some(_), Some(_)) => return Err(Failure::usage("use either --config or --dir")),
         (Some(config), None) => locate_by_config(Path::new(&config), options)?,
@@ -66,7 +67,7 @@ pub fn locate_api(options: AdminOptions) -> Result<(Sourced<Url>, Sourced<String
     Ok((url, token))
 }
 
-fn locate_by_dir(options: AdminOptions) -> Result<(Sourced<Url>, Sourced<String>), Failure> {
+fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let token = options.token.or_else(|| read_env("MEWS_ADMIN_TOKEN"));
     let is_system = !Path::new(QUICKSTART_DIR).exists() && Path::new(SYSTEM_DIR).exists();
     let default = if is_system { SYSTEM_DIR } else { QUICKSTART_DIR };
@@ -86,10 +87,7 @@ fn locate_by_dir(options: AdminOptions) -> Result<(Sourced<Url>, Sourced<String>
 }
 
 /// Reads only the options that it needs, because the user may have no access to the node's other secrets.
-fn locate_by_config(
-    path: &Path,
-    options: AdminOptions,
-) -> Result<(Sourced<Url>, Sourced<String>), Failure> {
+fn locate_by_config(path: &Path, options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let invalid = |reason: &str| Failure::Failed(format!("{}: {reason}", path.display()));
     let text = fs::read_to_string(path).map_err(|error| invalid(&error.to_string()))?;
     let file = DeTable::parse(&text)
@@ -150,15 +148,16 @@ fn read_token(path: &Path) -> Result<Sourced<String>, Failure> {
     Ok(Sourced::from_file(&text, path))
 }
 
-fn parse_url(Sourced { value, file }: Sourced<String>) -> Result<Sourced<Url>, Failure> {
+fn parse_url(Sourced { value, file }: Sourced<String>) -> Result<Sourced<ServerUrl>, Failure> {
     // Only an address of this machine may omit the scheme, so that no token crosses a network unencrypted by accident.
-    let address = complete_address(&value);
+    let address = complete_address(value.trim()).to_ascii_lowercase();
     let is_local = address.starts_with("localhost:")
         || address.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());
-    let url = Url::parse(&if is_local { format!("http://{address}") } else { address });
-    let url = url.ok().filter(|url| {
-        let is_bare = url.path() == "/" && url.query().is_none() && url.username().is_empty();
-        matches!(url.scheme(), "http" | "https") && url.host().is_some() && is_bare
+    let url = ServerUrl::parse(&address).filter(|ServerUrl { host, port, .. }| {
+        let is_name = host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
+        (is_local || address.contains("://"))
+            && (is_name || format!("{host}:0").parse::<SocketAddr>().is_ok())
+            && port.as_ref().is_none_or(|port| port.parse::<u16>().is_ok())
     });
     match (url, file) {
         (Some(value), file) => Ok(Sourced { value, file }),
@@ -180,14 +179,23 @@ mod tests {
     fn only_local_addresses_may_omit_the_scheme() {
         let parse = |text: &str| parse_url(Sourced::given(text.to_owned())).map(|url| url.value);
         for (text, url) in [
-            (":9003", "http://127.0.0.1:9003/"),
-            ("localhost:9003", "http://localhost:9003/"),
-            ("[::1]:9003", "http://[::1]:9003/"),
+            (":9003", "http://127.0.0.1:9003"),
+            ("localhost:9003", "http://localhost:9003"),
+            ("[::1]:9003", "http://[::1]:9003"),
         ] {
-            assert_eq!(parse(text).expect(text).as_str(), url);
+            assert_eq!(parse(text).expect(text).to_string(), url);
         }
         for wrong in ["store.example:9003", "192.0.2.1:9003", "localhost:1@store.example", "9003"] {
             assert!(matches!(parse(wrong), Err(Failure::Usage(_))), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn admin_url_has_only_a_scheme_a_host_and_a_port() {
+        let parse = |text: &str| parse_url(Sourced::given(text.to_owned())).map(|url| url.value);
+        assert_eq!(parse("HTTPS://Store.example/\n").unwrap().to_string(), "https://store.example");
+        for wrong in ["", ":9", "h:x", "h:65536", "[::1", "::1", "h/v2", "h?a", "u@h", "h\r\na"] {
+            assert!(matches!(parse(&format!("http://{wrong}")), Err(Failure::Usage(_))), "{wrong}");
         }
     }
 
@@ -206,8 +214,8 @@ mod tests {
                 Err(failure) => format!("{failure:?}"),
             }
         };
-        assert_eq!(locate("api_bind_addr = ':9003'"), "http://127.0.0.1:9003/ saved");
-        assert_eq!(locate("api_bind_addr = '[::1]:9'\nadmin_token = 'own'"), "http://[::1]:9/ own");
+        assert_eq!(locate("api_bind_addr = ':9003'"), "http://127.0.0.1:9003 saved");
+        assert_eq!(locate("api_bind_addr = '[::1]:9'\nadmin_token = 'own'"), "http://[::1]:9 own");
         assert!(locate("").contains("api_bind_addr is missing"));
         assert!(locate("api_bind_addr = ':0'").contains("admin.url does not exist"));
         fs::remove_dir_all(&dir).expect("removed");

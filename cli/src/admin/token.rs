@@ -148,7 +148,7 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
                 args.yes,
                 &format!("this permanently deletes the admin token {shown}"),
             )?;
-            let json = client.post_empty(Call::DeleteAdminToken, &[("id", &token.id)])?;
+            let json = client.send(Call::DeleteAdminToken, &[("id", &token.id)], None)?;
             Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
         }
     }

@@ -1,7 +1,7 @@
 //! Opens connections to a server.
 
 use std::{
-    io,
+    fmt, io,
     net::{SocketAddr, TcpStream, ToSocketAddrs},
     sync::{
         Arc,
@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+use mews_core::http::RequestHead;
 use smol::{
     Async, Timer,
     future::FutureExt,
@@ -25,6 +27,51 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send + Sync {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin + Send + Sync> Stream for T {}
+
+/// A URL without a path.
+#[derive(Clone, Debug)]
+pub struct ServerUrl {
+    pub scheme: &'static str,
+    pub host: String,
+    pub port: Option<String>,
+    /// Host and port. Each request shares these bytes.
+    pub(super) authority: Bytes,
+}
+
+impl ServerUrl {
+    /// Without a scheme, the server speaks plain HTTP.
+    pub fn parse(url: &str) -> Option<Self> {
+        let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+        let scheme = ["http", "https"].into_iter().find(|known| *known == scheme)?;
+        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let is_port = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
+        let (host, port) = rest.rsplit_once(':').filter(|(_, port)| is_port(port)).unzip();
+        let (host, port) = (host.unwrap_or(rest).to_owned(), port.map(str::to_owned));
+        let is_valid = !host.is_empty() && !host.contains(['/', '@', '?', ' ']);
+        is_valid.then(|| Self { scheme, host, port, authority: rest.to_owned().into() })
+    }
+
+    pub fn resolve(&self) -> io::Result<Endpoint> {
+        let is_secure = self.scheme == "https";
+        let port = self.port.as_deref().unwrap_or(if is_secure { "443" } else { "80" });
+        Endpoint::resolve(format!("{}:{port}", self.host), is_secure.then_some(&self.host))
+    }
+
+    /// The head of a request without a signature.
+    pub fn build_head(&self, method: &str, target: String, body_len: Option<u64>) -> RequestHead {
+        // Leaves room for the fields of a signature.
+        let mut headers = Vec::with_capacity(6);
+        headers.push(("host".to_owned(), self.authority.clone()));
+        let (method, target) = (method.to_owned(), target.into_bytes());
+        RequestHead { method, target, headers, body_len, peer: String::new(), is_secure: false }
+    }
+}
+
+impl fmt::Display for ServerUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.scheme, String::from_utf8_lossy(&self.authority))
+    }
+}
 
 /// The addresses of a server.
 #[derive(Clone, Debug)]

@@ -1,5 +1,8 @@
 //! A keep-alive connection with one request at a time. Bodies are counted and discarded, unless they are short or
 //! requested.
+//!
+//! The client of `async-h1` 2.3 cannot copy arbitrary objects. Its URLs turn the key `a/../b` into `b`, it panics on
+//! metadata that is not ASCII, it refuses heads of 8 KiB, and it takes a truncated body for a complete one.
 
 use std::io::{self, Write};
 
@@ -22,6 +25,9 @@ const JOINED_WRITE_MAX: usize = 64 << 10;
 /// The number of header fields in a response that are parsed without an allocation.
 const USUAL_HEADERS_MAX: usize = 64;
 
+/// The default limit of a kept body. Larger than any error document or listing.
+const KEPT_BODY_MAX: usize = 8 << 20;
+
 /// A connection that is opened when needed.
 pub struct HttpClient {
     endpoint: Endpoint,
@@ -36,6 +42,7 @@ pub struct HttpClient {
     /// The part of the buffer that has been read, but not used yet.
     filled: std::ops::Range<usize>,
     out: Vec<u8>,
+    kept_body_max: usize,
 }
 
 /// The fields of a response's head that describe its body.
@@ -58,7 +65,13 @@ impl HttpClient {
             buffer: vec![0; READ_BUFFER_LEN],
             filled: 0..0,
             out: Vec::new(),
+            kept_body_max: KEPT_BODY_MAX,
         }
+    }
+
+    /// A client on an open connection, with another limit for kept bodies.
+    pub fn with_stream(endpoint: &Endpoint, stream: Box<dyn Stream>, kept_body_max: usize) -> Self {
+        Self { stream: Some(stream), kept_body_max, ..Self::new(endpoint) }
     }
 
     /// Sends a request and reads the response. `keep` requests its header fields and body. Closes the connection after
@@ -104,10 +117,11 @@ impl HttpClient {
         self.read_response(sent, false, true).await
     }
 
-    /// Sends a GET, and reads the head of the response. [`Self::read_chunk`] returns its body.
+    /// Sends a GET, and reads the head of the response. [`Self::read_chunk`] returns the body of a success.
     pub async fn open_response(&mut self, head: &RequestHead) -> io::Result<HttpResponse> {
         self.begin_request(head).await?;
-        self.begin_response(Ok(()), false, true).await
+        let response = self.begin_response(Ok(()), false, true).await?;
+        if response.is_success() { Ok(response) } else { self.read_body(response, true).await }
     }
 
     /// The next bytes of the response's body; `None` at its end.
@@ -169,15 +183,22 @@ impl HttpClient {
             (Ok(()), Some(stream)) => stream.flush().await,
             (sent, _) => sent,
         };
-        let mut response = self.begin_response(sent, is_head, keep).await?;
-        let keep = keep || response.status >= 300;
+        let response = self.begin_response(sent, is_head, keep).await?;
+        self.read_body(response, keep).await
+    }
+
+    async fn read_body(&mut self, mut into: HttpResponse, keep: bool) -> io::Result<HttpResponse> {
+        let (keep, max) = (keep || into.status >= 300, self.kept_body_max);
         while let Some(piece) = self.read_chunk().await? {
-            response.len += piece.len() as u64;
-            if keep {
-                response.keep_piece(piece)?;
+            into.len += piece.len() as u64;
+            if keep && into.len > max as u64 {
+                let reason = format!("the response is larger than the limit of {} MiB", max >> 20);
+                return Err(io::Error::new(io::ErrorKind::FileTooLarge, reason));
+            } else if keep {
+                into.body.extend_from_slice(piece);
             }
         }
-        Ok(response)
+        Ok(into)
     }
 
     /// Reads the head of the response. `sent` is the result of sending the request.
@@ -243,7 +264,7 @@ fn encode_head(head: &RequestHead, out: &mut Vec<u8>) -> io::Result<()> {
 async fn read_some(stream: &mut Option<Box<dyn Stream>>, into: &mut [u8]) -> io::Result<usize> {
     let stream = stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
     match stream.read(into).await? {
-        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "missing or truncated response")),
         read => Ok(read),
     }
 }

@@ -1,10 +1,5 @@
 //! A response, and the meaning that S3 gives to it.
 
-use std::io;
-
-/// The maximum length of a kept body. Larger than any error document or listing.
-const KEPT_BODY_MAX: usize = 8 << 20;
-
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HttpResponse {
     pub status: u16,
@@ -17,15 +12,6 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    /// Appends a piece to the body, unless that becomes too large.
-    pub(super) fn keep_piece(&mut self, piece: &[u8]) -> io::Result<()> {
-        if self.body.len() + piece.len() > KEPT_BODY_MAX {
-            return Err(too_large(KEPT_BODY_MAX));
-        }
-        self.body.extend_from_slice(piece);
-        Ok(())
-    }
-
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(each, _)| each == name).map(|(_, value)| value.as_str())
     }
@@ -92,10 +78,4 @@ impl HttpResponse {
 fn find_element<'t>(text: &'t str, name: &str) -> Option<&'t str> {
     let (_, rest) = text.split_once(&format!("<{name}>"))?;
     rest.split_once(&format!("</{name}>")).map(|(value, _)| value)
-}
-
-/// The error for a body of more than `max` bytes.
-pub(super) fn too_large(max: usize) -> io::Error {
-    let reason = format!("the response is larger than the limit of {} MiB", max >> 20);
-    io::Error::new(io::ErrorKind::FileTooLarge, reason)
 }

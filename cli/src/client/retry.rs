@@ -80,13 +80,7 @@ impl S3Connection {
         request: &S3Request<'_>,
     ) -> io::Result<HttpResponse> {
         let (head, _) = bucket.sign(request).map_err(io::Error::other)?;
-        let mut response = with_io_timeout(self.0.open_response(&head)).await?;
-        if !response.is_success() {
-            while let Some(piece) = self.read_chunk().await? {
-                response.keep_piece(piece)?;
-            }
-        }
-        Ok(response)
+        with_io_timeout(self.0.open_response(&head)).await
     }
 
     /// The next bytes of the body; `None` at its end.

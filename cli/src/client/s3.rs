@@ -17,7 +17,7 @@ use mews_core::{
 };
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{Endpoint, complete_address};
+use super::{Endpoint, ServerUrl, complete_address};
 use crate::failure::Failure;
 
 /// The bytes that S3 percent-encodes in a query.
@@ -30,7 +30,7 @@ pub struct S3Store {
     /// As given by the user.
     pub url: String,
     pub endpoint: Endpoint,
-    host: Bytes,
+    pub server: ServerUrl,
     /// Signing updates its cached key.
     signer: RefCell<RequestSigner>,
     region: String,
@@ -41,16 +41,12 @@ pub struct S3Store {
 impl S3Store {
     /// The store at this URL, with an empty key.
     pub fn resolve(url: &str, region: &str) -> Result<Self, Failure> {
-        let url = &complete_address(url);
-        let (host, is_secure) = parse_authority(url)?;
-        let is_port = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
-        let given = host.rsplit_once(':').filter(|(_, port)| is_port(port));
-        let (name, port) = given.unwrap_or((host, if is_secure { "443" } else { "80" }));
-        let endpoint = Endpoint::resolve(format!("{name}:{port}"), is_secure.then_some(name))
-            .map_err(|error| Failure::Failed(format!("{url}: {error}")))?;
-        let (host, signer) = (host.to_owned().into(), RequestSigner::new("", "", region).into());
-        let (url, region) = (url.to_owned(), region.to_owned());
-        Ok(Self { url, endpoint, host, signer, region, session_token: None })
+        let url = complete_address(url);
+        let invalid = || format!("invalid endpoint {url}; example: http://127.0.0.1:3900");
+        let server = ServerUrl::parse(&url).ok_or_else(|| Failure::Usage(invalid()))?;
+        let endpoint = server.resolve().map_err(|e| Failure::Failed(format!("{url}: {e}")))?;
+        let signer = RequestSigner::new("", "", region).into();
+        Ok(Self { url, endpoint, server, signer, region: region.to_owned(), session_token: None })
     }
 
     /// The same store with another key.
@@ -71,27 +67,6 @@ impl S3Store {
     pub fn bucket(&self, name: &str) -> S3Bucket {
         S3Bucket { store: self.clone(), name: name.to_owned() }
     }
-
-    /// The head of a request without a signature.
-    pub fn build_head(&self, method: &str, target: String, body_len: Option<u64>) -> RequestHead {
-        // Leaves room for the fields of a signature.
-        let mut headers = Vec::with_capacity(6);
-        headers.push(("host".to_owned(), self.host.clone()));
-        let (method, target) = (method.to_owned(), target.into_bytes());
-        RequestHead { method, target, headers, body_len, peer: String::new(), is_secure: false }
-    }
-}
-
-/// The authority in an endpoint's URL, and whether it uses HTTPS.
-fn parse_authority(url: &str) -> Result<(&str, bool), Failure> {
-    let secure = url.strip_prefix("https://");
-    let rest = secure.or(url.strip_prefix("http://")).unwrap_or(url);
-    let host = rest.strip_suffix('/').unwrap_or(rest);
-    if host.is_empty() || host.contains(['/', '@', '?', ' ']) {
-        let reason = format!("invalid endpoint {url}; example: http://127.0.0.1:3900");
-        return Err(Failure::Usage(reason));
-    }
-    Ok((host, secure.is_some()))
 }
 
 /// A bucket, by the name that it has for the store's key.
@@ -119,7 +94,7 @@ impl S3Bucket {
     /// The signed head of a request, and the encoder for a body in `aws-chunked` encoding.
     pub fn sign(&self, request: &S3Request<'_>) -> Result<(RequestHead, ChunkEncoder), String> {
         let target = self.build_target(request);
-        let mut head = self.store.build_head(request.method, target, request.content_length);
+        let mut head = self.store.server.build_head(request.method, target, request.content_length);
         head.headers.extend(request.headers.iter().cloned());
         let token = self.store.session_token.clone();
         head.headers.extend(token.map(|token| ("x-amz-security-token".to_owned(), token)));
@@ -135,7 +110,7 @@ impl S3Bucket {
         lifetime: Duration,
     ) -> Result<String, String> {
         let (host, target) =
-            (String::from_utf8_lossy(&self.store.host), self.build_target(request));
+            (String::from_utf8_lossy(&self.store.server.authority), self.build_target(request));
         let mut signer = self.store.signer.borrow_mut();
         signer.presign(request.method, &host, &target, lifetime, start).map_err(|e| e.to_string())
     }
@@ -227,14 +202,14 @@ mod tests {
 
     #[test]
     fn endpoint_parsing_rejects_paths_and_other_schemes() {
-        let parse = |url| parse_authority(url).unwrap();
-        assert_eq!(parse("http://127.0.0.1:3900/"), ("127.0.0.1:3900", false));
-        assert_eq!(parse("[::1]:3900"), ("[::1]:3900", false));
-        assert_eq!(parse("https://s3.example"), ("s3.example", true));
+        let parse = |url| ServerUrl::parse(url).unwrap().to_string();
+        assert_eq!(parse("http://127.0.0.1:3900/"), "http://127.0.0.1:3900");
+        assert_eq!(parse("[::1]:3900"), "http://[::1]:3900");
+        assert_eq!(parse("https://s3.example"), "https://s3.example");
         for wrong in ["http://", "http://h/path", "ftp://h"] {
-            assert!(matches!(parse_authority(wrong), Err(Failure::Usage(_))), "{wrong}");
+            assert!(matches!(S3Store::resolve(wrong, ""), Err(Failure::Usage(_))), "{wrong}");
         }
-        assert_eq!(S3Store::resolve(":9000", "").unwrap().host, "127.0.0.1:9000");
+        assert_eq!(S3Store::resolve(":9000", "").unwrap().server.authority, "127.0.0.1:9000");
         let endpoint = S3Store::resolve("https://[::1]", "").unwrap().endpoint;
         assert_eq!((endpoint.addrs[0].port(), endpoint.tls_name.as_deref()), (443, Some("::1")));
     }

@@ -61,7 +61,8 @@ fn client_at(addr: SocketAddr) -> HttpClient {
 }
 
 fn send(client: &mut HttpClient, method: &str, keep: bool) -> std::io::Result<HttpResponse> {
-    let head = S3Store::resolve("[::1]", "").unwrap().build_head(method, "/".to_owned(), None);
+    let head =
+        S3Store::resolve("[::1]", "").unwrap().server.build_head(method, "/".to_owned(), None);
     smol::block_on(client.request(&head, b"", keep))
 }
 

@@ -153,7 +153,7 @@ impl Session {
 
     /// Sends a request to this target without a signature in the header.
     pub fn send_unsigned(&mut self, method: &str, target: String, body: &[u8]) -> SendResult {
-        let head = self.bucket.store.build_head(method, target, Some(body.len() as u64));
+        let head = self.bucket.store.server.build_head(method, target, Some(body.len() as u64));
         send_raw(&mut self.client, &head, body)
     }
 

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use mews_core::{s3::date, time::Timestamp};
+use mews_core::{admin::call::Call, s3::date, time::Timestamp};
 use serde_json::{Value, json};
 
 use super::plan::ImportChange;
@@ -70,27 +70,31 @@ fn apply_change(
     match change {
         ImportChange::ImportKey { id, name, secret, expiration } => {
             let body = json!({ "accessKeyId": id, "secretAccessKey": secret, "name": name });
-            client.post("ImportKey", &body)?;
+            client.post(Call::ImportKey, &body)?;
             if let Some(at) = expiration {
-                client.post_with_query("UpdateKey", &[("id", id)], &json!({ "expiration": at }))?;
+                client.post_with_query(
+                    Call::UpdateKey,
+                    &[("id", id)],
+                    &json!({ "expiration": at }),
+                )?;
             }
         }
         ImportChange::CreateBuckets { key } => {
             let body = json!({ "allow": { "createBucket": true } });
-            client.post_with_query("UpdateKey", &[("id", key)], &body)?;
+            client.post_with_query(Call::UpdateKey, &[("id", key)], &body)?;
         }
         ImportChange::MakeBucket { bucket, alias, key } => {
             let body = match key {
                 None => json!({ "globalAlias": alias }),
                 Some(key) => json!({ "localAlias": { "accessKeyId": key, "alias": alias } }),
             };
-            let made = client.post("CreateBucket", &body)?;
+            let made = client.post(Call::CreateBucket, &body)?;
             ids.insert(bucket.clone(), to_text(&made["id"]));
         }
         ImportChange::Quotas { bucket, max_size, max_objects } => {
             let quotas = json!({ "maxSize": max_size, "maxObjects": max_objects });
             let body = json!({ "quotas": quotas });
-            client.post_with_query("UpdateBucket", &[("id", &id(bucket))], &body)?;
+            client.post_with_query(Call::UpdateBucket, &[("id", &id(bucket))], &body)?;
         }
         ImportChange::Alias { bucket, alias, key } => {
             let body = match key {
@@ -99,28 +103,28 @@ fn apply_change(
                     json!({ "bucketId": id(bucket), "accessKeyId": key, "localAlias": alias })
                 }
             };
-            client.post("AddBucketAlias", &body)?;
+            client.post(Call::AddBucketAlias, &body)?;
         }
         ImportChange::Allow { bucket, key, permissions, prefix } => {
             let body = format_grant(&id(bucket), key, *permissions, prefix.as_deref());
-            client.post("AllowBucketKey", &body)?;
+            client.post(Call::AllowBucketKey, &body)?;
         }
         ImportChange::Revoke { bucket, key, permissions, prefix } => {
             let body = format_grant(&id(bucket), key, *permissions, prefix.as_deref());
-            client.post("DenyBucketKey", &body)?;
+            client.post(Call::DenyBucketKey, &body)?;
         }
         ImportChange::RevokeCreateBuckets { key } => {
             let body = json!({ "deny": { "createBucket": true } });
-            client.post_with_query("UpdateKey", &[("id", key)], &body)?;
+            client.post_with_query(Call::UpdateKey, &[("id", key)], &body)?;
         }
         ImportChange::Expiry { key, expiration } => {
             let body = json!({ "expiration": expiration, "neverExpires": expiration.is_none() });
-            client.post_with_query("UpdateKey", &[("id", key)], &body)?;
+            client.post_with_query(Call::UpdateKey, &[("id", key)], &body)?;
         }
         ImportChange::Public { bucket, prefixes } => {
             let public = json!({ "enabled": prefixes.is_some(), "prefixes": prefixes });
             let body = json!({ "publicRead": public });
-            client.post_with_query("UpdateBucket", &[("id", &id(bucket))], &body)?;
+            client.post_with_query(Call::UpdateBucket, &[("id", &id(bucket))], &body)?;
         }
     }
     Ok(())
@@ -149,15 +153,15 @@ pub struct TemporaryKey<'a> {
 
 impl<'a> TemporaryKey<'a> {
     pub fn new(client: &'a Client) -> Result<Self, Failure> {
-        for key in as_list(&client.get("ListKeys", &[])?) {
+        for key in as_list(&client.get(Call::ListKeys, &[])?) {
             if key["name"] == TEMPORARY_KEY_NAME && key["expired"] == true {
-                client.post_empty("DeleteKey", &[("id", &to_text(&key["id"]))])?;
+                client.send(Call::DeleteKey, &[("id", &to_text(&key["id"]))], None)?;
             }
         }
         let validity = u64::try_from(TEMPORARY_KEY_LIFETIME.as_millis()).unwrap_or(u64::MAX);
         let end = date::to_iso8601(Timestamp(wall_clock().0.saturating_add(validity)));
-        let key =
-            client.post("CreateKey", &json!({ "name": TEMPORARY_KEY_NAME, "expiration": end }))?;
+        let key = client
+            .post(Call::CreateKey, &json!({ "name": TEMPORARY_KEY_NAME, "expiration": end }))?;
         Ok(Self {
             client,
             id: to_text(&key["accessKeyId"]),
@@ -167,15 +171,15 @@ impl<'a> TemporaryKey<'a> {
 
     /// Gives the key access to a bucket. `local_alias` is for a bucket without a global one.
     pub fn grant_access(&self, bucket: &str, local_alias: Option<&str>) -> Result<(), Failure> {
-        self.client.post("AllowBucketKey", &format_grant(bucket, &self.id, [true; 3], None))?;
+        self.client.post(Call::AllowBucketKey, &format_grant(bucket, &self.id, [true; 3], None))?;
         if let Some(alias) = local_alias {
             let body = json!({ "bucketId": bucket, "accessKeyId": self.id, "localAlias": alias });
-            self.client.post("AddBucketAlias", &body)?;
+            self.client.post(Call::AddBucketAlias, &body)?;
         }
         Ok(())
     }
 
     pub fn delete(self) -> Result<(), Failure> {
-        self.client.post_empty("DeleteKey", &[("id", &self.id)]).map(|_| ())
+        self.client.send(Call::DeleteKey, &[("id", &self.id)], None).map(|_| ())
     }
 }

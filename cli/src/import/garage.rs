@@ -133,10 +133,10 @@ pub fn fetch_responses(client: &Client) -> Result<AdminResponses, Failure> {
     let mut answers = AdminResponses::default();
     for key in as_list(&client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?) {
         let query = [("id", &*to_text(&key["id"])), ("showSecretKey", "true")];
-        answers.keys.push(client.get("GetKeyInfo", &query)?);
+        answers.keys.push(client.get(Call::GetKeyInfo, &query)?);
     }
     for bucket in as_list(&client.get_all(Call::ListBuckets, LIST_PAGE_SIZE)?) {
-        answers.buckets.push(client.get("GetBucketInfo", &[("id", &to_text(&bucket["id"]))])?);
+        answers.buckets.push(client.get(Call::GetBucketInfo, &[("id", &to_text(&bucket["id"]))])?);
     }
     Ok(answers)
 }

@@ -31,6 +31,8 @@ mod zip;
 
 use std::cell::Cell;
 
+use mews_core::admin::call::Call;
+
 pub use args::ImportArgs;
 use args::{CommonArgs, Source};
 
@@ -102,7 +104,7 @@ fn select_buckets(source: &mut Inventory, target: &Inventory, options: &CommonAr
 
 /// False only if the status says so. Otherwise, a cluster without a key refuses each encrypted copy.
 fn has_encryption_key(client: &Client) -> bool {
-    let status = client.get("GetClusterStatus", &[]).unwrap_or_default();
+    let status = client.get(Call::GetClusterStatus, &[]).unwrap_or_default();
     let mut keys =
         as_list(&status["nodes"]).iter().map(|node| &node["encryptionKeys"]["configured"]);
     keys.len() == 0 || keys.any(|keys| keys.as_array().is_none_or(|keys| !keys.is_empty()))

@@ -3,7 +3,6 @@
 
 use std::time::SystemTime;
 
-use http_types::Method;
 use percent_encoding::percent_decode_str;
 use serde::{Deserialize, de::DeserializeOwned};
 use time::{UtcDateTime, format_description::well_known::Rfc3339};
@@ -66,8 +65,7 @@ fn for_each_page(
     let mut markers = Some(String::new());
     while let Some(after) = markers {
         let query = format!("versions=&encoding-type=url{after}");
-        let page: VersionPageXml =
-            parse_xml(&send_request(client, Method::Get, bucket_id, &query, "")?)?;
+        let page: VersionPageXml = parse_xml(&send_request(client, "GET", bucket_id, &query, "")?)?;
         markers = page.is_truncated.then(|| {
             format!(
                 "&key-marker={}&version-id-marker={}",
@@ -87,7 +85,7 @@ fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
         for version in &page.version {
             let read = |setting: &str, element: &str| {
                 let query = format!("{setting}=&{}", version.to_query());
-                let response = client.send_to_bucket(Method::Get, bucket_id, &query, "")?;
+                let response = client.send_to_bucket("GET", bucket_id, &query, "")?;
                 Ok::<_, Failure>(response.element(element).filter(|_| response.is_success()))
             };
             let is_ahead = |date: &String| {
@@ -151,7 +149,7 @@ fn delete_versions<'a>(
         let key = decode_key(key);
         if key.contains(|c: char| c.is_control() || matches!(c, '\u{fffe}' | '\u{ffff}')) {
             // XML cannot carry all of these characters.
-            send_request(client, Method::Delete, bucket_id, &version.to_query(), "")?;
+            send_request(client, "DELETE", bucket_id, &version.to_query(), "")?;
         } else {
             let key = quick_xml::escape::escape(&key);
             objects +=
@@ -163,7 +161,7 @@ fn delete_versions<'a>(
     }
     let body = format!("<Delete><Quiet>true</Quiet>{objects}</Delete>");
     let result: DeleteResultXml =
-        parse_xml(&send_request(client, Method::Post, bucket_id, "delete=", &body)?)?;
+        parse_xml(&send_request(client, "POST", bucket_id, "delete=", &body)?)?;
     match result.error.first() {
         None => Ok(()),
         Some(DeleteErrorXml { key, message }) => Err(Failure::Failed(format!(
@@ -189,7 +187,7 @@ struct DeleteErrorXml {
 
 fn send_request(
     client: &Client,
-    method: Method,
+    method: &str,
     bucket_id: &str,
     query: &str,
     body: &str,

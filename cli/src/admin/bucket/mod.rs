@@ -170,7 +170,7 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         has_object_lock = info.object_lock;
     }
     require_confirmation(args.yes, &effect)?;
-    let delete = || client.post_empty(Call::DeleteBucket, &[("id", &bucket.id)]);
+    let delete = || client.send(Call::DeleteBucket, &[("id", &bucket.id)], None);
     // The first attempt shows every other reason for a refusal, before any object is deleted.
     let json = match delete() {
         Err(Failure::Failed(reason)) if reason.contains("not empty") && args.force => {
