@@ -1,6 +1,6 @@
 //! The error of every command.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 /// Why a command has failed.
 #[derive(Debug)]
@@ -10,6 +10,13 @@ pub enum Failure {
     Unconfirmed(String),
     /// The text says what to do.
     Failed(String),
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Usage(reason) | Self::Unconfirmed(reason) | Self::Failed(reason)) = self;
+        f.write_str(reason)
+    }
 }
 
 impl Failure {

@@ -68,6 +68,10 @@ impl Page {
         self.text(escape(&line.to_string()) + "\n")
     }
 
+    pub fn lines(self, lines: impl IntoIterator<Item: std::fmt::Display>) -> Self {
+        lines.into_iter().fold(self, Self::line)
+    }
+
     pub fn blank_line(self) -> Self {
         self.text("\n")
     }

@@ -184,8 +184,12 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let query = [("id", &*id), ("showSecretKey", secret)];
             Output::parse(client.get(Call::GetKeyInfo, &query)?, show_key)
         }
-        KeyCommand::Create(args) => create_key(client, args),
-        KeyCommand::Import(args) => import_key(client, args),
+        KeyCommand::Create(args) => {
+            let expiration = expire::to_expiration(args.expires_in, false)?;
+            let json = create_key(client, &args.name, expiration)?;
+            Output::parse(json, if args.env { show_shell_exports } else { show_created_key })
+        }
+        KeyCommand::Import(args) => run_import(client, args),
         KeyCommand::Rename(args) => {
             let id = find::key_id(client, &args.key)?;
             let change = UpdateKeyRequest { name: Some(args.name.clone()), ..Default::default() };
@@ -243,14 +247,19 @@ fn format_id_and_name(key: &GetKeyInfoResponse) -> String {
     format!("{} ({})", key.access_key_id, key.name)
 }
 
-fn create_key(client: &Client, args: KeyCreate) -> Result<Output, Failure> {
-    let expiration = expire::to_expiration(args.expires_in, false)?;
-    let body = UpdateKeyRequest { name: Some(args.name), expiration, ..Default::default() };
-    let json = client.post(Call::CreateKey, &body)?;
-    Output::parse(json, if args.env { show_shell_exports } else { show_created_key })
+pub fn create_key(client: &Client, name: &str, expiry: Option<String>) -> Result<Value, Failure> {
+    let name = Some(name.to_owned());
+    let body = UpdateKeyRequest { name, expiration: expiry, ..Default::default() };
+    client.post(Call::CreateKey, &body)
 }
 
-fn import_key(client: &Client, args: KeyImport) -> Result<Output, Failure> {
+pub fn import_key(client: &Client, id: &str, name: &str, secret: String) -> Result<Value, Failure> {
+    let (access_key_id, name) = (id.to_owned(), Some(name.to_owned()));
+    let body = ImportKeyRequest { access_key_id, secret_access_key: secret, name };
+    client.post(Call::ImportKey, &body)
+}
+
+fn run_import(client: &Client, args: KeyImport) -> Result<Output, Failure> {
     let mut secret = args.secret;
     if secret == "-" {
         secret.clear();
@@ -258,9 +267,7 @@ fn import_key(client: &Client, args: KeyImport) -> Result<Output, Failure> {
         read.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
         secret = secret.trim_end_matches(['\r', '\n']).to_owned();
     }
-    let name = args.name.or_else(|| Some(args.id.clone()));
-    let body = ImportKeyRequest { access_key_id: args.id, secret_access_key: secret, name };
-    let json = client.post(Call::ImportKey, &body)?;
+    let json = import_key(client, &args.id, args.name.as_ref().unwrap_or(&args.id), secret)?;
     Output::parse(json, |key: GetKeyInfoResponse| {
         Page::new().line(format!(
             "Imported {}. {}",

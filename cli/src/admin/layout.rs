@@ -443,18 +443,18 @@ pub(super) fn show_layout(layout: GetClusterLayoutResponse) -> Page {
     page.blank_line().line("Preview with `mews layout plan`; discard with `mews layout revert`.")
 }
 
+pub(super) fn format_zones(redundancy: ZoneRedundancy) -> String {
+    match redundancy {
+        ZoneRedundancy::AtLeast(least) => format!("in at least {least} zones"),
+        ZoneRedundancy::Maximum => "in as many zones as possible".to_owned(),
+    }
+}
+
 fn format_parameters(parameters: api::LayoutParameters) -> String {
-    let zones = match parameters.zone_redundancy {
-        ZoneRedundancy::AtLeast(least) => format!("at least {least} zones"),
-        ZoneRedundancy::Maximum => "as many zones as possible".to_owned(),
-    };
+    let (zones, partitions) = (format_zones(parameters.zone_redundancy), parameters.partitions);
     let copies = format_count(parameters.replication_factor, "copy", "copies");
     let primary = parameters.primary_zone.map(|zone| format!(", primary zone {zone}"));
-    format!(
-        "{copies} in {zones}, {} partitions{}",
-        parameters.partitions,
-        primary.unwrap_or_default()
-    )
+    format!("{copies} {zones}, {partitions} partitions{}", primary.unwrap_or_default())
 }
 
 fn show_lines(lines: Vec<String>) -> Page {

@@ -3,12 +3,13 @@
 pub mod apply;
 pub mod block;
 pub mod bucket;
+pub mod change;
 mod client;
 pub mod cluster;
 pub mod confirm;
 pub mod console;
 pub mod encryption;
-mod expire;
+pub mod expire;
 mod find;
 mod held;
 pub mod json_api;

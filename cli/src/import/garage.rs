@@ -4,7 +4,6 @@ use mews_core::admin::call::Call;
 use serde_json::{Value, json};
 
 use super::{
-    apply::describe_failure,
     args::Garage,
     bucket_policy::ARN_PREFIX,
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey, KeyStatement},
@@ -49,8 +48,7 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     let client = Client::for_import_source(&args.url, token)?;
     let endpoint = args.s3.unwrap_or_else(|| client.default_s3_endpoint());
     let store = S3Store::resolve(&endpoint, "garage")?.bucket("");
-    let store = Credentials::default().follow_region(store, "").map_err(|failure| {
-        let reason = describe_failure(failure);
+    let store = Credentials::default().follow_region(store, "").map_err(|reason| {
         Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
     })?;
     let answers = fetch_responses(&client)?;

@@ -3,7 +3,6 @@
 //! **Invariant:** after exit code 0, each object is as at the source, and nobody may do more than there. Each difference
 //! that remains is an *omission* ([`inventory::Notes`]): the preview names it, and the exit code is 1.
 
-mod apply;
 mod args;
 mod attributes;
 mod bucket_policy;
@@ -25,6 +24,7 @@ mod s3;
 mod settings;
 mod sync;
 mod tally;
+mod temporary_key;
 mod version;
 mod xml;
 mod zip;
@@ -37,11 +37,10 @@ pub use args::ImportArgs;
 use args::{CommonArgs, Source};
 
 use crate::{
-    admin::{Client, Output, confirm::require_confirmation, value::as_list},
+    admin::{Client, Output, change::ChangeApplier, confirm::require_confirmation, value::as_list},
     client::{DEFAULT_REGION, S3Bucket, S3Store},
     failure::Failure,
 };
-use apply::{ChangeApplier, TemporaryKey, describe_failure};
 use configure::{SettingsPlan, TargetFeatures, plan_settings};
 use copy::{BucketDiff, BucketWalk, CACHED_VERSIONS_MAX};
 use inventory::{Inventory, InventoryBucket};
@@ -51,6 +50,7 @@ use progress::Progress;
 use report::{ImportSummary, Preview};
 use settings::{ENCRYPTION, Setting, VERSIONING};
 use sync::{BucketPair, SyncMode};
+use temporary_key::TemporaryKey;
 
 /// `mews import`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
@@ -268,10 +268,9 @@ impl ImportRun<'_> {
         let find_id = |(at, name): (usize, &String)| {
             Some((name.clone(), self.find_target_bucket(at)?.id.clone()))
         };
-        let ids = names.iter().enumerate().filter_map(find_id).collect();
-        let mut applier = ChangeApplier::new(self.client, ids);
-        applier
-            .apply_changes(self.plan.changes.iter().filter(|it| it.find_opened_bucket().is_none()));
+        let mut applier = ChangeApplier::new(self.client);
+        applier.bucket_ids.extend(names.iter().enumerate().filter_map(find_id));
+        applier.apply_each(self.plan.changes.iter().filter(|it| it.find_opened_bucket().is_none()));
         let mut configured = Vec::new();
         for ((at, name), survey) in names.iter().enumerate().zip(surveys) {
             let (Some(id), Some(survey)) = (applier.bucket_ids.get(name), survey) else { continue };
@@ -280,9 +279,8 @@ impl ImportRun<'_> {
                     summary.notes.append(format_args!("bucket {name}"), &settings.notes);
                     if !settings.features.lacks_denial {
                         let changes = self.plan.changes.iter();
-                        applier.apply_changes(
-                            changes.filter(|it| it.find_opened_bucket() == Some(name)),
-                        );
+                        applier
+                            .apply_each(changes.filter(|it| it.find_opened_bucket() == Some(name)));
                     }
                     // The preview has judged the objects by these features.
                     let is_as_planned =
@@ -313,7 +311,7 @@ impl ImportRun<'_> {
         at: usize,
         id: &str,
     ) -> Result<(S3Bucket, SettingsPlan), String> {
-        let target = self.open_target(at, id).map_err(describe_failure)?;
+        let target = self.open_target(at, id).map_err(|failure| failure.to_string())?;
         let mut plan = self.plan_settings(at, &settings::read_from_cluster(&target)?);
         plan.write_settings(&target)?;
         Ok((target, plan))

@@ -1,151 +1,15 @@
 //! Plans the import of a store's keys and buckets. Only `--overwrite` takes access away.
 
-use std::fmt;
-
-use mews_core::{domain, placement::explain::BinarySize, s3::date};
-use serde::Serialize;
+use mews_core::{domain, s3::date};
 
 use super::{
-    apply::TEMPORARY_KEY_NAME,
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey, Notes},
+    temporary_key::TEMPORARY_KEY_NAME,
 };
-use crate::client::wall_clock;
-
-/// A necessary change. Buckets are identified by their names in the source.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[serde(tag = "change", rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum ImportChange {
-    ImportKey {
-        id: String,
-        name: String,
-        #[serde(skip)]
-        secret: String,
-        expiration: Option<String>,
-    },
-    CreateBuckets {
-        key: String,
-    },
-    MakeBucket {
-        bucket: String,
-        alias: String,
-        key: Option<String>,
-    },
-    Quotas {
-        bucket: String,
-        max_size: Option<u64>,
-        max_objects: Option<u64>,
-    },
-    Alias {
-        bucket: String,
-        alias: String,
-        key: Option<String>,
-    },
-    Allow {
-        bucket: String,
-        key: String,
-        permissions: [bool; 3],
-        prefix: Option<String>,
-    },
-    Revoke {
-        bucket: String,
-        key: String,
-        permissions: [bool; 3],
-        prefix: Option<String>,
-    },
-    RevokeCreateBuckets {
-        key: String,
-    },
-    /// `None` is never.
-    Expiry {
-        key: String,
-        expiration: Option<String>,
-    },
-    /// No prefix means all objects, and `None` none.
-    Public {
-        bucket: String,
-        prefixes: Option<Vec<String>>,
-    },
-}
-
-impl ImportChange {
-    /// The key and the bucket that must exist for it, or that it creates.
-    pub fn list_subjects(&self) -> (Option<&String>, Option<&String>) {
-        match self {
-            Self::ImportKey { id: key, .. }
-            | Self::CreateBuckets { key }
-            | Self::RevokeCreateBuckets { key }
-            | Self::Expiry { key, .. } => (Some(key), None),
-            Self::MakeBucket { bucket, key, .. } | Self::Alias { bucket, key, .. } => {
-                (key.as_ref(), Some(bucket))
-            }
-            Self::Quotas { bucket, .. } | Self::Public { bucket, .. } => (None, Some(bucket)),
-            Self::Allow { bucket, key, .. } | Self::Revoke { bucket, key, .. } => {
-                (Some(key), Some(bucket))
-            }
-        }
-    }
-
-    /// The bucket to which it gives access. It has to wait for the bucket's policy.
-    pub fn find_opened_bucket(&self) -> Option<&String> {
-        let opens = matches!(self, Self::Allow { .. } | Self::Public { prefixes: Some(_), .. });
-        self.list_subjects().1.filter(|_| opens)
-    }
-}
-
-fn format_permissions(permissions: &[bool; 3], prefix: &Option<String>) -> String {
-    let words = ["read", "write", "own"].into_iter().zip(permissions);
-    let words: Vec<_> = words.filter(|(_, is)| **is).map(|(word, _)| word).collect();
-    let scope = prefix.as_ref().map(|prefix| format!(" below {prefix}")).unwrap_or_default();
-    format!("{}{scope}", words.join(", "))
-}
-
-impl fmt::Display for ImportChange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let own = |key: &Option<String>| {
-            key.as_ref().map(|key| format!(" for key {key}")).unwrap_or_default()
-        };
-        match self {
-            Self::ImportKey { id, name, expiration, .. } => {
-                write!(f, "+ key {id} ({name})")?;
-                expiration.iter().try_for_each(|at| write!(f, ", expires {at}"))
-            }
-            Self::CreateBuckets { key } => write!(f, "~ key {key}: allow to create buckets"),
-            Self::MakeBucket { alias, key, .. } => write!(f, "+ bucket {alias}{}", own(key)),
-            Self::Quotas { bucket, max_size: None, max_objects: None } => {
-                write!(f, "~ bucket {bucket}: no quotas")
-            }
-            Self::Quotas { bucket, max_size, max_objects } => {
-                let size = max_size.map(|size| BinarySize(size).to_string());
-                let objects = max_objects.map(|objects| format!("{objects} objects"));
-                let both: Vec<_> = size.into_iter().chain(objects).collect();
-                write!(f, "~ bucket {bucket}: at most {}", both.join(" and "))
-            }
-            Self::Alias { bucket, alias, key } => {
-                write!(f, "~ bucket {bucket}: alias {alias}{}", own(key))
-            }
-            Self::Allow { bucket, key, permissions, prefix } => {
-                let what = format_permissions(permissions, prefix);
-                write!(f, "~ bucket {bucket}: allow {key} to {what}")
-            }
-            Self::Revoke { bucket, key, permissions, prefix } => {
-                let what = format_permissions(permissions, prefix);
-                write!(f, "- bucket {bucket}: revoke from {key}: {what}")
-            }
-            Self::RevokeCreateBuckets { key } => {
-                write!(f, "- key {key}: revoke permission to create buckets")
-            }
-            Self::Expiry { key, expiration: None } => write!(f, "~ key {key}: no expiry"),
-            Self::Expiry { key, expiration: Some(at) } => write!(f, "~ key {key}: expires {at}"),
-            Self::Public { bucket, prefixes: None } => {
-                write!(f, "- bucket {bucket}: disable public read access")
-            }
-            Self::Public { bucket, prefixes: Some(prefixes) } => {
-                write!(f, "~ bucket {bucket}: public read access")?;
-                if prefixes.is_empty() { Ok(()) } else { write!(f, " to {}", prefixes.join(", ")) }
-            }
-        }
-    }
-}
+use crate::{
+    admin::change::{Change, Dialect, KeyAccess},
+    client::wall_clock,
+};
 
 /// Where a bucket of the source goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,7 +23,8 @@ pub enum Destination {
 
 #[derive(Default)]
 pub struct ImportPlan {
-    pub changes: Vec<ImportChange>,
+    /// They call buckets by their names in the source, and keys by their IDs.
+    pub changes: Vec<Change>,
     pub notes: Notes,
     /// For each bucket of the source.
     pub destinations: Vec<Destination>,
@@ -198,7 +63,7 @@ pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool)
             };
             for (permissions, prefix) in subtract_grant(grant, granted.filter(is_kept)) {
                 let (bucket, key) = (bucket.name(), grant.key.clone());
-                plan.changes.push(ImportChange::Allow { bucket, key, permissions, prefix });
+                plan.changes.push(Change::Allow(KeyAccess { bucket, key, permissions, prefix }));
             }
         }
     }
@@ -238,12 +103,11 @@ fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Option<us
 
 impl ImportPlan {
     /// Plans a change that undoes what somebody may have set in the cluster, or names the difference.
-    fn plan_overwrite(&mut self, change: ImportChange) {
+    fn plan_overwrite(&mut self, change: Change) {
         if self.overwrites {
             self.changes.push(change);
         } else {
-            let text = change.to_string();
-            let text = text.trim_start_matches(['~', '-', ' ']);
+            let text = change.describe_unsigned(Dialect::Import);
             self.notes.omit(format!("{text}: only with --overwrite"));
         }
     }
@@ -262,7 +126,7 @@ impl ImportPlan {
             if existing.is_some_and(|existing| existing.disabled_reason.is_none()) {
                 self.notes.hint(format!("{subject}: still valid in the cluster, but {reason}"));
                 let expiration = Some(date::to_iso8601(wall_clock()));
-                self.plan_overwrite(ImportChange::Expiry { key: id, expiration });
+                self.plan_overwrite(Change::Expiry { key: id, expiration });
             } else {
                 self.notes.hint(format!("{subject}: not imported, because {reason}"));
             }
@@ -280,16 +144,16 @@ impl ImportPlan {
         match existing {
             None => {
                 let id = id.clone();
-                self.changes.push(ImportChange::ImportKey { id, name, secret, expiration });
+                self.changes.push(Change::ImportKey { id, name, secret, expiration });
             }
             Some(old) if is_complete && to_seconds(&old.expiration) != to_seconds(&expiration) => {
-                self.plan_overwrite(ImportChange::Expiry { key: id.clone(), expiration });
+                self.plan_overwrite(Change::Expiry { key: id.clone(), expiration });
             }
             Some(_) => {}
         }
         match (key.creates_buckets, existing.is_some_and(|existing| existing.creates_buckets)) {
-            (true, false) => self.changes.push(ImportChange::CreateBuckets { key: id }),
-            (false, true) => self.plan_overwrite(ImportChange::RevokeCreateBuckets { key: id }),
+            (true, false) => self.changes.push(Change::CreateBucket { key: id, allow: true }),
+            (false, true) => self.plan_overwrite(Change::CreateBucket { key: id, allow: false }),
             (true, true) | (false, false) => {}
         }
         true
@@ -317,7 +181,7 @@ impl ImportPlan {
                 self.plan_alias(&name, alias, key, existing, target);
             } else {
                 let (bucket, alias) = (name.clone(), alias.clone());
-                self.changes.push(ImportChange::MakeBucket { bucket, alias, key });
+                self.changes.push(Change::MakeBucket { bucket, alias, key });
                 exists = true;
             }
         }
@@ -333,13 +197,13 @@ impl ImportPlan {
         let (bucket, prefixes) = (source.name(), source.public_prefixes.clone());
         let quotas = existing.map(|existing| (existing.max_size, existing.max_objects));
         let changes = [
-            (quotas.unwrap_or_default() != (max_size, max_objects)).then(|| ImportChange::Quotas {
+            (quotas.unwrap_or_default() != (max_size, max_objects)).then(|| Change::Quotas {
                 bucket: bucket.clone(),
                 max_size,
                 max_objects,
             }),
             (existing.and_then(|existing| existing.public_prefixes.as_ref()) != prefixes.as_ref())
-                .then_some(ImportChange::Public { bucket, prefixes }),
+                .then_some(Change::Public { bucket, prefixes }),
         ];
         for change in changes.into_iter().flatten() {
             if existing.is_some() { self.plan_overwrite(change) } else { self.changes.push(change) }
@@ -373,7 +237,8 @@ impl ImportPlan {
             if other.disabled_reason.is_none() {
                 for (permissions, prefix) in subtract_grant(grant, source.find_grant(key)) {
                     let (bucket, key) = (bucket.clone(), key.clone());
-                    self.plan_overwrite(ImportChange::Revoke { bucket, key, permissions, prefix });
+                    let access = KeyAccess { bucket, key, permissions, prefix };
+                    self.plan_overwrite(Change::Revoke(access));
                 }
             }
         }
@@ -401,7 +266,7 @@ impl ImportPlan {
             return;
         }
         let (bucket, alias) = (name.to_owned(), alias.to_owned());
-        self.changes.push(ImportChange::Alias { bucket, alias, key });
+        self.changes.push(Change::Alias { bucket, alias, key });
     }
 }
 

@@ -142,11 +142,11 @@ impl SourceStatement {
 
     /// The objects of a bucket that it covers; all of them if it covers the bucket itself. `bucket_resource` is the text
     /// that stands for the bucket.
-    fn select_keys(&self, bucket: &str, bucket_resource: Option<&str>) -> Option<KeySet> {
+    fn select_keys(&self, bucket: &str, bucket_resource: Option<&str>) -> Option<KeyPatterns> {
         let (patterns, is_negated) = &self.resources;
         if let Some(resource) = bucket_resource {
             let matches = patterns.iter().any(|it| it == bucket || glob::matches(it, resource));
-            return (matches != *is_negated).then(KeySet::all);
+            return (matches != *is_negated).then(KeyPatterns::all);
         }
         let prefix = format!("{bucket}/");
         let rests = patterns.iter().flat_map(|pattern| glob::strip_prefix(pattern, &prefix));
@@ -159,21 +159,21 @@ impl SourceStatement {
             }
         }
         match (keys.contains("*"), keys.is_empty(), *is_negated) {
-            (true, _, false) | (_, true, true) => Some(KeySet::all()),
+            (true, _, false) | (_, true, true) => Some(KeyPatterns::all()),
             (true, _, true) | (_, true, false) => None,
-            (false, false, is_negated) => Some(KeySet { patterns: keys, is_negated }),
+            (false, false, is_negated) => Some(KeyPatterns { patterns: keys, is_negated }),
         }
     }
 }
 
 /// Objects, by the patterns of their keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct KeySet {
+struct KeyPatterns {
     patterns: BTreeSet<String>,
     is_negated: bool,
 }
 
-impl KeySet {
+impl KeyPatterns {
     fn all() -> Self {
         Self { patterns: ["*".to_owned()].into(), is_negated: false }
     }
@@ -182,13 +182,13 @@ impl KeySet {
 /// The requests that a statement covers, for one action in one bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Coverage {
-    keys: KeySet,
+    keys: KeyPatterns,
     condition: String,
 }
 
 impl Coverage {
     fn all() -> Self {
-        Self { keys: KeySet::all(), condition: String::new() }
+        Self { keys: KeyPatterns::all(), condition: String::new() }
     }
 }
 
@@ -219,11 +219,11 @@ impl ActionRules {
         let is_plain = |it: &Coverage| it.condition.is_empty() && !it.keys.is_negated;
         let keys = match &self.allows.iter().collect::<Vec<_>>()[..] {
             [one] if one.condition.is_empty() && one.keys.is_negated => {
-                KeySet { patterns: one.keys.patterns.clone(), is_negated: false }
+                KeyPatterns { patterns: one.keys.patterns.clone(), is_negated: false }
             }
             all if all.iter().all(|it| is_plain(it)) => {
                 let patterns = all.iter().flat_map(|it| it.keys.patterns.clone()).collect();
-                KeySet { patterns, is_negated: true }
+                KeyPatterns { patterns, is_negated: true }
             }
             _ => return None,
         };

@@ -6,12 +6,16 @@ use serde_json::{Value, json};
 use super::{
     BucketSurvey,
     inventory::{Inventory, Notes},
-    plan::{ImportChange, ImportPlan},
+    plan::ImportPlan,
     settings::VERSIONING,
     tally::Tally,
 };
 use crate::{
-    admin::{Output, value},
+    admin::{
+        Output,
+        change::{Change, Dialect},
+        value,
+    },
     page::Page,
     terminal,
 };
@@ -35,13 +39,13 @@ impl Preview {
     /// `surveys` has `None` for each bucket that is not imported.
     pub fn new(source: &Inventory, plan: &ImportPlan, surveys: &[Option<BucketSurvey>]) -> Self {
         let count =
-            |is: fn(&ImportChange) -> bool| plan.changes.iter().filter(|it| is(it)).count() as u64;
+            |is: fn(&Change) -> bool| plan.changes.iter().filter(|it| is(it)).count() as u64;
         let mut preview = Self {
-            page: plan.changes.iter().fold(Page::new(), |page, change| page.line(change)),
+            page: Page::new().lines(plan.changes.iter().map(|it| it.describe(Dialect::Import))),
             json: Value::Null,
             notes: plan.notes.clone(),
-            keys: count(|change| matches!(change, ImportChange::ImportKey { .. })),
-            buckets: count(|change| matches!(change, ImportChange::MakeBucket { .. })),
+            keys: count(|change| matches!(change, Change::ImportKey { .. })),
+            buckets: count(|change| matches!(change, Change::MakeBucket { .. })),
             objects: Some((0, 0)),
             has_work: !plan.changes.is_empty(),
             same_and_added: (0, 0),
@@ -71,7 +75,7 @@ impl Preview {
         }
         preview.json = json!({
             "applied": false,
-            "changes": plan.changes,
+            "changes": Value::from_iter(plan.changes.iter().map(|it| it.to_json(Dialect::Import))),
             "buckets": buckets,
             "notes": list_all_notes(&preview.notes),
             "omissions": preview.notes.omissions,

@@ -23,33 +23,25 @@ use mews_core::{
     table::access::Website,
 };
 
-use super::plan::{ApplyChange, CurrentState};
+use super::plan::CurrentState;
+use crate::admin::change::{Change, Dialect, read_secret};
 
-/// Fails with all mistakes. `file` is the path of the applied file.
+/// Fails with all mistakes. `dir` is the base of relative paths of secrets.
 pub fn check_changes(
-    changes: &[ApplyChange],
+    changes: &[Change],
     current: &CurrentState,
-    file: &Path,
+    dir: &Path,
 ) -> Result<(), Vec<String>> {
-    let mut checker = ChangeChecker::new(current, file);
+    let mut checker = ChangeChecker::new(current, dir);
     let mut mistakes = Vec::new();
     for change in changes {
         if let Err(reason) = checker.check_change(change) {
-            // Without the sign of the difference.
-            let change = change.to_string();
-            mistakes.push(format!("{}: {reason}", change.trim_start_matches(['+', '-', '~', ' '])));
+            mistakes.push(format!("{}: {reason}", change.describe_unsigned(Dialect::Apply)));
         }
     }
     mistakes
         .extend(check_layout(changes, current).err().map(|reason| format!("[layout] {reason}")));
     if mistakes.is_empty() { Ok(()) } else { Err(mistakes) }
-}
-
-/// Reads a secret key from a path that is relative to the applied file.
-pub fn read_secret(file: &Path, secret_file: &Path) -> Result<String, String> {
-    let path = file.parent().unwrap_or(Path::new("")).join(secret_file);
-    let text = std::fs::read_to_string(&path);
-    Ok(text.map_err(|error| format!("{}: {error}", path.display()))?.trim().to_owned())
 }
 
 pub fn find_primary_zone_obstacle(status: &GetClusterStatusResponse) -> Option<String> {
@@ -65,7 +57,7 @@ pub fn find_primary_zone_obstacle(status: &GetClusterStatusResponse) -> Option<S
 /// The cluster after the changes so far. It identifies buckets and keys by their IDs, and new ones by their names in the file.
 struct ChangeChecker<'a> {
     current: &'a CurrentState,
-    file: &'a Path,
+    dir: &'a Path,
     /// The bucket of each alias, by the key of a local alias and the name.
     buckets_by_alias: BTreeMap<(Option<&'a str>, &'a str), &'a str>,
     /// The number of aliases, by key and bucket.
@@ -76,7 +68,7 @@ struct ChangeChecker<'a> {
 }
 
 impl<'a> ChangeChecker<'a> {
-    fn new(current: &'a CurrentState, file: &'a Path) -> Self {
+    fn new(current: &'a CurrentState, dir: &'a Path) -> Self {
         let grants = current.keys.values().map(|key| {
             (key.access_key_id.as_str(), key.buckets.iter().map(|it| it.id.as_str()).collect())
         });
@@ -91,7 +83,7 @@ impl<'a> ChangeChecker<'a> {
             }
         }
         let (buckets_by_key, named_ids) = (grants.collect(), BTreeSet::new());
-        Self { current, file, buckets_by_alias, alias_counts, buckets_by_key, named_ids }
+        Self { current, dir, buckets_by_alias, alias_counts, buckets_by_key, named_ids }
     }
 
     fn bucket_id(&self, name: &'a str) -> &'a str {
@@ -102,60 +94,56 @@ impl<'a> ChangeChecker<'a> {
         self.current.keys.get(name).map_or(name, |key| &key.access_key_id)
     }
 
-    fn check_change(&mut self, change: &'a ApplyChange) -> Result<(), String> {
+    fn check_change(&mut self, change: &'a Change) -> Result<(), String> {
         match change {
-            ApplyChange::Role { id, .. } | ApplyChange::ImportKey { id, .. }
+            Change::Role { id, .. } | Change::ImportKeyFile { id, .. }
                 if self.named_ids.contains(id.as_str()) =>
             {
                 Err("the file has two entries for this ID; remove one".to_owned())
             }
-            ApplyChange::MakeKey { key } | ApplyChange::ImportKey { key, .. }
-                if key.len() > NAME_MAX =>
-            {
+            Change::MakeKey { key } | Change::ImportKeyFile { key, .. } if key.len() > NAME_MAX => {
                 Err(format!("the name is longer than {NAME_MAX} bytes"))
             }
-            ApplyChange::ImportKey { id, .. } if self.current.deleted_key_ids.contains(id) => {
+            Change::ImportKeyFile { id, .. } if self.current.deleted_key_ids.contains(id) => {
                 Err(key::describe_deleted(id))
             }
-            ApplyChange::Role { id, .. } => {
+            Change::Role { id, .. } => {
                 self.named_ids.insert(id);
                 self.current.refused_nodes.get(id).cloned().map_or(Ok(()), Err)
             }
-            ApplyChange::ImportKey { id, secret_file, .. } => {
+            Change::ImportKeyFile { id, secret_file, .. } => {
                 self.named_ids.insert(id);
-                Ok(key::check_credentials(id, &read_secret(self.file, secret_file)?)?)
+                Ok(key::check_credentials(id, &read_secret(&self.dir.join(secret_file))?)?)
             }
-            ApplyChange::Parameters { primary_zone: Some(Some(_)), .. } => {
+            Change::Parameters(new) if matches!(new.primary_zone, Some(Some(_))) => {
                 self.current.primary_zone_obstacle.clone().map_or(Ok(()), Err)
             }
-            ApplyChange::MakeBucket { bucket } => self.add_alias(bucket, None, bucket),
-            ApplyChange::Alias { bucket, alias } => self.add_alias(bucket, None, alias),
-            ApplyChange::LocalAlias { bucket, key, alias } => {
-                self.add_alias(bucket, Some(self.key_id(key)), alias)?;
-                self.add_bucket_to_key(bucket, key)
+            Change::MakeBucket { bucket, alias, key } | Change::Alias { bucket, alias, key } => {
+                self.add_alias(bucket, key.as_ref().map(|key| self.key_id(key)), alias)?;
+                key.as_ref().map_or(Ok(()), |key| self.add_bucket_to_key(bucket, key))
             }
-            ApplyChange::Allow { bucket, key, .. } => self.add_bucket_to_key(bucket, key),
-            ApplyChange::Website { site: Some(site), .. } => {
+            Change::Allow(access) => self.add_bucket_to_key(&access.bucket, &access.key),
+            Change::Website { site: Some(site), .. } => {
                 // The daemon has checked its default index document.
                 let index = site.index.clone().unwrap_or_else(|| "index.html".to_owned());
                 let site = Website { index, error: site.error.clone(), ..Website::default() };
                 website::check_config(&site).map_err(|error| error.to_string())
             }
-            ApplyChange::Public { prefixes: Some(_), .. } if self.current.refuses_public_access => {
+            Change::Public { prefixes: Some(_), .. } if self.current.refuses_public_access => {
                 Err("the configuration of the node has allow_public_access = false".to_owned())
             }
-            ApplyChange::Public { prefixes: Some(prefixes), .. } => {
-                let prefixes = Some(prefixes.iter().cloned().collect());
-                api::NewPublicRead { enabled: true, prefixes }.check()
+            Change::Public { prefixes: Some(prefixes), .. } => {
+                api::NewPublicRead { enabled: true, prefixes: Some(prefixes.clone()) }.check()
             }
-            ApplyChange::Parameters { .. }
-            | ApplyChange::MakeKey { .. }
-            | ApplyChange::CreateBucket { .. }
-            | ApplyChange::Expiry { .. }
-            | ApplyChange::Quotas { .. }
-            | ApplyChange::Website { .. }
-            | ApplyChange::Public { .. }
-            | ApplyChange::Deny { .. } => Ok(()),
+            Change::Parameters(_)
+            | Change::MakeKey { .. }
+            | Change::CreateBucket { .. }
+            | Change::Expiry { .. }
+            | Change::Quotas { .. }
+            | Change::Website { .. }
+            | Change::Public { .. }
+            | Change::ImportKey { .. }
+            | Change::Revoke(_) => Ok(()),
         }
     }
 
@@ -194,7 +182,7 @@ impl<'a> ChangeChecker<'a> {
 }
 
 /// Computes the layout as the daemon will. Its own preview would need the changes to be staged.
-fn check_layout(changes: &[ApplyChange], current: &CurrentState) -> Result<(), String> {
+fn check_layout(changes: &[Change], current: &CurrentState) -> Result<(), String> {
     let Some(layout) = &current.layout else { return Ok(()) };
     let to_redundancy = |zones| match zones {
         ZoneRedundancy::Maximum => Redundancy::Maximum,
@@ -217,18 +205,14 @@ fn check_layout(changes: &[ApplyChange], current: &CurrentState) -> Result<(), S
     };
     let mut is_changed = false;
     for change in changes.iter().cloned() {
-        if let ApplyChange::Role { id, zone, capacity, tags } = change {
+        if let Change::Role { id, zone, capacity, tags } = change {
             roles.insert(id, Role { zone, capacity, tags });
             is_changed = true;
-        } else if let ApplyChange::Parameters {
-            replication_factor,
-            zone_redundancy,
-            primary_zone,
-        } = change
-        {
-            parameters.replication = replication_factor.unwrap_or(parameters.replication);
-            parameters.redundancy = zone_redundancy.map_or(parameters.redundancy, to_redundancy);
-            parameters.primary_zone = primary_zone.unwrap_or(parameters.primary_zone);
+        } else if let Change::Parameters(new) = change {
+            parameters.replication = new.replication_factor.unwrap_or(parameters.replication);
+            parameters.redundancy =
+                new.zone_redundancy.map_or(parameters.redundancy, to_redundancy);
+            parameters.primary_zone = new.primary_zone.unwrap_or(parameters.primary_zone);
             is_changed = true;
         }
     }
@@ -267,7 +251,7 @@ mod tests {
         }));
         change_state(&mut current);
         let changes = plan_changes(&parse_state(text).expect(text), &current).expect(text);
-        check_changes(&changes, &current, Path::new("a.toml")).err().unwrap_or_default().join("\n")
+        check_changes(&changes, &current, Path::new("")).err().unwrap_or_default().join("\n")
     }
 
     #[test]

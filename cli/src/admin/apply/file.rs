@@ -11,17 +11,14 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
+use crate::admin::change::NewParameters;
+
 /// The desired state. Settings that the file does not name stay as they are.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DesiredState {
     /// Roles, by host name or prefix of a node id.
     pub nodes: BTreeMap<String, DesiredRole>,
-    /// The number of copies of each object.
-    pub replication_factor: Option<u16>,
-    /// The number of zones of each object.
-    pub zone_redundancy: Option<ZoneRedundancy>,
-    /// `None` inside is no primary zone.
-    pub primary_zone: Option<Option<String>>,
+    pub parameters: NewParameters,
     /// By name.
     pub keys: BTreeMap<String, DesiredKey>,
     /// By name.
@@ -254,14 +251,14 @@ impl StateParser<'_> {
             layout,
             &["replication_factor", "zone_redundancy", "primary_zone", "nodes"],
         );
-        wanted.replication_factor = self.read_number(
+        wanted.parameters.replication_factor = self.read_number(
             "replication_factor",
             layout.get("replication_factor"),
             "a number",
             |_| None,
             |number| number,
         );
-        wanted.zone_redundancy = self.read_number(
+        wanted.parameters.zone_redundancy = self.read_number(
             "zone_redundancy",
             layout.get("zone_redundancy"),
             "a number, or \"maximum\"",
@@ -269,7 +266,7 @@ impl StateParser<'_> {
             ZoneRedundancy::AtLeast,
         );
         let primary_zone = self.read_string("primary_zone", layout.get("primary_zone"));
-        wanted.primary_zone = primary_zone.map(|zone| (zone != "none").then_some(zone));
+        wanted.parameters.primary_zone = primary_zone.map(|zone| (zone != "none").then_some(zone));
         for (name, table) in self.read_subtables("layout.nodes", layout.get("nodes")) {
             let role = self.read_role(&name, table);
             wanted.nodes.insert(name, role);
@@ -494,7 +491,7 @@ mod tests {
         assert_eq!(wanted.nodes["attic"], attic);
         assert_eq!(wanted.nodes["1f3a"].capacity, None);
         assert_eq!(
-            (wanted.replication_factor, wanted.zone_redundancy),
+            (wanted.parameters.replication_factor, wanted.parameters.zone_redundancy),
             (Some(3), Some(ZoneRedundancy::Maximum))
         );
         assert_eq!(wanted.keys["phone"], DesiredKey::default());

@@ -11,19 +11,20 @@ use std::{
 
 use argh::{ArgsInfo, FromArgs};
 use mews_core::admin::{
-    api::{self, GetBucketInfoResponse, GetKeyInfoResponse, UpdateBucketRequest, UpdateKeyRequest},
+    api::{self, GetBucketInfoResponse, GetKeyInfoResponse},
     call::Call,
 };
 use serde_json::json;
 
 use super::{
-    Client, Failure, INFO_PAGE_SIZE, Output, bucket, find, key,
+    Client, Failure, INFO_PAGE_SIZE, Output, bucket,
+    change::{Change, ChangeApplier, Dialect, NewParameters},
+    find,
     value::{as_list, parse_answer},
-    wait,
 };
 use crate::page::Page;
 use file::DesiredState;
-use plan::{ApplyChange, CurrentState};
+use plan::CurrentState;
 
 /// Apply a configuration file for keys, buckets and the layout. Idempotent; anything that the file does not mention is unchanged.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -58,26 +59,30 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     let prefixes = wanted.buckets.values().filter_map(|bucket| bucket.public.as_ref()?.as_ref());
     bucket::warn_of_odd_prefixes(prefixes.flatten());
     let current = fetch_current_state(client, &wanted)?;
-    let changes = plan::plan_changes(&wanted, &current).map_err(|failure| {
-        let (Failure::Usage(reason) | Failure::Unconfirmed(reason) | Failure::Failed(reason)) =
-            failure;
-        refuse_file(vec![reason])
-    })?;
-    check::check_changes(&changes, &current, path).map_err(refuse_file)?;
+    let changes = plan::plan_changes(&wanted, &current)
+        .map_err(|failure| refuse_file(vec![failure.to_string()]))?;
+    let dir = path.parent().unwrap_or(Path::new(""));
+    check::check_changes(&changes, &current, dir).map_err(refuse_file)?;
     if !args.diff {
-        ChangeApplier::new(&client.with_minimal_responses(), path, &current).apply_all(&changes)?;
+        let client = client.with_minimal_responses();
+        let mut applier = ChangeApplier::new(&client);
+        applier.secrets_dir = dir.to_owned();
+        applier.key_ids.extend(current.keys.into_iter().map(|(name, it)| (name, it.access_key_id)));
+        applier.bucket_ids.extend(current.buckets.into_iter().map(|(name, it)| (name, it.id)));
+        applier.apply_all(&changes, current.layout.map_or(0, |layout| layout.version))?;
     }
-    let json = json!({ "applied": !args.diff, "changes": json!(changes) });
+    let listed: Vec<_> = changes.iter().map(|change| change.to_json(Dialect::Apply)).collect();
+    let json = json!({ "applied": !args.diff, "changes": listed });
     let done = Output::with_page(json, show_changes(&changes, args.diff));
     Ok(done.with_failure((args.diff && !changes.is_empty()).then(String::new)))
 }
 
-fn show_changes(changes: &[ApplyChange], diff: bool) -> Page {
+fn show_changes(changes: &[Change], diff: bool) -> Page {
     if changes.is_empty() {
         return Page::new().line("No changes.");
     }
-    let page = changes.iter().fold(Page::new(), |page, change| page.line(change));
-    let made = changes.iter().any(|change| matches!(change, ApplyChange::MakeKey { .. }));
+    let page = Page::new().lines(changes.iter().map(|change| change.describe(Dialect::Apply)));
+    let made = changes.iter().any(|change| matches!(change, Change::MakeKey { .. }));
     match (diff, made) {
         (true, _) => page.line("Not applied. Run without --diff to apply these changes."),
         (false, true) => page.line("To show the secret of a key: mews key info KEY --show-secret"),
@@ -88,10 +93,6 @@ fn show_changes(changes: &[ApplyChange], diff: bool) -> Page {
 /// The present state of everything that the file names.
 fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<CurrentState, Failure> {
     let mut current = CurrentState::default();
-    let has_layout = !wanted.nodes.is_empty()
-        || wanted.replication_factor.is_some()
-        || wanted.zone_redundancy.is_some()
-        || wanted.primary_zone.is_some();
     if wanted.buckets.values().any(|bucket| matches!(bucket.public, Some(Some(_)))) {
         // The token may lack this call. Then only the change itself shows the refusal.
         let info =
@@ -100,7 +101,7 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
             info.success.values().any(|node| node.allow_public_access == Some(false))
         });
     }
-    if has_layout {
+    if !wanted.nodes.is_empty() || wanted.parameters != NewParameters::default() {
         let status = find::fetch_status(client)?;
         current.primary_zone_obstacle = check::find_primary_zone_obstacle(&status);
         let without_role = status.nodes.iter().filter(|node| node.role.is_none());
@@ -200,192 +201,4 @@ fn read_buckets(
         }
     }
     Ok(found)
-}
-
-/// Applies changes. Resolves names to ids.
-struct ChangeApplier<'a> {
-    client: &'a Client,
-    /// The file. Paths of secrets are relative to it.
-    path: &'a Path,
-    key_ids: BTreeMap<String, String>,
-    bucket_ids: BTreeMap<String, String>,
-    layout_version: u64,
-}
-
-impl<'a> ChangeApplier<'a> {
-    fn new(client: &'a Client, path: &'a Path, current: &CurrentState) -> Self {
-        let keys = current.keys.iter().map(|(name, it)| (name.clone(), it.access_key_id.clone()));
-        let buckets = current.buckets.iter().map(|(name, it)| (name.clone(), it.id.clone()));
-        Self {
-            client,
-            path,
-            key_ids: keys.collect(),
-            bucket_ids: buckets.collect(),
-            layout_version: current.layout.as_ref().map_or(0, |layout| layout.version),
-        }
-    }
-
-    fn apply_all(&mut self, changes: &[ApplyChange]) -> Result<(), Failure> {
-        self.apply_layout(changes)?;
-        for change in changes {
-            self.apply_change(change).map_err(|failure| {
-                failure.map_reason(|reason| format!(
-                    "{change}\n{reason}\nEarlier changes were applied. Fix the problem, then repeat the command"
-                ))
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Stages all layout changes and applies them together.
-    fn apply_layout(&self, changes: &[ApplyChange]) -> Result<(), Failure> {
-        let mut body = api::UpdateLayoutRequest::default();
-        for change in changes {
-            if let ApplyChange::Role { id, zone, capacity, tags } = change.clone() {
-                body.roles.push(api::RoleChange {
-                    id,
-                    remove: false,
-                    zone: Some(zone),
-                    capacity,
-                    tags,
-                });
-            }
-            if let ApplyChange::Parameters { replication_factor, zone_redundancy, primary_zone } =
-                change.clone()
-            {
-                body.parameters = Some(api::ParametersChange {
-                    replication_factor,
-                    zone_redundancy,
-                    primary_zone,
-                    partitions: None,
-                });
-            }
-        }
-        if body.roles.is_empty() && body.parameters.is_none() {
-            return Ok(());
-        }
-        self.client.post(Call::UpdateClusterLayout, &body)?;
-        let version = self.layout_version + 1;
-        self.client.post(Call::ApplyClusterLayout, &api::ApplyLayoutRequest { version })?;
-        let is_layout = |change: &ApplyChange| {
-            matches!(change, ApplyChange::Role { .. } | ApplyChange::Parameters { .. })
-        };
-        if version == 1 && !changes.iter().all(is_layout) {
-            // A new cluster accepts keys and buckets only after its nodes have synced their tables.
-            wait::for_layout_change(self.client)?;
-        }
-        Ok(())
-    }
-
-    fn key_id<'b>(&'b self, name: &'b str) -> &'b str {
-        self.key_ids.get(name).map_or(name, String::as_str)
-    }
-
-    fn bucket_id<'b>(&'b self, name: &'b str) -> &'b str {
-        self.bucket_ids.get(name).map_or(name, String::as_str)
-    }
-
-    fn update_key(&self, name: &str, change: &UpdateKeyRequest) -> Result<(), Failure> {
-        key::update_key(self.client, self.key_id(name), change).map(drop)
-    }
-
-    fn update_bucket(&self, name: &str, change: &UpdateBucketRequest) -> Result<(), Failure> {
-        bucket::update_bucket(self.client, self.bucket_id(name), change).map(drop)
-    }
-
-    fn add_alias(&self, name: &str, alias: &str, key: Option<&str>) -> Result<(), Failure> {
-        let key_id = key.map(|key| self.key_id(key).to_owned());
-        let body = bucket::build_alias_request(self.bucket_id(name), alias, key_id);
-        self.client.post(Call::AddBucketAlias, &body).map(drop)
-    }
-
-    fn apply_change(&mut self, change: &ApplyChange) -> Result<(), Failure> {
-        match change.clone() {
-            // Applied together.
-            ApplyChange::Role { .. } | ApplyChange::Parameters { .. } => Ok(()),
-            ApplyChange::MakeKey { key } => {
-                let body = UpdateKeyRequest { name: Some(key.clone()), ..Default::default() };
-                let created: GetKeyInfoResponse =
-                    parse_answer(&self.client.post(Call::CreateKey, &body)?)?;
-                self.key_ids.insert(key, created.access_key_id);
-                Ok(())
-            }
-            ApplyChange::ImportKey { key, id, secret_file } => {
-                let secret_access_key =
-                    check::read_secret(self.path, &secret_file).map_err(Failure::Failed)?;
-                self.key_ids.insert(key.clone(), id.clone());
-                let body =
-                    api::ImportKeyRequest { access_key_id: id, secret_access_key, name: Some(key) };
-                self.client.post(Call::ImportKey, &body).map(drop)
-            }
-            ApplyChange::CreateBucket { key, allow } => {
-                self.update_key(&key, &key::build_create_bucket_change(allow))
-            }
-            ApplyChange::Expiry { key, expiration } => {
-                let never_expires = expiration.is_none();
-                self.update_key(
-                    &key,
-                    &UpdateKeyRequest { expiration, never_expires, ..Default::default() },
-                )
-            }
-            ApplyChange::MakeBucket { bucket } => {
-                let created: GetBucketInfoResponse =
-                    parse_answer(&bucket::create_bucket(self.client, &bucket)?)?;
-                self.bucket_ids.insert(bucket, created.id);
-                Ok(())
-            }
-            ApplyChange::Alias { bucket, alias } => self.add_alias(&bucket, &alias, None),
-            ApplyChange::LocalAlias { bucket, key, alias } => {
-                self.add_alias(&bucket, &alias, Some(&key))
-            }
-            ApplyChange::Quotas { bucket, max_size, max_objects } => {
-                let quotas = Some(api::NewQuotas { max_size, max_objects });
-                self.update_bucket(&bucket, &UpdateBucketRequest { quotas, ..Default::default() })
-            }
-            ApplyChange::Website { bucket, site, .. } => {
-                let access = site.map(|site| api::WebsiteAccess {
-                    enabled: true,
-                    index_document: site.index,
-                    error_document: site.error,
-                    ..Default::default()
-                });
-                let website_access = Some(access.unwrap_or_default());
-                self.update_bucket(
-                    &bucket,
-                    &UpdateBucketRequest { website_access, ..Default::default() },
-                )
-            }
-            ApplyChange::Public { bucket, prefixes } => {
-                let enabled = prefixes.is_some();
-                let public_read =
-                    Some(api::NewPublicRead { enabled, prefixes: prefixes.map(Vec::from_iter) });
-                self.update_bucket(
-                    &bucket,
-                    &UpdateBucketRequest { public_read, ..Default::default() },
-                )
-            }
-            ApplyChange::Allow { bucket, key, permissions } => {
-                self.change_permissions(Call::AllowBucketKey, &bucket, &key, permissions)
-            }
-            ApplyChange::Deny { bucket, key, permissions } => {
-                self.change_permissions(Call::DenyBucketKey, &bucket, &key, permissions)
-            }
-        }
-    }
-
-    fn change_permissions(
-        &self,
-        call: Call,
-        bucket: &str,
-        key: &str,
-        [read, write, owner]: [bool; 3],
-    ) -> Result<(), Failure> {
-        let body = api::PermissionChange {
-            bucket_id: self.bucket_id(bucket).to_owned(),
-            access_key_id: self.key_id(key).to_owned(),
-            permissions: api::PermissionFlags { read, write, owner },
-            prefix: None,
-        };
-        self.client.post(call, &body).map(drop)
-    }
 }

@@ -29,6 +29,7 @@ pub use show::format_grant;
 
 use super::{
     Client, Failure, INFO_PAGE_SIZE, LIST_PAGE_SIZE, Output,
+    change::WebsiteDocuments,
     confirm::require_confirmation,
     find,
     value::{parse_answer, shorten_id},
@@ -94,7 +95,7 @@ fn create_for_keys(
     // A mistyped key must not leave a bucket behind.
     let keys = key.iter().map(|key| find::key_id_for_grant(client, key));
     let keys: Vec<String> = keys.collect::<Result<_, _>>()?;
-    let mut json = create_bucket(client, name)?;
+    let mut json = create_bucket(client, name.clone(), None)?;
     let hint = format!("Grant access to it: mews bucket allow {name} --key KEY --read --write");
     if keys.is_empty() {
         return Ok(Output::with_page(
@@ -126,9 +127,16 @@ fn create_for_keys(
     })
 }
 
-pub(super) fn create_bucket(client: &Client, name: &str) -> Result<Value, Failure> {
-    let body = api::CreateBucketRequest { global_alias: Some(name.to_owned()), local_alias: None };
-    client.post(Call::CreateBucket, &body)
+/// With the ID of a key, the alias is local.
+pub(super) fn create_bucket(
+    client: &Client,
+    alias: String,
+    key_id: Option<String>,
+) -> Result<Value, Failure> {
+    let global_alias = key_id.is_none().then(|| alias.clone());
+    let local_alias =
+        key_id.map(|access_key_id| api::LocalAliasRequest { access_key_id, alias, allow: None });
+    client.post(Call::CreateBucket, &api::CreateBucketRequest { global_alias, local_alias })
 }
 
 /// Names a global alias, or the local alias of a key.
@@ -291,36 +299,44 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     let resolve = if args.allow { find::bucket_id_for_grant } else { find::bucket_id };
     let id = resolve(client, &args.bucket)?;
     let before = fetch_bucket(client, &id)?;
-    let access = if args.deny {
-        WebsiteAccess::default()
-    } else {
-        if let Some(host) = site::find_redirect_all(&before) {
-            return Err(Failure::Failed(format!(
-                "the website redirects all requests to {host}. Remove the redirect first: mews bucket website {} --deny",
-                shell::quote(&args.bucket)
-            )));
-        }
-        // The call sets both documents, so the omitted one must be sent unchanged. The rules are kept anyway.
-        let site = before.website_config.as_ref();
-        let index = args.index.as_deref().or(site.map(|site| site.index_document.as_str()));
-        let error = match args.error.as_deref() {
-            Some("none") => None,
-            named => named.or(site.and_then(|site| site.error_document.as_deref())),
-        };
-        WebsiteAccess {
-            enabled: true,
-            index_document: index.map(str::to_owned),
-            error_document: error.map(str::to_owned),
-            ..Default::default()
-        }
-    };
-    let change = UpdateBucketRequest { website_access: Some(access), ..Default::default() };
-    let json = update_bucket(client, &id, &change)?;
+    if let Some(host) = site::find_redirect_all(&before).filter(|_| args.allow) {
+        return Err(Failure::Failed(format!(
+            "the website redirects all requests to {host}. Remove the redirect first: mews bucket website {} --deny",
+            shell::quote(&args.bucket)
+        )));
+    }
+    let error = args.error.clone().map(|key| (key != "none").then_some(key));
+    let documents = args.allow.then(|| merge_documents(&before, args.index.clone(), error));
+    let json = update_website(client, &id, documents)?;
     Output::parse(json, |bucket| {
         let page =
             Page::new().line(site::describe_change(&bucket, site::list_rules(&before).len()));
         if args.deny { page.append(public::warn_if_public(&bucket)) } else { page }
     })
+}
+
+/// The call sets both documents, so an omitted one must be sent unchanged. The rules are kept anyway.
+pub(super) fn merge_documents(
+    bucket: &GetBucketInfoResponse,
+    index: Option<String>,
+    error: Option<Option<String>>,
+) -> WebsiteDocuments {
+    let site = bucket.website_config.as_ref();
+    let index = index.or_else(|| Some(site?.index_document.clone()));
+    WebsiteDocuments { index, error: error.unwrap_or_else(|| site?.error_document.clone()) }
+}
+
+/// `None` disables the website.
+pub(super) fn update_website(
+    client: &Client,
+    id: &str,
+    site: Option<WebsiteDocuments>,
+) -> Result<Value, Failure> {
+    let enabled = site.is_some();
+    let (index_document, error_document) = site.map(|it| (it.index, it.error)).unwrap_or_default();
+    let website_access =
+        Some(WebsiteAccess { enabled, index_document, error_document, ..Default::default() });
+    update_bucket(client, id, &UpdateBucketRequest { website_access, ..Default::default() })
 }
 
 fn set_versioning(client: &Client, args: &BucketVersioning) -> Result<Output, Failure> {

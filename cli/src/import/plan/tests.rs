@@ -15,7 +15,7 @@ fn garage_inventory() -> Inventory {
 }
 
 fn planned_lines(plan: &ImportPlan) -> Vec<String> {
-    plan.changes.iter().map(ImportChange::to_string).collect()
+    plan.changes.iter().map(|it| it.describe(Dialect::Import)).collect()
 }
 
 #[test]

@@ -1,7 +1,7 @@
 use serde_json::{Value, json};
 
 use super::{super::file, *};
-use crate::admin::value::sample;
+use crate::admin::{change::Dialect, value::sample};
 
 const FILE: &str = r#"
         [layout]
@@ -29,7 +29,7 @@ fn one_node() -> Value {
 fn planned_lines(current: &Value) -> Vec<String> {
     let wanted = file::parse_state(FILE).expect("it is right");
     let changes = plan_changes(&wanted, &sample(current)).expect("they can be made");
-    changes.iter().map(ApplyChange::to_string).collect()
+    changes.iter().map(|it| it.describe(Dialect::Apply)).collect()
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn public_prefixes_are_replaced_by_those_in_the_file() {
         let mut current = matching_state();
         current["buckets"]["photos"]["publicRead"] = existing;
         let changes = plan_changes(&wanted, &sample(&current)).expect("they can be made");
-        changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>()
+        changes.iter().map(|it| it.describe(Dialect::Apply)).collect::<Vec<_>>()
     };
     let parts = || json!({ "enabled": true, "prefixes": ["doc/", "img/"] });
     let nothing = || json!({ "enabled": false, "prefixes": [] });
@@ -133,7 +133,7 @@ fn website_keeps_documents_that_the_file_omits() {
         let wanted = file::parse_state(&format!("[buckets.photos]\nwebsite = {website}\n"));
         let changes = plan_changes(&wanted.expect("it is right"), &sample(&current))
             .expect("they can be made");
-        changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>()
+        changes.iter().map(|it| it.describe(Dialect::Apply)).collect::<Vec<_>>()
     };
     assert_eq!(said("true"), [""; 0]);
     assert_eq!(said("{ index = \"main.html\" }"), [""; 0]);
@@ -151,7 +151,10 @@ fn routing_rules_are_deleted_only_when_website_is_disabled() {
     let wanted = file::parse_state("[buckets.photos]\nwebsite = false\n").expect("it is right");
     let changes = plan_changes(&wanted, &sample(&current)).expect("they can be made");
     let expected = "- bucket photos: disable website, delete 2 routing rules";
-    assert_eq!(changes.iter().map(ApplyChange::to_string).collect::<Vec<_>>(), [expected]);
+    assert_eq!(
+        changes.iter().map(|it| it.describe(Dialect::Apply)).collect::<Vec<_>>(),
+        [expected]
+    );
 }
 
 #[test]
@@ -201,7 +204,7 @@ fn primary_zone_is_set_kept_and_removed() {
         let wanted = file::parse_state(&format!("[layout]\nprimary_zone = '{zone}'")).unwrap();
         let current = json!({ "layout": { "parameters": { "primaryZone": existing } } });
         let changes = plan_changes(&wanted, &sample(&current)).unwrap();
-        changes.iter().map(ApplyChange::to_string).collect::<String>()
+        changes.iter().map(|it| it.describe(Dialect::Apply)).collect::<String>()
     };
     assert_eq!(plan("home", Value::Null), "~ layout: primary zone home");
     assert_eq!(plan("home", json!("home")), "");

@@ -1,0 +1,51 @@
+//! The key that copies the objects. It exists only during the import.
+
+use std::time::Duration;
+
+use mews_core::admin::{api, call::Call};
+
+use crate::admin::{
+    Client, Failure,
+    change::{Change, ChangeApplier, KeyAccess},
+    expire, key,
+    value::parse_answer,
+};
+
+pub const TEMPORARY_KEY_NAME: &str = "mews-import (temporary)";
+
+/// How long this key is valid, which limits the duration of one import. An interrupted one leaves the key behind, whose
+/// secret nobody knows.
+const TEMPORARY_KEY_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
+
+pub struct TemporaryKey<'a> {
+    client: &'a Client,
+    pub id: String,
+    pub secret: String,
+}
+
+impl<'a> TemporaryKey<'a> {
+    pub fn new(client: &'a Client) -> Result<Self, Failure> {
+        for key in client.fetch::<Vec<api::ListKeysResponseItem>>(Call::ListKeys, &[])? {
+            if key.name == TEMPORARY_KEY_NAME && key.expired {
+                client.send(Call::DeleteKey, &[("id", &key.id)], None)?;
+            }
+        }
+        let expiration = expire::to_expiration(Some(TEMPORARY_KEY_LIFETIME), false)?;
+        let api::GetKeyInfoResponse { access_key_id: id, secret_access_key, .. } =
+            parse_answer(&key::create_key(client, TEMPORARY_KEY_NAME, expiration)?)?;
+        Ok(Self { client, id, secret: secret_access_key.unwrap_or_default() })
+    }
+
+    /// Gives the key access to a bucket. `local_alias` is for a bucket without a global one.
+    pub fn grant_access(&self, bucket: &str, local_alias: Option<&str>) -> Result<(), Failure> {
+        let (mut applier, key) = (ChangeApplier::new(self.client), self.id.clone());
+        let access = KeyAccess { bucket: bucket.into(), key, permissions: [true; 3], prefix: None };
+        applier.apply_change(&Change::Allow(access.clone()))?;
+        let Some(alias) = local_alias.map(str::to_owned) else { return Ok(()) };
+        applier.apply_change(&Change::Alias { bucket: access.bucket, alias, key: Some(access.key) })
+    }
+
+    pub fn delete(self) -> Result<(), Failure> {
+        self.client.send(Call::DeleteKey, &[("id", &self.id)], None).map(|_| ())
+    }
+}
