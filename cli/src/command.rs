@@ -3,7 +3,9 @@
 use argh::{ArgsInfo, FromArgs};
 
 use crate::{
-    admin::{self, Client, Output, run_with_node_names},
+    admin::{
+        self, Client, Output, apply, block, layout, meta, repair, run_with_node_names, worker,
+    },
     bench, doctor,
     failure::Failure,
     import, manual, metrics,
@@ -53,18 +55,18 @@ pub enum Command {
     Stats(admin::cluster::StatsArgs),
     Console(admin::console::ConsoleArgs),
     Node(admin::node::NodeArgs),
-    Layout(admin::layout::LayoutArgs),
+    Layout(layout::LayoutArgs),
     Bucket(admin::bucket::BucketArgs),
     Key(admin::key::KeyArgs),
     Token(admin::token::TokenArgs),
-    Repair(admin::repair::RepairArgs),
-    Worker(admin::worker::WorkerArgs),
-    Block(admin::block::BlockArgs),
+    Repair(repair::RepairArgs),
+    Worker(worker::WorkerArgs),
+    Block(block::BlockArgs),
     Kept(admin::kept::KeptArgs),
-    Meta(admin::meta::MetaArgs),
+    Meta(meta::MetaArgs),
     Encryption(admin::encryption::EncryptionArgs),
     Tls(admin::tls::TlsArgs),
-    Apply(admin::apply::ApplyArgs),
+    Apply(apply::ApplyArgs),
     Import(import::ImportArgs),
     JsonApi(admin::json_api::JsonApiArgs),
     Metrics(metrics::MetricsArgs),
@@ -88,30 +90,18 @@ pub fn run_command(
         Command::Stats(_) => admin::cluster::run_stats(&client()?),
         Command::Console(_) => admin::console::run_console(&client()?),
         Command::Node(args) => admin::node::run_node(&client()?, args),
-        Command::Layout(args) => {
-            run_with_node_names(&client()?, |client| admin::layout::run_layout(client, args))
-        }
+        Command::Layout(args) => run_with_node_names(&client()?, layout::run_layout, args),
         Command::Bucket(args) => admin::bucket::run_bucket(&client()?, args),
         Command::Key(args) => admin::key::run_key(&client()?, args),
         Command::Token(args) => admin::token::run_token(&client()?, args),
-        Command::Repair(args) => {
-            run_with_node_names(&client()?, |client| admin::repair::run_repair(client, &args))
-        }
-        Command::Worker(args) => {
-            run_with_node_names(&client()?, |client| admin::worker::run_worker(client, args))
-        }
-        Command::Block(args) => {
-            run_with_node_names(&client()?, |client| admin::block::run_block(client, args))
-        }
+        Command::Repair(args) => run_with_node_names(&client()?, repair::run_repair, &args),
+        Command::Worker(args) => run_with_node_names(&client()?, worker::run_worker, args),
+        Command::Block(args) => run_with_node_names(&client()?, block::run_block, args),
         Command::Kept(args) => admin::kept::run_kept(&client()?, args),
-        Command::Meta(args) => {
-            run_with_node_names(&client()?, |client| admin::meta::run_meta(client, args))
-        }
+        Command::Meta(args) => run_with_node_names(&client()?, meta::run_meta, args),
         Command::Encryption(args) => admin::encryption::run_encryption(&client()?, args),
         Command::Tls(args) => admin::tls::run_tls(&client()?, args),
-        Command::Apply(args) => {
-            run_with_node_names(&client()?, |client| admin::apply::run_apply(client, &args))
-        }
+        Command::Apply(args) => run_with_node_names(&client()?, apply::run_apply, &args),
         Command::Import(args) => import::run_import(client()?, args),
         Command::JsonApi(args) => admin::json_api::run_json_api(&client()?, &args),
         Command::Metrics(args) => Ok(Output::text(metrics::run_metrics(&args))),

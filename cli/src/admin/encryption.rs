@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_core::admin::{
-    api::{self, NodeResp, ObjectWithOldKey, PerNode, RepairType},
+    api::{self, NodeResp, ObjectWithOldKey, RepairType},
     call::Call,
 };
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
-    Client, Failure, Output, find, format_node_errors,
-    value::{or_dash, parse_answer, shorten_id},
+    Client, Failure, Output, find,
+    value::{or_dash, shorten_id},
     wait,
 };
 use crate::page::{Page, to_row};
@@ -66,7 +66,7 @@ pub fn run_encryption(client: &Client, args: EncryptionArgs) -> Result<Output, F
             let objects = fetch_objects(client)?;
             Ok(Output::with_page(json!(objects), show_objects(objects)))
         }
-        EncryptionCommand::Rewrite(_) => super::run_with_node_names(client, rewrite_objects),
+        EncryptionCommand::Rewrite(it) => super::run_with_node_names(client, rewrite_objects, it),
     }
 }
 
@@ -126,27 +126,13 @@ fn show_keys(keys: Vec<KeySummary>) -> Page {
     Page::new().table(rows)
 }
 
-/// Makes a call about one node, and returns its answer.
-fn call_node(
-    client: &Client,
-    call: Call,
-    node: &NodeResp,
-    body: &impl Serialize,
-) -> Result<Value, Failure> {
-    let answer: PerNode<Value> = parse_answer(&find::call_nodes(client, call, &node.id, body)?)?;
-    match format_node_errors(&answer) {
-        Some(errors) => Err(Failure::Failed(errors)),
-        None => Ok(answer.success.into_values().next().unwrap_or_default()),
-    }
-}
-
 fn fetch_objects(client: &Client) -> Result<Vec<ObjectWithOldKey>, Failure> {
     let mut objects = Vec::new();
     for node in fetch_members(client)? {
         let mut request = api::OldKeyListRequest::default();
         loop {
             let page: api::LocalListObjectsWithOldKeyResponse =
-                parse_answer(&call_node(client, Call::ListObjectsWithOldKey, &node, &request)?)?;
+                find::call_node(client, Call::ListObjectsWithOldKey, &node.id, &request)?;
             objects.extend(page.objects);
             request.after = page.next;
             if request.after.is_none() {
@@ -174,7 +160,7 @@ fn run_repair(client: &Client, name: &str, repair_type: RepairType) -> Result<()
     let request = api::RepairRequest { repair_type, cancel: false, pause_secs: None };
     let members = fetch_members(client)?;
     for node in &members {
-        match call_node(client, Call::LaunchRepairOperation, node, &request) {
+        match find::call_node::<Value>(client, Call::LaunchRepairOperation, &node.id, &request) {
             // An earlier call was interrupted.
             Err(Failure::Failed(reason)) if reason.contains("already running") => {}
             launched => drop(launched?),
@@ -183,7 +169,7 @@ fn run_repair(client: &Client, name: &str, repair_type: RepairType) -> Result<()
     members.iter().try_for_each(|node| wait::for_repair(client, &node.id, name).map(drop))
 }
 
-fn rewrite_objects(client: &Client) -> Result<Output, Failure> {
+fn rewrite_objects(client: &Client, _: EncryptionRewrite) -> Result<Output, Failure> {
     run_repair(client, "encryption", RepairType::Encryption)?;
     let left = fetch_objects(client)?;
     let (count, left) = (left.len(), json!(left));

@@ -4,17 +4,22 @@ use mews_core::{
     admin::{
         api::{
             GetAdminTokenInfoResponse, GetClusterStatusResponse, ListBucketsResponseItem,
-            ListKeysResponseItem,
+            ListKeysResponseItem, PerNode,
         },
         call::Call,
     },
     spelling,
 };
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{Client, Failure, LIST_PAGE_SIZE, confirm::confirm_or_warn, value::parse_answer};
-use crate::terminal;
+use super::{
+    Client, Failure, LIST_PAGE_SIZE, Output,
+    confirm::{confirm_or_warn, require_confirmation},
+    format_node_errors,
+    value::parse_answer,
+};
+use crate::{page::Page, terminal};
 
 /// An item that a user can name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,15 +91,6 @@ pub fn by_full_name<'a>(
 /// A shorter prefix of an ID may be the beginning of a name, or a mistyped one.
 const ID_PREFIX_MIN: usize = 8;
 
-/// The ID of [`by_confirmed_prefix`].
-pub fn resolve_for_grant(
-    kind: ItemKind,
-    all: &[NamedItem],
-    wanted: &str,
-) -> Result<String, Failure> {
-    Ok(by_confirmed_prefix(kind, all, wanted)?.id.clone())
-}
-
 /// As [`by_prefix`], for commands that grant access or abort uploads. An abbreviation needs a confirmation.
 pub fn by_confirmed_prefix<'a>(
     kind: ItemKind,
@@ -115,11 +111,25 @@ pub fn by_confirmed_prefix<'a>(
 }
 
 pub fn bucket_id_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
-    resolve_for_grant(BUCKETS, &list_buckets(client)?, wanted)
+    Ok(by_confirmed_prefix(BUCKETS, &list_buckets(client)?, wanted)?.id.clone())
 }
 
 pub fn key_id_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
-    resolve_for_grant(KEYS, &list_keys(client)?, wanted)
+    Ok(by_confirmed_prefix(KEYS, &list_keys(client)?, wanted)?.id.clone())
+}
+
+/// Deletes a key or a token with this call, after a confirmation.
+pub fn delete_item(
+    client: &Client,
+    kind: ItemKind,
+    call: Call,
+    item: &NamedItem,
+    yes: bool,
+) -> Result<Output, Failure> {
+    let shown = format_item(item);
+    require_confirmation(yes, &format!("this permanently deletes the {} {shown}", kind.singular))?;
+    let json = client.send(call, &[("id", &item.id)], None)?;
+    Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
 }
 
 /// Hexadecimal ids are case-insensitive.
@@ -236,6 +246,20 @@ pub fn call_nodes(
     body: &impl Serialize,
 ) -> Result<Value, Failure> {
     client.post_with_query(call, &[("node", &node_selector(client, wanted)?)], body)
+}
+
+/// The answer of one node. Its error fails the call.
+pub fn call_node<T: DeserializeOwned>(
+    client: &Client,
+    call: Call,
+    id: &str,
+    body: &impl Serialize,
+) -> Result<T, Failure> {
+    let answer: PerNode<Value> = parse_answer(&call_nodes(client, call, id, body)?)?;
+    match format_node_errors(&answer) {
+        Some(errors) => Err(Failure::Failed(client.name_nodes(&errors))),
+        None => parse_answer(&answer.success.into_values().next().unwrap_or_default()),
+    }
 }
 
 #[cfg(test)]

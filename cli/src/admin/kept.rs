@@ -5,19 +5,18 @@ use std::{thread, time::Duration};
 use argh::{ArgsInfo, FromArgs};
 use mews_core::{
     admin::{
-        api::{self, KeptObjectResp, PerNode},
+        api::{self, KeptObjectResp},
         call::Call,
     },
     placement::explain::BinarySize,
 };
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
-    find, format_node_errors,
-    value::{format_count, format_time, parse_answer, shorten_id},
+    find,
+    value::{format_count, format_time, shorten_id},
 };
 use crate::{
     page::{Page, to_row},
@@ -99,25 +98,12 @@ fn list_storage_nodes(client: &Client) -> Result<Vec<String>, Failure> {
     Ok(up.into_iter().map(|node| node.id).collect())
 }
 
-fn call_node(
-    client: &Client,
-    call: Call,
-    node: &str,
-    body: &impl Serialize,
-) -> Result<Value, Failure> {
-    let answer: PerNode<Value> = parse_answer(&find::call_nodes(client, call, node, body)?)?;
-    match format_node_errors(&answer) {
-        Some(errors) => Err(Failure::Failed(client.name_nodes(&errors))),
-        None => Ok(answer.success.into_values().next().unwrap_or_default()),
-    }
-}
-
 fn fetch_page(
     client: &Client,
     node: &str,
     after: Option<String>,
 ) -> Result<api::LocalListKeptObjectsResponse, Failure> {
-    parse_answer(&call_node(client, Call::ListKeptObjects, node, &api::KeptListRequest { after })?)
+    find::call_node(client, Call::ListKeptObjects, node, &api::KeptListRequest { after })
 }
 
 /// The objects of each node.
@@ -223,7 +209,7 @@ fn restore_objects(
     require_confirmation(args.yes, &effect)?;
     let request = api::KeptRestoreRequest { bucket_id };
     for node in &nodes {
-        call_node(client, Call::RestoreKeptObjects, node, &request)?;
+        find::call_node::<Value>(client, Call::RestoreKeptObjects, node, &request)?;
     }
     wait_for_nodes(client, &nodes)?;
     let mut left = merge_lists(fetch_lists(client, &nodes)?);
@@ -251,7 +237,7 @@ fn discard_objects(
     );
     require_confirmation(args.yes, &effect)?;
     for node in nodes {
-        call_node(client, Call::DiscardKeptObjects, node, &json!({}))?;
+        find::call_node::<Value>(client, Call::DiscardKeptObjects, node, &json!({}))?;
     }
     wait_for_nodes(client, nodes)?;
     Ok(Output::with_page(

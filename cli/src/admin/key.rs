@@ -17,7 +17,6 @@ use serde_json::Value;
 use super::{
     Client, Failure, LIST_PAGE_SIZE, Output,
     bucket::format_grant,
-    confirm::require_confirmation,
     expire, find,
     value::{
         format_expiry, format_time, join_or_dash, labelled_row, or_dash, parse_duration, shorten_id,
@@ -213,14 +212,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
         KeyCommand::Delete(args) => {
             let all = find::list_keys(client)?;
             let key = find::by_full_name(find::KEYS, &all, &args.key)?;
-            let name = key.names.first().map(|name| format!(" ({name})")).unwrap_or_default();
-            let shown = format!("{}{name}", key.id);
-            require_confirmation(
-                args.yes,
-                &format!("this permanently deletes the access key {shown}"),
-            )?;
-            let json = client.send(Call::DeleteKey, &[("id", &key.id)], None)?;
-            Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
+            find::delete_item(client, find::KEYS, Call::DeleteKey, key, args.yes)
         }
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),
         KeyCommand::Deny(args) => set_create_bucket(client, &args.key, false, args.create_bucket),

@@ -116,11 +116,12 @@ fn format_node_errors<T>(answers: &PerNode<T>) -> Option<String> {
 }
 
 /// Runs a command about nodes, and replaces their IDs by names in everything but JSON.
-pub fn run_with_node_names(
+pub fn run_with_node_names<A>(
     client: &Client,
-    run: impl FnOnce(&Client) -> Result<Output, Failure>,
+    run: impl FnOnce(&Client, A) -> Result<Output, Failure>,
+    args: A,
 ) -> Result<Output, Failure> {
     let name = |text: &str| client.name_nodes(text);
-    let Output { page, json, failure } = run(client).map_err(|failure| failure.map_reason(name))?;
+    let Output { page, json, failure } = run(client, args).map_err(|it| it.map_reason(name))?;
     Ok(Output { page: page.map_texts(name), json, failure: failure.as_deref().map(name) })
 }

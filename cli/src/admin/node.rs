@@ -122,7 +122,7 @@ pub fn run_node(client: &Client, NodeArgs { command }: NodeArgs) -> Result<Outpu
         // Here, the ID is part of an address.
         return run_node_command(client, command);
     }
-    run_with_node_names(client, |client| run_node_command(client, command))
+    run_with_node_names(client, run_node_command, command)
 }
 
 fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Failure> {

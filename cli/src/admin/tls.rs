@@ -102,8 +102,7 @@ fn renew_certificate(client: &Client, domain: &str) -> Result<Output, Failure> {
     let began = Instant::now();
     while began.elapsed() < RENEWAL_TIMEOUT {
         thread::sleep(POLL_INTERVAL);
-        let all: Vec<ListCertificatesResponseItem> =
-            parse_answer(&client.get(Call::ListCertificates, &[])?)?;
+        let all: Vec<ListCertificatesResponseItem> = client.fetch(Call::ListCertificates, &[])?;
         let Some(item) = all.into_iter().find(|item| item.domain == request.domain) else { break };
         if is_renewed(&item, &request)? {
             let expires = or_dash(item.expiration.as_deref().map(format_time));

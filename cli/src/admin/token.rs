@@ -9,9 +9,7 @@ use mews_core::admin::{
 };
 
 use super::{
-    Client, Failure, Output,
-    confirm::require_confirmation,
-    expire, find,
+    Client, Failure, Output, expire, find,
     value::{format_expiry, format_time, labelled_row, or_dash, parse_duration},
 };
 use crate::{
@@ -134,22 +132,15 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
         }
         TokenCommand::Set(args) => {
             let body = build_update(&args)?;
-            let id =
-                find::resolve_for_grant(find::TOKENS, &find::list_tokens(client)?, &args.token)?;
+            let all = find::list_tokens(client)?;
+            let id = find::by_confirmed_prefix(find::TOKENS, &all, &args.token)?.id.clone();
             let json = client.post_with_query(Call::UpdateAdminToken, &[("id", &id)], &body)?;
             Output::parse(json, show_token)
         }
         TokenCommand::Delete(args) => {
             let all = find::list_tokens(client)?;
             let token = find::by_full_name(find::TOKENS, &all, &args.token)?;
-            let name = token.names.first().map(|name| format!(" ({name})")).unwrap_or_default();
-            let shown = format!("{}{name}", token.id);
-            require_confirmation(
-                args.yes,
-                &format!("this permanently deletes the admin token {shown}"),
-            )?;
-            let json = client.send(Call::DeleteAdminToken, &[("id", &token.id)], None)?;
-            Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
+            find::delete_item(client, find::TOKENS, Call::DeleteAdminToken, token, args.yes)
         }
     }
 }
