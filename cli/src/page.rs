@@ -82,9 +82,13 @@ impl Page {
         self
     }
 
-    /// Appends a table, whose first row contains the headings.
-    pub fn table(mut self, rows: Vec<Vec<String>>) -> Self {
-        self.0.push(PagePart::Table(escape_cells(&rows)));
+    pub fn table<const N: usize>(
+        mut self,
+        headings: [&str; N],
+        rows: impl IntoIterator<Item = [String; N]>,
+    ) -> Self {
+        let rows = [headings.map(str::to_owned)].into_iter().chain(rows).map(Vec::from);
+        self.0.push(PagePart::Table(escape_cells(&rows.collect::<Vec<_>>())));
         self
     }
 
@@ -143,11 +147,6 @@ impl From<&str> for Page {
 
 fn escape_cells(rows: &[Vec<String>]) -> Vec<Vec<String>> {
     rows.iter().map(|row| row.iter().map(|cell| escape(cell)).collect()).collect()
-}
-
-/// A row of a table.
-pub fn to_row(cells: &[&str]) -> Vec<String> {
-    cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
 /// Columns are as wide as their widest cell. They are narrower if the screen requires it, and each row becomes a
@@ -225,11 +224,11 @@ mod tests {
     use super::*;
 
     fn sample_table() -> Page {
-        Page::new().table(vec![
-            to_row(&["bucket", "id", "created"]),
-            to_row(&["photos", "8e1a23f0c4d5b697", "2026-11-30T00:00:00Z"]),
-            to_row(&["music", "-", "2026-11-29T00:00:00Z"]),
-        ])
+        let rows = [
+            ["photos", "8e1a23f0c4d5b697", "2026-11-30T00:00:00Z"],
+            ["music", "-", "2026-11-29T00:00:00Z"],
+        ];
+        Page::new().table(["bucket", "id", "created"], rows.map(|row| row.map(str::to_owned)))
     }
 
     #[test]
@@ -245,9 +244,9 @@ music   -                 2026-11-29T00:00:00Z
     #[test]
     fn no_part_sends_control_characters_or_forged_lines_to_the_terminal() {
         let (text, new) = ("a\x1b[2J\nb", Page::new);
-        let cell = || vec![to_row(&[text])];
+        let cell = || vec![vec![text.to_owned()]];
         for page in
-            [new().table(cell()), new().pairs(cell()), new().line(text), new().warning(text)]
+            [new().table([text], []), new().pairs(cell()), new().line(text), new().warning(text)]
         {
             assert_eq!(page.render(Screen::default()), "a\\u{1b}[2J\\nb\n");
         }
@@ -282,7 +281,7 @@ music
 
     #[test]
     fn headings_and_warnings_are_coloured_only_if_enabled() {
-        let page = Page::new().table(vec![to_row(&["a"]), to_row(&["b"])]).warning("look");
+        let page = Page::new().table(["a"], [["b".to_owned()]]).warning("look");
         let colored = page.render(Screen { width: None, colors: true });
         assert_eq!(colored, "\x1b[1ma\x1b[0m\nb\n\x1b[33mlook\x1b[0m\n");
         assert_eq!(page.render(Screen::default()), "a\nb\nlook\n");

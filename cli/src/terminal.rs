@@ -58,6 +58,10 @@ pub fn print_message(text: &str) {
     write_stderr(&format!("{}\n", escape_lines(text.trim_end()).replace('\n', "\n  ")));
 }
 
+pub fn print_warning(text: &str) {
+    print_message(&format!("mews: warning: {text}"));
+}
+
 /// Writes a page to stderr, where it does not mix with the result.
 pub fn print_to_stderr(page: &crate::page::Page) {
     write_stderr(&page.render(crate::page::Screen::default()));

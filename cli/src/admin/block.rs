@@ -12,10 +12,7 @@ use super::{
     find,
     value::{format_duration, labelled_row, parse_answer},
 };
-use crate::{
-    page::{Page, to_row},
-    terminal,
-};
+use crate::{page::Page, terminal};
 
 /// Manage blocks: list errors, retry, purge.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -128,8 +125,8 @@ fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, F
             return Err(Failure::Failed(reason));
         }
         // The token or the cluster's release may lack this call.
-        Err(Failure::Failed(reason) | Failure::Usage(reason) | Failure::Unconfirmed(reason)) => {
-            terminal::print_message(&format!("mews: warning: cannot list the objects: {reason}"));
+        Err(reason) => {
+            terminal::print_warning(&format!("cannot list the objects: {reason}"));
             return Ok(format!(
                 "this deletes every object that refers to one of these blocks. {revival}"
             ));
@@ -153,19 +150,18 @@ fn show_block_errors(errors: Vec<BlockErrorResp>) -> Page {
     if errors.is_empty() {
         return Page::new().line("No block errors.");
     }
-    let mut rows =
-        vec![to_row(&["block", "references", "errors", "last try", "next try", "reason"])];
-    for error in errors {
-        rows.push(vec![
+    let headings = ["block", "references", "errors", "last try", "next try", "reason"];
+    let rows = errors.into_iter().map(|error| {
+        [
             error.block_hash,
             error.refcount.to_string(),
             error.error_count.to_string(),
             format!("{} ago", format_duration(error.last_try_secs_ago)),
             format!("in {}", format_duration(error.next_try_in_secs)),
             error.reason,
-        ]);
-    }
-    Page::new().table(rows)
+        ]
+    });
+    Page::new().table(headings, rows)
 }
 
 fn show_block(block: api::LocalGetBlockInfoResponse) -> Page {

@@ -21,7 +21,7 @@ use super::{
     layout::format_role_capacity,
     value::{format_duration, has_field, or_dash, parse_answer, shorten_id},
 };
-use crate::page::{Page, to_row};
+use crate::page::Page;
 
 /// Show nodes, their roles and health.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -54,7 +54,7 @@ pub fn run_status(client: &Client) -> Result<Output, Failure> {
         Ok(answer) => warn_of_disabled_fsync(&answer, &parsed.problems)
             .map_texts(|text| client.name_nodes(text)),
         // The token may lack this permission.
-        Err(Failure::Failed(reason) | Failure::Usage(reason) | Failure::Unconfirmed(reason)) => {
+        Err(reason) => {
             Page::new().line(format!("Cannot check metadata_fsync on all nodes: {reason}."))
         }
     };
@@ -113,9 +113,8 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
     // Prefer the daemon's advice, because a later release knows of more problems. Release 0.1.0 gives none.
     let advice =
         if status.advice.is_empty() { advice::describe_status(&status) } else { status.advice };
-    let mut rows =
-        vec![to_row(&["node", "host", "address", "state", "zone", "capacity", "free", "version"])];
-    for node in status.nodes {
+    let headings = ["node", "host", "address", "state", "zone", "capacity", "free", "version"];
+    let rows = status.nodes.into_iter().map(|node| {
         let state = match node.last_seen_secs_ago {
             _ if node.refusal.is_some() => "refused".to_owned(),
             _ if node.is_up && node.recovering => "recovering".to_owned(),
@@ -133,9 +132,9 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         let free = or_dash(node.data_partition.map(|space| BinarySize(space.available)));
         let (id, host, address) =
             (shorten_id(&node.id), or_dash(node.hostname), or_dash(node.addr));
-        rows.push(vec![id, host, address, state, zone, capacity, free, build.to_string()]);
-    }
-    let page = Page::new().table(rows).blank_line().append(show_zone_links(status.lines));
+        [id, host, address, state, zone, capacity, free, build.to_string()]
+    });
+    let page = Page::new().table(headings, rows).blank_line().append(show_zone_links(status.lines));
     advice.into_iter().fold(page, append_advice)
 }
 
@@ -147,10 +146,9 @@ fn show_zone_links(lines: Vec<ZoneLineResp>) -> Page {
         let rtt = or_dash(line.rtt_millis.map(|millis| format!("{millis:.0} ms")));
         let rate =
             line.bytes_per_second.map_or("not measured yet".to_owned(), rate::format_rounded);
-        vec![line.from, line.to, rtt, rate]
+        [line.from, line.to, rtt, rate]
     });
-    let head = to_row(&["from zone", "to zone", "round trip", "rate"]);
-    Page::new().table([head].into_iter().chain(rows).collect()).blank_line()
+    Page::new().table(["from zone", "to zone", "round trip", "rate"], rows).blank_line()
 }
 
 fn append_advice(page: Page, Advice { is_warning, text }: Advice) -> Page {

@@ -31,7 +31,7 @@ pub fn confirm_or_warn(effect: &str) -> Result<(), Failure> {
     if can_ask() {
         return require_confirmation(false, effect);
     }
-    terminal::print_message(&format!("mews: warning: {effect}"));
+    terminal::print_warning(effect);
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use super::{
     value::{or_dash, shorten_id},
     wait,
 };
-use crate::page::{Page, to_row};
+use crate::page::Page;
 
 /// Show the keys of encrypted objects, and replace old ones.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -115,15 +115,15 @@ fn show_keys(keys: Vec<KeySummary>) -> Page {
     if keys.is_empty() {
         return Page::new().line("No node has an encryption_key.");
     }
-    let mut rows = vec![to_row(&["key", "encrypts new objects", "in use", "nodes with the key"])];
+    let headings = ["key", "encrypts new objects", "in use", "nodes with the key"];
     let word = |flag: bool| if flag { "yes" } else { "no" }.to_owned();
-    for key in keys {
+    let rows = keys.into_iter().map(|key| {
         let nodes: Vec<String> = key.nodes.iter().map(|id| shorten_id(id)).collect();
         let nodes = if nodes.is_empty() { "none".to_owned() } else { nodes.join(", ") };
         let in_use = key.in_use.map_or("unknown".to_owned(), word);
-        rows.push(vec![key.id, word(key.encrypts), in_use, nodes]);
-    }
-    Page::new().table(rows)
+        [key.id, word(key.encrypts), in_use, nodes]
+    });
+    Page::new().table(headings, rows)
 }
 
 fn fetch_objects(client: &Client) -> Result<Vec<ObjectWithOldKey>, Failure> {
@@ -149,10 +149,9 @@ fn show_objects(objects: Vec<ObjectWithOldKey>) -> Page {
         return Page::new().line("No object needs an old key.");
     }
     let rows = objects.into_iter().map(|it| {
-        vec![it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id), it.encryption_key]
+        [it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id), it.encryption_key]
     });
-    let head = to_row(&["bucket", "object", "version", "upload", "key"]);
-    Page::new().table([head].into_iter().chain(rows).collect())
+    Page::new().table(["bucket", "object", "version", "upload", "key"], rows)
 }
 
 /// Runs a repair on all members, and waits for its end.

@@ -19,7 +19,7 @@ use super::{
     format_node_errors,
     value::parse_answer,
 };
-use crate::{page::Page, terminal};
+use crate::terminal;
 
 /// An item that a user can name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ pub fn delete_item(
     let shown = format_item(item);
     require_confirmation(yes, &format!("this permanently deletes the {} {shown}", kind.singular))?;
     let json = client.send(call, &[("id", &item.id)], None)?;
-    Ok(Output::with_page(json, Page::new().line(format!("Deleted {shown}."))))
+    Ok(Output::with_line(json, format!("Deleted {shown}.")))
 }
 
 /// Hexadecimal ids are case-insensitive.

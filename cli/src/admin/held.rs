@@ -14,7 +14,7 @@ use super::{
     Client, Failure, Output, find, format_node_errors,
     value::{or_dash, parse_answer, shorten_id},
 };
-use crate::page::{Page, to_row};
+use crate::page::Page;
 
 /// The objects of each node that a confirmation names.
 const NAMED_MAX: usize = 5;
@@ -62,8 +62,7 @@ fn fetch_held(client: &Client, nodes: &str, enough: usize) -> Result<PerNode<Hel
 pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
     let held = fetch_held(client, &args.node, usize::MAX)?;
     let (json, failure) = (json!(held), format_node_errors(&held));
-    let mut table = vec![to_row(&["node", "bucket", "object", "version", "upload"])];
-    let mut notes = Page::new();
+    let (mut table, mut notes) = (Vec::new(), Page::new());
     for (node, HeldAtNode { rows, objects }) in held.success {
         let (node, others) = (shorten_id(&node), rows.saturating_sub(objects.len() as u64));
         if others > 0 {
@@ -72,15 +71,17 @@ pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
             ));
         }
         table.extend(objects.into_iter().map(|it| {
-            vec![node.clone(), it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id)]
+            [node.clone(), it.bucket, it.key, or_dash(it.version_id), or_dash(it.upload_id)]
         }));
     }
     let page = match table.len() {
-        1 if notes == Page::new() => {
+        0 if notes == Page::new() => {
             Page::new().line("No node that has answered holds anything back.")
         }
-        1 => notes,
-        _ => Page::new().table(table).append(notes),
+        0 => notes,
+        _ => Page::new()
+            .table(["node", "bucket", "object", "version", "upload"], table)
+            .append(notes),
     };
     Ok(Output::with_page(json, page).with_failure(failure))
 }
@@ -90,7 +91,7 @@ pub fn describe_deletion(client: &Client, nodes: &str) -> String {
     let held = match fetch_held(client, nodes, NAMED_MAX) {
         Ok(held) => held,
         // Releases before 0.4.0 cannot list them.
-        Err(Failure::Usage(reason) | Failure::Unconfirmed(reason) | Failure::Failed(reason)) => {
+        Err(reason) => {
             return format!(
                 "This deletes the objects and uploads that the node holds back, which may be the last copies. They cannot be listed: {reason}"
             );

@@ -1,7 +1,5 @@
 //! `mews json-api`.
 
-use std::io::Read;
-
 use argh::{ArgsInfo, FromArgs};
 use mews_core::{
     admin::call::{self, Call},
@@ -62,14 +60,9 @@ pub fn run_json_api(client: &Client, args: &JsonApiArgs) -> Result<Output, Failu
 }
 
 fn read_document(given: Option<&str>) -> Result<Option<Value>, Failure> {
-    let mut read = String::new();
     let text = match given {
         None => return Ok(None),
-        Some("-") => {
-            let done = std::io::stdin().read_to_string(&mut read);
-            done.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
-            read.as_str()
-        }
+        Some("-") => &super::read_stdin()?,
         Some(text) => text,
     };
     let document = serde_json::from_str(text);

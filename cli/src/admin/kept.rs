@@ -18,10 +18,7 @@ use super::{
     find,
     value::{format_count, format_time, shorten_id},
 };
-use crate::{
-    page::{Page, to_row},
-    terminal,
-};
+use crate::{page::Page, terminal};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -92,8 +89,8 @@ fn list_storage_nodes(client: &Client) -> Result<Vec<String>, Failure> {
     let nodes = find::fetch_status(client)?.nodes.into_iter().filter(stores);
     let (up, down): (Vec<_>, Vec<_>) = nodes.partition(|node| node.is_up);
     for node in down {
-        let text = format!("mews: warning: {} is down, and is left out", shorten_id(&node.id));
-        terminal::print_message(&client.name_nodes(&text));
+        let text = format!("{} is down, and is left out", shorten_id(&node.id));
+        terminal::print_warning(&client.name_nodes(&text));
     }
     Ok(up.into_iter().map(|node| node.id).collect())
 }
@@ -136,7 +133,7 @@ fn show_objects(objects: &[KeptObjectResp]) -> Page {
         return Page::new().line("No object is kept.");
     }
     let rows = objects.iter().map(|it| {
-        vec![
+        [
             it.bucket.clone().unwrap_or_else(|| "(deleted)".to_owned()),
             it.key.clone(),
             if it.is_deleted { "deleted" } else { "overwritten" }.to_owned(),
@@ -144,8 +141,7 @@ fn show_objects(objects: &[KeptObjectResp]) -> Page {
             BinarySize(it.bytes).to_string(),
         ]
     });
-    let head = to_row(&["bucket", "object", "change", "written", "size"]);
-    Page::new().table([head].into_iter().chain(rows).collect())
+    Page::new().table(["bucket", "object", "change", "written", "size"], rows)
 }
 
 /// The number and the size of these objects in each bucket. They are in the order of their buckets.

@@ -1,6 +1,6 @@
 //! `mews key`.
 
-use std::{io::Read, time::Duration};
+use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_core::{
@@ -22,10 +22,7 @@ use super::{
         format_expiry, format_time, join_or_dash, labelled_row, or_dash, parse_duration, shorten_id,
     },
 };
-use crate::{
-    page::{Page, to_row},
-    terminal,
-};
+use crate::{page::Page, terminal};
 
 /// Manage access keys for S3.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -193,7 +190,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let id = find::key_id(client, &args.key)?;
             let change = UpdateKeyRequest { name: Some(args.name.clone()), ..Default::default() };
             let json = update_key(client, &id, &change)?;
-            Ok(Output::with_page(json, Page::new().line(format!("Renamed {id} to {}.", args.name))))
+            Ok(Output::with_line(json, format!("Renamed {id} to {}.", args.name)))
         }
         KeyCommand::Set(args) => {
             let never_expires = args.never_expires;
@@ -254,10 +251,7 @@ pub fn import_key(client: &Client, id: &str, name: &str, secret: String) -> Resu
 fn run_import(client: &Client, args: KeyImport) -> Result<Output, Failure> {
     let mut secret = args.secret;
     if secret == "-" {
-        secret.clear();
-        let read = std::io::stdin().read_to_string(&mut secret);
-        read.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))?;
-        secret = secret.trim_end_matches(['\r', '\n']).to_owned();
+        secret = super::read_stdin()?.trim_end_matches(['\r', '\n']).to_owned();
     }
     let json = import_key(client, &args.id, args.name.as_ref().unwrap_or(&args.id), secret)?;
     Output::parse(json, |key: GetKeyInfoResponse| {
@@ -317,12 +311,11 @@ fn show_keys(keys: Vec<ListKeysResponseItem>) -> Page {
     if keys.is_empty() {
         return Page::new().line("No access keys. Create one: mews key create NAME");
     }
-    let mut rows = vec![to_row(&["access key", "name", "created", "expires"])];
-    for key in keys {
+    let rows = keys.into_iter().map(|key| {
         let expiry = format_expiry(&key.expiration, key.expired);
-        rows.push(vec![key.id, key.name, format_time(&key.created), expiry]);
-    }
-    Page::new().table(rows)
+        [key.id, key.name, format_time(&key.created), expiry]
+    });
+    Page::new().table(["access key", "name", "created", "expires"], rows)
 }
 
 fn show_key(key: GetKeyInfoResponse) -> Page {
@@ -339,13 +332,12 @@ fn show_key(key: GetKeyInfoResponse) -> Page {
     if key.buckets.is_empty() {
         return page.line(format!("It has no permissions on buckets. {}", format_grant_hint(&key)));
     }
-    let mut rows = vec![to_row(&["bucket", "permissions", "local alias", "id"])];
-    for bucket in key.buckets {
+    let rows = key.buckets.into_iter().map(|bucket| {
         let name = or_dash(bucket.global_aliases.first());
         let grant = format_grant(bucket.permissions, &bucket.prefixes);
-        rows.push(vec![name, grant, join_or_dash(&bucket.local_aliases), shorten_id(&bucket.id)]);
-    }
-    page.table(rows)
+        [name, grant, join_or_dash(&bucket.local_aliases), shorten_id(&bucket.id)]
+    });
+    page.table(["bucket", "permissions", "local alias", "id"], rows)
 }
 
 #[cfg(test)]

@@ -23,10 +23,7 @@ use super::{
     value::{format_count, or_dash, parse_answer, shorten_id},
     wait,
 };
-use crate::{
-    page::{Page, to_row},
-    terminal,
-};
+use crate::{page::Page, terminal};
 
 /// Manage the cluster layout: roles, capacities and replication.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -240,7 +237,7 @@ fn preview_layout(client: &Client) -> Result<Output, Failure> {
     }
     let hint =
         format!("To apply these changes: mews layout apply --version {}", new_layout.version);
-    Ok(Output::with_page(json, show_lines(message).blank_line().line(hint)))
+    Ok(Output::with_page(json, Page::new().lines(message).blank_line().line(hint)))
 }
 
 fn apply_layout(client: &Client, args: &LayoutApply) -> Result<Output, Failure> {
@@ -255,7 +252,7 @@ fn apply_layout(client: &Client, args: &LayoutApply) -> Result<Output, Failure> 
         "Layout applied; the nodes are rebalancing. See `mews layout history`.\n".to_owned()
     };
     Output::parse(json, |applied: api::ApplyClusterLayoutResponse| {
-        show_lines(applied.message).blank_line().text(end)
+        Page::new().lines(applied.message).blank_line().text(end)
     })
 }
 
@@ -289,7 +286,7 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
         if skipped.ack_updated.is_empty() {
             return Page::new().line("No node is down.");
         }
-        skipped.ack_updated.iter().fold(Page::new(), |page, id| page.line(format!("Skipped {id}.")))
+        Page::new().lines(skipped.ack_updated.iter().map(|id| format!("Skipped {id}.")))
     })
 }
 
@@ -305,7 +302,7 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
     let plan: api::RecoverClusterLayoutResponse =
         parse_answer(&client.post(Call::RecoverClusterLayout, &body)?)?;
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
-    terminal::print_to_stderr(&show_lines(plan.message));
+    terminal::print_to_stderr(&Page::new().lines(plan.message));
     let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down: if they are only cut off, the cluster forks, and both sides serve different data";
     require_confirmation(args.yes, warning)?;
     body.version = Some(plan.version);
@@ -322,7 +319,7 @@ fn continue_layout(client: &Client, args: &LayoutContinue) -> Result<Output, Fai
     let mut body = api::ContinueRequest { node: find::node_id(client, &args.node)?, version: None };
     let plan: api::ContinueClusterLayoutResponse =
         parse_answer(&client.post(Call::ContinueClusterLayout, &body)?)?;
-    terminal::print_to_stderr(&show_lines(plan.message));
+    terminal::print_to_stderr(&Page::new().lines(plan.message));
     let yielding: Vec<String> = plan.yielding_nodes.iter().map(|id| shorten_id(id)).collect();
     let yielding = client.name_nodes(&yielding.join(", "));
     require_confirmation(
@@ -367,8 +364,7 @@ fn assign_role(client: &Client, args: LayoutAssign) -> Result<Output, Failure> {
         (false, Some(text), _) => Some(mews_core::size::parse(&text).map_err(Failure::Usage)?),
         (false, None, Some((_, capacity, _))) => *capacity,
         (true, Some(_), _) | (false, None, None) => {
-            let reason = "--capacity and --gateway are mutually exclusive";
-            return Err(Failure::Usage(reason.to_owned()));
+            return Err(Failure::usage("--capacity and --gateway are mutually exclusive"));
         }
     };
     let tags = old.as_ref().filter(|_| args.tag.is_empty()).map_or(&args.tag, |(.., tags)| tags);
@@ -408,22 +404,22 @@ pub(super) fn show_layout(layout: GetClusterLayoutResponse) -> Page {
     let page = if layout.version == 0 {
         Page::new().line("No layout exists.")
     } else {
-        let mut rows = vec![to_row(&["node", "zone", "capacity", "partitions", "usable", "tags"])];
-        for role in layout.roles {
-            rows.push(vec![
+        let headings = ["node", "zone", "capacity", "partitions", "usable", "tags"];
+        let rows = layout.roles.into_iter().map(|role| {
+            [
                 shorten_id(&role.id),
                 role.zone,
                 format_role_capacity(role.capacity),
                 or_dash(role.stored_partitions),
                 or_dash(role.usable_capacity.map(RoundSize)),
                 role.tags.join(","),
-            ]);
-        }
+            ]
+        });
         let (version, parameters) = (layout.version, format_parameters(layout.parameters));
         Page::new()
             .line(format!("Layout version {version}: {parameters}."))
             .blank_line()
-            .table(rows)
+            .table(headings, rows)
     };
     if layout.staged_role_changes.is_empty() && layout.staged_parameters.is_none() {
         return page.blank_line().line("No staged changes.");
@@ -438,8 +434,7 @@ pub(super) fn show_layout(layout: GetClusterLayoutResponse) -> Page {
         }
     });
     let page = page.blank_line().line("Staged:").pairs(rows.collect());
-    let page =
-        page.append(show_lines(Vec::from_iter(layout.staged_parameters.map(format_parameters))));
+    let page = page.lines(layout.staged_parameters.map(format_parameters));
     page.blank_line().line("Preview with `mews layout plan`; discard with `mews layout revert`.")
 }
 
@@ -457,28 +452,24 @@ fn format_parameters(parameters: api::LayoutParameters) -> String {
     format!("{copies} {zones}, {partitions} partitions{}", primary.unwrap_or_default())
 }
 
-fn show_lines(lines: Vec<String>) -> Page {
-    lines.into_iter().fold(Page::new(), Page::line)
-}
-
 pub(super) fn show_history(history: api::GetClusterLayoutHistoryResponse) -> Page {
-    let mut rows = vec![to_row(&["version", "state", "storage nodes", "gateways"])];
-    for it in history.versions {
+    let rows = history.versions.into_iter().map(|it| {
         let (storage, gateways) = (it.storage_nodes.to_string(), it.gateway_nodes.to_string());
-        rows.push(vec![it.version.to_string(), it.status.0, storage, gateways]);
-    }
-    let page = Page::new().table(rows).blank_line();
-    let mut rows = vec![to_row(&["node", "acknowledged", "synced", "reads by"])];
-    for (node, at) in history.update_trackers {
+        [it.version.to_string(), it.status.0, storage, gateways]
+    });
+    let page =
+        Page::new().table(["version", "state", "storage nodes", "gateways"], rows).blank_line();
+    let rows = history.update_trackers.into_iter().map(|(node, at)| {
         let [ack, sync, read] = [at.ack, at.sync, at.sync_ack].map(|version| version.to_string());
-        rows.push(vec![shorten_id(&node), ack, sync, read]);
-    }
+        [shorten_id(&node), ack, sync, read]
+    });
     let mut lines = advice::describe_waiting(&history.waiting_for);
     if lines.is_empty() {
         lines.push("All nodes use the newest version.".to_owned());
     }
     lines.extend(advice::describe_copying(&history.copying));
-    let page = page.table(rows).blank_line().append(show_lines(lines));
+    let page =
+        page.table(["node", "acknowledged", "synced", "reads by"], rows).blank_line().lines(lines);
     history.conflicts.iter().fold(page, |page, version| {
         page.warning(format!(
             "Conflict: two different layouts were applied as version {version}. One is active; apply a new version to resolve the conflict."

@@ -45,8 +45,8 @@ pub fn run_meta(client: &Client, args: MetaArgs) -> Result<Output, Failure> {
     // The token may lack the status.
     let is_cluster = || find::fetch_status(client).is_ok_and(|status| status.nodes.len() > 1);
     if args.node.is_none() && !args.all && is_cluster() {
-        terminal::print_message(
-            "mews: warning: this snapshot covers one node. To undo a deletion, each node needs one: add --all",
+        terminal::print_warning(
+            "this snapshot covers one node. To undo a deletion, each node needs one: add --all",
         );
     }
     Output::per_node(json, |made: LocalCreateMetadataSnapshotResponse| {

@@ -60,6 +60,10 @@ impl Output {
         Self { page: words.into(), json: Some(json), failure: None }
     }
 
+    fn with_line(json: Value, line: String) -> Self {
+        Self::with_page(json, Page::new().line(line))
+    }
+
     /// An answer of the Admin API. `--json` prints it as it came, with the fields that this program does not know.
     fn parse<T: DeserializeOwned>(
         json: Value,
@@ -105,6 +109,11 @@ impl Output {
         };
         (text, self.failure)
     }
+}
+
+fn read_stdin() -> Result<String, Failure> {
+    let text = std::io::read_to_string(std::io::stdin());
+    text.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))
 }
 
 /// The errors of several nodes.

@@ -141,8 +141,8 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
                 address.is_some_and(|address| address.ip().is_loopback())
             });
             if local {
-                terminal::print_message(
-                    "mews: warning: other machines cannot reach this address; set rpc_bind_addr and rpc_public_addr",
+                terminal::print_warning(
+                    "other machines cannot reach this address; set rpc_bind_addr and rpc_public_addr",
                 );
             }
             Ok(Output::with_page(json!({ "id": id, "addr": address }), text))

@@ -16,10 +16,7 @@ use super::{
     Client, Failure, Output,
     value::{format_duration, format_time, or_dash, parse_answer},
 };
-use crate::{
-    page::{Page, to_row},
-    terminal,
-};
+use crate::{page::Page, terminal};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -76,8 +73,7 @@ fn show_certificates(all: Vec<ListCertificatesResponseItem>) -> Page {
     if all.is_empty() {
         return Page::new().line("No certificates. A website gets one when a client connects.");
     }
-    let mut rows = vec![to_row(&["domain", "expires", "next order", "authority"])];
-    for item in &all {
+    let rows = all.iter().map(|item| {
         let next = match item.next_order_in_secs {
             _ if item.is_ordering => "under way".to_owned(),
             None => "on demand".to_owned(),
@@ -85,10 +81,11 @@ fn show_certificates(all: Vec<ListCertificatesResponseItem>) -> Page {
             Some(seconds) => format!("in {}", format_duration(seconds)),
         };
         let expires = item.expiration.as_deref().map_or("missing".to_owned(), format_time);
-        rows.push(vec![item.domain.clone(), expires, next, or_dash(item.directory.as_ref())]);
-    }
+        [item.domain.clone(), expires, next, or_dash(item.directory.as_ref())]
+    });
     let errors = all.iter().filter_map(|item| Some((&item.domain, item.error.as_ref()?)));
-    errors.fold(Page::new().table(rows), |page, (domain, error)| {
+    let table = Page::new().table(["domain", "expires", "next order", "authority"], rows);
+    errors.fold(table, |page, (domain, error)| {
         page.warning(format!("The last order for {domain} failed: {error}"))
     })
 }
@@ -107,7 +104,7 @@ fn renew_certificate(client: &Client, domain: &str) -> Result<Output, Failure> {
         if is_renewed(&item, &request)? {
             let expires = or_dash(item.expiration.as_deref().map(format_time));
             let text = format!("{} has a new certificate. It expires {expires}.", item.domain);
-            return Ok(Output::with_page(json!(item), Page::new().line(text)));
+            return Ok(Output::with_line(json!(item), text));
         }
     }
     Err(Failure::failed(format!("{domain} has no new certificate yet; see `mews tls list`")))

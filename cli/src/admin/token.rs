@@ -12,10 +12,7 @@ use super::{
     Client, Failure, Output, expire, find,
     value::{format_expiry, format_time, labelled_row, or_dash, parse_duration},
 };
-use crate::{
-    page::{Page, to_row},
-    terminal,
-};
+use crate::{page::Page, terminal};
 
 /// Manage tokens for the Admin API.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -164,7 +161,7 @@ fn parse_scope(text: &str) -> Result<Vec<String>, Failure> {
     let broad =
         BROAD_CALLS.iter().filter(|(call, _)| calls.contains(call) && !calls.contains(&"*"));
     for (call, effect) in broad {
-        terminal::print_message(&format!("mews: warning: a token with {call} {effect}"));
+        terminal::print_warning(&format!("a token with {call} {effect}"));
     }
     Ok(calls.into_iter().map(str::to_owned).collect())
 }
@@ -184,8 +181,7 @@ fn build_update(args: &TokenSet) -> Result<TokenChange, Failure> {
 }
 
 fn show_tokens(tokens: Vec<GetAdminTokenInfoResponse>) -> Page {
-    let rows = tokens.into_iter().map(|token| list_cells(token).to_vec());
-    Page::new().table([to_row(&COLUMNS)].into_iter().chain(rows).collect())
+    Page::new().table(COLUMNS, tokens.into_iter().map(list_cells))
 }
 
 fn show_token(token: GetAdminTokenInfoResponse) -> Page {

@@ -17,7 +17,7 @@ use super::{
     find,
     value::{format_duration, labelled_row, or_dash, parse_answer},
 };
-use crate::page::{Page, to_row};
+use crate::page::Page;
 
 /// Manage background workers.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -128,7 +128,7 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
             Output::per_node(json, |set: LocalSetWorkerVariableResponse| {
                 let page = Page::new().line(format!("Set {} to {}.", set.variable, set.value));
                 let removed = set.removed_snapshots.iter();
-                removed.fold(page, |page, name| page.line(format!("Removed snapshot {name}.")))
+                page.lines(removed.map(|name| format!("Removed snapshot {name}.")))
             })
         }
     }
@@ -177,14 +177,13 @@ pub(super) fn show_workers(workers: Vec<WorkerInfoResp>) -> Page {
     if workers.is_empty() {
         return Page::new().line("None.");
     }
-    let mut rows = vec![to_row(&["worker", "state", "errors", "queue", "progress", "more"])];
-    for worker in workers {
+    let rows = workers.into_iter().map(|worker| {
         let (errors, notes) =
             (worker.consecutive_errors.to_string(), list_notes(&worker).join(", "));
         let (queue, progress) = (or_dash(worker.queue_length), or_dash(worker.progress));
-        rows.push(vec![worker.name, worker.state.0, errors, queue, progress, notes]);
-    }
-    Page::new().table(rows)
+        [worker.name, worker.state.0, errors, queue, progress, notes]
+    });
+    Page::new().table(["worker", "state", "errors", "queue", "progress", "more"], rows)
 }
 
 /// The worker's own messages, and its last error.

@@ -220,7 +220,7 @@ fn list_all_notes(notes: &Notes) -> Vec<&String> {
 }
 
 fn append_notes(page: Page, notes: &Notes) -> Page {
-    let page = notes.hints.iter().fold(page, |page, hint| page.line(format!("note: {hint}")));
+    let page = page.lines(notes.hints.iter().map(|hint| format!("note: {hint}")));
     notes.omissions.iter().fold(page, |page, omission| page.warning(format!("! {omission}")))
 }
 

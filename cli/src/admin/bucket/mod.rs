@@ -72,8 +72,8 @@ fn list_buckets(client: &Client) -> Result<Output, Failure> {
     let infos = client.get_all(Call::ListBucketsInfo, INFO_PAGE_SIZE);
     let infos: Vec<GetBucketInfoResponse> = match infos {
         Ok(infos) => parse_answer(&infos)?,
-        Err(Failure::Failed(reason) | Failure::Usage(reason) | Failure::Unconfirmed(reason)) => {
-            terminal::print_message(&format!("mews: warning: cannot get the sizes: {reason}"));
+        Err(reason) => {
+            terminal::print_warning(&format!("cannot get the sizes: {reason}"));
             Vec::new()
         }
     };
@@ -98,10 +98,7 @@ fn create_for_keys(
     let mut json = create_bucket(client, name.clone(), None)?;
     let hint = format!("Grant access to it: mews bucket allow {name} --key KEY --read --write");
     if keys.is_empty() {
-        return Ok(Output::with_page(
-            json,
-            Page::new().line(format!("Created bucket {name}. {hint}")),
-        ));
+        return Ok(Output::with_line(json, format!("Created bucket {name}. {hint}")));
     }
     let GetBucketInfoResponse { id, .. } = parse_answer(&json)?;
     for access_key_id in keys {
@@ -118,12 +115,9 @@ fn create_for_keys(
     }
     Output::parse(json, |bucket: GetBucketInfoResponse| {
         let page = Page::new().line(format!("Created bucket {name}."));
-        bucket.keys.iter().fold(page, |page, key| {
-            page.line(format!(
-                "{} ({}) may read and write its objects.",
-                key.access_key_id, key.name
-            ))
-        })
+        page.lines(bucket.keys.iter().map(|key| {
+            format!("{} ({}) may read and write its objects.", key.access_key_id, key.name)
+        }))
     })
 }
 
@@ -192,7 +186,7 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         }
         other => other?,
     };
-    Ok(Output::with_page(json, Page::new().line(format!("Deleted bucket {shown}."))))
+    Ok(Output::with_line(json, format!("Deleted bucket {shown}.")))
 }
 
 fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {
@@ -201,7 +195,7 @@ fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {
     let whose = key.as_ref().map(|key| format!(" for the key {key}")).unwrap_or_default();
     let json = client.post(Call::AddBucketAlias, &build_alias_request(&id, &args.name, key))?;
     let message = format!("Added alias {1} to bucket {0}{whose}.", args.bucket, args.name);
-    Ok(Output::with_page(json, Page::new().line(message)))
+    Ok(Output::with_line(json, message))
 }
 
 fn remove_alias(client: &Client, args: &BucketUnalias) -> Result<Output, Failure> {
@@ -221,7 +215,7 @@ fn remove_alias(client: &Client, args: &BucketUnalias) -> Result<Output, Failure
     let id = &bucket.id;
     let json = client.post(Call::RemoveBucketAlias, &build_alias_request(id, &args.name, key))?;
     let message = format!("Removed alias {} from bucket {id}.", args.name);
-    Ok(Output::with_page(json, Page::new().line(message)))
+    Ok(Output::with_line(json, message))
 }
 
 fn change_permissions(
@@ -233,8 +227,7 @@ fn change_permissions(
     permissions: PermissionFlags,
 ) -> Result<Output, Failure> {
     if permissions == PermissionFlags::default() {
-        let reason = "missing permission: --read, --write or --owner";
-        return Err(Failure::Usage(reason.to_owned()));
+        return Err(Failure::usage("missing permission: --read, --write or --owner"));
     }
     warn_of_odd_prefixes(&prefix);
     let is_grant = call == Call::AllowBucketKey;
@@ -272,9 +265,7 @@ pub(super) fn warn_of_odd_prefixes<'a>(prefixes: impl IntoIterator<Item = &'a St
             continue;
         };
         let prefix = terminal::escape(prefix);
-        terminal::print_message(&format!(
-            "mews: warning: the prefix {prefix} is taken literally: {reason}"
-        ));
+        terminal::print_warning(&format!("the prefix {prefix} is taken literally: {reason}"));
     }
 }
 
@@ -360,8 +351,7 @@ fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure
     let max_size = parse_quota(args.max_size.as_deref(), mews_core::size::parse)?;
     let max_objects = parse_quota(args.max_objects.as_deref(), number)?;
     if max_size.is_none() && max_objects.is_none() {
-        let reason = "nothing to change; add --max-size or --max-objects";
-        return Err(Failure::Usage(reason.to_owned()));
+        return Err(Failure::usage("nothing to change; add --max-size or --max-objects"));
     }
     let id = find::bucket_id(client, &args.bucket)?;
     // The call sets all quotas, so the others must be sent unchanged, even those of a later release, which no type has.

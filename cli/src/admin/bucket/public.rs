@@ -59,7 +59,7 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     let change = UpdateBucketRequest { close_public_access: Some(true), ..Default::default() };
     let json = update_bucket(client, &id, &change)?;
     let closed = list_openings(&before).into_iter().map(|opening| format!("Closed: {opening}."));
-    let page = closed.fold(Page::new(), Page::line);
+    let page = Page::new().lines(closed);
     let name = show::display_name(&parse_answer(&json)?);
     let page = page.line(format!("Bucket {name} is private.")).line(
         "Public ACLs are ignored from now on. To undo that, delete the public access block of the bucket with an S3 client.",

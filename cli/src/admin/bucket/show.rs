@@ -12,7 +12,7 @@ use crate::{
     admin::value::{
         format_count, format_duration, format_time, join_or_dash, labelled_row, or_dash, shorten_id,
     },
-    page::{Page, to_row},
+    page::Page,
 };
 
 /// The first global alias of a bucket, or else its id. Commands accept it.
@@ -28,14 +28,13 @@ pub fn bucket_table(
     if buckets.is_empty() {
         return Page::new().line("No buckets. Create one: mews bucket create NAME");
     }
-    let mut rows =
-        vec![to_row(&["bucket", "id", "objects", "size", "created", "aliases", "public"])];
-    for bucket in buckets {
+    let headings = ["bucket", "id", "objects", "size", "created", "aliases", "public"];
+    let rows = buckets.into_iter().map(|bucket| {
         let (objects, bytes) = usage.get(&bucket.id).copied().unzip();
         let local = bucket.local_aliases.iter();
         let local = local.map(|it| format!("{} (key {})", it.alias, it.access_key_id));
         let mut names = bucket.global_aliases.into_iter().chain(local);
-        rows.push(vec![
+        [
             or_dash(names.next()),
             shorten_id(&bucket.id),
             or_dash(objects),
@@ -43,10 +42,11 @@ pub fn bucket_table(
             format_time(&bucket.created),
             join_or_dash(&names.collect::<Vec<_>>()),
             or_dash(bucket.public_access.map(public::summarize_access)),
-        ]);
-    }
-    rows[1..].sort();
-    Page::new().table(rows)
+        ]
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort();
+    Page::new().table(headings, rows)
 }
 
 pub fn format_usage(bucket: &GetBucketInfoResponse) -> String {
@@ -99,17 +99,11 @@ pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
             display_name(&bucket)
         ));
     }
-    let mut rows = vec![to_row(&["access key", "name", "permissions", "local alias"])];
-    for key in bucket.keys {
+    let rows = bucket.keys.into_iter().map(|key| {
         let grant = format_grant(key.permissions, &key.prefixes);
-        rows.push(vec![
-            key.access_key_id,
-            key.name,
-            grant,
-            join_or_dash(&key.bucket_local_aliases),
-        ]);
-    }
-    page.table(rows)
+        [key.access_key_id, key.name, grant, join_or_dash(&key.bucket_local_aliases)]
+    });
+    page.table(["access key", "name", "permissions", "local alias"], rows)
 }
 
 /// The permissions of a key for a whole bucket, and for its prefixes.
@@ -205,12 +199,11 @@ fn show_version(version: api::InspectObjectVersion) -> Page {
     if version.blocks.is_empty() {
         return page;
     }
-    let mut rows = vec![to_row(&["block", "part", "offset", "size"])];
-    for block in version.blocks {
+    let rows = version.blocks.into_iter().map(|block| {
         let (part, offset) = (block.part_number.to_string(), block.offset.to_string());
-        rows.push(vec![block.hash, part, offset, BinarySize(block.size).to_string()]);
-    }
-    page.table(rows)
+        [block.hash, part, offset, BinarySize(block.size).to_string()]
+    });
+    page.table(["block", "part", "offset", "size"], rows)
 }
 
 #[cfg(test)]
