@@ -5,11 +5,14 @@ use std::{
     path::PathBuf,
 };
 
-use mews_core::{admin::api::ZoneRedundancy, s3::date, size, spelling, time::Timestamp};
-use toml::{
-    Spanned,
-    de::{DeTable, DeValue},
+use mews_core::{
+    admin::api::ZoneRedundancy,
+    daemon::config::reader::{ConfigReader, Located, Table, parse_integer},
+    s3::date,
+    size, spelling,
+    time::Timestamp,
 };
+use toml::{Spanned, de::DeValue};
 
 use crate::admin::change::NewParameters;
 
@@ -83,367 +86,227 @@ const PERMISSIONS: [&str; 3] = ["read", "write", "owner"];
 
 /// Parses a file. `Err` contains all errors in it.
 pub fn parse_state(text: &str) -> Result<DesiredState, Vec<String>> {
-    let mut reader = StateParser { text, problems: Vec::new() };
-    let wanted = reader.parse_file();
-    if reader.problems.is_empty() { Ok(wanted) } else { Err(reader.problems) }
+    let mut reader = ConfigReader::new(text);
+    let wanted = reader.parse().map(|file| read_state(&mut reader, Table::new(&file)));
+    let errors = reader.errors.iter().map(|error| match error.line {
+        Some(line) => format!("line {line}: {}", error.text),
+        None => error.text.clone(),
+    });
+    wanted.filter(|_| reader.errors.is_empty()).ok_or_else(|| errors.collect())
 }
 
-struct StateParser<'a> {
-    text: &'a str,
-    problems: Vec<String>,
+fn read_state(reader: &mut ConfigReader, top: Table) -> DesiredState {
+    check_keys(reader, "", top, &["layout", "keys", "buckets"]);
+    let mut wanted = DesiredState::default();
+    if let Some(layout) = read_table(reader, top, "layout") {
+        wanted.parameters = read_parameters(reader, layout);
+        wanted.nodes = read_map(reader, layout, "nodes", read_role);
+    }
+    wanted.keys = read_map(reader, top, "keys", read_key);
+    wanted.buckets = read_map(reader, top, "buckets", read_bucket);
+    wanted
 }
 
-type Value<'i> = Spanned<DeValue<'i>>;
-
-impl StateParser<'_> {
-    fn report(&mut self, at: usize, what: impl std::fmt::Display) {
-        let before = self.text.as_bytes().iter().take(at);
-        let line = 1 + before.filter(|byte| **byte == b'\n').count();
-        self.problems.push(format!("line {line}: {what}"));
-    }
-
-    fn parse_file(&mut self) -> DesiredState {
-        let (top, errors) = DeTable::parse_recoverable(self.text);
-        for error in &errors {
-            let at = error.span().map_or(0, |span| span.start);
-            self.report(at, format!("not TOML: {}", error.message()));
-        }
-        let mut wanted = DesiredState::default();
-        if !errors.is_empty() {
-            return wanted;
-        }
-        let top = top.get_ref();
-        self.check_unknown_keys("", top, &["layout", "keys", "buckets"]);
-        if let Some(layout) = self.read_table("layout", top.get("layout")) {
-            self.read_layout(layout, &mut wanted);
-        }
-        for (name, table) in self.read_subtables("keys", top.get("keys")) {
-            let key = self.read_key(&name, table);
-            wanted.keys.insert(name, key);
-        }
-        for (name, table) in self.read_subtables("buckets", top.get("buckets")) {
-            let bucket = self.read_bucket(&name, table);
-            wanted.buckets.insert(name, bucket);
-        }
-        wanted
-    }
-
-    fn check_unknown_keys(&mut self, at: &str, table: &DeTable<'_>, known: &[&str]) {
-        for (key, value) in table.iter() {
-            let name = key.get_ref().as_ref();
-            if known.contains(&name) {
-                continue;
-            }
-            let nearest = spelling::find_nearest(known.iter().copied(), name).unwrap_or_default();
-            let place = if at.is_empty() { String::new() } else { format!(" in [{at}]") };
-            let advice = match self.quote_dotted_name(at, name, value, known) {
-                Some(header) => format!("quote a name with dots: {header}"),
-                None => format!("did you mean {nearest}?"),
-            };
-            self.report(key.span().start, format!("unknown key {name}{place}; {advice}"));
-        }
-    }
-
-    /// The right header, if TOML has split the name in one such as `[buckets.www.example.org]` into tables.
-    fn quote_dotted_name(
-        &self,
-        at: &str,
-        part: &str,
-        value: &Value<'_>,
-        known: &[&str],
-    ) -> Option<String> {
-        let mut sections = ["buckets.", "keys.", "layout.nodes."].into_iter();
-        let (section, start) = sections.find_map(|it| Some((it, at.strip_prefix(it)?)))?;
-        let is_part = |part: &str, value: &Value<'_>| {
-            let is_inline = self.text.as_bytes().get(value.span().start) == Some(&b'{');
-            let is_option = spelling::find_suggestion(known.iter().copied(), part).is_some();
-            value.get_ref().is_table() && !is_inline && !is_option
+/// `at` is the header of the table.
+fn check_keys(reader: &mut ConfigReader, at: &str, table: Table, known: &[&str]) {
+    for (key, value) in table.table.iter().filter(|(key, _)| !known.contains(&&**key.get_ref())) {
+        let (name, line) = (key.get_ref(), reader.line_at(key.span().start));
+        let nearest = spelling::find_nearest(known.iter().copied(), name).unwrap_or_default();
+        let place = if at.is_empty() { String::new() } else { format!(" in [{at}]") };
+        let advice = match quote_dotted_name(reader.text, at, name, value, known) {
+            Some(header) => format!("quote a name with dots: {header}"),
+            None => format!("did you mean {nearest}?"),
         };
-        let (mut name, mut value) =
-            is_part(part, value).then(|| (format!("{start}.{part}"), value))?;
-        while let Some((part, inner)) =
-            value.get_ref().as_table()?.iter().find(|(part, inner)| is_part(part.get_ref(), inner))
-        {
-            (name, value) = (format!("{name}.{}", part.get_ref()), inner);
-        }
-        Some(format!("[{section}\"{name}\"]"))
+        reader.error_at(line, format!("unknown key {name}{place}; {advice}"));
     }
+}
 
-    fn report_expected(&mut self, value: &Value<'_>, name: &str, expected: &str) {
-        self.report(value.span().start, format!("{name} must be {expected}"));
+/// The right header, if TOML has split the name in one such as `[buckets.www.example.org]` into tables.
+fn quote_dotted_name(
+    text: &str,
+    at: &str,
+    part: &str,
+    value: &Spanned<DeValue>,
+    known: &[&str],
+) -> Option<String> {
+    let mut sections = ["buckets.", "keys.", "layout.nodes."].into_iter();
+    let (section, start) = sections.find_map(|it| Some((it, at.strip_prefix(it)?)))?;
+    let is_part = |part: &str, value: &Spanned<DeValue>| {
+        let is_inline = text.as_bytes().get(value.span().start) == Some(&b'{');
+        let is_option = spelling::find_suggestion(known.iter().copied(), part).is_some();
+        value.get_ref().is_table() && !is_inline && !is_option
+    };
+    let (mut name, mut value) = is_part(part, value).then(|| (format!("{start}.{part}"), value))?;
+    while let Some((part, inner)) =
+        value.get_ref().as_table()?.iter().find(|(part, inner)| is_part(part.get_ref(), inner))
+    {
+        (name, value) = (format!("{name}.{}", part.get_ref()), inner);
     }
+    Some(format!("[{section}\"{name}\"]"))
+}
 
-    fn read_table<'t, 'i>(
-        &mut self,
-        name: &str,
-        value: Option<&'t Value<'i>>,
-    ) -> Option<&'t DeTable<'i>> {
-        let value = value?;
-        let table = value.get_ref().as_table();
-        if table.is_none() {
-            self.report_expected(value, name, "a table");
-        }
-        table
+fn read_table<'t, 'i>(
+    reader: &mut ConfigReader,
+    parent: Table<'t, 'i>,
+    key: &str,
+) -> Option<Table<'t, 'i>> {
+    Some(Table::new(reader.read_value(parent, key, "a table", DeValue::as_table)?.value))
+}
+
+/// Reads a table whose keys are the user's names. `read` gets that table, and one name.
+fn read_map<T>(
+    reader: &mut ConfigReader,
+    parent: Table,
+    key: &str,
+    read: fn(&mut ConfigReader, Table, &str) -> Option<T>,
+) -> BTreeMap<String, T> {
+    let Some(table) = read_table(reader, parent, key) else { return BTreeMap::new() };
+    let names = table.table.keys().map(Spanned::get_ref);
+    names.filter_map(|name| Some((name.to_string(), read(reader, table, name)?))).collect()
+}
+
+fn read_string(reader: &mut ConfigReader, table: Table, key: &str) -> Option<String> {
+    Some(reader.string(table, key)?.value)
+}
+
+fn read_strings(reader: &mut ConfigReader, table: Table, key: &str) -> Vec<String> {
+    let texts = reader.strings(table, key);
+    for empty in texts.iter().filter(|text| text.value.is_empty()) {
+        reader.error_at(empty.line, format!("{key} has an empty string"));
     }
+    texts.into_iter().map(|text| text.value).collect()
+}
 
-    /// The tables in a table, by name.
-    fn read_subtables<'t, 'i>(
-        &mut self,
-        name: &str,
-        value: Option<&'t Value<'i>>,
-    ) -> Vec<(String, &'t DeTable<'i>)> {
-        let Some(table) = self.read_table(name, value) else { return Vec::new() };
-        let below = table.iter().filter_map(|(key, value)| {
-            let below = self.read_table(&format!("{name}.{}", key.get_ref()), Some(value))?;
-            Some((key.get_ref().to_string(), below))
-        });
-        below.collect()
+/// As [`ConfigReader::read_value`], but the string `word` gives `None` inside.
+fn read_or_word<T>(
+    reader: &mut ConfigReader,
+    table: Table,
+    [key, expected, word]: [&str; 3],
+    parse: fn(&DeValue) -> Option<T>,
+) -> Option<Option<T>> {
+    let parse =
+        |it: &DeValue| if it.as_str() == Some(word) { Some(None) } else { parse(it).map(Some) };
+    Some(reader.read_value(table, key, &format!("{expected}, or \"{word}\""), parse)?.value)
+}
+
+fn parse_number<N: TryFrom<i64>>(value: &DeValue) -> Option<N> {
+    parse_integer(value)?.try_into().ok()
+}
+
+fn parse_size(value: &DeValue) -> Option<u64> {
+    parse_number(value).or_else(|| size::parse(value.as_str()?).ok())
+}
+
+/// A TOML date or time, or a string with one.
+fn parse_time(value: &DeValue) -> Option<Timestamp> {
+    let text = value.as_datetime().map(ToString::to_string).or(value.as_str().map(Into::into))?;
+    date::parse_iso8601(if text.contains('T') { text } else { text + "T00:00:00Z" }.as_bytes())
+}
+
+fn read_parameters(reader: &mut ConfigReader, table: Table) -> NewParameters {
+    let known = ["replication_factor", "zone_redundancy", "primary_zone", "nodes"];
+    check_keys(reader, "layout", table, &known);
+    let copies = reader.read_value(table, "replication_factor", "a number", parse_number);
+    let zones =
+        read_or_word(reader, table, ["zone_redundancy", "a number", "maximum"], parse_number);
+    let primary = read_string(reader, table, "primary_zone");
+    NewParameters {
+        replication_factor: copies.map(|it| it.value),
+        zone_redundancy: zones
+            .map(|it| it.map_or(ZoneRedundancy::Maximum, ZoneRedundancy::AtLeast)),
+        primary_zone: primary.map(|zone| (zone != "none").then_some(zone)),
     }
+}
 
-    fn read_string(&mut self, name: &str, value: Option<&Value<'_>>) -> Option<String> {
-        let value = value?;
-        let text = value.get_ref().as_str().filter(|text| !text.is_empty());
-        if text.is_none() {
-            self.report_expected(value, name, "a quoted string");
-        }
-        text.map(str::to_owned)
+fn read_role(reader: &mut ConfigReader, nodes: Table, name: &str) -> Option<DesiredRole> {
+    let (table, at) = (read_table(reader, nodes, name)?, format!("layout.nodes.{name}"));
+    check_keys(reader, &at, table, &["zone", "capacity", "gateway", "tags"]);
+    let zone = read_string(reader, table, "zone").unwrap_or_default();
+    let gateway = reader.bool(table, "gateway") == Some(true);
+    let expected = "a size, such as \"500G\" or \"2T\"";
+    let capacity = reader.read_value(table, "capacity", expected, parse_size).map(|it| it.value);
+    if !table.has("zone") {
+        reader.error(format!("[{at}] zone is missing"));
     }
-
-    fn read_bool(&mut self, name: &str, value: Option<&Value<'_>>) -> Option<bool> {
-        let value = value?;
-        let is = value.get_ref().as_bool();
-        if is.is_none() {
-            self.report_expected(value, name, "true or false");
-        }
-        is
+    if gateway == table.has("capacity") {
+        reader.error(format!("[{at}] needs either capacity or gateway = true"));
     }
+    Some(DesiredRole { zone, capacity, tags: read_strings(reader, table, "tags") })
+}
 
-    fn read_strings(&mut self, name: &str, value: Option<&Value<'_>>) -> Vec<String> {
-        let Some(value) = value else { return Vec::new() };
-        let Some(list) = value.get_ref().as_array() else {
-            self.report_expected(value, name, "a list of strings");
-            return Vec::new();
-        };
-        list.iter().filter_map(|text| self.read_string(name, Some(text))).collect()
+fn read_key(reader: &mut ConfigReader, keys: Table, name: &str) -> Option<DesiredKey> {
+    let (table, at) = (read_table(reader, keys, name)?, format!("keys.{name}"));
+    check_keys(reader, &at, table, &["create_bucket", "expires", "id", "secret_file"]);
+    let create_bucket = reader.bool(table, "create_bucket");
+    let expected = "a date or time, such as 2030-01-31 or 2030-01-31T12:00:00Z";
+    let expires = read_or_word(reader, table, ["expires", expected, "never"], parse_time);
+    let [id, secret] = ["id", "secret_file"].map(|key| read_string(reader, table, key));
+    if id.is_some() != secret.is_some() {
+        reader.error(format!("[{at}] needs both id and secret_file, or neither"));
     }
+    Some(DesiredKey { create_bucket, expires, import: id.zip(secret.map(PathBuf::from)) })
+}
 
-    /// An integer, or a string that `word` parses.
-    fn read_number<N: std::str::FromStr, T>(
-        &mut self,
-        name: &str,
-        value: Option<&Value<'_>>,
-        expected: &str,
-        word: impl Fn(&str) -> Option<T>,
-        number: impl Fn(N) -> T,
-    ) -> Option<T> {
-        let value = value?;
-        let plain = value.get_ref().as_integer().and_then(|integer| integer.as_str().parse().ok());
-        let found = plain.map(number).or_else(|| word(value.get_ref().as_str()?));
-        if found.is_none() {
-            self.report_expected(value, name, expected);
-        }
-        found
+fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<DesiredBucket> {
+    let (table, at) = (read_table(reader, buckets, name)?, format!("buckets.{name}"));
+    let known =
+        ["aliases", "local_aliases", "max_size", "max_objects", "website", "public", "allow"];
+    check_keys(reader, &at, table, &known);
+    let size = "a size, such as \"10G\"";
+    Some(DesiredBucket {
+        aliases: read_strings(reader, table, "aliases"),
+        local_aliases: read_map(reader, table, "local_aliases", |reader, aliases, key| {
+            Some(read_strings(reader, aliases, key))
+        }),
+        max_size: read_or_word(reader, table, ["max_size", size, "none"], parse_size),
+        max_objects: read_or_word(reader, table, ["max_objects", "a number", "none"], parse_number),
+        website: read_website(reader, table, &at),
+        public: read_public(reader, table, &at),
+        allow: read_map(reader, table, "allow", read_permissions),
+    })
+}
+
+fn read_website(
+    reader: &mut ConfigReader,
+    bucket: Table,
+    at: &str,
+) -> Option<Option<DesiredWebsite>> {
+    if let Some(is_enabled) = bucket.table.get("website")?.get_ref().as_bool() {
+        return Some(is_enabled.then(DesiredWebsite::default));
     }
+    let expected = "true, false, or { index = \"...\", error = \"...\" }";
+    let table =
+        Table::new(reader.read_value(bucket, "website", expected, DeValue::as_table)?.value);
+    check_keys(reader, &format!("{at}.website"), table, &["index", "error"]);
+    let [index, error] = ["index", "error"].map(|key| read_string(reader, table, key));
+    Some(Some(DesiredWebsite { index, error: error.map(|key| (key != "none").then_some(key)) }))
+}
 
-    fn read_layout(&mut self, layout: &DeTable<'_>, wanted: &mut DesiredState) {
-        self.check_unknown_keys(
-            "layout",
-            layout,
-            &["replication_factor", "zone_redundancy", "primary_zone", "nodes"],
-        );
-        wanted.parameters.replication_factor = self.read_number(
-            "replication_factor",
-            layout.get("replication_factor"),
-            "a number",
-            |_| None,
-            |number| number,
-        );
-        wanted.parameters.zone_redundancy = self.read_number(
-            "zone_redundancy",
-            layout.get("zone_redundancy"),
-            "a number, or \"maximum\"",
-            |word| (word == "maximum").then_some(ZoneRedundancy::Maximum),
-            ZoneRedundancy::AtLeast,
-        );
-        let primary_zone = self.read_string("primary_zone", layout.get("primary_zone"));
-        wanted.parameters.primary_zone = primary_zone.map(|zone| (zone != "none").then_some(zone));
-        for (name, table) in self.read_subtables("layout.nodes", layout.get("nodes")) {
-            let role = self.read_role(&name, table);
-            wanted.nodes.insert(name, role);
-        }
+fn read_public(
+    reader: &mut ConfigReader,
+    bucket: Table,
+    at: &str,
+) -> Option<Option<BTreeSet<String>>> {
+    if let Some(is_enabled) = bucket.table.get("public")?.get_ref().as_bool() {
+        return Some(is_enabled.then(BTreeSet::new));
     }
-
-    fn read_role(&mut self, node: &str, table: &DeTable<'_>) -> DesiredRole {
-        let at = format!("layout.nodes.{node}");
-        self.check_unknown_keys(&at, table, &["zone", "capacity", "gateway", "tags"]);
-        let zone = self.read_string("zone", table.get("zone"));
-        let gateway = self.read_bool("gateway", table.get("gateway")) == Some(true);
-        let capacity = self.read_number(
-            "capacity",
-            table.get("capacity"),
-            "a size, such as \"500G\" or \"2T\"",
-            |text| size::parse(text).ok(),
-            |bytes| bytes,
-        );
-        if zone.is_none() && !table.contains_key("zone") {
-            self.problems.push(format!("[{at}] zone is missing"));
-        }
-        if gateway == table.contains_key("capacity") {
-            self.problems.push(format!("[{at}] needs either capacity or gateway = true"));
-        }
-        let tags = self.read_strings("tags", table.get("tags"));
-        DesiredRole { zone: zone.unwrap_or_default(), capacity, tags }
-    }
-
-    fn read_key(&mut self, name: &str, table: &DeTable<'_>) -> DesiredKey {
-        let at = format!("keys.{name}");
-        self.check_unknown_keys(&at, table, &["create_bucket", "expires", "id", "secret_file"]);
-        let create_bucket = self.read_bool("create_bucket", table.get("create_bucket"));
-        let expires = self.read_expiry(table.get("expires"));
-        let id = self.read_string("id", table.get("id"));
-        let secret = self.read_string("secret_file", table.get("secret_file"));
-        if id.is_some() != secret.is_some() {
-            self.problems.push(format!("[{at}] needs both id and secret_file, or neither"));
-        }
-        DesiredKey { create_bucket, expires, import: id.zip(secret.map(PathBuf::from)) }
-    }
-
-    /// A TOML date, or a string with a date or `never`.
-    fn read_expiry(&mut self, value: Option<&Value<'_>>) -> Option<Option<Timestamp>> {
-        let value = value?;
-        let written = value.get_ref().as_datetime().map(ToString::to_string);
-        let expiry = match written.as_deref().or_else(|| value.get_ref().as_str()) {
-            Some("never") => Some(None),
-            Some(text) if text.contains('T') => date::parse_iso8601(text.as_bytes()).map(Some),
-            Some(day) => date::parse_iso8601(format!("{day}T00:00:00Z").as_bytes()).map(Some),
-            None => None,
-        };
-        if expiry.is_none() {
-            self.report_expected(
-                value,
-                "expires",
-                "a date or time, such as 2030-01-31 or 2030-01-31T12:00:00Z, or \"never\"",
-            );
-        }
-        expiry
-    }
-
-    fn read_bucket(&mut self, name: &str, table: &DeTable<'_>) -> DesiredBucket {
-        let at = format!("buckets.{name}");
-        let known =
-            ["aliases", "local_aliases", "max_size", "max_objects", "website", "public", "allow"];
-        self.check_unknown_keys(&at, table, &known);
-        let none = |word: &str| (word == "none").then_some(None);
-        DesiredBucket {
-            aliases: self.read_strings("aliases", table.get("aliases")),
-            local_aliases: self.read_local_aliases(&at, table.get("local_aliases")),
-            max_size: self.read_number(
-                "max_size",
-                table.get("max_size"),
-                "a size, such as \"10G\", or \"none\"",
-                |text| none(text).or_else(|| size::parse(text).ok().map(Some)),
-                Some,
-            ),
-            max_objects: self.read_number(
-                "max_objects",
-                table.get("max_objects"),
-                "a number, or \"none\"",
-                none,
-                Some,
-            ),
-            website: self.read_website(&at, table.get("website")),
-            public: self.read_public(&at, table.get("public")),
-            allow: self.read_permissions(&at, table.get("allow")),
-        }
-    }
-
-    fn read_website(
-        &mut self,
-        at: &str,
-        value: Option<&Value<'_>>,
-    ) -> Option<Option<DesiredWebsite>> {
-        let value = value?;
-        match value.get_ref().as_bool() {
-            Some(true) => return Some(Some(DesiredWebsite::default())),
-            Some(false) => return Some(None),
-            None => {}
-        }
-        let Some(table) = value.get_ref().as_table() else {
-            self.report_expected(
-                value,
-                "website",
-                "true, false, or { index = \"...\", error = \"...\" }",
-            );
-            return None;
-        };
-        self.check_unknown_keys(&format!("{at}.website"), table, &["index", "error"]);
-        let index = self.read_string("index", table.get("index"));
-        let error = self.read_string("error", table.get("error"));
-        Some(Some(DesiredWebsite { index, error: error.map(|key| (key != "none").then_some(key)) }))
-    }
-
-    fn read_public(
-        &mut self,
-        at: &str,
-        value: Option<&Value<'_>>,
-    ) -> Option<Option<BTreeSet<String>>> {
-        let value = value?;
-        if let Some(is) = value.get_ref().as_bool() {
-            return Some(is.then(BTreeSet::new));
-        }
-        let table = value.get_ref().as_table();
-        let prefixes = table.and_then(|table| table.get("prefixes"));
+    let expected = "true, false, or { prefixes = [\"...\"] }";
+    let Located { value: table, .. } = reader.read_value(bucket, "public", expected, |value| {
+        let table = value.as_table()?;
         // An empty list would be ambiguous: it could mean no objects or all objects.
-        let given = prefixes
-            .is_some_and(|list| list.get_ref().as_array().is_none_or(|list| !list.is_empty()));
-        let (Some(table), true) = (table, given) else {
-            self.report_expected(value, "public", "true, false, or { prefixes = [\"...\"] }");
-            return None;
-        };
-        self.check_unknown_keys(&format!("{at}.public"), table, &["prefixes"]);
-        Some(Some(self.read_strings("prefixes", prefixes).into_iter().collect()))
-    }
+        let list = table.get("prefixes")?.get_ref().as_array();
+        list.is_none_or(|list| !list.is_empty()).then_some(Table::new(table))
+    })?;
+    check_keys(reader, &format!("{at}.public"), table, &["prefixes"]);
+    Some(Some(read_strings(reader, table, "prefixes").into_iter().collect()))
+}
 
-    fn read_local_aliases(
-        &mut self,
-        at: &str,
-        value: Option<&Value<'_>>,
-    ) -> BTreeMap<String, Vec<String>> {
-        let Some(table) = self.read_table(&format!("{at}.local_aliases"), value) else {
-            return BTreeMap::new();
-        };
-        let names = table.iter().map(|(key, value)| {
-            let key = key.get_ref().to_string();
-            let names = self.read_strings(&key, Some(value));
-            (key, names)
-        });
-        names.collect()
+fn read_permissions(reader: &mut ConfigReader, allow: Table, key: &str) -> Option<[bool; 3]> {
+    let words = reader.strings(allow, key);
+    for Located { line, value } in words.iter().filter(|it| !PERMISSIONS.contains(&&*it.value)) {
+        reader.error_at(*line, format!("{value}: unknown permission; use read, write or owner"));
     }
-
-    fn read_permissions(
-        &mut self,
-        at: &str,
-        value: Option<&Value<'_>>,
-    ) -> BTreeMap<String, [bool; 3]> {
-        let Some(table) = self.read_table(&format!("{at}.allow"), value) else {
-            return BTreeMap::new();
-        };
-        let mut allow = BTreeMap::new();
-        for (key, value) in table.iter() {
-            let name = key.get_ref().to_string();
-            let words = self.read_strings(&name, Some(value));
-            for word in &words {
-                if !PERMISSIONS.contains(&word.as_str()) {
-                    self.report(
-                        value.span().start,
-                        format!("{word}: unknown permission; use read, write or owner"),
-                    );
-                }
-            }
-            allow.insert(name, PERMISSIONS.map(|what| words.iter().any(|word| word == what)));
-        }
-        allow
-    }
+    Some(PERMISSIONS.map(|name| words.iter().any(|word| word.value == name)))
 }
 
 #[cfg(test)]
@@ -539,8 +402,11 @@ mod tests {
             assert_eq!(public(wrong), Err(vec![must.to_owned()]), "{wrong}");
         }
         for (wrong, problem) in [
-            ("{ prefixes = \"a/\" }", "line 2: prefixes must be a list of strings"),
-            ("{ prefixes = [\"\"] }", "line 2: prefixes must be a quoted string"),
+            (
+                "{ prefixes = \"a/\" }",
+                r#"line 2: prefixes must be a list of strings: ["...", "..."]"#,
+            ),
+            ("{ prefixes = [\"\"] }", "line 2: prefixes has an empty string"),
             (
                 "{ prefixes = [\"a/\"], prefix = \"b/\" }",
                 "line 2: unknown key prefix in [buckets.b.public]; did you mean prefixes?",

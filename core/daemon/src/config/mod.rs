@@ -6,7 +6,7 @@ mod data_dirs;
 mod environment;
 mod keys;
 mod placeholders;
-mod reader;
+pub mod reader;
 mod reference;
 mod secrets;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads typed values from the parsed file, and records each error with its line.
+//! Reads typed values from a TOML file, and records each error with its line. `mews apply` reads its file with it, too.
 
 use core::{net::SocketAddr, time::Duration};
 
@@ -23,26 +23,31 @@ pub struct ConfigError {
 }
 
 /// The parsed file. Collects all errors instead of stopping at the first one.
-pub(super) struct ConfigReader<'a> {
-    text: &'a str,
+pub struct ConfigReader<'a> {
+    pub text: &'a str,
     pub errors: Vec<ConfigError>,
     /// See [`ValidConfig::mistakes`](super::ValidConfig::mistakes).
     pub mistakes: Vec<ConfigError>,
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Table<'t, 'i> {
-    pub section: &'static Section,
-    table: &'t DeTable<'i>,
+pub struct Table<'t, 'i> {
+    pub(super) section: &'static Section,
+    pub table: &'t DeTable<'i>,
 }
 
 /// A value and its line.
-pub(super) struct Located<T> {
+pub struct Located<T> {
     pub line: usize,
     pub value: T,
 }
 
-impl Table<'_, '_> {
+impl<'t, 'i> Table<'t, 'i> {
+    /// A table of another file than the configuration. The caller checks its keys.
+    pub fn new(table: &'t DeTable<'i>) -> Self {
+        Self { section: &Section { name: "", introduction: "", keys: &[] }, table }
+    }
+
     pub fn has(&self, key: &str) -> bool {
         self.table.contains_key(key)
     }
@@ -63,7 +68,7 @@ impl<'a> ConfigReader<'a> {
         errors.is_empty().then(|| table.into_inner())
     }
 
-    fn line_at(&self, at: usize) -> usize {
+    pub fn line_at(&self, at: usize) -> usize {
         let before = self.text.as_bytes().iter().take(at);
         1 + before.filter(|byte| **byte == b'\n').count()
     }
@@ -89,7 +94,7 @@ impl<'a> ConfigReader<'a> {
     }
 
     /// Wraps a table, and reports unknown keys.
-    pub fn check_table<'t, 'i>(
+    pub(super) fn check_table<'t, 'i>(
         &mut self,
         section: &'static Section,
         table: &'t DeTable<'i>,
@@ -104,7 +109,7 @@ impl<'a> ConfigReader<'a> {
     }
 
     /// A table within the given one, by the last part of the section's name.
-    pub fn section<'t, 'i>(
+    pub(super) fn section<'t, 'i>(
         &mut self,
         top: Table<'t, 'i>,
         section: &'static Section,
@@ -121,7 +126,7 @@ impl<'a> ConfigReader<'a> {
     }
 
     /// Converts the value of a key with `read`. If that fails, the error says that it `expected` be something.
-    fn read_value<'t, 'i: 't, T>(
+    pub fn read_value<'t, 'i: 't, T>(
         &mut self,
         table: Table<'t, 'i>,
         key: &str,
@@ -130,7 +135,7 @@ impl<'a> ConfigReader<'a> {
     ) -> Option<Located<T>> {
         // Ensures that the table of keys, and thus the reference, contains every key that is read.
         assert!(
-            table.section.has(key),
+            table.section.keys.is_empty() || table.section.has(key),
             "{} is read, but not in the table of keys",
             qualify_key(table.section, key)
         );
@@ -266,7 +271,7 @@ impl<'a> ConfigReader<'a> {
     }
 
     /// Reads a list of tables.
-    pub fn tables<'t, 'i>(
+    pub(super) fn tables<'t, 'i>(
         &mut self,
         top: Table<'t, 'i>,
         section: &'static Section,
@@ -298,7 +303,7 @@ impl<'a> ConfigReader<'a> {
     }
 
     /// Reads a text, or a list of tables.
-    pub fn text_or_tables<'t, 'i>(
+    pub(super) fn text_or_tables<'t, 'i>(
         &mut self,
         table: Table<'t, 'i>,
         section: &'static Section,
@@ -312,7 +317,7 @@ impl<'a> ConfigReader<'a> {
     }
 }
 
-fn parse_integer(value: &DeValue<'_>) -> Option<i64> {
+pub fn parse_integer(value: &DeValue<'_>) -> Option<i64> {
     let DeValue::Integer(number) = value else { return None };
     // TOML allows underscores in numbers.
     i64::from_str_radix(&number.as_str().replace('_', ""), number.radix()).ok()
