@@ -205,27 +205,14 @@ impl<'a> Copier<'a> {
     }
 
     async fn copy_with_retries(&mut self, task: CopyTask<'_>) -> Result<StoredCopy, CopyError> {
-        let (size, mut attempts) = (task.version.listed.size, 0);
-        let has_parts = size > PUT_MAX || (size > 0 && task.version.listed.etag.contains('-'));
+        let size = task.version.listed.size;
         self.counted_bytes = 0;
-        loop {
-            let result = match has_parts {
-                true => parts::copy_in_parts(self, task).await,
-                false => self.copy_whole(task).await,
-            };
-            if result.is_err() {
-                self.rewind_progress(0);
-            }
-            attempts += 1;
-            // Each part has had its own attempts.
-            if has_parts
-                || attempts == ATTEMPTS_MAX
-                || !matches!(result, Err(CopyError::Transient(_)))
-            {
-                return result;
-            }
-            back_off(attempts - 1).await;
+        if size > PUT_MAX || (size > 0 && task.version.listed.etag.contains('-')) {
+            // Each part has its own attempts.
+            return parts::copy_in_parts(self, task).await.inspect_err(|_| self.rewind_progress(0));
         }
+        let copy = async || self.copy_whole(task).await.inspect_err(|_| self.rewind_progress(0));
+        retry_transient(copy).await
     }
 
     /// Takes back what was counted beyond the first `kept` bytes, because it will be sent again.
@@ -339,22 +326,27 @@ async fn hash_content(
     bucket: &S3Bucket,
     request: &S3Request<'_>,
 ) -> Result<String, CopyError> {
-    let mut attempts = 0;
-    loop {
-        let read = async {
-            check_read(&connection.open_response(bucket, request).await?)?;
-            let mut hasher = Hasher::new(Algorithm::Sha256);
-            while let Some(piece) = connection.read_chunk().await? {
-                hasher.update(piece);
-            }
-            Ok(hex::encode(hasher.finish().value))
-        };
-        match read.await {
-            Err(CopyError::Transient(_)) if attempts + 1 < ATTEMPTS_MAX => back_off(attempts).await,
+    let read = async || {
+        check_read(&connection.open_response(bucket, request).await?)?;
+        let mut hasher = Hasher::new(Algorithm::Sha256);
+        while let Some(piece) = connection.read_chunk().await? {
+            hasher.update(piece);
+        }
+        Ok(hex::encode(hasher.finish().value))
+    };
+    retry_transient(read).await
+}
+
+pub async fn retry_transient<T>(
+    mut attempt: impl AsyncFnMut() -> Result<T, CopyError>,
+) -> Result<T, CopyError> {
+    for attempts in 0..ATTEMPTS_MAX - 1 {
+        match attempt().await {
+            Err(CopyError::Transient(_)) => back_off(attempts).await,
             result => return result,
         }
-        attempts += 1;
     }
+    attempt().await
 }
 
 /// The checksum of the whole object. The cluster verifies and keeps it.

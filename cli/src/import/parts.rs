@@ -3,11 +3,11 @@
 use mews_core::s3::digest;
 
 use super::{
-    object::{Copier, CopyError, CopyTask, StoredCopy, build_read, check_read},
+    object::{Copier, CopyError, CopyTask, StoredCopy, build_read, check_read, retry_transient},
     version::select_version,
     xml::escape_xml,
 };
-use crate::client::{ATTEMPTS_MAX, S3Request, back_off, uri_encode};
+use crate::client::{S3Request, uri_encode};
 
 /// The limit of S3.
 const PARTS_MAX: u64 = 10_000;
@@ -122,20 +122,13 @@ impl Upload<'_> {
     async fn copy_parts(&self, copier: &mut Copier<'_>) -> Result<Option<StoredCopy>, CopyError> {
         let (version, mut etags) = (self.task.version, Vec::new());
         for number in 1..=self.layout.count() {
-            let mut attempts = 0;
-            etags.push(loop {
-                let before = copier.counted_bytes;
-                match self.copy_part(copier, number).await {
-                    Ok(Some(etag)) => break etag,
-                    Ok(None) => return Ok(None),
-                    Err(CopyError::Transient(_)) if attempts + 1 < ATTEMPTS_MAX => {
-                        copier.rewind_progress(before);
-                        back_off(attempts).await;
-                        attempts += 1;
-                    }
-                    Err(error) => return Err(error),
-                }
-            });
+            let before = copier.counted_bytes;
+            let copy = async || {
+                copier.rewind_progress(before);
+                self.copy_part(copier, number).await
+            };
+            let Some(etag) = retry_transient(copy).await? else { return Ok(None) };
+            etags.push(etag);
         }
         if copier.counted_bytes != version.listed.size {
             return Ok(None);
