@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mews_core::backoff::Backoff;
 use smol::Timer;
 
 use super::{HttpClient, HttpResponse, S3Bucket, S3Request, S3Store, with_timeout};
@@ -15,8 +16,8 @@ const BUSY_RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often to try a request. With the pauses in between, a restart of the server is survived.
 pub const ATTEMPTS_MAX: u32 = 7;
 
-/// The pause after the first failure. It doubles with each further one: 31 s in total.
-const FIRST_BACKOFF: Duration = Duration::from_millis(500);
+/// The pauses between all attempts take 31 s in total.
+const BACKOFF: Backoff = Backoff::from_millis(500, 16_000);
 
 /// Repeats a request while the store answers 503. Other failures are not retried.
 pub fn retry_while_busy<E>(
@@ -34,7 +35,7 @@ pub fn retry_while_busy<E>(
 
 /// Waits before the next try; `attempts` counts from 0.
 pub async fn back_off(attempts: u32) {
-    Timer::after(FIRST_BACKOFF * 2_u32.saturating_pow(attempts)).await;
+    Timer::after(BACKOFF.delay(attempts)).await;
 }
 
 /// Fails if nothing happens for too long.
