@@ -301,7 +301,7 @@ fn get_retries_with_the_new_version_after_an_overwrite() {
 /// Stores an object with parts of these numbers and sizes, like a completed upload.
 fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
     let upload = VersionId([9; 16]);
-    let target = super::build_call(&host, Req::put(&format!("/bucket/{key}"), "")).target();
+    let target = super::build_call(host, Req::put(&format!("/bucket/{key}"), "")).target();
     let merge = |table, key, value| Op::Merge { table, key, value, inline: None };
     let all = test_data(parts.iter().map(|(_, size)| size).sum());
     let (mut rest, mut offset) = (&all[..], 0);
