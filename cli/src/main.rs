@@ -22,7 +22,7 @@ use std::{io, process::ExitCode};
 
 use command::{Command, TopLevel};
 use failure::Failure;
-use mews_core::release::Build;
+use mews_base::release::Build;
 use page::Screen;
 
 const EXIT_SUCCESS: u8 = 0;

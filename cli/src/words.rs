@@ -1,7 +1,7 @@
 //! Preprocesses command-line arguments for `argh`.
 
 use argh::{ArgsInfo, CommandInfoWithArgs, EarlyExit, FlagInfo, FlagInfoKind, FromArgs};
-use mews_core::spelling;
+use mews_base::spelling;
 
 use crate::command::TopLevel;
 

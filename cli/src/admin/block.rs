@@ -1,7 +1,7 @@
 //! `mews block`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{self, BlockErrorResp},
     call::Call,
 };

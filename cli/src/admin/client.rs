@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, path::Path, sync::OnceLock, time::Duration};
 
-use mews_core::admin::{
+use mews_admin_api::{
     api::ErrorResponse,
     call::Call,
     node_names::{self, NodeNames},
@@ -15,10 +15,12 @@ use super::{
     locate::{AdminOptions, Sourced, locate_api},
     value::{as_list, parse_answer},
 };
-use crate::client::{
-    CONNECT_TIMEOUT, HttpClient, HttpResponse, ServerUrl, md5_base64, uri_encode, with_timeout,
+use crate::{
+    client::{
+        CONNECT_TIMEOUT, HttpClient, HttpResponse, ServerUrl, md5_base64, uri_encode, with_timeout,
+    },
+    terminal,
 };
-use crate::terminal;
 
 /// 10,000 block errors have about 3 MB.
 const BODY_MAX: usize = 64 << 20;
@@ -158,7 +160,7 @@ impl Client {
         let HttpResponse { status, body, .. } =
             self.exchange(call.method().name(), target, &headers, &body)?;
         match serde_json::from_slice(&body) {
-_ if status < 300 && body.is_empty() => Ok(Value::Null),
+            _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
             Ok(document) => Err(self.server_error(status, &parse_answer(&document)?)),
             Err(_) => Err(self.request_error(format!(

@@ -1,20 +1,16 @@
 //! `mews status`, `mews health`, `mews stats`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::{
-    admin::{
-        advice,
-        api::{
-            Advice, GetClusterHealthResponse, GetClusterStatisticsResponse,
-            GetClusterStatusResponse, LocalGetNodeInfoResponse, PerNode, ProblemResp, ZoneLineResp,
-        },
-        call::Call,
+use mews_admin_api::{
+    advice,
+    api::{
+        Advice, GetClusterHealthResponse, GetClusterStatisticsResponse, GetClusterStatusResponse,
+        LocalGetNodeInfoResponse, PerNode, ProblemResp, ZoneLineResp,
     },
-    placement::explain::BinarySize,
-    problem::code,
-    rate,
-    release::Build,
+    call::Call,
 };
+use mews_base::{rate, release::Build};
+use mews_cluster::{placement::explain::BinarySize, problem::code};
 
 use super::{
     Client, Failure, Output,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{api, call::Call};
+use mews_admin_api::{api, call::Call};
 use serde_json::json;
 
 use super::{Client, Failure, Output, expire, find, value::parse_answer};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{self, NodeResp, ObjectWithOldKey, RepairType},
     call::Call,
 };

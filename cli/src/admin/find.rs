@@ -1,15 +1,13 @@
 //! Finds an item by its id, a prefix of its id, or its name.
 
-use mews_core::{
-    admin::{
-        api::{
-            GetAdminTokenInfoResponse, GetClusterStatusResponse, ListBucketsResponseItem,
-            ListKeysResponseItem, PerNode,
-        },
-        call::Call,
+use mews_admin_api::{
+    api::{
+        GetAdminTokenInfoResponse, GetClusterStatusResponse, ListBucketsResponseItem,
+        ListKeysResponseItem, PerNode,
     },
-    spelling,
+    call::Call,
 };
+use mews_base::spelling;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{HeldListRequest, HeldObject, LocalListHeldObjectsResponse, PerNode},
     call::Call,
 };

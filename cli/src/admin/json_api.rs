@@ -1,10 +1,8 @@
 //! `mews json-api`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::{
-    admin::call::{self, Call},
-    spelling,
-};
+use mews_admin_api::call::{self, Call};
+use mews_base::spelling;
 use serde_json::{Map, Value};
 
 use super::{Client, Failure, Output, find, value::to_text};

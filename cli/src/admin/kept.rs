@@ -3,13 +3,11 @@
 use std::{thread, time::Duration};
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::{
-    admin::{
-        api::{self, KeptObjectResp},
-        call::Call,
-    },
-    placement::explain::BinarySize,
+use mews_admin_api::{
+    api::{self, KeptObjectResp},
+    call::Call,
 };
+use mews_cluster::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
 use super::{

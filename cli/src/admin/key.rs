@@ -3,15 +3,11 @@
 use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::{
-    admin::{
-        api::{
-            GetKeyInfoResponse, ImportKeyRequest, KeyFlags, ListKeysResponseItem, UpdateKeyRequest,
-        },
-        call::Call,
-    },
-    shell,
+use mews_admin_api::{
+    api::{GetKeyInfoResponse, ImportKeyRequest, KeyFlags, ListKeysResponseItem, UpdateKeyRequest},
+    call::Call,
 };
+use mews_base::shell;
 use serde_json::Value;
 
 use super::{

@@ -1,18 +1,15 @@
 //! `mews layout`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::{
-    admin::{
-        advice,
-        api::{
-            self, GetClusterLayoutResponse, GetClusterStatusResponse, ParametersChange, RoleChange,
-            UpdateLayoutRequest, ZoneRedundancy,
-        },
-        call::Call,
+use mews_admin_api::{
+    advice,
+    api::{
+        self, GetClusterLayoutResponse, GetClusterStatusResponse, ParametersChange, RoleChange,
+        UpdateLayoutRequest, ZoneRedundancy,
     },
-    placement::explain::RoundSize,
-    problem::Severity,
+    call::Call,
 };
+use mews_cluster::{placement::explain::RoundSize, problem::Severity};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -361,7 +358,7 @@ fn assign_role(client: &Client, args: LayoutAssign) -> Result<Output, Failure> {
     };
     let capacity = match (args.gateway, args.capacity, &old) {
         (true, None, _) => None,
-        (false, Some(text), _) => Some(mews_core::size::parse(&text).map_err(Failure::Usage)?),
+        (false, Some(text), _) => Some(mews_base::size::parse(&text).map_err(Failure::Usage)?),
         (false, None, Some((_, capacity, _))) => *capacity,
         (true, Some(_), _) | (false, None, None) => {
             return Err(Failure::usage("--capacity and --gateway are mutually exclusive"));

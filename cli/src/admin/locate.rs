@@ -6,7 +6,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mews_core::daemon::{messages, plan, setup::parse_listen_address};
+use mews_daemon::{messages, plan, setup::parse_listen_address};
 use toml::de::DeTable;
 
 use super::Failure;

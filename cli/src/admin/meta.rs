@@ -1,7 +1,7 @@
 //! `mews meta`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{api::LocalCreateMetadataSnapshotResponse, call::Call};
+use mews_admin_api::{api::LocalCreateMetadataSnapshotResponse, call::Call};
 
 use super::{Client, Failure, Output, find};
 use crate::{page::Page, terminal};

@@ -29,14 +29,13 @@ pub mod value;
 mod wait;
 pub mod worker;
 
-use mews_core::admin::api::PerNode;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
-
 use client::INFO_PAGE_SIZE;
 pub use client::{Client, LIST_PAGE_SIZE};
 pub use find::{NamedItem, fetch_status, list_buckets, list_keys, list_nodes, list_tokens};
 pub use locate::AdminOptions;
+use mews_admin_api::api::PerNode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 pub use crate::failure::Failure;
 use crate::{

@@ -1,7 +1,7 @@
 //! `mews node`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{self, NodeRequest, Warning},
     call::Call,
 };

@@ -1,7 +1,7 @@
 //! `mews repair`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{NOTHING_HELD, PerNode, RepairRequest, RepairType, ScrubAction},
     call::Call,
 };

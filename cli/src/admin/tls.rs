@@ -6,7 +6,7 @@ use std::{
 };
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{ListCertificatesResponseItem, RenewCertificateRequest, RenewCertificateResponse},
     call::Call,
 };

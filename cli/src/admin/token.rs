@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use mews_admin_api::{
     api::{CreateAdminTokenResponse, GetAdminTokenInfoResponse, TokenChange},
     call::Call,
 };

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mews_core::admin::api;
-pub use mews_core::admin::value::{format_duration, shorten_id};
+use mews_admin_api::api;
+pub use mews_admin_api::value::{format_duration, shorten_id};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
@@ -79,7 +79,7 @@ pub fn format_count(number: u64, one: &str, several: &str) -> String {
 
 /// Parses a duration in a command-line argument.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    mews_core::span::parse(text)
+    mews_base::span::parse(text)
         .ok_or_else(|| format!("invalid duration `{text}`; examples: 45s, 90min, 12h, 30d, 6w, 1y"))
 }
 

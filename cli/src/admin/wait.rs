@@ -5,21 +5,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_core::{
-    admin::{
-        advice,
-        api::{GetClusterLayoutHistoryResponse, WorkerInfoResp},
-        call::Call,
-    },
-    placement::explain::BinarySize,
+use mews_admin_api::{
+    advice,
+    api::{GetClusterLayoutHistoryResponse, WorkerInfoResp},
+    call::Call,
 };
+use mews_cluster::placement::explain::BinarySize;
 
 use super::{
     Client, Failure, format_node_errors,
     value::{format_duration, has_field, or_dash, parse_answer, shorten_id},
     worker::{WorkersByNode, fetch_workers},
 };
-
 use crate::terminal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::{
-    admin::{
-        api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
-        call::Call,
-    },
-    job::variables::Variable,
+use mews_admin_api::{
+    api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
+    call::Call,
 };
 
 use super::{
@@ -136,11 +133,11 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
 
 /// Asks before a lower number of snapshots removes some. They may be the only way to undo a deletion.
 fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
-    if args.variable == Variable::DailySnapshot.name() && args.value == "off" {
+    if args.variable == "metadata-daily-snapshot" && args.value == "off" {
         let effect = "this removes the daily snapshot, which may be the only copy of the metadata";
         return require_confirmation(args.yes, effect);
     }
-    let is_count = args.variable == Variable::SnapshotsKept.name();
+    let is_count = args.variable == "metadata-snapshots-kept";
     let Some(kept) = args.value.parse::<u32>().ok().filter(|_| is_count && !args.yes) else {
         return Ok(());
     };

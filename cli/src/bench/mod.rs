@@ -62,7 +62,7 @@ pub struct BenchArgs {
     #[argh(option)]
     pub dir: Option<String>,
     /// object size (default 1KiB)
-    #[argh(option, default = "1 << 10", from_str_fn(mews_core::size::parse))]
+    #[argh(option, default = "1 << 10", from_str_fn(mews_base::size::parse))]
     pub size: u64,
     /// concurrent connections (default 1)
     #[argh(option, default = "1")]

@@ -2,7 +2,8 @@
 
 use std::{str::FromStr, time::Duration};
 
-use mews_core::{http::RequestHead, s3::sign::PayloadSigning};
+use mews_http::RequestHead;
+use mews_s3::sign::PayloadSigning;
 
 use super::BenchArgs;
 use crate::{

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mews_core::http::RequestHead;
+use mews_http::RequestHead;
 use smol::{
     Async, Timer,
     future::FutureExt,

@@ -6,7 +6,7 @@
 
 use std::io::{self, Write};
 
-use mews_core::http::{
+use mews_http::{
     RequestHead,
     body::{Body, BodyStep},
     check::Framing,

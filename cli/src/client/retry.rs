@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_core::backoff::Backoff;
+use mews_base::backoff::Backoff;
 use smol::Timer;
 
 use super::{HttpClient, HttpResponse, S3Bucket, S3Request, S3Store, with_timeout};

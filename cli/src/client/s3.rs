@@ -7,14 +7,10 @@ use std::{
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use mews_core::{
-    http::RequestHead,
-    s3::{
-        digest,
-        sign::{ChunkEncoder, PayloadSigning, RequestSigner},
-    },
-    time::Timestamp,
-};
+use mews_base::time::Timestamp;
+use mews_domain::digest;
+use mews_http::RequestHead;
+use mews_s3::sign::{ChunkEncoder, PayloadSigning, RequestSigner};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{Endpoint, ServerUrl, complete_address};

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use mews_core::{
-    checksum::Algorithm,
-    s3::{digest, sign::PayloadSigning},
-};
+use mews_base::checksum::Algorithm;
+use mews_domain::digest;
+use mews_s3::sign::PayloadSigning;
 
 use super::{
     Probe, ProbeResult,

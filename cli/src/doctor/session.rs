@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, sync::Barrier, time::Duration};
 
-use mews_core::{http::RequestHead, s3::sign::PayloadSigning, time::Timestamp};
+use mews_base::time::Timestamp;
+use mews_http::RequestHead;
+use mews_s3::sign::PayloadSigning;
 
 use crate::{
     client::{

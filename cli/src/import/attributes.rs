@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_core::{s3::date, time::Timestamp};
+use mews_base::{date, time::Timestamp};
 
 use super::xml::{Element, escape_xml};
 use crate::client::uri_encode;

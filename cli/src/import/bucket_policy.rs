@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mews_core::s3::{
-    bucket::document::{POLICY_SIZE_MAX, check_policy},
-    digest,
-};
+use mews_domain::digest;
+use mews_s3::bucket::document::{POLICY_SIZE_MAX, check_policy};
 use serde_json::{Value, json};
 
 use super::{

@@ -1,6 +1,6 @@
 //! Reads keys and buckets through the Admin API of Garage, which Mews has, too.
 
-use mews_core::admin::call::Call;
+use mews_admin_api::call::Call;
 use serde_json::{Value, json};
 
 use super::{

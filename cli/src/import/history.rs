@@ -52,7 +52,7 @@ pub fn plan_history(source: &[VersionInfo], target: &[VersionInfo]) -> HistoryPl
 
 #[cfg(test)]
 mod tests {
-    use mews_core::time::Timestamp;
+    use mews_base::time::Timestamp;
 
     use super::*;
     use crate::import::listing::ListedVersion;

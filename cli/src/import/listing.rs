@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use mews_core::{
-    s3::{date, digest},
-    time::Timestamp,
-};
+use mews_base::{date, time::Timestamp};
+use mews_domain::digest;
 use percent_encoding::percent_decode_str;
 
 use super::xml::Element;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_core::s3::date;
+use mews_base::date;
 use serde_json::Value;
 
 use super::{

@@ -31,26 +31,25 @@ mod zip;
 
 use std::cell::Cell;
 
-use mews_core::admin::call::Call;
-
 pub use args::ImportArgs;
 use args::{CommonArgs, Source};
-
-use crate::{
-    admin::{Client, Output, change::ChangeApplier, confirm::require_confirmation, value::as_list},
-    client::{DEFAULT_REGION, S3Bucket, S3Store},
-    failure::Failure,
-};
 use configure::{SettingsPlan, TargetFeatures, plan_settings};
 use copy::{BucketDiff, BucketWalk, CACHED_VERSIONS_MAX};
 use inventory::{Inventory, InventoryBucket};
 use listing::KeyPair;
+use mews_admin_api::call::Call;
 use plan::{Destination, ImportPlan};
 use progress::Progress;
 use report::{ImportSummary, Preview};
 use settings::{ENCRYPTION, Setting, VERSIONING};
 use sync::{BucketPair, SyncMode};
 use temporary_key::TemporaryKey;
+
+use crate::{
+    admin::{Client, Output, change::ChangeApplier, confirm::require_confirmation, value::as_list},
+    client::{DEFAULT_REGION, S3Bucket, S3Store},
+    failure::Failure,
+};
 
 /// `mews import`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
@@ -173,7 +172,7 @@ impl ImportRun<'_> {
     fn open_target(&mut self, at: usize, id: &str) -> Result<S3Bucket, Failure> {
         let source = &self.source.buckets[at];
         let aliases = self.find_target_bucket(at).map_or(&source.aliases, |it| &it.aliases);
-        let is_valid = |name: &&String| mews_core::domain::bucket::name::check(name).is_ok();
+        let is_valid = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
         let global = aliases.iter().find(is_valid).cloned();
         let name = global.clone().unwrap_or_else(|| source.id.chars().take(40).collect());
         let key = match self.key.take() {

@@ -3,11 +3,9 @@
 use std::{fmt, io};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use mews_core::{
-    checksum::Algorithm,
-    s3::{digest::Hasher, object::meta::IMPORT_HEADER},
-    time::Timestamp,
-};
+use mews_base::{checksum::Algorithm, time::Timestamp};
+use mews_domain::digest::Hasher;
+use mews_s3::object::meta::IMPORT_HEADER;
 
 use super::{
     attributes::{AttributeUpdate, Retention},

@@ -1,6 +1,6 @@
 //! Copies an object in parts. If they are those of the source, the copy has the same entity tag.
 
-use mews_core::s3::digest;
+use mews_domain::digest;
 
 use super::{
     object::{Copier, CopyError, CopyTask, StoredCopy, build_read, check_read, retry_transient},

@@ -1,6 +1,7 @@
 //! Plans the import of a store's keys and buckets. Only `--overwrite` takes access away.
 
-use mews_core::{domain, s3::date};
+use mews_base::date;
+use mews_domain as domain;
 
 use super::{
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey, Notes},

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_core::placement::explain::BinarySize;
+use mews_cluster::placement::explain::BinarySize;
 use smol::Timer;
 
 use crate::{admin::value::format_duration, terminal};

@@ -1,6 +1,6 @@
 //! The output of `mews import`.
 
-use mews_core::placement::explain::BinarySize;
+use mews_cluster::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
 use super::{

@@ -1,6 +1,6 @@
 //! Reads the settings of a bucket that S3 has documents for, and converts them to those of Mews.
 
-use mews_core::s3::bucket::document::normalize_setting;
+use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
 use super::{

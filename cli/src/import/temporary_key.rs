@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_core::admin::{api, call::Call};
+use mews_admin_api::{api, call::Call};
 
 use crate::admin::{
     Client, Failure,

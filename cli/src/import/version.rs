@@ -2,16 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mews_core::{
-    http::limits::Limits,
-    s3::{
-        date, digest,
-        object::meta::{
-            CLASS_HEADER, IMPORT_HEADER, REDIRECT_HEADER, STORAGE_CLASSES, USER_METADATA_MAX,
-            encode_rfc2047,
-        },
-    },
-    time::Timestamp,
+use mews_base::{date, time::Timestamp};
+use mews_domain::{digest, limits::STORAGE_CLASSES};
+use mews_http::limits::Limits;
+use mews_s3::object::meta::{
+    CLASS_HEADER, IMPORT_HEADER, REDIRECT_HEADER, USER_METADATA_MAX, encode_rfc2047,
 };
 
 use super::{

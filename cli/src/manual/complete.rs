@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use argh::{ArgsInfo, CommandInfoWithArgs, FlagInfo, FlagInfoKind, Optionality};
-use mews_core::admin::call::Call;
+use mews_admin_api::call::Call;
 
 use super::Shell;
 use crate::{

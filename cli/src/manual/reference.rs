@@ -1,7 +1,7 @@
 //! The page `core/docs/commands.md`, from the help texts of `mews` and `mewsd`.
 
 use argh::{ArgsInfo, CommandInfoWithArgs};
-use mews_core::daemon::args::{self, Invocation};
+use mews_daemon::args::{self, Invocation};
 
 use super::tests::read_help;
 use crate::command::TopLevel;

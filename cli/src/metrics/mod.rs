@@ -1,7 +1,7 @@
 //! `mews metrics`: configuration of Grafana and Prometheus for a node's metrics.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::metrics::family;
+use mews_base::metrics::family;
 
 /// Print the Grafana dashboard, Prometheus alert rules or the metrics reference.
 #[derive(FromArgs, ArgsInfo, Debug)]

@@ -9,15 +9,12 @@ use std::{
 };
 
 use bytes::BytesMut;
-use mews_core::{
-    http::RequestHead,
-    http::decode::BodyDecoder,
-    s3::{
-        auth,
-        request::{self, Operation, Request},
-    },
-    time::Timestamp,
-    view::Config,
+use mews_base::time::Timestamp;
+use mews_cluster::view::Config;
+use mews_http::{RequestHead, decode::BodyDecoder};
+use mews_s3::{
+    auth,
+    request::{self, Operation, Request},
 };
 
 use crate::server::{reserve_refusing_addr, serve};

@@ -7,7 +7,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use mews_core::http::RequestHead;
+use mews_http::RequestHead;
 use serde_json::Value;
 
 use crate::server::{reserve_refusing_addr, serve};

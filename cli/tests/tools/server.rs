@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use mews_core::http::RequestHead;
+use mews_http::RequestHead;
 
 /// Serves until the process ends. `handle` returns the status and the body for a request.
 pub fn serve(

@@ -233,12 +233,6 @@ calls! {
     CreateShareLink(ShareLinkRequest) -> CreateShareLinkResponse: "Object", Post;
 }
 
-impl AsRef<str> for Call {
-    fn as_ref(&self) -> &str {
-        self.name()
-    }
-}
-
 impl Call {
     /// The lowest level of a cluster that may answer it. `ListLostObjects` and `ContinueClusterLayout` send and store
     /// nothing new, and must work while a lost node or a fork keeps the level from rising.

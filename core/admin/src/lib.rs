@@ -54,5 +54,3 @@ mod zones;
 pub use health::is_healthy;
 pub use per_node::handle_peer_call;
 pub use serve::{create_task, serve};
-
-pub use mews_admin_api::{advice, api, call, node_names, value};

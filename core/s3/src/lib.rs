@@ -36,6 +36,3 @@ mod tests;
 mod unsupported_settings;
 pub mod web;
 pub mod xml;
-
-pub use mews_base::date;
-pub use mews_domain::digest;

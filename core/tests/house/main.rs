@@ -101,15 +101,23 @@ fn source_files_have_at_most_650_lines() {
 
 #[test]
 fn jobs_and_daemon_do_not_depend_on_s3() {
-    let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut crates = vec!["job".to_owned(), "daemon".to_owned()];
-    while let Some(name) = crates.pop() {
-        let manifest = fs::read_to_string(core.join(&name).join("Cargo.toml")).expect("a manifest");
-        let section = manifest.split("\n[").find(|section| section.starts_with("dependencies]"));
-        for line in section.expect("dependencies").lines() {
-            let used = line.strip_prefix("mews-").and_then(|rest| rest.split(['.', ' ']).next());
-            assert_ne!(used, Some("s3"), "mews-{name}: move the shared code to mews-domain");
-            crates.extend(used.map(str::to_owned));
-        }
+    assert_independent("job", &["s3"]);
+    assert_independent("daemon", &["s3"]);
+}
+
+#[test]
+fn command_line_does_not_depend_on_the_admin_server_or_jobs() {
+    assert_independent("../cli", &["core", "admin", "job", "host"]);
+}
+
+/// Also follows the dependencies of dependencies. `folder` is relative to `core`.
+fn assert_independent(folder: &str, banned: &[&str]) {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join("Cargo.toml");
+    let manifest = fs::read_to_string(path).expect("a manifest");
+    let section = manifest.split("\n[").find(|section| section.starts_with("dependencies]"));
+    let lines = section.expect("dependencies").lines();
+    for used in lines.filter_map(|line| line.strip_prefix("mews-")?.split(['.', ' ']).next()) {
+        assert!(!banned.contains(&used), "{folder} uses mews-{used}: move the shared code down");
+        assert_independent(used, banned);
     }
 }

@@ -5,23 +5,20 @@ use std::{
     path::Path,
 };
 
-use mews_core::{
-    admin::api::{self, GetClusterStatusResponse, ZoneRedundancy},
-    domain::{
-        bucket::name,
-        key,
-        limits::{ALIASES_MAX, BUCKETS_PER_KEY_MAX, NAME_MAX},
-        website,
-    },
-    id::NodeId,
-    level::Feature,
-    placement::{
-        history::{ACTIVE_MAX, ApplyError},
-        layout::{Parameters, Redundancy, Role},
-        solve,
-    },
-    table::access::Website,
+use mews_admin_api::api::{self, GetClusterStatusResponse, ZoneRedundancy};
+use mews_base::{id::NodeId, level::Feature};
+use mews_cluster::placement::{
+    history::{ACTIVE_MAX, ApplyError},
+    layout::{Parameters, Redundancy, Role},
+    solve,
 };
+use mews_domain::{
+    bucket::name,
+    key,
+    limits::{ALIASES_MAX, BUCKETS_PER_KEY_MAX, NAME_MAX},
+    website,
+};
+use mews_store::table::access::Website;
 
 use super::plan::CurrentState;
 use crate::admin::change::{Change, Dialect, read_secret};

@@ -5,13 +5,9 @@ use std::{
     path::PathBuf,
 };
 
-use mews_core::{
-    admin::api::ZoneRedundancy,
-    daemon::config::reader::{ConfigReader, Located, Table, parse_integer},
-    s3::date,
-    size, spelling,
-    time::Timestamp,
-};
+use mews_admin_api::api::ZoneRedundancy;
+use mews_base::{date, size, spelling, time::Timestamp};
+use mews_daemon::config::reader::{ConfigReader, Located, Table, parse_integer};
 use toml::{Spanned, de::DeValue};
 
 use crate::admin::change::NewParameters;
@@ -189,12 +185,8 @@ fn read_or_word<T>(
     Some(reader.read_value(table, key, &format!("{expected}, or \"{word}\""), parse)?.value)
 }
 
-fn parse_number<N: TryFrom<i64>>(value: &DeValue) -> Option<N> {
-    parse_integer(value)?.try_into().ok()
-}
-
 fn parse_size(value: &DeValue) -> Option<u64> {
-    parse_number(value).or_else(|| size::parse(value.as_str()?).ok())
+    parse_integer(value).or_else(|| size::parse(value.as_str()?).ok())
 }
 
 /// A TOML date or time, or a string with one.
@@ -206,9 +198,9 @@ fn parse_time(value: &DeValue) -> Option<Timestamp> {
 fn read_parameters(reader: &mut ConfigReader, table: Table) -> NewParameters {
     let known = ["replication_factor", "zone_redundancy", "primary_zone", "nodes"];
     check_keys(reader, "layout", table, &known);
-    let copies = reader.read_value(table, "replication_factor", "a number", parse_number);
+    let copies = reader.read_value(table, "replication_factor", "a number", parse_integer);
     let zones =
-        read_or_word(reader, table, ["zone_redundancy", "a number", "maximum"], parse_number);
+        read_or_word(reader, table, ["zone_redundancy", "a number", "maximum"], parse_integer);
     let primary = read_string(reader, table, "primary_zone");
     NewParameters {
         replication_factor: copies.map(|it| it.value),
@@ -259,7 +251,12 @@ fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<
             Some(read_strings(reader, aliases, key))
         }),
         max_size: read_or_word(reader, table, ["max_size", size, "none"], parse_size),
-        max_objects: read_or_word(reader, table, ["max_objects", "a number", "none"], parse_number),
+        max_objects: read_or_word(
+            reader,
+            table,
+            ["max_objects", "a number", "none"],
+            parse_integer,
+        ),
         website: read_website(reader, table, &at),
         public: read_public(reader, table, &at),
         allow: read_map(reader, table, "allow", read_permissions),
@@ -312,6 +309,14 @@ fn read_permissions(reader: &mut ConfigReader, allow: Table, key: &str) -> Optio
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_are_read_in_each_form_of_toml() {
+        for (text, value) in [("0x10", 16), ("1_000", 1000), ("18446744073709551615", u64::MAX)] {
+            let file = format!("[layout.nodes.attic]\nzone = 'home'\ncapacity = {text}");
+            assert_eq!(parse_state(&file).unwrap().nodes["attic"].capacity, Some(value));
+        }
+    }
 
     #[test]
     fn full_apply_file_is_parsed() {

@@ -10,10 +10,12 @@ use std::{
 };
 
 use argh::{ArgsInfo, FromArgs};
-use mews_core::admin::{
+use file::DesiredState;
+use mews_admin_api::{
     api::{self, GetBucketInfoResponse, GetKeyInfoResponse},
     call::Call,
 };
+use plan::CurrentState;
 use serde_json::json;
 
 use super::{
@@ -23,8 +25,6 @@ use super::{
     value::{as_list, parse_answer},
 };
 use crate::page::Page;
-use file::DesiredState;
-use plan::CurrentState;
 
 /// Apply a configuration file for keys, buckets and the layout. Idempotent; anything that the file does not mention is unchanged.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -134,7 +134,7 @@ fn count_active_layouts(client: &Client) -> usize {
 }
 
 fn is_deleted_key(client: &Client, id: &str) -> bool {
-    let deleted = mews_core::domain::key::describe_deleted(id);
+    let deleted = mews_domain::key::describe_deleted(id);
     let found = client.get(Call::GetKeyInfo, &[("id", id)]);
     matches!(found, Err(Failure::Failed(reason)) if reason.starts_with(&deleted))
 }

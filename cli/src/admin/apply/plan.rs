@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_core::admin::api::{
+use mews_admin_api::api::{
     self, GetBucketInfoKey, GetBucketInfoResponse, GetClusterLayoutResponse, GetKeyInfoResponse,
 };
-use mews_core::s3::date;
+use mews_base::date;
 
 use super::file::{DesiredBucket, DesiredRole, DesiredState};
 use crate::admin::{

@@ -8,23 +8,20 @@ pub mod site;
 
 use std::collections::BTreeMap;
 
-use mews_core::{
-    admin::{
-        api::{
-            self, AliasRequest, GetBucketInfoKey, GetBucketInfoResponse, ListBucketsResponseItem,
-            PermissionFlags, UpdateBucketRequest, WebsiteAccess,
-        },
-        call::Call,
-    },
-    shell,
-};
-use serde_json::{Map, Value, json};
-
 pub use args::BucketArgs;
 use args::{
     BucketAlias, BucketCleanup, BucketCommand, BucketCreate, BucketDelete, BucketInspect,
     BucketSetQuotas, BucketUnalias, BucketVersioning, BucketWebsite,
 };
+use mews_admin_api::{
+    api::{
+        self, AliasRequest, GetBucketInfoKey, GetBucketInfoResponse, ListBucketsResponseItem,
+        PermissionFlags, UpdateBucketRequest, WebsiteAccess,
+    },
+    call::Call,
+};
+use mews_base::shell;
+use serde_json::{Map, Value, json};
 pub use show::format_grant;
 
 use super::{
@@ -348,7 +345,7 @@ fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure
     let number = |text: &str| {
         text.parse().map_err(|_| format!("--max-objects {text}: must be a number or none"))
     };
-    let max_size = parse_quota(args.max_size.as_deref(), mews_core::size::parse)?;
+    let max_size = parse_quota(args.max_size.as_deref(), mews_base::size::parse)?;
     let max_objects = parse_quota(args.max_objects.as_deref(), number)?;
     if max_size.is_none() && max_objects.is_none() {
         return Err(Failure::usage("nothing to change; add --max-size or --max-objects"));

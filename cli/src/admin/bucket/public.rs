@@ -1,6 +1,6 @@
 //! `mews bucket public`, and whether a bucket is public in other output.
 
-use mews_core::admin::api::{
+use mews_admin_api::api::{
     GetBucketInfoResponse, NewPublicRead, PublicAccessResp, UpdateBucketRequest,
 };
 

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mews_core::{
-    admin::api::{self, GetBucketInfoResponse, PermissionFlags},
-    placement::explain::{BinarySize, RoundSize},
-};
+use mews_admin_api::api::{self, GetBucketInfoResponse, PermissionFlags};
+use mews_cluster::placement::explain::{BinarySize, RoundSize};
 
 use super::{public, site};
 use crate::{

@@ -1,6 +1,7 @@
 //! Formats the website settings of buckets.
 
-use mews_core::{admin::api::GetBucketInfoResponse, domain::website::WebsiteRule};
+use mews_admin_api::api::GetBucketInfoResponse;
+use mews_domain::website::WebsiteRule;
 
 use super::show::display_name;
 use crate::admin::value::{format_count, or_dash};

@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use mews_core::admin::{
+use mews_admin_api::{
     api::{self, UpdateBucketRequest, UpdateKeyRequest},
     call::Call,
 };

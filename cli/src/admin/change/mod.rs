@@ -6,15 +6,13 @@ mod tests;
 
 use std::path::PathBuf;
 
-use mews_core::{
-    admin::api::ZoneRedundancy,
-    placement::explain::{BinarySize, RoundSize},
-};
+pub use applier::{ChangeApplier, read_secret};
+use mews_admin_api::api::ZoneRedundancy;
+use mews_cluster::placement::explain::{BinarySize, RoundSize};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{bucket::site, layout, value::shorten_id};
-pub use applier::{ChangeApplier, read_secret};
 
 /// A change of the cluster. The fields `bucket` and `key` have an ID, or a name that the applier resolves.
 #[derive(Clone, Debug, Serialize)]

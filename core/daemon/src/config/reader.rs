@@ -317,8 +317,8 @@ impl<'a> ConfigReader<'a> {
     }
 }
 
-pub fn parse_integer(value: &DeValue<'_>) -> Option<i64> {
+pub fn parse_integer<N: TryFrom<i128>>(value: &DeValue<'_>) -> Option<N> {
     let DeValue::Integer(number) = value else { return None };
     // TOML allows underscores in numbers.
-    i64::from_str_radix(&number.as_str().replace('_', ""), number.radix()).ok()
+    i128::from_str_radix(&number.as_str().replace('_', ""), number.radix()).ok()?.try_into().ok()
 }

@@ -2,7 +2,7 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::{checksum::Checksum, date, time::Timestamp};
-pub use mews_domain::limits::STORAGE_CLASSES;
+use mews_domain::limits::STORAGE_CLASSES;
 use mews_http::{ResponseHead, is_token_byte};
 use mews_store::table::object::{MarkValues, Meta};
 use serde_bytes::ByteBuf;
