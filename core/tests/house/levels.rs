@@ -62,7 +62,12 @@ fn find_fields(source: &str) -> BTreeSet<ItemName> {
         list_options(attributes, "derive").iter().any(|(word, _)| word == "Serialize")
     };
     let mut found = BTreeSet::new();
-    for item in syn::parse_file(source).expect("Rust").items {
+    for mut item in syn::parse_file(source).expect("Rust").items {
+        if let syn::Item::Macro(call) = &item
+            && call.mac.path.segments.last().is_some_and(|name| name.ident == "named_enum")
+        {
+            item = call.mac.parse_body().expect("an enum");
+        }
         if let syn::Item::Struct(item) = &item
             && is_encoded(&item.attrs)
         {
