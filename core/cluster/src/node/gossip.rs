@@ -7,7 +7,7 @@ use mews_base::{
     level::Level,
     time::Timestamp,
 };
-use mews_store::block::disk;
+use mews_store::block::{disk, status::DiskStatus};
 use serde::{Deserialize, Serialize};
 
 use super::status::Machine;
@@ -281,8 +281,10 @@ pub struct Condition {
 }
 
 /// A measurement of a node's disks.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskReport {
+    /// The data directories in the order of the configuration, then the metadata directory.
+    pub disks: Vec<DiskStatus>,
     /// The space of all data directories together; `None` if unknown. A directory that is not writable has none.
     pub data: Option<Space>,
     /// See [`Condition::metadata`].

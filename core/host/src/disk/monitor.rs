@@ -106,7 +106,7 @@ impl DiskMonitor {
         let lacks_inodes = dirs
             .chain([&self.meta])
             .any(|dir| stat_file_system(dir).is_ok_and(|info| info.lacks_inodes));
-        DiskReport { data, metadata, unwritable, lacks_inodes }
+        DiskReport { disks: Vec::new(), data, metadata, unwritable, lacks_inodes }
     }
 
     /// Finds out whether the metadata disk hardly completes writes. Then requests time out, as if it were unwritable.

@@ -12,6 +12,7 @@ pub mod files;
 pub mod mem;
 mod orphans;
 mod pins;
+pub mod status;
 #[cfg(test)]
 mod tests;
 pub mod write;

@@ -1,0 +1,63 @@
+//! The state of one disk, as all views show it.
+
+use mews_base::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+mews_base::named_enum! {
+    /// What real IO has shown. The names appear in the Admin API and in metrics.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum DiskState {
+        #[serde(rename = "o")]
+        Ok = "ok",
+        /// Only the reserve of its space or inodes is left.
+        #[serde(rename = "u")]
+        Full = "full",
+        /// It rejects writes for another reason, such as an IO error or a read-only mount.
+        #[serde(rename = "f")]
+        Failing = "failing",
+        /// A call has not returned for longer than any spin-up takes.
+        #[serde(rename = "h")]
+        Hung = "hung",
+        /// Its marker file is gone, or the node has started without it.
+        #[serde(rename = "m")]
+        Missing = "missing",
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskErrors {
+    #[serde(rename = "r")]
+    pub read: u64,
+    #[serde(rename = "w")]
+    pub write: u64,
+    #[serde(rename = "c")]
+    pub checksum: u64,
+}
+
+/// A data directory, or the metadata directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskStatus {
+    #[serde(rename = "p")]
+    pub path: String,
+    #[serde(rename = "m")]
+    pub is_metadata: bool,
+    /// `read_only` in the configuration.
+    #[serde(rename = "r")]
+    pub is_read_only: bool,
+    #[serde(rename = "s")]
+    pub state: DiskState,
+    /// The cause of a state that is failing, hung or missing, or else the last error. A phrase without a full stop.
+    #[serde(rename = "w")]
+    pub seen: Option<String>,
+    /// The host counts from the start of the process.
+    #[serde(rename = "e")]
+    pub errors: DiskErrors,
+    /// When IO has last found the disk in place.
+    #[serde(rename = "v")]
+    pub verified_at: Option<Timestamp>,
+    /// Bytes of its file system; 0 if unknown.
+    #[serde(rename = "t")]
+    pub total: u64,
+    #[serde(rename = "a")]
+    pub available: u64,
+}
