@@ -114,7 +114,11 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         let state = match node.last_seen_secs_ago {
             _ if node.refusal.is_some() => "refused".to_owned(),
             _ if node.is_up && node.recovering => "recovering".to_owned(),
-            _ if node.is_up => "up".to_owned(),
+            _ if node.is_up => {
+                let troubled = node.disks.iter().filter(|disk| disk.state != "ok");
+                let worst = troubled.min_by_key(|disk| disk.state == "full");
+                worst.map_or("up".to_owned(), |disk| format!("up, disk {}", disk.state))
+            }
             None => "down".to_owned(),
             Some(seen) => format!("down for {}", format_duration(seen)),
         };
@@ -125,7 +129,10 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         };
         let build =
             Build { version: &or_dash(node.garage_version), commit: node.commit.as_deref() };
-        let free = or_dash(node.data_partition.map(|space| BinarySize(space.available)));
+        // A dead disk must not look full.
+        let space =
+            node.data_partition.filter(|it| it.available > 0 || node.unwritable_directories == 0);
+        let free = or_dash(space.map(|space| BinarySize(space.available)));
         let (id, host, address) =
             (shorten_id(&node.id), or_dash(node.hostname), or_dash(node.addr));
         [id, host, address, state, zone, capacity, free, build.to_string()]

@@ -8,6 +8,7 @@ mod client;
 pub mod cluster;
 pub mod confirm;
 pub mod console;
+pub mod disk;
 pub mod encryption;
 pub mod expire;
 mod find;

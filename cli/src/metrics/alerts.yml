@@ -48,7 +48,7 @@ groups:
           description: "Reported by {{ $labels.instance }}. All data is available, but with fewer replicas. See `mews status`."
 
       - alert: MewsDiskFilling
-        expr: garage_local_disk_avail / garage_local_disk_total < 0.15
+        expr: garage_local_disk_avail / garage_local_disk_total < 0.15 unless on (instance) mews_unwritable_directories > 0
         for: 30m
         labels: { severity: warning }
         annotations:
@@ -56,7 +56,7 @@ groups:
           description: "Add disk space, or reduce the capacity of the node in the layout."
 
       - alert: MewsDiskFull
-        expr: garage_local_disk_avail / garage_local_disk_total < 0.05
+        expr: garage_local_disk_avail / garage_local_disk_total < 0.05 unless on (instance) mews_unwritable_directories > 0
         for: 5m
         labels: { severity: critical }
         annotations:
@@ -69,7 +69,15 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} directories are not writable"
-          description: "The disk is read-only or failing, and the node stores no more data there. See the log of the node."
+          description: "The disk is read-only, failing, hung or missing, and the node stores no more data there. `mews status` says what to do."
+
+      - alert: MewsDiskErrors
+        expr: mews_disk_errors > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value }} {{ $labels.kind }} errors in {{ $labels.path }}"
+          description: "The disk may be dying. See `mews disk list`; `mews disk clear` resets the counts."
 
       - alert: MewsCopiesMissing
         expr: max by (id) (mews_missing_blocks) > 0

@@ -32,6 +32,8 @@ pub struct Outage {
     pub recovering: Vec<String>,
     /// They are running, but on another side of a fork, or on two machines.
     pub refused: Vec<String>,
+    /// A clause for each disk that is full or faulty.
+    pub disks: Vec<String>,
     pub is_forked: bool,
     /// The copies of each object; `None` during a layout change.
     pub copies: Option<u16>,
@@ -46,6 +48,7 @@ impl Outage {
             None => format!("{name} is down"),
         });
         let down = down.chain(self.refused.iter().map(|name| format!("{name} is refused")));
+        let down = down.chain(self.disks.iter().cloned());
         down.chain(self.recovering.iter().map(|name| format!("{name} is catching up"))).collect()
     }
 }
@@ -86,6 +89,12 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
         "degraded" if health.partitions_lacking_blocks > 0 => warning(format!(
             "Some objects may be unreadable, because no reachable node is known to have all their blocks: {nodes}."
         )),
+        "degraded" if health.unwritable_directories > 0 && !outage.disks.is_empty() => {
+            warning(match health.partitions_writable < all {
+                true => format!("Some data cannot be written: {nodes}."),
+                false => format!("Requests are served, but {nodes}."),
+            })
+        }
         "degraded" if health.storage_nodes_full > 0 => warning(format!(
             "{}, but {} of {} storage nodes reject writes: {}.",
             if health.partitions_writable < all {

@@ -169,6 +169,8 @@ calls! {
     CreateMetadataSnapshot() -> LocalCreateMetadataSnapshotResponse: "Node", Post ("node");
     /// Confirm the clock of a node, its known loss, or the deletion of the rows that it holds back. Not in Garage.
     ConfirmNodeWarning(Confirmation) -> LocalConfirmNodeWarningResponse: "Node", Post ("node");
+    /// Reset the error counts of the disks of a node. Not in Garage.
+    ClearDiskErrors(Option<DiskClearRequest>) -> LocalClearDiskErrorsResponse: "Node", Post ("node");
     /// List a page of the objects and uploads that a node holds back. Not in Garage.
     ListHeldObjects(Option<HeldListRequest>) -> LocalListHeldObjectsResponse: "Node", Post ("node");
     /// List a page of the objects that need another encryption key than the first one of a node. Not in Garage.
@@ -247,6 +249,7 @@ impl Call {
             | Self::RestoreKeptObjects
             | Self::DiscardKeptObjects
             | Self::PreviewPurgeBlocks
+            | Self::ClearDiskErrors
             | Self::ListHeldObjects => Level(4),
             _ => Level::OLDEST_PEER,
         }

@@ -181,3 +181,13 @@ export function ticks(max, base = 10) {
   const step = (steps.find((each) => max / (each * power) <= 4) ?? steps.at(-1)) * power;
   return Array.from({ length: Math.ceil(max / step - 1e-9) + 1 }, (_, at) => at * step);
 }
+
+export const countDiskErrors = (disk) => disk.readErrors + disk.writeErrors + disk.checksumErrors;
+
+/** The worst finding about the disks of a node: `{ text, kind }`, or null. Nodes before 0.4.0 only count their faulty disks. */
+export function findDiskTrouble({ disks, unwritableDirectories }) {
+  const faulty = disks.find(({ state }) => !["ok", "full", "unknown"].includes(state));
+  if (faulty || unwritableDirectories > 0) return { text: `disk ${faulty?.state ?? "failing"}`, kind: "bad" };
+  if (disks.some(({ state }) => state === "full")) return { text: "disk full", kind: "warning" };
+  return disks.some(countDiskErrors) ? { text: "disk errors", kind: "warning" } : null;
+}

@@ -1,7 +1,7 @@
 // Roles of the nodes: changes are staged and previewed before they are applied.
 
 import { get, post } from "./api.js";
-import { bytes, count, givenBytes, nameNodes, parseBytes } from "./format.js";
+import { bytes, count, findDiskTrouble, givenBytes, nameNodes, parseBytes } from "./format.js";
 import { nodeState } from "./overview.js";
 import { badge, button, confirm, dialog, field, formatCommands, h, section, select, table, toast } from "./ui.js";
 
@@ -135,7 +135,7 @@ async function load(options) {
   // An impossible layout is part of the answer: the operator stages more changes then.
   const draft = hasChanges ? await post("PreviewClusterLayoutChanges", undefined, {}, options).catch((error) => ({ error: error.message })) : null;
   const nameOf = nameNodes(status.nodes);
-  const nodes = status.nodes.map(({ id, hostname, isUp, recovering, dataPartition }) => ({ id, hostname, name: nameOf(id), isUp, recovering, dataPartition }));
+  const nodes = status.nodes.map(({ id, hostname, isUp, recovering, dataPartition, ...rest }) => ({ id, hostname, name: nameOf(id), isUp, recovering, dataPartition, diskTrouble: findDiskTrouble(rest) }));
   return { node: status.node, nodes, advice: status.advice, layout, draft };
 }
 

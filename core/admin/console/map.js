@@ -46,9 +46,11 @@ export function drawMap(zones, network) {
   };
   const drawZone = ({ name, nodes, x, y }) => {
     const up = nodes.filter(({ isUp }) => isUp).length;
-    const state = nodes.length === 1 ? `${network.nameOf(nodes[0].id)}${up ? "" : " is down"}` : `${up} of ${nodes.length} nodes up`;
+    const troubles = up === nodes.length ? nodes.flatMap(({ diskTrouble }) => diskTrouble ?? []) : [];
+    const trouble = troubles.find(({ kind }) => kind === "bad") ?? troubles[0];
+    const state = trouble ? trouble.text : nodes.length === 1 ? `${network.nameOf(nodes[0].id)}${up ? "" : " is down"}` : `${up} of ${nodes.length} nodes up`;
     const fits = (text) => text.length <= 18;
-    return svg("g", { class: up === nodes.length ? "good" : up ? "warning" : "bad" },
+    return svg("g", { class: up === nodes.length ? trouble?.kind ?? "good" : up ? "warning" : "bad" },
       svg("title", {}, `${name}: ${state}`),
       svg("rect", { x: x - BOX.width / 2, y: y - BOX.height / 2, ...BOX, rx: 8 }),
       svg("text", { class: "zone", x, y: y - 4 }, name.length <= 12 ? name : `${name.slice(0, 11)}…`),

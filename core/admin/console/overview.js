@@ -1,7 +1,7 @@
 // The cluster at a glance: health, advice, nodes by zone, and how much is stored.
 
 import { get, getAll } from "./api.js";
-import { bytes, count, duration, givenBytes, millis, nameNodes, number, shortId, time } from "./format.js";
+import { bytes, count, countDiskErrors, duration, findDiskTrouble, givenBytes, millis, nameNodes, number, shortId, time } from "./format.js";
 import { drawMap, formatRate } from "./map.js";
 import { badge, formatCommands, h, link, meter, section, table, tiles } from "./ui.js";
 
@@ -14,6 +14,8 @@ async function load(options) {
   // Without digits that change with each answer.
   for (const node of status.nodes) {
     if (node.rttMillis !== null) node.rttMillis = node.rttMillis < 10 ? Math.round(node.rttMillis) : Math.round(node.rttMillis / 5) * 5;
+    node.diskTrouble = findDiskTrouble(node);
+    for (const disk of node.disks) disk.verifiedAt &&= `${disk.verifiedAt.slice(0, 16)}:00Z`;
     node.lastSeenSecsAgo = node.lastSeenSecsAgo === null ? null : duration(node.lastSeenSecsAgo);
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
@@ -34,7 +36,18 @@ const KINDS = { healthy: "good", degraded: "warning", unavailable: "bad" };
 export function nodeState(node) {
   if (node.refusal) return badge("refused", "bad");
   if (!node.isUp) return badge(node.lastSeenSecsAgo ? `down for ${node.lastSeenSecsAgo}` : "down", "bad");
+  if (node.diskTrouble) return badge(`${node.recovering ? "recovering" : "up"}, ${node.diskTrouble.text}`, node.diskTrouble.kind);
   return node.recovering ? badge("recovering", "warning") : badge("up", "good");
+}
+
+function diskItem(disk) {
+  const errors = countDiskErrors(disk);
+  const kind = { ok: errors ? "warning" : "good", full: "warning", unknown: "plain" }[disk.state] ?? "bad";
+  return [
+    h("dt", {}, disk.kind === "data" ? "Data" : "Metadata"),
+    h("dd", {}, h("code", {}, disk.path), " ", badge(errors ? `${disk.state}, ${count(errors, "error")}` : disk.state, kind),
+      disk.verifiedAt && h("div", { class: "hint" }, `verified ${time(disk.verifiedAt)}`)),
+  ];
 }
 
 function nodeCard(node, own, nameOf) {
@@ -44,12 +57,14 @@ function nodeCard(node, own, nameOf) {
   return h("article", { class: "card" },
     h("h3", {}, nameOf(node.id)),
     h("p", {}, nodeState(node), place && h("span", { class: "hint" }, place)),
-    disk && meter(used, disk.total, `${bytes(disk.available)} free`),
+    // A dead disk must not look full.
+    disk && !node.unwritableDirectories && meter(used, disk.total, `${bytes(disk.available)} free`),
     h("dl", {},
       h("dt", {}, "ID"), h("dd", {}, h("code", {}, shortId(node.id))),
       h("dt", {}, "Address"), h("dd", {}, node.addr ?? "–"),
       h("dt", {}, "Capacity"), h("dd", {}, role ? (role.capacity === null ? "gateway" : givenBytes(role.capacity)) : "no role"),
       node.lagBytes > 0 && [h("dt", {}, "Behind"), h("dd", {}, bytes(node.lagBytes), node.catchUpSecs ? `, about ${duration(node.catchUpSecs)}` : "")],
+      node.disks.flatMap(diskItem),
       h("dt", {}, "Version"), h("dd", {}, node.commit ? `${node.garageVersion} (${node.commit})` : node.garageVersion ?? "–")));
 }
 

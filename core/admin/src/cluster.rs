@@ -22,7 +22,7 @@ use mews_cluster::{
 };
 use mews_domain::policy::denials;
 
-use crate::{error::AdminError, layout::describe_wait, zones};
+use crate::{disk, error::AdminError, layout::describe_wait, zones};
 
 /// How long a change may take to reach the disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -173,6 +173,7 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
         draining: role.is_none() && history.members().contains(&node.id),
         data_partition: node.disk.map(space),
         metadata_partition: node.condition.metadata.map(space),
+        disks: node.disks.iter().map(|it| disk::describe_disk(it, node.up)).collect(),
         rtt_millis: node.rtt.map(|rtt| rtt.as_secs_f64() * 1000.0),
         clock_skew_millis: node.clock_skew,
         recovering: node.recovering,

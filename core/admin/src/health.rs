@@ -7,9 +7,10 @@ use mews_admin_api::{
 };
 use mews_cluster::{
     node::status::{NodeStatus, Status},
-    problem::{Code, Problem, Severity, code},
+    problem::{Code, Problem, Severity, code, disk::format_disk},
     view::Consistency,
 };
+use mews_store::block::status::DiskState;
 
 /// The problems with which a node cannot read some objects.
 const UNREADABLE: [Code; 3] = [code::UNREADABLE_OBJECTS, code::DAMAGED_ROWS, code::MISSING_KEY];
@@ -53,7 +54,9 @@ pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
         storage_nodes: storage.len(),
         storage_nodes_up: storage_up().count(),
         storage_nodes_ok: storage_up().count(),
-        storage_nodes_full: storage_up().filter(|node| node.is_full()).count(),
+        storage_nodes_full: storage_up()
+            .filter(|it| it.has_used_up_space(false) || it.has_used_up_space(true))
+            .count(),
         unwritable_directories: up().map(|node| node.condition.unwritable).sum(),
         failed_requests: up().map(|node| node.condition.failed).sum(),
         nodes_with_problems: up().filter(|it| cannot_read(it) || it.needs_operator()).count(),
@@ -85,6 +88,10 @@ fn find_outage(status: &Status) -> Outage {
     outage.is_forked = status.fork.is_some();
     for id in status.list_storage_nodes() {
         let (name, node) = (names.get(&id.to_string()), status.nodes.iter().find(|it| it.id == id));
+        let disks = node.into_iter().filter(|node| node.up).flat_map(|node| &node.disks);
+        for disk in disks.filter(|disk| disk.state != DiskState::Ok) {
+            outage.disks.push(format!("the {} is {}", format_disk(&name, disk), disk.state.name()));
+        }
         if node.is_some_and(|node| status.is_kept_apart(node)) {
             outage.refused.push(name);
         } else if !status.is_up(id) {

@@ -18,6 +18,7 @@ mod certificate;
 mod check_domain;
 mod cluster;
 mod console;
+mod disk;
 mod encryption;
 mod error;
 mod fork;

@@ -112,6 +112,7 @@ fn write_health(page: &mut MetricsPage, status: &Status) {
     let me = status.nodes.iter().find(|node| node.id == status.node);
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);
+    crate::disk::write_metrics(page, me.map_or(&[], |me| &me.disks));
     let (certificate, now) = (me.and_then(|me| me.certificate.as_ref()), status.now.wall);
     if let Some(valid) = certificate.and_then(|certificate| certificate.valid) {
         let left = valid.until.seconds().saturating_sub(now.seconds());
@@ -402,6 +403,7 @@ mod tests {
         let (view, mut status) = (node.view(), node.status(Now::default()));
         status.nodes[0].missing =
             Some(MissingBlocks { queued: 2, failed: 1, ..Default::default() });
+        status.nodes[0].disks = vec![mews_cluster::testing::create_disk("/a")];
         status.nodes[0].certificate = Some(CertificateInfo {
             name: "s3.example.org".to_owned(),
             valid: Some(Validity::default()),

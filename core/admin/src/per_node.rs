@@ -8,8 +8,8 @@ use mews_cluster::{flow::BoxFuture, rpc::AdminCall, task::Cx, view::View};
 use serde_json::{Value, json};
 
 use crate::{
-    block, cluster, encryption, error::AdminError, history, json_body::parse_body, kept, usage,
-    warning, worker,
+    block, cluster, disk, encryption, error::AdminError, history, json_body::parse_body, kept,
+    usage, warning, worker,
 };
 
 /// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
@@ -109,6 +109,7 @@ pub(super) async fn run_locally(
         Call::ConfirmNodeWarning => {
             json!(warning::confirm_warning(cx, view, parse_body(body)?).await?)
         }
+        Call::ClearDiskErrors => json!(disk::clear_errors(cx, view, parse_body(body)?).await?),
         Call::ListHeldObjects => json!(warning::list_held(cx, view, parse_body(body)?).await?),
         Call::ListObjectsWithOldKey => {
             json!(encryption::list_objects(cx, view, parse_body(body)?).await?)

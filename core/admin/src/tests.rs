@@ -138,7 +138,7 @@ fn single_node_status_has_the_expected_json() {
         "id": id, "garageVersion": "x", "addr": "127.0.0.1:3901", "hostname": "", "isUp": true,
         "lastSeenSecsAgo": null,
         "role": { "zone": "default", "capacity": null, "tags": [] },
-        "draining": false, "dataPartition": null, "metadataPartition": null, "rttMillis": null,
+        "draining": false, "dataPartition": null, "metadataPartition": null, "disks": [], "rttMillis": null,
         "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
         "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
         "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null,

@@ -42,6 +42,8 @@ pub enum Feature {
     TypedProblems,
     /// Gossip with the host names of absent peers, and about machines that share a node ID.
     MachineIdentity,
+    /// Gossip with the state of each disk.
+    DiskStates,
 }
 
 impl Feature {
@@ -59,7 +61,7 @@ impl Feature {
             | Self::CertificateIssuance
             | Self::EncryptionOptions
             | Self::DigestReads => Level(3),
-            Self::TypedProblems | Self::MachineIdentity => Level(4),
+            Self::TypedProblems | Self::MachineIdentity | Self::DiskStates => Level(4),
         }
     }
 }

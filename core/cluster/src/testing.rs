@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use mews_base::{api::Api, id::NodeId, seed::Seed, time::Now};
 use mews_http::RequestHead;
-use mews_store::{Read, Table};
+use mews_store::{
+    Read, Table,
+    block::status::{DiskErrors, DiskState, DiskStatus},
+};
 use mews_wire::Message;
 
 use crate::{
@@ -111,5 +114,20 @@ pub fn build_layout(version: u64, count: usize, holders: impl Fn(usize) -> Vec<u
             })
             .collect(),
         storage: storage.into_iter().map(node_id).collect(),
+    }
+}
+
+/// A sound data disk.
+pub fn create_disk(path: &str) -> DiskStatus {
+    DiskStatus {
+        path: path.to_owned(),
+        is_metadata: false,
+        is_read_only: false,
+        state: DiskState::Ok,
+        seen: None,
+        errors: DiskErrors::default(),
+        verified_at: Some(Now::default().wall),
+        total: 1 << 40,
+        available: 1 << 39,
     }
 }

@@ -339,6 +339,7 @@ impl Host {
                 self.problems.extend(problems);
                 Report::Done
             }
+            Command::DiskErrors(stored) => Report::DiskErrors(stored),
             Command::Rest(ask) => {
                 Report::Rest(self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, ask))
             }

@@ -188,6 +188,8 @@ pub struct NodeResp {
     pub draining: bool,
     pub data_partition: Option<FreeSpaceResp>,
     pub metadata_partition: Option<FreeSpaceResp>,
+    /// Empty for nodes before 0.4.0.
+    pub disks: Vec<super::DiskResp>,
     pub rtt_millis: Option<f64>,
     pub clock_skew_millis: Option<i64>,
     pub recovering: bool,

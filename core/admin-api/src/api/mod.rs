@@ -6,6 +6,7 @@
 mod bucket;
 mod certificate;
 mod cluster;
+mod disk;
 mod kept;
 mod key;
 mod layout;
@@ -18,8 +19,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    bucket::*, certificate::*, cluster::*, kept::*, key::*, layout::*, lenient::read_answer,
-    node::*, request::*,
+    bucket::*, certificate::*, cluster::*, disk::*, kept::*, key::*, layout::*,
+    lenient::read_answer, node::*, request::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

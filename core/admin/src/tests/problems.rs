@@ -3,7 +3,9 @@
 use mews_cluster::{
     placement::trackers::Step,
     problem::{Subject, code},
+    testing::create_disk,
 };
+use mews_store::block::status::{DiskState, DiskStatus};
 
 use super::*;
 use crate::{health, kept, metrics, recovery};
@@ -107,6 +109,47 @@ fn each_finding_is_one_problem_whose_severity_decides_the_health() {
         let is_harmless = code.severity == mews_cluster::problem::Severity::Warning;
         assert_eq!(health::is_healthy(&status, Consistency::Consistent), is_harmless, "{text}");
     }
+}
+
+fn set_only_disk(node: &mut NodeStatus, state: DiskState) {
+    node.disks = vec![DiskStatus { state, seen: Some("cause".to_owned()), ..create_disk("/a") }];
+    node.disk = Some(Space { total: 9, available: 0 });
+    node.condition.unwritable = state.is_faulty().into();
+}
+
+#[test]
+fn all_views_show_the_same_state_of_a_disk() {
+    for state in DiskState::ALL.into_iter().filter(|state| *state != DiskState::Ok) {
+        let (mut status, name) = (three_nodes(), state.name());
+        set_only_disk(&mut status.nodes[0], state);
+        assert_eq!(list_codes(&status), [format!("disk-{name}").replace("failing", "unwritable")]);
+        assert_eq!(cluster::get_status(&status).nodes[0].disks[0].state, name);
+        let (health, advice) = (health::get_health(&status), join_advice(&status));
+        assert!(advice.contains(&format!("The data disk /a of attic is {name}")), "{advice}");
+        assert!(health.status.0 == "degraded" && health.message.contains(name), "{health:?}");
+        assert_eq!(health.storage_nodes_full == 0, state.is_faulty());
+        assert_ne!((advice + &health.message).contains("full"), state.is_faulty());
+        let page = metrics::format_page(single_node().0.view(), &status, &[], &[]);
+        assert!(page.contains(&format!("path=\"/a\",state=\"{name}\"}} 1\n")), "{page}");
+    }
+}
+
+#[test]
+fn a_missing_disk_is_no_copy() {
+    let mut status = three_nodes();
+    set_only_disk(&mut status.nodes[0], DiskState::Missing);
+    assert_eq!(cluster::get_status(&status).complete_copies, Some(2));
+    status.nodes.iter_mut().for_each(|node| set_only_disk(node, DiskState::Missing));
+    assert_eq!(list_codes(&status)[0], code::UNREACHABLE_BLOCKS.name);
+}
+
+#[test]
+fn errors_of_a_healed_disk_leave_the_cluster_healthy() {
+    let (mut status, mut disk) = (three_nodes(), create_disk("/a"));
+    disk.errors.checksum = 40;
+    status.nodes[1].disks.push(disk);
+    assert!(join_advice(&status).contains("`mews disk clear /a --node cellar`"));
+    assert!(health::is_healthy(&status, Consistency::Consistent));
 }
 
 #[test]

@@ -71,7 +71,12 @@ families! {
     CLUSTER_WRITABLE = "mews_cluster_writable" Gauge [] "1 if all partitions have a write quorum of storage nodes with free disk space.";
     NODES_WITH_PROBLEMS = "mews_nodes_with_problems" Gauge [] "Nodes that need their operator: known loss, unreadable objects, a missing encryption key, rows that are held back, a jump of the clock, no free inodes.";
     PROBLEMS = "mews_problems" Gauge ["code", "severity"] "Problems of the cluster that this node knows of, as in `mews status`.";
-    UNWRITABLE_DIRECTORIES = "mews_unwritable_directories" Gauge [] "Directories of this node on a read-only or failing disk.";
+    UNWRITABLE_DIRECTORIES = "mews_unwritable_directories" Gauge [] "Directories of this node on a disk that is read-only, failing, hung or missing.";
+    DISK_STATE = "mews_disk_state" Gauge ["volume", "path", "state"] "1 for the state of each directory of this node: `ok`, `full`, `failing`, `hung` or `missing`.";
+    DISK_ERRORS = "mews_disk_errors" Gauge ["volume", "path", "kind"] "`read`, `write` and `checksum` errors of a directory since the last `mews disk clear`.";
+    DISK_AVAILABLE = "mews_disk_available_bytes" Gauge ["volume", "path"] "Free space in the file system of a directory. Absent while it is failing, hung or missing.";
+    DISK_SIZE = "mews_disk_size_bytes" Gauge ["volume", "path"] "Size of the file system of a directory. Absent while it is failing, hung or missing.";
+    DISK_VERIFIED = "mews_disk_verified_timestamp_seconds" Gauge ["volume", "path"] "When IO has last found the disk of a directory in place. An idle disk is not checked.";
     CERTIFICATE_EXPIRY = "mews_certificate_expiry_seconds" Gauge [] "Time until the first TLS certificate of this node expires. 0 if it has expired. Absent without TLS.";
     CERTIFICATE_EXPIRES_SOON = "mews_certificate_expires_soon" Gauge [] "1 if a TLS certificate of this node expires within 14 days, or within the last 7 % of its life if that is shorter, or if it is missing.";
     CLUSTER_NODE_CONNECTED = "cluster_layout_node_connected" Gauge ["id", "role_zone", "role_capacity", "role_gateway"] "1 if this node of the layout is connected.";

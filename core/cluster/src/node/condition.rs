@@ -43,8 +43,9 @@ impl Node {
         }
     }
 
-    /// Records a measurement of the disks. Call this every few seconds.
+    /// Records a measurement of the disks. Call this every second.
     pub fn record_disks(&mut self, now: Now, disks: DiskReport) {
+        self.record_disk_states(now, disks.disks);
         let info = &mut self.membership.info;
         info.disk = disks.data.or(info.disk);
         info.condition.metadata = disks.metadata.or(info.condition.metadata);

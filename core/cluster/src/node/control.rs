@@ -7,6 +7,7 @@ use mews_base::{
     level::{Feature, LevelTooLow},
     time::Now,
 };
+use mews_store::block::status::ErrorRecord;
 use mews_wire::Rates;
 
 use super::{
@@ -109,6 +110,10 @@ pub enum Command {
     Watched(WatchReport),
     /// Replace this node's problems of this code → [`Report::Done`].
     Problems(Code, Vec<Problem>),
+    /// Return the disk errors to store, given the stored ones → [`Report::DiskErrors`].
+    DiskErrors(ErrorRecord),
+    /// Forget the errors of these directories → [`Report::Done`]. The node must know the stored ones by then.
+    ClearDiskErrors(Vec<String>),
     /// Give a client's request the newest view → [`Report::Renewed`]. From now on, the request only reads an object's
     /// data, which is immutable, and writes nothing. So no new layout has to wait for its end.
     Renew(Origin),
@@ -131,6 +136,7 @@ pub enum Report {
     View(Arc<View>),
     Lookup(LookupDecision),
     Names(Vec<String>),
+    DiskErrors(ErrorRecord),
     /// The request's new view, and the new origin of its calls to other nodes.
     Renewed(Arc<View>, Origin),
 }
@@ -221,6 +227,10 @@ impl Node {
             Command::Certificate(info) => self.report_certificate(now, info),
             Command::Watched(watched) => self.record_watch_report(now, watched),
             Command::Problems(code, problems) => self.set_problems(now, code, problems),
+            Command::DiskErrors(stored) => {
+                return Ok(Report::DiskErrors(self.merge_disk_errors(now, stored)));
+            }
+            Command::ClearDiskErrors(paths) => self.clear_disk_errors(now, &paths),
             Command::Renew(origin) => {
                 let origin = self.renew_origin(now, origin);
                 return Ok(Report::Renewed(Arc::clone(&self.view), origin));

@@ -63,7 +63,10 @@ impl NodeStatus {
     /// Whether it is up, and has counted no missing block among those that this layout version assigns to it.
     pub fn has_all_blocks(&self, version: u64) -> bool {
         let counted = self.missing.filter(|missing| missing.version >= version);
-        self.up && !self.recovering && counted.is_some_and(|missing| missing.blocks() == 0)
+        self.up
+            && !self.recovering
+            && !self.has_unreadable_disk()
+            && counted.is_some_and(|missing| missing.blocks() == 0)
     }
 
     /// Whether it may lack writes that a node within its reach has.
@@ -71,7 +74,7 @@ impl NodeStatus {
         self.notices.may_lack_writes && self.network.is_comparing
     }
 
-    /// Whether the disk for data or metadata is full.
+    /// Whether the disk for data or metadata has no space, which is also true of a faulty one.
     pub fn is_full(&self) -> bool {
         [self.disk, self.condition.metadata].into_iter().flatten().any(|space| space.is_full())
     }
@@ -113,7 +116,9 @@ impl Reach<'_> {
             return true;
         }
         // Each may lack other blocks, as they do while clients write. Then all that may have one must be within reach.
-        let has_failed = |node: &&NodeStatus| node.missing.is_some_and(|it| it.failed > 0);
+        let has_failed = |node: &&NodeStatus| {
+            node.has_unreadable_disk() || node.missing.is_some_and(|it| it.failed > 0)
+        };
         if replicas().any(|(_, node)| node.is_none_or(has_failed)) {
             return false;
         }

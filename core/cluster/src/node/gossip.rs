@@ -116,6 +116,9 @@ pub struct NodeInfo {
     /// The newest layout version of which this process has once had all blocks. Not sent to nodes below level 4.
     #[serde(rename = "f", default, skip_serializing_if = "is_default")]
     pub filled_version: u64,
+    /// Not sent to nodes below level 4.
+    #[serde(rename = "g", default, skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<DiskStatus>,
 }
 
 /// A node's place in the network.

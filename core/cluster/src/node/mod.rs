@@ -6,6 +6,7 @@ mod condition;
 mod connections;
 pub mod control;
 pub mod copies;
+mod disks;
 mod effects;
 mod fork;
 pub mod gossip;
@@ -54,6 +55,7 @@ use crate::{
     view::{PeerClock, View},
 };
 use certificates::Certificates;
+use disks::Disks;
 use effects::Effects;
 use gossip::NodeInfo;
 use jobs::{RunningJob, STALE_JOB_GRACE};
@@ -186,6 +188,7 @@ pub struct Node {
     running_jobs: BTreeMap<EffectId, RunningJob>,
     certificates: Certificates,
     problems: Problems,
+    disks: Disks,
     /// The time of the last failed client request.
     failed_at: Instant,
     effects: Effects,
@@ -242,6 +245,7 @@ impl Node {
             running_jobs: BTreeMap::new(),
             certificates: Certificates::default(),
             problems: Problems::default(),
+            disks: Disks::default(),
             failed_at: now.mono,
             effects: Effects::default(),
         };

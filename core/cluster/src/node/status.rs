@@ -12,6 +12,7 @@ use mews_base::{
     release::Build,
     time::{Instant, Now, Timestamp},
 };
+use mews_store::block::status::DiskStatus;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -177,10 +178,10 @@ impl Status {
         let left = held.map(|layout| layout.version).max().unwrap_or(0);
         self.history.waiting_for().is_empty()
             && self.copy_progress().is_complete()
-            && !self
-                .nodes
-                .iter()
-                .any(|it| it.is_catching_up() && self.history.role(it.id).is_some())
+            && !self.nodes.iter().any(|it| {
+                (it.is_catching_up() || it.has_unreadable_disk())
+                    && self.history.role(it.id).is_some()
+            })
             && !self.history.lacks_copies_without(node.id)
             && node.unconfirmed_rows == 0
             && self.list_unshared_keys(node).is_empty()
@@ -235,6 +236,8 @@ pub struct NodeStatus {
     pub clock_skew: Option<i64>,
     /// The space of all its data directories together.
     pub disk: Option<Space>,
+    /// Each of its directories, by its latest report. Empty below level 4.
+    pub disks: Vec<DiskStatus>,
     /// It is still fetching rows that it should have.
     pub recovering: bool,
     /// Rows that only this node has, and that may have been deleted elsewhere.
@@ -271,6 +274,7 @@ impl NodeStatus {
             version: Some(build.version.to_owned()),
             commit: build.commit.map(str::to_owned),
             disk: info.disk,
+            disks: info.disks.clone(),
             recovering: info.recovering,
             unconfirmed_rows: info.unconfirmed,
             handed_over: info.handed_over,

@@ -40,6 +40,9 @@ codes! {
 
     // Disks.
     DISK_FULL = "disk-full" Error "A disk is full, and rejects writes.";
+    DISK_HUNG = "disk-hung" Error "A disk does not answer.";
+    DISK_MISSING = "disk-missing" Error "A data disk is not mounted, or the node has started without it.";
+    DISK_ERRORS = "disk-errors" Warning "A disk has had read, write or checksum errors since the last `mews disk clear`.";
     DISK_UNWRITABLE = "disk-unwritable" Error "A disk is read-only or failing.";
     NO_INODES = "no-inodes" Error "A disk has no free inodes.";
 

@@ -21,6 +21,7 @@
 //! on the cut-off side of a network partition.
 
 pub mod code;
+pub mod disk;
 mod find;
 mod fork;
 

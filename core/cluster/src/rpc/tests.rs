@@ -51,6 +51,7 @@ fn sample_gossip() -> Gossip {
             network: Default::default(),
             problems: Vec::new(),
             filled_version: 0,
+            disks: Vec::new(),
         },
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),

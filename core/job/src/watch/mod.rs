@@ -1,11 +1,13 @@
 //! Reports what the rows of this node say about its data: known loss, unreadable versions, rows that are held back, the
-//! encryption keys in use, and a jump of its clock.
+//! encryption keys in use, and a jump of its clock. Also stores the errors of its disks.
 
 mod clock;
+mod disks;
 
 use std::collections::BTreeSet;
 
 pub use clock::confirm_clock;
+pub use disks::clear_disk_errors;
 use mews_base::time::Timestamp;
 use mews_cluster::{
     effect::PeerError,
@@ -102,6 +104,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         .control(Command::Watched(WatchReport { notices, problems, held_rows, trusted_clock }))
         .await;
     reported.expect("the node refuses no report");
+    disks::store_errors(cx, view).await?;
     Ok(JobOutcome::Done)
 }
 

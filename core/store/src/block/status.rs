@@ -1,5 +1,7 @@
 //! The state of one disk, as all views show it.
 
+use std::collections::BTreeMap;
+
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +36,34 @@ pub struct DiskErrors {
     pub checksum: u64,
 }
 
+impl DiskState {
+    /// Whether the disk is failing, hung or missing. Its free space then means nothing.
+    pub fn is_faulty(self) -> bool {
+        !matches!(self, Self::Ok | Self::Full)
+    }
+}
+
+impl DiskErrors {
+    pub fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+
+    /// Combines the counts of each kind.
+    #[must_use]
+    pub fn combine(self, other: Self, with: fn(u64, u64) -> u64) -> Self {
+        Self {
+            read: with(self.read, other.read),
+            write: with(self.write, other.write),
+            checksum: with(self.checksum, other.checksum),
+        }
+    }
+}
+
+/// The errors of a node's directories since they were last cleared, by path.
+pub type ErrorRecord = BTreeMap<String, DiskErrors>;
+
+crate::impl_decode!(ErrorRecord);
+
 /// A data directory, or the metadata directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskStatus {
@@ -49,7 +79,7 @@ pub struct DiskStatus {
     /// The cause of a state that is failing, hung or missing, or else the last error. A phrase without a full stop.
     #[serde(rename = "w")]
     pub seen: Option<String>,
-    /// The host counts from the start of the process.
+    /// The host counts from the start of the process. A status has the [`ErrorRecord`] instead.
     #[serde(rename = "e")]
     pub errors: DiskErrors,
     /// When IO has last found the disk in place.
@@ -60,4 +90,11 @@ pub struct DiskStatus {
     pub total: u64,
     #[serde(rename = "a")]
     pub available: u64,
+}
+
+impl DiskStatus {
+    /// Its purpose, as messages and the Admin API name it.
+    pub fn kind(&self) -> &'static str {
+        if self.is_metadata { "metadata" } else { "data" }
+    }
 }

@@ -14,6 +14,7 @@ use crate::signed;
 
 test_both_daemons! {
     status_reports_data_loss_until_it_is_confirmed,
+    disk_errors_survive_restarts_until_they_are_cleared,
     a_single_node_keeps_no_old_data,
     data_dir_with_the_only_copies_cannot_be_removed_before_rebalance,
     an_old_encryption_key_is_needed_until_its_objects_are_rewritten,
@@ -70,6 +71,29 @@ fn status_reports_data_loss_until_it_is_confirmed(binary: &Path) {
     cli.expect_err(&["node", "confirm", "deletion"], 2, "add --yes to confirm");
     cli.expect(&["node", "confirm", "deletion", "--yes"], "deleted now: 0.");
     cli.expect_err(&["node", "confirm", "all"], 2, "available: clock, loss, deletion");
+}
+
+fn disk_errors_survive_restarts_until_they_are_cleared(binary: &Path) {
+    let cli = &mut CliRunner::start(binary);
+    assert_eq!(signed::put(&cli.daemon, "k", &BODY).status, 200);
+    // Afterwards, neither the journal nor a cache has the block.
+    cli.daemon.restart();
+    let find_entry =
+        |dir| fs::read_dir(dir).expect("a folder").flatten().next().expect("an entry").path();
+    let block = find_entry(find_entry(cli.daemon.dir().join("data/blocks")));
+    let sound = fs::read(&block).expect("a block");
+    fs::write(&block, vec![0; sound.len()]).expect("a write");
+    cli.run_ok(&["repair", "scrub", "start"]);
+    let has_errors = |text: &str| text.contains("may be damaged");
+    cli.wait_for_output(&["disk", "list"], has_errors);
+    fs::write(&block, sound).expect("a write");
+    cli.expect_err(&["disk", "clear", "/other"], 1, "no directory `/other`");
+    let meta = cli.daemon.dir().join("meta").display().to_string();
+    cli.expect(&["disk", "clear", &meta], "Cleared");
+    cli.daemon.restart();
+    cli.wait_for_output(&["status"], has_errors);
+    cli.expect(&["disk", "clear"], "Cleared");
+    assert!(!has_errors(&cli.run_ok(&["status"])));
 }
 
 fn a_single_node_keeps_no_old_data(binary: &Path) {

@@ -179,6 +179,9 @@ impl Membership {
             info.downgrade_problems();
             info.filled_version = 0;
         }
+        if level < Feature::DiskStates.level() {
+            info.disks.clear();
+        }
         if level < Feature::Notices.level() {
             (info.notices, info.network) = (Notices::default(), Network::default());
         }

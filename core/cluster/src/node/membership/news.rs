@@ -10,6 +10,7 @@ use mews_base::{
 use super::{HistorySummary, Membership, exchange::GOSSIP_TIMEOUT};
 use crate::{
     node::{
+        disks::limit_disks,
         gossip::{NodeInfo, Space},
         peers::PeerState,
     },
@@ -44,6 +45,7 @@ impl Membership {
         let mut info = self.info.clone();
         info.network.lines = self.list_lines();
         info.problems.retain(|problem| !problem.is_local);
+        limit_disks(&mut info.disks);
         let rounded = round_figures(info.clone());
         let peers: Vec<_> = self.up_peers().map(|(id, peer)| (id, peer.addresses.len())).collect();
         let clock = PeerClock::new(now.wall, now.mono);
@@ -88,6 +90,9 @@ fn round_figures(mut info: NodeInfo) -> NodeInfo {
     for space in [&mut info.disk, &mut info.condition.metadata].into_iter().flatten() {
         let available = if space.is_full() { 0 } else { 1 + space.available / SPACE_GRANULARITY };
         *space = Space { total: space.total / SPACE_GRANULARITY, available };
+    }
+    for disk in &mut info.disks {
+        (disk.total, disk.available, disk.verified_at) = (0, 0, None);
     }
     for line in &mut info.network.lines {
         line.rtt_micros = line.rtt_micros.map(|_| 0);

@@ -3,11 +3,16 @@
 use std::collections::BTreeSet;
 
 use mews_base::rate;
+use mews_store::block::status::DiskState;
 
 use crate::{
     node::status::{NodeStatus, Status},
     placement::explain::BinarySize,
-    problem::{Problem, Subject, code, format_duration},
+    problem::{
+        Problem, Subject, code,
+        disk::{describe_errors, describe_state},
+        format_duration,
+    },
 };
 
 /// A greater difference between two clocks is a problem.
@@ -50,7 +55,7 @@ impl CheckedNode<'_> {
             true => problem,
             false => Problem { seen: format!("{}: {}", self.name, problem.seen), ..problem },
         });
-        found.into_iter().flatten().chain(reported).collect()
+        found.into_iter().flatten().chain(self.find_disk_problems()).chain(reported).collect()
     }
 
     fn find_absence(&self) -> Option<Problem> {
@@ -186,12 +191,21 @@ impl CheckedNode<'_> {
         })
     }
 
+    fn find_disk_problems(&self) -> impl Iterator<Item = Problem> {
+        let Self { node, name, is_storage, .. } = self;
+        node.disks.iter().flat_map(move |disk| {
+            let matters = node.up && (*is_storage || disk.state.is_faulty());
+            let state = describe_state(name, disk).filter(|_| matters);
+            state.into_iter().chain(describe_errors(name, disk))
+        })
+    }
+
+    /// For a node that names no full disk: it is below level 4, or all its directories are `read_only`.
     fn find_full_disk(&self, disk: &str) -> Option<Problem> {
         let Self { node, name, .. } = self;
-        let space = if disk == "data" { node.disk } else { node.condition.metadata }?;
-        // An unwritable directory has no space either.
-        let is_unwritable = node.condition.unwritable > 0 && space.available == 0;
-        (node.up && self.is_storage && space.is_full() && !is_unwritable).then(|| {
+        let is_named = node.disks.iter().any(|it| it.kind() == disk && it.state == DiskState::Full);
+        let is_full = node.has_used_up_space(disk == "metadata");
+        (node.up && self.is_storage && is_full && !is_named).then(|| {
             code::DISK_FULL.report(
                 Subject::Disk(disk.to_owned()),
                 format!("The {disk} disk of {name} is full and rejects writes."),
@@ -202,7 +216,7 @@ impl CheckedNode<'_> {
 
     fn find_unwritable_disk(&self) -> Option<Problem> {
         let (name, count) = (&self.name, self.node.condition.unwritable);
-        (self.node.up && count > 0).then(|| code::DISK_UNWRITABLE.report(
+        (self.node.up && self.node.disks.is_empty() && count > 0).then(|| code::DISK_UNWRITABLE.report(
             Subject::Disk(String::new()),
             format!("{count} directories of {name} are not writable: the disk is read-only or failing."),
             format!("See the log of {name}."),

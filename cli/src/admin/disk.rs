@@ -1,0 +1,112 @@
+//! `mews disk`.
+
+use std::collections::BTreeMap;
+
+use argh::{ArgsInfo, FromArgs};
+use mews_admin_api::{api, call::Call, node_names::NodeNames};
+use mews_cluster::placement::explain::BinarySize;
+use serde_json::json;
+
+use super::{
+    Client, Failure, Output, find, run_with_node_names,
+    value::{format_time, join_or_dash, or_dash},
+};
+use crate::page::Page;
+
+/// Show the state of disks, or clear their errors.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "disk",
+    example = "  {command_name} list\n  {command_name} clear /mnt/disk2 --node attic"
+)]
+pub struct DiskArgs {
+    #[argh(subcommand)]
+    command: DiskCommand,
+}
+
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand)]
+enum DiskCommand {
+    List(DiskList),
+    Clear(DiskClear),
+}
+
+/// List the disks of all nodes with their state, space, and read, write and checksum errors. Wakes no disk.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "list")]
+struct DiskList {}
+
+/// Reset the error counts of disks. Changes no data.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "clear")]
+struct DiskClear {
+    /// directory, as in `mews disk list` (default: all of the node)
+    #[argh(positional)]
+    directory: Option<String>,
+    /// node: a host name, an ID prefix, self (default), or * for all nodes
+    #[argh(option, default = "String::from(\"self\")")]
+    node: String,
+}
+
+/// `mews disk`.
+pub fn run_disk(client: &Client, args: DiskArgs) -> Result<Output, Failure> {
+    match args.command {
+        DiskCommand::List(_) => {
+            let status = find::fetch_status(client)?;
+            let disks: BTreeMap<_, _> = status.nodes.iter().map(|it| (&it.id, &it.disks)).collect();
+            Ok(Output::with_page(json!(disks), show_disks(&status)))
+        }
+        DiskCommand::Clear(args) => run_with_node_names(client, clear_errors, args),
+    }
+}
+
+fn clear_errors(client: &Client, args: DiskClear) -> Result<Output, Failure> {
+    let body = api::DiskClearRequest { path: args.directory };
+    let json = find::call_nodes(client, Call::ClearDiskErrors, &args.node, &body)?;
+    Output::per_node(json, |cleared: api::LocalClearDiskErrorsResponse| {
+        Page::new().line(format!("Cleared the errors of {}.", join_or_dash(&cleared.paths)))
+    })
+}
+
+fn show_disks(status: &api::GetClusterStatusResponse) -> Page {
+    let (names, mut rows, mut notes) = (NodeNames::from_answer(status), Vec::new(), Page::new());
+    for node in &status.nodes {
+        let name = names.get(&node.id);
+        if !node.is_up {
+            notes = notes.line(format!("{name} is down, so the state of its disks is unknown."));
+        } else if node.disks.is_empty() {
+            notes = notes.line(format!("{name} has reported no disks; that needs release 0.4.0."));
+        }
+        rows.extend(node.disks.iter().map(|disk| {
+            [
+                name.clone(),
+                disk.path.clone(),
+                format!("{}{}", disk.kind, if disk.read_only { ", read-only" } else { "" }),
+                disk.state.clone(),
+                disk.read_errors.to_string(),
+                disk.write_errors.to_string(),
+                disk.checksum_errors.to_string(),
+                or_dash(disk.space.as_ref().map(|space| BinarySize(space.available))),
+                or_dash(disk.space.as_ref().map(|space| BinarySize(space.total))),
+                or_dash(disk.verified_at.as_deref().map(format_time)),
+            ]
+        }));
+    }
+    let problems = status.problems.iter().filter(|problem| problem.subject.kind == "disk");
+    let notes = problems.fold(notes, |page, problem| page.warning(problem.text()));
+    let headings = [
+        "node",
+        "directory",
+        "use",
+        "state",
+        "read",
+        "write",
+        "checksum",
+        "free",
+        "size",
+        "verified",
+    ];
+    let table = Page::new().table(headings, rows);
+    if notes == Page::new() { table } else { table.blank_line().append(notes) }
+}

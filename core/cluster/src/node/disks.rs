@@ -1,0 +1,145 @@
+//! The state of each disk: the host's observations, with the errors since the operator last cleared them.
+
+use mews_base::{id::NodeId, time::Now};
+use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
+
+use super::{Node, status::NodeStatus};
+use crate::{
+    job::Job,
+    problem::{
+        disk::{describe_errors, describe_state},
+        format_id,
+    },
+};
+
+/// With [`TEXT_LEN_MAX`], this keeps the disks in a gossip message below 16 KiB.
+const GOSSIP_DISKS_MAX: usize = 32;
+
+/// The bytes of a path or a cause in gossip.
+const TEXT_LEN_MAX: usize = 200;
+
+#[derive(Default)]
+pub(super) struct Disks {
+    /// The host's last report.
+    observed: Vec<DiskStatus>,
+    record: ErrorRecord,
+    /// The record includes the errors of earlier processes.
+    is_loaded: bool,
+}
+
+impl Disks {
+    fn add_errors(&mut self, path: &str, errors: DiskErrors) {
+        if !errors.is_empty() {
+            let sum = self.record.entry(path.to_owned()).or_default();
+            *sum = sum.combine(errors, u64::saturating_add);
+        }
+    }
+
+    fn describe_disk(&self, disk: &DiskStatus) -> DiskStatus {
+        let errors = self.record.get(&disk.path).copied().unwrap_or_default();
+        let seen = disk.seen.clone().filter(|_| disk.state.is_faulty() || !errors.is_empty());
+        DiskStatus { errors, seen, ..disk.clone() }
+    }
+}
+
+fn find_same<'a>(disks: &'a [DiskStatus], disk: &DiskStatus) -> Option<&'a DiskStatus> {
+    disks.iter().find(|it| it.path == disk.path && it.is_metadata == disk.is_metadata)
+}
+
+impl Node {
+    pub(super) fn record_disk_states(&mut self, now: Now, observed: Vec<DiskStatus>) {
+        for disk in &observed {
+            let before = find_same(&self.disks.observed, disk).map(|it| it.errors);
+            let new = disk.errors.combine(before.unwrap_or_default(), u64::saturating_sub);
+            self.disks.add_errors(&disk.path, new);
+        }
+        self.disks.observed = observed;
+        self.publish_disks(now);
+    }
+
+    /// See [`Command::DiskErrors`](super::control::Command::DiskErrors).
+    pub(super) fn merge_disk_errors(&mut self, now: Now, stored: ErrorRecord) -> ErrorRecord {
+        if !std::mem::replace(&mut self.disks.is_loaded, true) {
+            for (path, errors) in stored {
+                self.disks.add_errors(&path, errors);
+            }
+            self.publish_disks(now);
+        }
+        self.disks.record.clone()
+    }
+
+    pub(super) fn clear_disk_errors(&mut self, now: Now, paths: &[String]) {
+        self.disks.record.retain(|path, _| !paths.contains(path));
+        self.publish_disks(now);
+    }
+
+    /// Updates the status. Logs a change of state or a first error, and tells all peers at once.
+    fn publish_disks(&mut self, now: Now) {
+        let disks: Vec<_> =
+            self.disks.observed.iter().map(|it| self.disks.describe_disk(it)).collect();
+        let (name, mut has_news) = (format_id(self.view.node), false);
+        for disk in &disks {
+            let before = find_same(&self.membership.info.disks, disk);
+            if before.map_or(DiskState::Ok, |it| it.state) != disk.state {
+                has_news = true;
+                match describe_state(&name, disk) {
+                    Some(problem) => log::error!("{}", problem.text()),
+                    None => log::info!("the {} disk {} works again", disk.kind(), disk.path),
+                }
+            }
+            if before.is_none_or(|it| it.errors.is_empty()) != disk.errors.is_empty() {
+                has_news = true;
+                match describe_errors(&name, disk) {
+                    Some(problem) => log::warn!("{}", problem.text()),
+                    None => log::info!("the errors of {} are cleared", disk.path),
+                }
+                // That job stores the record.
+                self.schedule.make_due(now.mono, Job::Watch);
+            }
+        }
+        self.membership.info.disks = disks;
+        if has_news {
+            let peers: Vec<NodeId> = self.membership.up_peers().map(|(id, _)| id).collect();
+            peers.into_iter().for_each(|peer| self.membership.schedule_gossip(peer));
+        }
+    }
+}
+
+/// Bounds the size of gossip. Sound disks are left out first.
+pub(super) fn limit_disks(disks: &mut Vec<DiskStatus>) {
+    if disks.len() > GOSSIP_DISKS_MAX {
+        disks.sort_by_key(|it| {
+            (!it.state.is_faulty(), it.errors.is_empty(), it.state == DiskState::Ok)
+        });
+        disks.truncate(GOSSIP_DISKS_MAX);
+    }
+    for text in disks.iter_mut().flat_map(|it| it.seen.iter_mut().chain([&mut it.path])) {
+        if text.len() > TEXT_LEN_MAX {
+            // The end tells paths apart, and has the cause of an error.
+            let end = (text.len() - TEXT_LEN_MAX..text.len()).find_map(|at| text.get(at..));
+            *text = format!("…{}", end.unwrap_or_default());
+        }
+    }
+}
+
+impl NodeStatus {
+    /// Whether the blocks on one of its disks may be out of reach. A disk that only rejects writes still has them.
+    pub fn has_unreadable_disk(&self) -> bool {
+        self.disks.iter().filter(|disk| !disk.is_metadata).any(|disk| match disk.state {
+            DiskState::Hung | DiskState::Missing => true,
+            DiskState::Failing => disk.errors.read > 0,
+            DiskState::Ok | DiskState::Full => false,
+        })
+    }
+
+    /// Whether it has used up its space for metadata, or for data. A faulty disk has no space either, but is not full.
+    pub fn has_used_up_space(&self, is_metadata: bool) -> bool {
+        let space = if is_metadata { self.condition.metadata } else { self.disk };
+        let Some(space) = space.filter(|space| space.is_full()) else { return false };
+        if self.disks.is_empty() {
+            return self.condition.unwritable == 0 || space.available > 0;
+        }
+        let disks = || self.disks.iter().filter(|disk| disk.is_metadata == is_metadata);
+        disks().any(|it| it.state == DiskState::Full) || !disks().any(|it| it.state.is_faulty())
+    }
+}

@@ -1,0 +1,39 @@
+//! Stores the errors of this node's disks, so that they survive a restart.
+
+use mews_cluster::{
+    effect::PeerError,
+    node::control::{Command, Report},
+    task::Cx,
+    view::View,
+};
+use mews_store::block::status::ErrorRecord;
+
+use crate::{read_meta, save_meta};
+
+/// The key of the [`ErrorRecord`] in [`Table::Meta`](mews_store::Table::Meta).
+const ERRORS_KEY: &[u8] = b"disk-errors";
+
+/// The first call of a process also gives the stored errors to the node.
+pub(super) async fn store_errors(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let row = read_meta::<ErrorRecord>(cx, view, ERRORS_KEY).await?;
+    let is_damaged = row == Some(None);
+    if is_damaged {
+        log::warn!("the stored counts of disk errors are damaged, and are replaced");
+    }
+    let stored = row.flatten().unwrap_or_default();
+    let Ok(Report::DiskErrors(record)) = cx.control(Command::DiskErrors(stored.clone())).await
+    else {
+        unreachable!("the node answers with its record");
+    };
+    if is_damaged || record != stored {
+        save_meta(cx, view, ERRORS_KEY, &record).await?;
+    }
+    Ok(())
+}
+
+/// Forgets the errors of these directories.
+pub async fn clear_disk_errors(cx: Cx, view: &View, paths: Vec<String>) -> Result<(), PeerError> {
+    store_errors(cx, view).await?;
+    cx.control(Command::ClearDiskErrors(paths)).await.expect("the node does not refuse this");
+    store_errors(cx, view).await
+}
