@@ -27,8 +27,12 @@ pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     let up = || status.nodes.iter().filter(|node| node.up);
     let storage_up = || up().filter(|node| storage.contains(&node.id));
     let is_any = |problem: &Problem, codes: &[Code]| codes.iter().any(|code| problem.is(*code));
+    // Other replicas answer in place of a damaged database, if there are any.
+    let has_one_copy = status.parameters.replication == 1;
+    let is_unreadable =
+        |it: &Problem| is_any(it, &UNREADABLE) || (has_one_copy && it.is(code::DATABASE_DAMAGED));
     let cannot_read = |node: &&NodeStatus| {
-        problems.iter().any(|it| it.node == Some(node.id) && is_any(it, &UNREADABLE))
+        problems.iter().any(|it| it.node == Some(node.id) && is_unreadable(it))
     };
     // Until a node has counted its blocks under a later layout, it does not know what it lacks.
     let has_moved = storage.len() > 1 && status.history.version() > 1;

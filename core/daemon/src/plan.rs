@@ -24,6 +24,12 @@ pub const DATABASE: &str = "db.redb";
 pub const JOURNAL: &str = "journal";
 /// In the metadata directory: a journal that did not belong to the database beside it.
 pub const FOREIGN_JOURNAL: &str = "journal.foreign";
+/// In the metadata directory, followed by a time: a damaged database that the node has replaced.
+pub const DAMAGED_PREFIX: &str = "db.redb.damaged-";
+/// In the metadata directory: an empty file that makes the next run look for damaged pages.
+pub const DAMAGE_MARKER: &str = "verify-database";
+/// In the metadata directory: an empty file that tells the next run of a fatal panic.
+pub const ABORT_MARKER: &str = "aborted";
 /// In the metadata directory: the node's private key, hexadecimal. [`SECRET_MODE`].
 pub const NODE_KEY: &str = "node_key";
 /// In the metadata directory: the secret shared by all nodes of the cluster, hexadecimal. [`SECRET_MODE`].

@@ -64,8 +64,10 @@ pub fn start_host<R: Runtime>(
         store_dir.open_node(setup, bounds, bound)?;
     let commits = Arc::default();
     let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits);
-    let (writer, ended) = Writer::start(Arc::clone(&db), Arc::clone(&files), reserve, commits)
-        .map_err(system_error)?;
+    let ballast = Arc::clone(&store_dir.ballast);
+    let (writer, ended) =
+        Writer::start(Arc::clone(&db), Arc::clone(&files), reserve, ballast, commits)
+            .map_err(system_error)?;
     let config = &node.view().config;
     let blocks =
         Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system_error)?;

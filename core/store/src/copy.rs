@@ -96,8 +96,10 @@ fn update_changed_rows(
     let changed = std::mem::take(&mut state.changed).into_iter();
     for (table, key) in changed.take_while(|row| cursor.as_ref().is_none_or(|next| row < next)) {
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
-        match state.rows.table(table)?.get(&key[..]).map_err(engine_error)? {
-            Some(value) => target.insert(&key[..], value.value()).map(drop),
+        let source = state.rows.table(table)?;
+        let get = || source.get(&key[..]).map(|found| Some(found?.value().to_vec()));
+        match state.rows.damage.guard_read(get)? {
+            Some(value) => target.insert(&key[..], &value[..]).map(drop),
             None => target.remove(&key[..]).map(drop),
         }
         .map_err(engine_error)?;
@@ -115,14 +117,19 @@ fn copy_chunk(
     let mut bytes = 0;
     while let Some((table, from)) = cursor.take() {
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
-        for row in rows.table(table)?.range::<&[u8]>(&from[..]..).map_err(engine_error)? {
-            let (key, value) = row.map_err(engine_error)?;
+        let source = rows.table(table)?;
+        let mut range = rows.damage.guard_read(|| source.range::<&[u8]>(&from[..]..))?;
+        let mut read_next = || {
+            let row = range.next().transpose();
+            row.map(|row| row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))
+        };
+        while let Some((key, value)) = rows.damage.guard_read(&mut read_next)? {
             if bytes >= CHUNK_BYTES {
-                *cursor = Some((table, key.value().to_vec()));
+                *cursor = Some((table, key));
                 return Ok(());
             }
-            target.insert(key.value(), value.value()).map_err(engine_error)?;
-            bytes += key.value().len() + value.value().len();
+            target.insert(&key[..], &value[..]).map_err(engine_error)?;
+            bytes += key.len() + value.len();
         }
         let next = Table::ALL.into_iter().filter(|next| *next > table).min();
         *cursor = next.map(|next| (next, Vec::new()));

@@ -7,6 +7,7 @@
 mod changes;
 mod checksum;
 mod compaction;
+mod damage;
 mod error;
 mod format;
 mod journaled;
@@ -36,6 +37,8 @@ use super::{
 };
 use changes::ChangeLog;
 pub(crate) use changes::FollowedState;
+use damage::Damage;
+pub use damage::is_page_damage;
 pub use error::OpenError;
 pub use format::Format;
 use journaled::Journal;
@@ -73,6 +76,7 @@ pub struct Db {
     /// Only while a copy is made.
     change_log: Mutex<Option<ChangeLog>>,
     replaced: Mutex<ReplacedVersions>,
+    damage: Arc<Damage>,
     metrics: Arc<Metrics>,
 }
 
@@ -109,6 +113,7 @@ impl Db {
                 shared_snapshot,
                 journal,
                 files: None,
+                damage: Arc::default(),
                 change_log: Mutex::default(),
                 replaced,
                 metrics,
@@ -134,7 +139,7 @@ impl Db {
 
     /// A transaction whose commit is durable by itself, without the journal.
     fn begin_durable(&self) -> Result<WriteTransaction, StoreError> {
-        let mut transaction = self.database.begin_write().map_err(engine_error)?;
+        let mut transaction = self.damage.guard_write(|| self.database.begin_write())?;
         transaction.set_quick_repair(true);
         Ok(transaction)
     }
@@ -147,8 +152,8 @@ impl Db {
     /// Writes a row of [`Table::Meta`] durably. For the start, before the journal has begun.
     pub fn set_meta(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
-        self.format.put_meta(&transaction, key, value).map_err(engine_error)?;
-        transaction.commit().map_err(engine_error)?;
+        self.damage.guard_write(|| self.format.put_meta(&transaction, key, value))?;
+        self.damage.guard_write(|| transaction.commit())?;
         self.drop_shared_snapshot();
         Ok(())
     }
@@ -171,7 +176,7 @@ impl Db {
                 tables.put(Table::Meta, SYNCED_LAYOUT_KEY, &ROWS_LOST.to_be_bytes())?;
             }
         }
-        transaction.commit().map_err(engine_error)?;
+        self.damage.guard_write(|| transaction.commit())?;
         self.boot = boot;
         Ok(())
     }
@@ -179,9 +184,15 @@ impl Db {
     /// The state as of the last commit. Later commits do not change it. As long as it exists, redb cannot reuse its
     /// pages.
     pub fn snapshot(&self) -> Result<DbSnapshot, StoreError> {
-        let transaction = self.database.begin_read().map_err(engine_error)?;
-        let metrics = Arc::clone(&self.metrics);
-        Ok(DbSnapshot { transaction, tables: Default::default(), format: self.format, metrics })
+        let transaction = self.damage.guard_read(|| self.database.begin_read())?;
+        let (metrics, damage) = (Arc::clone(&self.metrics), Arc::clone(&self.damage));
+        Ok(DbSnapshot {
+            transaction,
+            tables: Default::default(),
+            format: self.format,
+            metrics,
+            damage,
+        })
     }
 
     /// Like [`Db::snapshot`], but shared by all readers until the next commit.
@@ -239,32 +250,36 @@ impl Db {
         // A batch that fails leaves a part of itself in the transaction. So the transaction is aborted and repeated
         // without it, which is expensive, and as rare as a damaged row.
         let mut damaged: BTreeMap<usize, StoreError> = BTreeMap::new();
-        loop {
-            let mut transaction = self.database.begin_write().map_err(engine_error)?;
-            match self.apply_all(batches, &transaction, &damaged) {
-                Ok(outcomes) => {
-                    let applied =
-                        outcomes.iter().any(|outcome| matches!(outcome, Ok(Outcome::Applied(_))));
-                    if applied || is_forced {
-                        prepare(&mut transaction, &outcomes)?;
-                        transaction.commit().map_err(engine_error)?;
-                        self.drop_shared_snapshot();
-                        self.end_change_log_if_full()?;
-                    } else {
-                        transaction.abort().map_err(engine_error)?;
+        self.damage.guard_transaction(|| {
+            loop {
+                let mut transaction = self.damage.guard_write(|| self.database.begin_write())?;
+                match self.apply_all(batches, &transaction, &damaged) {
+                    Ok(outcomes) => {
+                        let applied = outcomes
+                            .iter()
+                            .any(|outcome| matches!(outcome, Ok(Outcome::Applied(_))));
+                        if applied || is_forced {
+                            prepare(&mut transaction, &outcomes)?;
+                            self.damage.guard_write(|| transaction.commit())?;
+                            self.drop_shared_snapshot();
+                            self.end_change_log_if_full()?;
+                        } else {
+                            self.damage.guard_write(|| transaction.abort())?;
+                        }
+                        return Ok(outcomes);
                     }
-                    return Ok(outcomes);
-                }
-                Err((at, error @ StoreError::Damaged { .. })) => {
-                    log::error!("cannot apply a batch: {error}");
-                    transaction.abort().map_err(engine_error)?;
-                    damaged.insert(at, error);
-                }
-                Err((_, error @ (StoreError::Engine(_) | StoreError::Closed))) => {
-                    return Err(error);
+                    Err((at, error))
+                        if matches!(error, StoreError::Damaged { .. })
+                            || is_page_damage(&error) =>
+                    {
+                        log::error!("cannot apply a batch: {error}");
+                        self.damage.guard_write(|| transaction.abort())?;
+                        damaged.insert(at, error);
+                    }
+                    Err((_, error)) => return Err(error),
                 }
             }
-        }
+        })
     }
 
     /// Runs before the outcomes are returned, because a client must be able to read an acknowledged commit.
@@ -305,11 +320,8 @@ impl std::fmt::Debug for Db {
 pub(super) fn catch_redb_panic<T>(
     open: impl FnOnce() -> Result<T, OpenError>,
 ) -> Result<T, OpenError> {
-    catch_unwind(AssertUnwindSafe(open)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(OpenError::Damaged(text.unwrap_or("no reason given").to_owned()))
-    })
+    catch_unwind(AssertUnwindSafe(open))
+        .unwrap_or_else(|panic| Err(OpenError::Damaged(damage::describe_panic(&*panic))))
 }
 
 fn disk_error(error: std::io::Error) -> OpenError {
@@ -375,9 +387,14 @@ pub struct DbSnapshot {
     tables: TableCells<OnceLock<ReadOnlyTable<RawBytes, RawBytes>>>,
     format: Format,
     metrics: Arc<Metrics>,
+    pub(super) damage: Arc<Damage>,
 }
 
 impl DbSnapshot {
+    fn verifier(&self, table: Table) -> ValueVerifier<'_> {
+        ValueVerifier { table, format: self.format, metrics: &self.metrics, damage: &self.damage }
+    }
+
     /// Every row of a table, with values as stored: with their checksums, damaged or not.
     pub(super) fn raw_rows(
         &self,
@@ -394,16 +411,15 @@ impl DbSnapshot {
         if let Some(open) = cell.get() {
             return Ok(open);
         }
-        let open = self.transaction.open_table(table_definition(table)).map_err(engine_error)?;
+        let open =
+            self.damage.guard_read(|| self.transaction.open_table(table_definition(table)))?;
         Ok(cell.get_or_init(|| open))
     }
 }
 
 impl Snapshot for DbSnapshot {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let value = self.table(table)?.get(key).map_err(engine_error)?;
-        let verifier = ValueVerifier { table, format: self.format, metrics: &self.metrics };
-        Ok(value.map(|value| verifier.verify_or_empty(key, value.value()).to_vec()))
+        self.verifier(table).get(self.table(table)?, key)
     }
 
     fn cursor<'a>(
@@ -412,12 +428,12 @@ impl Snapshot for DbSnapshot {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        let verifier = ValueVerifier { table, format: self.format, metrics: &self.metrics };
-        open_cursor(self.table(table)?, verifier, from, until)
+        open_cursor(self.table(table)?, self.verifier(table), from, until)
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
-        self.table(table)?.len().map_err(engine_error)
+        let rows = self.table(table)?;
+        self.damage.guard_read(|| rows.len())
     }
 }
 
@@ -427,9 +443,20 @@ struct ValueVerifier<'a> {
     table: Table,
     format: Format,
     metrics: &'a Metrics,
+    damage: &'a Damage,
 }
 
 impl ValueVerifier<'_> {
+    fn get(
+        &self,
+        rows: &impl ReadableTable<RawBytes, RawBytes>,
+        key: &[u8],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        self.damage.guard_read(|| {
+            rows.get(key).map(|found| Some(self.verify_or_empty(key, found?.value()).to_vec()))
+        })
+    }
+
     /// The value without its checksum; empty if it [is damaged](super::is_damaged).
     fn verify_or_empty<'v>(&self, key: &[u8], stored: &'v [u8]) -> &'v [u8] {
         self.format.verify(self.table, key, stored).unwrap_or_else(|| {
@@ -450,7 +477,8 @@ fn open_cursor<'a, T: ReadableTable<RawBytes, RawBytes>>(
         return Ok(Box::new(RangeCursor { range: None, row: None, len: 0, checks: verifier }));
     }
     let until = until.map_or(Bound::Unbounded, Bound::Excluded);
-    let range = table.range::<&[u8]>((Bound::Included(from), until)).map_err(engine_error)?;
+    let range =
+        verifier.damage.guard_read(|| table.range::<&[u8]>((Bound::Included(from), until)))?;
     Ok(Box::new(RangeCursor { range: Some(range), row: None, len: 0, checks: verifier }))
 }
 
@@ -465,14 +493,13 @@ struct RangeCursor<'a> {
 
 impl Cursor for RangeCursor<'_> {
     fn advance(&mut self) -> Result<bool, StoreError> {
-        self.row = match self.range.as_mut().and_then(Iterator::next) {
-            Some(row) => Some(row.map_err(engine_error)?),
-            None => None,
-        };
-        if let Some((key, value)) = &self.row {
-            self.len = self.checks.verify_or_empty(key.value(), value.value()).len();
-        }
-        Ok(self.row.is_some())
+        self.checks.damage.guard_read(|| {
+            self.row = self.range.as_mut().and_then(Iterator::next).transpose()?;
+            if let Some((key, value)) = &self.row {
+                self.len = self.checks.verify_or_empty(key.value(), value.value()).len();
+            }
+            Ok::<_, ::redb::StorageError>(self.row.is_some())
+        })
     }
 
     fn key(&self) -> &[u8] {
@@ -492,6 +519,7 @@ struct WriteTables<'t> {
     change_log: Option<&'t mut ChangeLog>,
     format: Format,
     metrics: &'t Metrics,
+    damage: &'t Damage,
 }
 
 impl<'t> WriteTables<'t> {
@@ -506,6 +534,7 @@ impl<'t> WriteTables<'t> {
             tables: Default::default(),
             replaced,
             change_log: None,
+            damage: &db.damage,
             format,
             metrics,
         }
@@ -516,8 +545,13 @@ impl<'t> WriteTables<'t> {
         if let Some(open) = cell.get() {
             return Ok(open);
         }
-        let open = self.transaction.open_table(table_definition(table)).map_err(engine_error)?;
+        let open =
+            self.damage.guard_write(|| self.transaction.open_table(table_definition(table)))?;
         Ok(cell.get_or_init(|| open))
+    }
+
+    fn verifier(&self, table: Table) -> ValueVerifier<'t> {
+        ValueVerifier { table, format: self.format, metrics: self.metrics, damage: self.damage }
     }
 
     /// The table, for a change of the row with this key.
@@ -536,9 +570,7 @@ impl<'t> WriteTables<'t> {
 
 impl Snapshot for WriteTables<'_> {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        let value = self.table(table)?.get(key).map_err(engine_error)?;
-        let verifier = ValueVerifier { table, format: self.format, metrics: self.metrics };
-        Ok(value.map(|value| verifier.verify_or_empty(key, value.value()).to_vec()))
+        self.verifier(table).get(self.table(table)?, key)
     }
 
     fn cursor<'a>(
@@ -547,25 +579,27 @@ impl Snapshot for WriteTables<'_> {
         from: &[u8],
         until: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        let verifier = ValueVerifier { table, format: self.format, metrics: self.metrics };
-        open_cursor(self.table(table)?, verifier, from, until)
+        open_cursor(self.table(table)?, self.verifier(table), from, until)
     }
 
     fn count(&self, table: Table) -> Result<u64, StoreError> {
-        self.table(table)?.len().map_err(engine_error)
+        let rows = self.table(table)?;
+        self.damage.guard_read(|| rows.len())
     }
 }
 
 impl Writer for WriteTables<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let stored = self.format.encode_value(key, value);
-        self.table_mut(table, key)?.insert(key, &stored[..]).map_err(engine_error)?;
+        let (damage, rows) = (self.damage, self.table_mut(table, key)?);
+        damage.guard_write(|| rows.insert(key, &stored[..]).map(drop))?;
         self.metrics.table(table).updates.increment();
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        let removed = self.table_mut(table, key)?.remove(key).map_err(engine_error)?.is_some();
+        let (damage, rows) = (self.damage, self.table_mut(table, key)?);
+        let removed = damage.guard_write(|| rows.remove(key).map(|old| old.is_some()))?;
         if removed {
             self.metrics.table(table).deletes.increment();
         }

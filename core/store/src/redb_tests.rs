@@ -1,5 +1,7 @@
 #[path = "redb/copy_tests.rs"]
 mod copy;
+#[path = "redb/damage_tests.rs"]
+mod damage;
 #[path = "redb/journaled_blocks_tests.rs"]
 mod journaled_blocks;
 #[path = "redb/migration_tests.rs"]
@@ -452,6 +454,14 @@ fn compaction_releases_the_pages_of_deleted_rows() {
     change(&db, ROWS / 50..ROWS, None);
     let used = db.used_bytes().expect("it is readable");
     assert!(used < full / 20, "{used} of {full} bytes");
+    // The number of remaining rows is no obstacle.
+    let transaction = db.database.begin_write().unwrap();
+    let mut small = transaction.open_table(table_definition(Table::Fetch)).unwrap();
+    for row in 0..100_001_u32 {
+        small.insert(&row.to_be_bytes()[..], &[][..]).unwrap();
+    }
+    drop(small);
+    transaction.commit().unwrap();
     drop(db);
 
     let mut db = open_db(&disk);

@@ -22,6 +22,7 @@ mod peers;
 mod problems;
 mod publish;
 mod ready;
+pub mod rebuild;
 mod schedule;
 mod service;
 mod setup;
@@ -191,6 +192,8 @@ pub struct Node {
     disks: Disks,
     /// The time of the last failed client request.
     failed_at: Instant,
+    /// When the damaged database is replaced, unless an obstacle appears.
+    rebuild_at: Option<Instant>,
     effects: Effects,
 }
 
@@ -246,6 +249,7 @@ impl Node {
             certificates: Certificates::default(),
             problems: Problems::default(),
             disks: Disks::default(),
+            rebuild_at: None,
             failed_at: now.mono,
             effects: Effects::default(),
         };

@@ -46,6 +46,11 @@ codes! {
     DISK_UNWRITABLE = "disk-unwritable" Error "A disk is read-only or failing.";
     NO_INODES = "no-inodes" Error "A disk has no free inodes.";
 
+    // The database and the process.
+    DATABASE_DAMAGED = "database-damaged" Critical "A part of a node's metadata database is unreadable.";
+    DATABASE_REBUILT = "database-rebuilt" Warning "A node has replaced its damaged metadata database, and keeps the old file.";
+    PANIC = "panic" Error "A node has had an internal error.";
+
     // Snapshots.
     SNAPSHOT_FAILING = "snapshot-failing" Error "A node cannot make its daily or configured snapshot of the metadata.";
 

@@ -1,7 +1,10 @@
 //! Full-copy tables: read locally, written to all nodes, settled by a majority.
 
 use mews_base::id::{NodeId, Position};
-use mews_store::{Answer, Batch, Op, Outcome, Read, Rows, Table, digest::FULL_COPY_TABLES};
+use mews_store::{
+    Answer, Batch, Op, Outcome, Read, Rows, StoreError, Table, digest::FULL_COPY_TABLES,
+    redb::is_page_damage,
+};
 
 use super::{
     has_single_full_copy,
@@ -50,11 +53,15 @@ pub async fn get_local(
     let answer = read_local(cx, view, Read::Get(keys.clone())).await;
     let replicated = |(table, _): &(Table, Vec<u8>)| FULL_COPY_TABLES.contains(table);
     match answer {
-        Err(error) if is_damaged_row_error(&error) && keys.iter().all(replicated) => {
+        Err(PeerError::Store(error)) if is_damage(&error) && keys.iter().all(replicated) => {
             Box::pin(get_confirmed(cx, view, keys)).await
         }
         answer => Ok(answer?.into_values()),
     }
+}
+
+pub(super) fn is_damage(error: &StoreError) -> bool {
+    matches!(error, StoreError::Damaged { .. }) || is_page_damage(error)
 }
 
 /// The same, as a quorum of all nodes has them. The own node gets the rows that it lacks.

@@ -84,8 +84,12 @@ pub async fn read_usage_nearby(
     if here != Some(shards.len()) || view.recovering {
         return read_usage(cx, view, bucket, shards).await;
     }
-    let row = decode_counter(cx.read(view.node, build_counter_read(bucket)).await?)?;
-    Ok(row.into())
+    match cx.read(view.node, build_counter_read(bucket)).await {
+        Err(PeerError::Store(error)) if super::full_copy::is_damage(&error) => {
+            read_usage(cx, view, bucket, shards).await
+        }
+        answer => Ok(decode_counter(answer?)?.into()),
+    }
 }
 
 fn build_counter_read(bucket: BucketId) -> Read {

@@ -7,6 +7,8 @@ use std::{
     fs::File,
     io,
     ops::Bound,
+    os::unix::fs::MetadataExt,
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering::Relaxed},
@@ -15,7 +17,7 @@ use std::{
 
 use redb::{BackendError, DatabaseError, StorageBackend, backends::FileBackend};
 
-use crate::system;
+use crate::{db::backlog::WriteBacklog, disk::ballast::Ballast, system};
 
 /// Reads of objects that count as slow after one page came from the disk. So a worker waits for the disk at most once
 /// in this many reads, and a database in memory is soon read directly again.
@@ -32,28 +34,49 @@ impl PageCacheMisses {
     }
 }
 
-/// redb's own backend, which also records [`PageCacheMisses`].
+/// The bytes that a file has on the disk. redb doubles the length of its file, and leaves a hole there.
+pub(crate) fn measure_allocated(file: &Path) -> io::Result<u64> {
+    /// The unit of `st_blocks`, on every file system.
+    const BLOCK: u64 = 512;
+    Ok(file.metadata()?.blocks() * BLOCK)
+}
+
+/// redb's own backend, which also records [`PageCacheMisses`], and outlasts a full disk.
 #[derive(Debug)]
 pub struct DatabaseFile {
     backend: FileBackend,
     file: File,
     misses: Arc<PageCacheMisses>,
+    ballast: Arc<Ballast>,
+    backlog: WriteBacklog,
 }
 
 impl DatabaseFile {
-    pub fn new(file: File, misses: Arc<PageCacheMisses>) -> Result<Self, DatabaseError> {
-        Ok(Self { backend: FileBackend::new(file.try_clone()?)?, file, misses })
+    pub fn new(
+        file: File,
+        misses: Arc<PageCacheMisses>,
+        ballast: Arc<Ballast>,
+    ) -> Result<Self, DatabaseError> {
+        Ok(Self {
+            backend: FileBackend::new(file.try_clone()?)?,
+            file,
+            misses,
+            ballast,
+            backlog: WriteBacklog::default(),
+        })
     }
 }
 
 impl StorageBackend for DatabaseFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        match system::read_from_page_cache(&self.file, offset, out) {
-            Some(true) => return Ok(()),
-            Some(false) => self.misses.0.store(SLOW_READS_AFTER_MISS, Relaxed),
-            None => {}
-        }
-        self.backend.read(offset, out)
+        self.backlog.read(offset, out, |out| {
+            match system::read_from_page_cache(&self.file, offset, out) {
+                Some(true) => return Ok(()),
+                Some(false) => self.misses.0.store(SLOW_READS_AFTER_MISS, Relaxed),
+                None => {}
+            }
+            self.backend.read(offset, out)
+        })
     }
 
     fn len(&self) -> io::Result<u64> {
@@ -61,15 +84,17 @@ impl StorageBackend for DatabaseFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.backend.set_len(len)
+        self.backlog.truncate(len);
+        self.ballast.retry_while_full(|| self.backend.set_len(len))
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.ballast.retry_while_full(|| self.backlog.flush(&self.backend))?;
         self.backend.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.backend.write(offset, data)
+        self.backlog.write(offset, data, || self.backend.write(offset, data))
     }
 
     fn close(&self) -> io::Result<()> {
@@ -113,7 +138,8 @@ mod tests {
     fn reads_count_as_slow_for_a_while_after_a_miss() {
         let (file, misses) = (tempfile::tempfile().unwrap(), Arc::<PageCacheMisses>::default());
         let can_tell = system::read_from_page_cache(&file, 0, &mut [0]).is_some();
-        let database = DatabaseFile::new(file, Arc::clone(&misses)).unwrap();
+        let ballast = Arc::new(Ballast::new(Path::new("unused")));
+        let database = DatabaseFile::new(file, Arc::clone(&misses), ballast).unwrap();
         database.write(0, b"page").unwrap();
         let mut read = [0; 4];
         database.read(0, &mut read).unwrap();

@@ -2,6 +2,7 @@
 
 use std::{
     fs::{self, OpenOptions},
+    io,
     path::Path,
     sync::{Arc, Weak},
     thread,
@@ -16,16 +17,48 @@ use mews_core::{
         redb::Db,
     },
 };
-use redb::backends::FileBackend;
+use redb::{StorageBackend, backends::FileBackend};
 
 use crate::{
-    disk::{self, if_found},
-    start::{machine, store_dir::startup_error},
+    disk::{self, ballast::Ballast, if_found},
+    start::{
+        machine,
+        store_dir::{StoreDir, startup_error},
+    },
     system,
 };
 
 /// With `metadata_fsync = false`, how long a change waits for its sync at most.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The file does not grow, but a copy-on-write file system needs space for each write.
+#[derive(Debug)]
+struct JournalFile {
+    backend: FileBackend,
+    ballast: Arc<Ballast>,
+}
+
+impl StorageBackend for JournalFile {
+    fn len(&self) -> io::Result<u64> {
+        self.backend.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.backend.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.backend.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.backend.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.ballast.retry_while_full(|| self.backend.write(offset, data))
+    }
+}
 
 /// Deletes a journal whose changes the database has. Idempotent.
 pub fn remove(meta: &Path) -> Result<(), StartupError> {
@@ -56,7 +89,8 @@ pub fn set_aside(meta: &Path) -> Result<(), StartupError> {
 }
 
 /// Begins a new journal of this size. With `fsync`, each commit waits for its sync.
-pub fn begin(db: &Db, meta: &Path, bytes: usize, fsync: bool) -> Result<(), StartupError> {
+pub fn begin(db: &Db, dir: &StoreDir, bytes: usize, fsync: bool) -> Result<(), StartupError> {
+    let meta = &dir.meta;
     let path = meta.join(plan::JOURNAL);
     let (run, machine) = (machine::random_bytes()?, system::read_boot_id());
     let syncs =
@@ -69,7 +103,8 @@ pub fn begin(db: &Db, meta: &Path, bytes: usize, fsync: bool) -> Result<(), Star
         path: path.display().to_string(),
         reason: error.to_string(),
     })?;
-    db.begin_journal(backend, run, syncs).map_err(unwritable_database_error(meta))
+    let file = JournalFile { backend, ballast: Arc::clone(&dir.ballast) };
+    db.begin_journal(file, run, syncs).map_err(unwritable_database_error(meta))
 }
 
 /// Starts the thread that syncs the journal and makes checkpoints, for as long as the database is open.

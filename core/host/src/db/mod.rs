@@ -1,8 +1,10 @@
 //! The database: its file, its journal, the thread that commits to it, and its snapshots.
 
+mod backlog;
 pub(crate) mod commit_timer;
 pub(crate) mod file;
 pub(crate) mod journal;
+pub(crate) mod rebuild;
 pub(crate) mod rows;
 pub(crate) mod snapshots;
 pub(crate) mod writer;

@@ -16,12 +16,15 @@ use mews_core::{
     effect::PeerError,
     id::Hash,
     store::{
-        self, Batch, Outcome, StoreError, group::CommitGroup, redb::Db, reserve::SpaceReserve,
+        self, Batch, Outcome, StoreError,
+        group::CommitGroup,
+        redb::{Db, is_page_damage},
+        reserve::SpaceReserve,
     },
 };
 use tokio::sync::{mpsc, oneshot};
 
-use crate::{db::commit_timer::CommitTimer, start::abort::AbortOnPanic};
+use crate::{db::commit_timer::CommitTimer, disk::ballast::Ballast, start::abort::AbortOnPanic};
 
 /// Batches in the writer's queue. Each belongs to an effect in progress, so the requests in flight bound their number.
 /// A queue as long as a group keeps the writer busy.
@@ -44,6 +47,7 @@ pub struct StoredBlock {
 pub struct Writer {
     queue: mpsc::Sender<(Batch, CommitWaiter)>,
     reserve: Arc<SpaceReserve>,
+    ballast: Arc<Ballast>,
 }
 
 struct CommitWaiter {
@@ -65,6 +69,7 @@ impl Writer {
         db: Arc<Db>,
         files: Arc<BlockStore>,
         reserve: Arc<SpaceReserve>,
+        ballast: Arc<Ballast>,
         commits: Arc<CommitTimer>,
     ) -> io::Result<(Self, oneshot::Receiver<Option<StoreError>>)> {
         let (queue, mut batches) = mpsc::channel(QUEUE_LEN);
@@ -79,7 +84,7 @@ impl Writer {
             // Without a receiver, the process is ending anyway.
             drop(ended.send(result.err()));
         })?;
-        Ok((Self { queue, reserve }, end))
+        Ok((Self { queue, reserve, ballast }, end))
     }
 
     /// Commits a batch, and waits until it is durable. Fails if the database has failed, or if its disk is full.
@@ -88,7 +93,14 @@ impl Writer {
         batch: Batch,
         block: Option<Box<StoredBlock>>,
     ) -> Result<Outcome, PeerError> {
-        self.reserve.admit(&batch)?;
+        if self.ballast.is_waiting() {
+            return Err(PeerError::MetadataFull);
+        }
+        self.reserve.admit(&batch).or_else(|_| {
+            // Another program may have taken the reserve since the last check.
+            self.ballast.adjust();
+            self.reserve.admit(&batch)
+        })?;
         let (done, outcome) = oneshot::channel();
         let closed = PeerError::Store(StoreError::Closed);
         if self.queue.send((batch, CommitWaiter { done, block })).await.is_err() {
@@ -143,18 +155,23 @@ fn run_writer(
                     log::warn!("cannot delete unreferenced blocks: {error}");
                 }
                 commits.begin(Instant::now());
-                checkpoints.checkpoint_if_due(db, space)?;
+                checkpoints.checkpoint_if_due(db, space).or_else(survive_damage)?;
                 commits.end(Instant::now());
             }
             Err(error) => {
                 for waiter in waiters {
                     waiter.complete(Err(error.clone()));
                 }
-                return Err(error);
+                survive_damage(error)?;
             }
         }
     }
     Ok(())
+}
+
+/// A damaged database refuses unsafe commits itself. The node must keep running, to report the damage and to rebuild it.
+fn survive_damage(error: StoreError) -> Result<(), StoreError> {
+    if is_page_damage(&error) { Ok(()) } else { Err(error) }
 }
 
 /// Changes between two checkpoints at most. With fewer, more than one commit in a hundred of 64 clients would wait for

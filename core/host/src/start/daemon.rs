@@ -4,6 +4,7 @@ use std::{
     io,
     net::SocketAddr,
     path::Path,
+    pin::pin,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
@@ -21,7 +22,7 @@ use mews_core::{
 use tokio::sync::{oneshot, watch};
 
 use crate::{
-    db::journal,
+    db::{journal, rebuild},
     host::Host,
     http::serve::Server,
     peer::links,
@@ -37,6 +38,8 @@ pub async fn run<R: Runtime>(
     setup: &Setup,
     bounds: &ResourceLimits,
 ) -> Result<(), StartupError> {
+    // An upgrade of the package may unlink the file later.
+    let program = std::env::current_exe();
     let store_dir = StoreDir::open(setup)?;
     let (mut listeners, mut apis) = (Vec::new(), Vec::new());
     for (api, at) in setup.apis() {
@@ -61,6 +64,7 @@ pub async fn run<R: Runtime>(
     let tls = tls.transpose()?;
     let node = host.runtime.spawn_cancellable(Arc::clone(&host).run_node());
     host.runtime.spawn(links::accept_peers(Arc::clone(&host), rpc.0));
+    let rebuild_due = rebuild::spawn_watcher(&host, &setup.metadata_dir)?;
     let prepared = match &setup.quickstart {
         Some(options) => start::run_quickstart(&host, options).await?,
         None => None,
@@ -85,12 +89,16 @@ pub async fn run<R: Runtime>(
     process::print_ready(&ready);
     report_state("READY=1");
 
-    let signalled = async {
-        signalled.await;
-        None
-    };
-    let failed = race(signalled, async { database_failure.await.ok().flatten() }).await;
-    report_state("STOPPING=1");
+    store_dir.ballast.allow_waiting(true);
+    let (mut signalled, mut failed, mut rebuild) = (pin!(signalled), None, None);
+    let database_ended = race(async { failed = database_failure.await.ok().flatten() }, async {
+        rebuild = rebuild_due.await.ok()
+    });
+    race(&mut signalled, database_ended).await;
+    store_dir.ballast.allow_waiting(false);
+    if rebuild.is_none() {
+        report_state("STOPPING=1");
+    }
     host.stopping.store(true, Ordering::Relaxed);
     drop(node);
     stop.send_replace(true);
@@ -100,6 +108,16 @@ pub async fn run<R: Runtime>(
         cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
     }
     journal::end(&host.db, Path::new(&setup.metadata_dir));
+    if let Some(rebuild) = rebuild {
+        let is_stopped = async {
+            signalled.await;
+            true
+        };
+        if !race(is_stopped, async { false }).await {
+            rebuild.replace_database(host.clock.now().wall)?;
+            return Err(process::restart(program));
+        }
+    }
     log::info!("{}", messages::stopped_message(cut_off));
     match failed {
         None => Ok(()),

@@ -2,8 +2,9 @@
 
 use std::{
     io::{self, IsTerminal, Write},
-    path::Path,
-    process::ExitCode,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Command, ExitCode},
 };
 
 use mews_core::daemon::{
@@ -41,6 +42,17 @@ pub fn main(
         Err(Exit::Usage(text)) => (write_and_flush(io::stderr(), &text), args::EXIT_USAGE),
     };
     ExitCode::from(if written.is_ok() { code } else { args::EXIT_FAILED })
+}
+
+/// Runs the program again in this process, which needs no service manager. Returns only if that fails.
+pub(super) fn restart(program: io::Result<PathBuf>) -> StartupError {
+    let mut words = std::env::args_os();
+    let name = words.next().unwrap_or_default();
+    let (Ok(error) | Err(error)) =
+        program.map(|program| Command::new(program).arg0(name).args(words).exec());
+    StartupError::explained(format!(
+        "cannot restart: {error}. Start the daemon again; it then rebuilds its database"
+    ))
 }
 
 /// An unsuccessful end of the process, with the text for stderr.

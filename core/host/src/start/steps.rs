@@ -26,7 +26,11 @@ use mews_core::{
 };
 
 use crate::{
-    db::{file::DatabaseFile, journal, snapshots::Snapshots},
+    db::{
+        file::{DatabaseFile, measure_allocated},
+        journal,
+        snapshots::Snapshots,
+    },
     disk::{self, if_found, state_files::StateFiles},
     start::{
         data_dirs,
@@ -180,7 +184,7 @@ impl<'a> Starter<'a> {
             Step::RemoveJournal => journal::remove(meta)?,
             Step::Compact => {
                 let path = self.path(plan::DATABASE);
-                let len = fs::metadata(&path).map_err(startup_error(&path))?.len();
+                let len = measure_allocated(&path).map_err(startup_error(&path))?;
                 let (space, _) = disk::read_space(meta).map_err(startup_error(&path))?;
                 self.db().compact(len, space.available).map_err(StartupError::explained)?;
             }
@@ -198,13 +202,13 @@ impl<'a> Starter<'a> {
                 state.save(file, &bytes).map_err(startup_error(&state.path(file)))?;
             }
             Step::BeginJournal => {
-                found.has_begun_journal =
-                    match journal::begin(self.db(), meta, JOURNAL_BYTES, fsync) {
-                        Err(StartupError::NoSpace { .. }) => Some(false),
-                        begun => begun.map(|()| Some(true))?,
-                    };
+                found.has_begun_journal = match journal::begin(self.db(), dir, JOURNAL_BYTES, fsync)
+                {
+                    Err(StartupError::NoSpace { .. }) => Some(false),
+                    begun => begun.map(|()| Some(true))?,
+                };
             }
-            Step::BeginEmptyJournal => journal::begin(self.db(), meta, 0, fsync)?,
+            Step::BeginEmptyJournal => journal::begin(self.db(), dir, 0, fsync)?,
         }
         Ok(())
     }
@@ -229,7 +233,8 @@ impl<'a> Starter<'a> {
     fn open_database(&self) -> Result<Db, StartupError> {
         let path = self.path(plan::DATABASE);
         let file = open_private_file(&path).map_err(startup_error(&path))?;
-        let backend = DatabaseFile::new(file, Arc::clone(&self.dir.misses));
+        let backend =
+            DatabaseFile::new(file, Arc::clone(&self.dir.misses), Arc::clone(&self.dir.ballast));
         let backend = backend.map_err(|error| self.dir.database_error(error))?;
         let config = &self.setup.config;
         let delays =

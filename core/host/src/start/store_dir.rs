@@ -44,9 +44,7 @@ use crate::{
         journal,
         snapshots::{self, Snapshots},
     },
-    disk::{
-        self, StdDisk, ballast::adjust_ballast, if_found, state_files::StateFiles, warn_of_fuse,
-    },
+    disk::{self, StdDisk, ballast::Ballast, if_found, state_files::StateFiles, warn_of_fuse},
     start::{
         data_dirs, logger,
         machine::{self, random_bytes},
@@ -61,7 +59,8 @@ const RESTORE_CACHE_BYTES: usize = 16 << 20;
 #[derive(Debug)]
 pub struct StoreDir {
     home: Option<PathBuf>,
-    pub(super) meta: PathBuf,
+    pub(crate) meta: PathBuf,
+    pub(crate) ballast: Arc<Ballast>,
     /// Page cache misses of the database file.
     pub(crate) misses: Arc<PageCacheMisses>,
     /// The locks last as long as the files are open.
@@ -110,12 +109,13 @@ impl StoreDir {
         let meta = PathBuf::from(&setup.metadata_dir);
         disk::create_dirs(&meta).map_err(startup_error(&meta))?;
         let name = setup.quickstart_dir.as_ref().unwrap_or(&setup.metadata_dir);
+        let ballast = Arc::new(Ballast::new(&meta));
         if meta.join(plan::BALLAST_DIR).exists() {
-            adjust_ballast(&meta);
+            ballast.adjust();
         }
         let mut locks = vec![lock_dir(name, &meta.join(plan::LOCK_FILE))?];
         locks.extend(data_dirs::lock_data_dirs(setup)?);
-        Ok(Self { home, meta, misses: Arc::default(), _locks: locks })
+        Ok(Self { home, meta, ballast, misses: Arc::default(), _locks: locks })
     }
 
     /// Writes the credentials of a quickstart for its user, unless they exist.
@@ -307,7 +307,7 @@ fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
 }
 
 /// Opens or creates a file for reading and writing, with access for the owner only.
-pub(super) fn open_private_file(path: &Path) -> std::io::Result<File> {
+pub(crate) fn open_private_file(path: &Path) -> std::io::Result<File> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE).open(path)
 }

@@ -1,19 +1,18 @@
 //! Free pages. redb reuses them, but returns only those at the end of the file to the file system.
 
-use ::redb::{ReadableDatabase, ReadableTableMetadata};
+use ::redb::ReadableTableMetadata;
 
-use super::{Db, OpenError, engine_error, table_definition};
-use crate::{StoreError, Table};
+use super::{Db, OpenError, catch_redb_panic, is_page_damage};
+use crate::{Snapshot, StoreError, Table};
 
 /// Compacting a smaller file is not worth it.
 const COMPACT_FILE_BYTES_MIN: u64 = 16 << 20;
 
-/// redb moves each page with rows. With more rows, a start would take too long.
-const COMPACT_ROWS_MAX: u64 = 100_000;
+/// redb keeps the path of each used page in memory, roughly 200 bytes for 4 KiB. With more, a small machine might not start.
+const COMPACT_USED_BYTES_MAX: u64 = 2 << 30;
 
-/// Bytes of the largest rows, those with a payload or with the parts of an upload: 8 KiB beside a key are on a page of
-/// 16 KiB. Bounds the time of a measurement.
-const LARGE_ROW_BYTES: u64 = 16 << 10;
+/// The rows of each table from which its size is estimated.
+const SAMPLE_ROWS: u64 = 1000;
 
 /// Disk space that a compaction may use. It moves pages to places in the file that have been written before.
 const COMPACT_FREE_BYTES_MIN: u64 = 1 << 20;
@@ -23,42 +22,47 @@ impl Db {
     /// database, one table at a time, because redb cannot reuse the pages of a snapshot.
     pub fn used_bytes(&self) -> Result<u64, StoreError> {
         Table::ALL.iter().try_fold(0, |sum, table| {
-            let transaction = self.database.begin_read().map_err(engine_error)?;
-            let rows = transaction.open_table(table_definition(*table)).map_err(engine_error)?;
-            let stats = rows.stats().map_err(engine_error)?;
+            let snapshot = self.snapshot()?;
+            let rows = snapshot.table(*table)?;
+            let stats = self.damage.guard_read(|| rows.stats())?;
             Ok(sum + stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes())
         })
     }
 
-    /// Shrinks the file, of `len` bytes, if most of it is free and the few rows in it are quickly moved. Only
+    /// Whether the rows use at most this many bytes. An estimate comes first, so that a usual start reads little.
+    fn fits_into(&self, bytes: u64) -> Result<bool, StoreError> {
+        let (rows, mut stored) = (self.snapshot()?, 0);
+        for table in Table::ALL {
+            let (mut cursor, mut count, mut sampled) = (rows.cursor(table, &[], None)?, 0, 0);
+            while count < SAMPLE_ROWS && cursor.advance()? {
+                sampled += (cursor.key().len() + cursor.value().len()) as u64;
+                count += 1;
+            }
+            stored += sampled / count.max(1) * rows.count(table)?;
+        }
+        // Pages are about half full.
+        Ok(2 * stored <= bytes && self.used_bytes()? <= bytes)
+    }
+
+    /// Shrinks the file, which has `len` bytes on the disk, if most of them are free. Only
     /// at a start, before the database is used. With next to no `available` space the file stays as it is: redb fails
     /// for good if the disk fills up meanwhile.
     ///
     /// After an error, the database cannot be used.
     pub fn compact(&mut self, len: u64, available: u64) -> Result<(), OpenError> {
-        if len < COMPACT_FILE_BYTES_MIN {
+        if len < COMPACT_FILE_BYTES_MIN || available < COMPACT_FREE_BYTES_MIN {
             return Ok(());
         }
-        let (mut rows, mut large) = (0, 0);
-        {
-            let transaction = self.database.begin_read()?;
-            for table in Table::ALL {
-                let count = transaction.open_table(table_definition(table))?.len()?;
-                rows += count;
-                if matches!(table, Table::Inline | Table::Manifest) {
-                    large += count * LARGE_ROW_BYTES;
-                }
-            }
-        }
-        if rows > COMPACT_ROWS_MAX || large > len / 2 || available < COMPACT_FREE_BYTES_MIN {
-            return Ok(());
-        }
-        let used = self.used_bytes().map_err(|error| OpenError::Disk(error.to_string()))?;
-        if used > len / 2 {
-            return Ok(());
+        match self.fits_into(COMPACT_USED_BYTES_MAX.min(len / 2)) {
+            Ok(true) => {}
+            Err(error) if !is_page_damage(&error) => return Err(error.into()),
+            // The running node reports the damage.
+            Ok(false) | Err(_) => return Ok(()),
         }
         log::info!("compacting the metadata database: most of its {len} bytes are free");
-        self.database.compact().map_err(|error| OpenError::Disk(error.to_string()))?;
-        Ok(())
+        self.drop_shared_snapshot();
+        catch_redb_panic(|| {
+            self.database.compact().map(drop).map_err(|error| OpenError::Disk(error.to_string()))
+        })
     }
 }

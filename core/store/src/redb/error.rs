@@ -37,6 +37,9 @@ impl From<StoreError> for OpenError {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Damaged { .. } => Self::Damaged(error.to_string()),
+            StoreError::Engine(_) if super::is_page_damage(&error) => {
+                Self::Damaged(error.to_string())
+            }
             StoreError::Engine(_) | StoreError::Closed => Self::Disk(error.to_string()),
         }
     }

@@ -100,12 +100,13 @@ impl JournalPosition {
 
 fn write_position(
     transaction: &WriteTransaction,
-    format: Format,
+    db: &Db,
     position: JournalPosition,
 ) -> Result<(), StoreError> {
+    let format = db.format;
     let position =
         JournalPosition { run: position.run.filter(|_| format.has_journal_run_id()), ..position };
-    format.put_meta(transaction, JOURNAL_KEY, &position.encode()).map_err(engine_error)
+    db.damage.guard_write(|| format.put_meta(transaction, JOURNAL_KEY, &position.encode()))
 }
 
 pub(super) fn undecodable_record_error(number: u64, error: &std::io::Error) -> StoreError {
@@ -148,7 +149,7 @@ impl Db {
         }
         let number = journal.last_record + 1;
         let position = JournalPosition { number, run: Some(journal.run) };
-        write_position(transaction, Format::CURRENT, position)?;
+        write_position(transaction, self, position)?;
         let payloads: Vec<_> = blocks.iter().map(|deferred| &deferred.block).collect();
         let record = journal::encode_record(&journal.run, number, applied, &payloads);
         let end = journal.write_offset + record.len() as u64;
@@ -240,7 +241,7 @@ impl Db {
             }
             let batches = record.map_err(|error| undecodable_record_error(number, &error))?.batches;
             let outcomes = self.apply_and_commit(&batches, true, |transaction, _| {
-                write_position(transaction, self.format, JournalPosition { number, ..position })?;
+                write_position(transaction, self, JournalPosition { number, ..position })?;
                 transaction.set_durability(Durability::None).map_err(engine_error)
             })?;
             if journal::applied_batches(&batches, &outcomes).len() < batches.len() {
@@ -336,8 +337,10 @@ impl Db {
 
     /// A durable commit, which makes earlier ones durable too.
     fn commit_position(&self, position: JournalPosition) -> Result<(), StoreError> {
-        let transaction = self.begin_durable()?;
-        write_position(&transaction, self.format, position)?;
-        transaction.commit().map_err(engine_error)
+        self.damage.guard_transaction(|| {
+            let transaction = self.begin_durable()?;
+            write_position(&transaction, self, position)?;
+            self.damage.guard_write(|| transaction.commit())
+        })
     }
 }

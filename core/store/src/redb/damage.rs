@@ -1,0 +1,104 @@
+//! Damaged pages. redb trusts the pages of a file that was closed cleanly, so a bad sector makes it panic.
+//!
+//! Such damage is a [`StoreError::Engine`]. [`StoreError::Damaged`] means one known row, which jobs skip or replace, but
+//! nobody knows which rows a damaged page had.
+
+use std::{
+    any::Any,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use super::{Db, engine_error};
+use crate::{BOOT_COUNT_KEY, COPY_MARKER_KEY, DATABASE_ID_KEY, Snapshot, StoreError, Table};
+
+/// Begins the text of the error. Nodes of earlier releases could not decode a new variant.
+const DAMAGED_PAGE: &str = "damaged page";
+
+/// The damage that an open database has met.
+#[derive(Default)]
+pub(crate) struct Damage {
+    is_found: AtomicBool,
+    /// Set if damage has interrupted a change. redb's state in memory is then unfit for any further commit.
+    write_error: OnceLock<StoreError>,
+}
+
+impl Damage {
+    /// Runs a call of redb that changes nothing.
+    pub(crate) fn guard_read<T, E: Into<::redb::Error>>(
+        &self,
+        call: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, StoreError> {
+        let reason = match catch_unwind(AssertUnwindSafe(|| call().map_err(Into::into))) {
+            Ok(Err(::redb::Error::Corrupted(reason))) => reason,
+            Ok(result) => return result.map_err(engine_error),
+            Err(panic) => describe_panic(&*panic),
+        };
+        self.is_found.store(true, Relaxed);
+        Err(StoreError::Engine(format!("{DAMAGED_PAGE} ({reason})")))
+    }
+
+    /// Runs a call of redb that changes the database, unless damage has interrupted an earlier one.
+    pub(super) fn guard_write<T, E: Into<::redb::Error>>(
+        &self,
+        call: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, StoreError> {
+        if let Some(error) = self.write_error.get() {
+            return Err(error.clone());
+        }
+        self.guard_read(call).inspect_err(|error| {
+            if is_page_damage(error) {
+                self.write_error.get_or_init(|| error.clone());
+            }
+        })
+    }
+
+    /// Runs a whole transaction. After damage, redb may panic again when it drops that. Other panics are bugs, and continue.
+    pub(super) fn guard_transaction<T>(
+        &self,
+        transaction: impl FnOnce() -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        catch_unwind(AssertUnwindSafe(transaction)).unwrap_or_else(|panic| {
+            Err(self.write_error.get().cloned().unwrap_or_else(|| resume_unwind(panic)))
+        })
+    }
+}
+
+/// Whether a damaged page has caused this error. The rest of the database is still readable then.
+pub fn is_page_damage(error: &StoreError) -> bool {
+    matches!(error, StoreError::Engine(text) if text.starts_with(DAMAGED_PAGE))
+}
+
+pub(super) fn describe_panic(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("no reason given").to_owned()
+}
+
+impl Db {
+    /// Whether a call has met a damaged page since the database was opened.
+    pub fn is_damaged(&self) -> bool {
+        self.damage.is_found.load(Relaxed)
+    }
+
+    /// Reads all rows, up to the first damaged page.
+    pub fn verify_pages(&self) -> Result<(), StoreError> {
+        for table in Table::ALL {
+            let rows = self.snapshot()?;
+            let mut cursor = rows.cursor(table, &[], None)?;
+            while cursor.advance()? {}
+        }
+        Ok(())
+    }
+
+    /// Makes a new database the successor of the one with this ID. A start then accepts the data directories, and knows
+    /// that all rows are lost.
+    pub fn mark_as_successor(self, id: &[u8]) -> Result<(), StoreError> {
+        self.end_journal()?;
+        self.set_meta(DATABASE_ID_KEY, id)?;
+        self.set_meta(COPY_MARKER_KEY, b"1")?;
+        self.set_meta(BOOT_COUNT_KEY, &0_u64.to_be_bytes())
+    }
+}
