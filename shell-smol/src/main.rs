@@ -23,7 +23,7 @@ fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError
         bounds.worker_threads
     };
     let workers = Workers::start(count).map_err(system_error)?;
-    let runtime = Smol::new(workers, bounds.blocking_threads);
+    let runtime = Smol::new(workers, bounds.count_pool_threads(setup.data_dirs.len()));
     workers.block_on(daemon::run(runtime, setup, bounds))
 }
 

@@ -17,7 +17,7 @@ fn main() -> ExitCode {
 fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError> {
     let runtime = Builder::new_multi_thread()
         .worker_threads(bounds.worker_threads)
-        .max_blocking_threads(bounds.blocking_threads)
+        .max_blocking_threads(bounds.count_pool_threads(setup.data_dirs.len()))
         .enable_all()
         .build()
         .map_err(system_error)?;

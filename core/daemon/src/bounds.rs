@@ -13,7 +13,7 @@ pub struct ResourceLimits {
     pub load_bytes: usize,
     /// The page cache of the database, in bytes.
     pub cache_bytes: usize,
-    /// Threads for blocking work: reading files, hashing, compressing, listing.
+    /// Threads that read block files. Half as many hash and compress.
     pub blocking_threads: usize,
     /// Concurrent scans and listings. As many objects may be read from a database that is not in memory.
     pub scans: usize,
@@ -21,6 +21,14 @@ pub struct ResourceLimits {
     pub worker_threads: usize,
     /// Whether a few MiB matter more than speed: below 1.5 GiB.
     pub is_memory_scarce: bool,
+}
+
+impl ResourceLimits {
+    /// The size of the runtime's pool, whose threads start on demand. Each kind of work has its own limit within it, and
+    /// a data directory that hangs keeps up to two sets of threads.
+    pub fn count_pool_threads(&self, data_dirs: usize) -> usize {
+        self.blocking_threads * (3 + 2 * data_dirs)
+    }
 }
 
 /// Open files besides connections: the database, the lock, listeners, standard streams, those of the runtime, and the
@@ -54,7 +62,6 @@ pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLim
         load_bytes: size(buffers / 4),
         cache_bytes: size(cache),
         blocking_threads,
-        // Listings must leave threads for blocks.
         scans: blocking_threads / 2,
         worker_threads: cores.clamp(1, 32),
         is_memory_scarce,

@@ -7,6 +7,7 @@ pub(crate) mod blocks;
 pub(crate) mod monitor;
 pub(crate) mod state_files;
 pub(crate) mod state_saver;
+pub(crate) mod workers;
 
 use std::{
     collections::BTreeMap,

@@ -144,7 +144,8 @@ impl<R: Runtime> Driver<'_, R> {
             return self.start_effect(id, load);
         }
         let (abandon_on_drop, abandoned) = oneshot::channel();
-        let abandon_on_drop = (at != host.id).then_some(abandon_on_drop);
+        let may_abandon = at != host.id || matches!(effect, PeerEffect::StoreBlock { .. });
+        let abandon_on_drop = may_abandon.then_some(abandon_on_drop);
         let abandoned = async { drop(abandoned.await) };
         let future = async move { (host.perform_at(at, effect, origin, abandoned).await, None) };
         self.pending.push(PendingEffect { id, future: Some(Box::pin(future)), abandon_on_drop });

@@ -25,7 +25,9 @@ use tokio::sync::{Notify, Semaphore};
 use crate::{
     clock::Clock,
     db::{file::PageCacheMisses, rows, snapshots::Snapshots, writer::Writer},
-    disk::{block_cache::BlockCache, blocks::Blocks, state_saver::StateSaver},
+    disk::{
+        block_cache::BlockCache, blocks::Blocks, state_saver::StateSaver, workers::run_with_permit,
+    },
     drive::drive_task,
     http::{request_client::RequestClient, webhook::Webhooks},
     mutex::Mutex,
@@ -107,10 +109,17 @@ impl<R: Runtime> Host<R> {
             PeerEffect::Read(read) => Completion::Read(self.read(read).await),
             PeerEffect::Commit(batch) => {
                 let is_replicated = batch.is_replicated();
-                self.finish_write(self.writer.commit(batch, None).await, is_replicated)
+                let outcome = self.writer.commit(batch, None).await;
+                if let Ok(Outcome::Applied(applied)) = &outcome
+                    && !applied.reaped.is_empty()
+                {
+                    self.blocks.unlink_reaped(applied.reaped.clone(), Arc::clone(&self.db)).await;
+                }
+                self.finish_write(outcome, is_replicated)
             }
             PeerEffect::StoreBlock { block, then } => {
-                self.finish_write(self.blocks.store(block, then, &self.writer).await, true)
+                let store = Box::pin(self.blocks.store(block, then, &self.writer, abandoned));
+                self.finish_write(store.await, true)
             }
             PeerEffect::LoadBlock { hash, .. } => {
                 Completion::Loaded(self.blocks.load(hash, origin.background).await)
@@ -161,7 +170,7 @@ impl<R: Runtime> Host<R> {
             };
             (loaded, self.with_node(|node| node.view().slow_rates(from).incoming.is_some()))
         };
-        self.cache.load(&self.runtime, (hash, from), fetch).await
+        self.cache.load(&self.runtime, &self.blocks.files, (hash, from), fetch).await
     }
 
     /// Answers reads that take microseconds immediately; `None` for others.
@@ -174,14 +183,8 @@ impl<R: Runtime> Host<R> {
 
     async fn read(&self, read: Read) -> Result<Answer, PeerError> {
         let threads = if read.is_point_read() { &self.lookup_permits } else { &self.scan_permits };
-        let permit = Arc::clone(threads).acquire_owned().await;
         let db = Arc::clone(&self.db);
-        let read = move || {
-            let answer = rows::read(&db, &read);
-            drop(permit);
-            answer
-        };
-        self.runtime.run_blocking(read).await?
+        run_with_permit(&self.runtime, threads, move || rows::read(&db, &read)).await?
     }
 
     /// Serves a request to its end.

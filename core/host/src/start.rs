@@ -24,7 +24,7 @@ use mews_core::{
         setup::{QuickstartResources, Setup},
         startup::StartupError,
     },
-    node::{NodeEvent, gossip::DiskReport},
+    node::NodeEvent,
     seed::Seed,
     store::StoreError,
     wire::Identity,
@@ -66,8 +66,7 @@ pub fn start_host<R: Runtime>(
     let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits);
     let ballast = Arc::clone(&store_dir.ballast);
     let (writer, ended) =
-        Writer::start(Arc::clone(&db), Arc::clone(&files), reserve, ballast, commits)
-            .map_err(system_error)?;
+        Writer::start(Arc::clone(&db), reserve, ballast, commits).map_err(system_error)?;
     let config = &node.view().config;
     let blocks =
         Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system_error)?;
@@ -105,11 +104,7 @@ pub fn start_host<R: Runtime>(
     });
     let saver = saver.map_err(system_error)?;
     host.saver.get_or_init(|| saver);
-    let measured = Arc::clone(&host);
-    let measured = move |disks: DiskReport| {
-        measured.with_node_now(|node, now| node.record_disks(now, disks));
-    };
-    monitor.start(measured).map_err(system_error)?;
+    monitor.start(Arc::clone(&host)).map_err(system_error)?;
     Ok((host, ended))
 }
 

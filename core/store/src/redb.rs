@@ -13,6 +13,7 @@ mod format;
 mod journaled;
 mod journaled_blocks;
 mod migration;
+mod parked_blocks;
 
 use std::{
     cell::OnceCell,
@@ -43,6 +44,7 @@ pub use error::OpenError;
 pub use format::Format;
 use journaled::Journal;
 pub use journaled::JournalReplay;
+pub use journaled_blocks::SyncRunner;
 use mews_base::metrics::Metrics;
 
 type RawBytes = &'static [u8];
@@ -73,6 +75,7 @@ pub struct Db {
     journal: Mutex<Option<Journal>>,
     /// The files of the journal's blocks.
     files: Option<Arc<BlockStore>>,
+    run_sync: SyncRunner,
     /// Only while a copy is made.
     change_log: Mutex<Option<ChangeLog>>,
     replaced: Mutex<ReplacedVersions>,
@@ -114,6 +117,7 @@ impl Db {
                 journal,
                 files: None,
                 damage: Arc::default(),
+                run_sync: |sync| sync(),
                 change_log: Mutex::default(),
                 replaced,
                 metrics,
@@ -223,7 +227,7 @@ impl Db {
     /// Like [`Db::commit`], and makes these blocks durable too, whatever the outcomes. They must be pinned.
     ///
     /// # Errors
-    /// As [`Db::commit`]; also if a checkpoint is due, and no data directory takes the blocks in the journal.
+    /// As [`Db::commit`].
     pub fn commit_with_blocks(
         &self,
         batches: &[Batch],

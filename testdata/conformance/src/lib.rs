@@ -32,6 +32,7 @@ mod programs;
 mod shared;
 mod signed;
 mod slow_clients;
+mod stalled_disks;
 mod tls;
 mod tools;
 mod transfers;

@@ -6,6 +6,7 @@ mod condition;
 mod connections;
 pub mod control;
 pub mod copies;
+mod disk_report;
 mod disks;
 mod effects;
 mod fork;

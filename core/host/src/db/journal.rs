@@ -4,7 +4,7 @@ use std::{
     fs::{self, OpenOptions},
     io,
     path::Path,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, mpsc},
     thread,
     time::Duration,
 };
@@ -30,6 +30,9 @@ use crate::{
 
 /// With `metadata_fsync = false`, how long a change waits for its sync at most.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a checkpoint waits for the data disks, before it parks their blocks.
+const DATA_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The file does not grow, but a copy-on-write file system needs space for each write.
 #[derive(Debug)]
@@ -131,10 +134,24 @@ fn run_syncer(db: &Weak<Db>) {
 }
 
 /// Ends the journal at a clean stop. So the database's file alone is complete.
-pub fn end(db: &Db, meta: &Path) {
-    if let Err(error) = db.end_journal() {
-        log::error!("cannot sync the metadata database: {error}. Keeping its journal");
-    } else if let Err(error) = remove(meta) {
+pub fn end(db: &Db, meta: &Path) -> Result<(), StoreError> {
+    db.end_journal()?;
+    if let Err(error) = remove(meta) {
         log::warn!("cannot delete the journal, which is no longer needed: {error}");
     }
+    Ok(())
+}
+
+/// A [`SyncRunner`](mews_core::store::redb::SyncRunner). The sync of a file system also waits for the writes of other programs.
+pub fn run_data_sync(sync: Box<dyn FnOnce() + Send>) {
+    let (running, ended) = mpsc::channel::<()>();
+    let started = thread::Builder::new().name("data-sync".to_owned()).spawn(move || {
+        sync();
+        drop(running);
+    });
+    if let Err(error) = started {
+        log::warn!("cannot start a thread to sync the data directories: {error}");
+    }
+    // The checkpoint sees whether the sync has a result.
+    let _ = ended.recv_timeout(DATA_SYNC_TIMEOUT);
 }

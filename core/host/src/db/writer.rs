@@ -8,13 +8,9 @@ use std::{
 };
 
 use mews_core::{
-    block::{
-        deferred::DeferredBlock,
-        files::{BlockPin, BlockStore},
-    },
+    block::{deferred::DeferredBlock, files::BlockPin},
     daemon::messages,
     effect::PeerError,
-    id::Hash,
     store::{
         self, Batch, Outcome, StoreError,
         group::CommitGroup,
@@ -67,7 +63,6 @@ impl Writer {
     /// the last `Writer` was dropped.
     pub fn start(
         db: Arc<Db>,
-        files: Arc<BlockStore>,
         reserve: Arc<SpaceReserve>,
         ballast: Arc<Ballast>,
         commits: Arc<CommitTimer>,
@@ -78,7 +73,7 @@ impl Writer {
         thread::Builder::new().name("writer".to_owned()).spawn(move || {
             // After a panic within a transaction, the process cannot continue.
             let _abort = AbortOnPanic::new("the writer").with_advice(messages::DAMAGED_DATABASE);
-            let result = run_writer(&db, &files, (&space, &commits), &mut batches);
+            let result = run_writer(&db, (&space, &commits), &mut batches);
             // From now on, batches are refused immediately.
             drop(batches);
             // Without a receiver, the process is ending anyway.
@@ -112,7 +107,6 @@ impl Writer {
 
 fn run_writer(
     db: &Db,
-    files: &BlockStore,
     (space, commits): (&SpaceReserve, &CommitTimer),
     queue: &mut mpsc::Receiver<(Batch, CommitWaiter)>,
 ) -> Result<(), StoreError> {
@@ -142,17 +136,8 @@ fn run_writer(
         let waiters = group.take_waiters();
         match committed {
             Ok(outcomes) => {
-                let reaped = outcomes.iter().flatten().flat_map(reaped_blocks).copied();
-                let reaped: Vec<Hash> = reaped.collect();
                 for (waiter, outcome) in waiters.into_iter().zip(outcomes) {
                     waiter.complete(outcome);
-                }
-                // Before the next commit, which may refer to the same blocks again.
-                if !reaped.is_empty()
-                    && let Err(error) =
-                        files.unlink_reaped(&reaped, &|block| db.has_block_count(block))
-                {
-                    log::warn!("cannot delete unreferenced blocks: {error}");
                 }
                 commits.begin(Instant::now());
                 checkpoints.checkpoint_if_due(db, space).or_else(survive_damage)?;
@@ -216,13 +201,6 @@ fn next_checkpoint_interval(interval: usize, took: Duration) -> usize {
         interval
     };
     next.clamp(CHECKPOINT_CHANGES_MIN, CHECKPOINT_CHANGES_MAX)
-}
-
-fn reaped_blocks(outcome: &Outcome) -> &[Hash] {
-    match outcome {
-        Outcome::Applied(applied) => &applied.reaped,
-        Outcome::Refused { .. } => &[],
-    }
 }
 
 #[cfg(test)]

@@ -10,17 +10,27 @@ use std::{
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use mews_core::{
-    block::{BlockEncoding, Payload, encoding},
+    block::{BlockEncoding, Payload, encoding, files::BlockStore, watch::Access},
     daemon::cache_index::CacheIndex,
     effect::PeerError,
     id::{Hash, NodeId},
 };
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
-use crate::{disk::monitor, mutex::Mutex, runtime::Runtime};
+use crate::{
+    disk::{monitor, workers::run_with_permit},
+    mutex::Mutex,
+    runtime::{Runtime, timeout},
+};
+
+/// A reader waits no longer for the cache, whose disk may sleep or hang.
+const DISK_TIMEOUT: Duration = Duration::from_secs(1);
+
+const THREADS: usize = 2;
 
 type LoadResult = Result<Payload, PeerError>;
 type PendingLoads = Mutex<BTreeMap<(Hash, NodeId), Arc<OnceCell<LoadResult>>>>;
@@ -28,6 +38,7 @@ type PendingLoads = Mutex<BTreeMap<(Hash, NodeId), Arc<OnceCell<LoadResult>>>>;
 pub struct BlockCache {
     loads: PendingLoads,
     ring: Arc<RingFile>,
+    permits: Arc<Semaphore>,
 }
 
 struct RingFile {
@@ -59,7 +70,11 @@ impl BlockCache {
     pub fn new(directory: Option<PathBuf>, size: u64) -> Self {
         let directory = directory.filter(|_| size > 0);
         let ring = RingFile { directory, size, file: OnceLock::new(), index: Mutex::default() };
-        Self { loads: Mutex::default(), ring: Arc::new(ring) }
+        Self {
+            loads: Mutex::default(),
+            ring: Arc::new(ring),
+            permits: Arc::new(Semaphore::new(THREADS)),
+        }
     }
 
     /// Takes a block from the cache, from a load from the same node that is under way, or by `fetch`. That also tells
@@ -67,28 +82,47 @@ impl BlockCache {
     pub async fn load(
         &self,
         runtime: &impl Runtime,
+        files: &Arc<BlockStore>,
         (hash, from): (Hash, NodeId),
         fetch: impl Future<Output = (LoadResult, bool)>,
     ) -> LoadResult {
         let load = Arc::clone(self.loads.lock().entry((hash, from)).or_default());
         let share = LoadGuard { loads: &self.loads, key: (hash, from), load: Some(load) };
         let load = share.load.as_ref().expect("set above").get_or_init(|| async {
-            let ring = Arc::clone(&self.ring);
-            let is_cached = ring.index.lock().find_slot(hash).is_some();
+            let is_cached = self.ring.index.lock().find_slot(hash).is_some();
             if is_cached
-                && let Some(block) = runtime.run_blocking(move || ring.read_block(hash)).await?
+                && let Some(Some(block)) =
+                    self.use_disk(runtime, files, move |ring| ring.read_block(hash)).await
             {
                 return Ok(block);
             }
             let (loaded, is_slow) = fetch.await;
             let block = loaded?;
             if is_slow {
-                let (ring, block) = (Arc::clone(&self.ring), block.clone());
-                runtime.run_blocking(move || ring.write_block(&block)).await?;
+                let block = block.clone();
+                self.use_disk(runtime, files, move |ring| ring.write_block(&block)).await;
             }
             Ok(block)
         });
         load.await.clone()
+    }
+
+    /// `None` if the cache is off, or its disk is slow or gone.
+    async fn use_disk<R: Runtime, T: Send + 'static>(
+        &self,
+        runtime: &R,
+        files: &Arc<BlockStore>,
+        work: impl FnOnce(&RingFile) -> T + Send + 'static,
+    ) -> Option<T> {
+        if files.has_slow_dir() || files.has_stalled_dir() {
+            return None;
+        }
+        let (ring, files) = (Arc::clone(&self.ring), Arc::clone(files));
+        let work = move || {
+            let _call = files.begin_call(ring.directory.as_ref()?.to_str()?, Access::Write).ok()?;
+            Some(work(&ring))
+        };
+        timeout::<R, _>(DISK_TIMEOUT, run_with_permit(runtime, &self.permits, work)).await?.ok()?
     }
 }
 

@@ -1,7 +1,12 @@
 //! The threads that store blocks. Each data directory has one, so that all disks write at the same time, and a slow one
 //! delays only its own blocks.
 
-use std::{io, sync::Arc, thread, time::Instant};
+use std::{
+    io,
+    sync::{Arc, Weak},
+    thread,
+    time::Instant,
+};
 
 use mews_core::{
     block::{Payload, files::BlockStore, write::StoreResult},
@@ -17,23 +22,31 @@ const GROUP_BLOCKS_MAX: usize = 32;
 /// Blocks in the queue of a thread. Each holds a permit of the upload buffers.
 const QUEUE_LEN: usize = 64;
 
-type StoreWaiter = oneshot::Sender<StoreResult>;
+/// The waiter owns the block, so that the queue of a hung thread keeps no upload buffer.
+type QueuedBlock = (Weak<Payload>, oneshot::Sender<StoreResult>);
+
+#[derive(Clone, Copy)]
+pub struct WriteLimits {
+    /// Blocks of up to this size may be left to the journal.
+    pub deferred_max: u32,
+    /// Bytes in a group, before its last block. A hung thread keeps their memory.
+    pub group_bytes: usize,
+}
 
 /// The queues of the threads, in the order of the data directories.
 pub struct BlockWriters {
     files: Arc<BlockStore>,
-    queues: Vec<mpsc::Sender<(Payload, StoreWaiter)>>,
+    queues: Vec<mpsc::Sender<QueuedBlock>>,
 }
 
 impl BlockWriters {
-    /// Blocks of up to `deferred_max` bytes may be left to the journal.
-    pub fn start(files: &Arc<BlockStore>, deferred_max: u32) -> io::Result<Self> {
+    pub fn start(files: &Arc<BlockStore>, limits: WriteLimits) -> io::Result<Self> {
         let queues = (0..files.dir_count()).map(|dir| {
             let (blocks, mut queue) = mpsc::channel(QUEUE_LEN);
             let files = Arc::clone(files);
             thread::Builder::new().name(format!("blocks-{dir}")).spawn(move || {
                 let _abort = AbortOnPanic::new("a block storing thread");
-                run_block_writer(&files, deferred_max, &mut queue);
+                run_block_writer(&files, limits, &mut queue);
             })?;
             Ok(blocks)
         });
@@ -45,7 +58,8 @@ impl BlockWriters {
         let stopped = || PeerError::Disk("the storing thread has stopped".to_owned());
         let (done, stored) = oneshot::channel();
         let queue = &self.queues[self.files.preferred_dir(block.hash())];
-        queue.send((block, done)).await.map_err(|_| stopped())?;
+        let block = Arc::new(block);
+        queue.send((Arc::downgrade(&block), done)).await.map_err(|_| stopped())?;
         stored.await.map_err(|_| stopped())?
     }
 }
@@ -53,18 +67,24 @@ impl BlockWriters {
 /// Stores the blocks of the queue in groups, and then answers their waiters.
 fn run_block_writer(
     files: &BlockStore,
-    deferred_max: u32,
-    queue: &mut mpsc::Receiver<(Payload, StoreWaiter)>,
+    limits: WriteLimits,
+    queue: &mut mpsc::Receiver<QueuedBlock>,
 ) {
     let (mut blocks, mut waiters) = (Vec::new(), Vec::new());
     while let Some(first) = queue.blocking_recv() {
         let waiting = std::iter::from_fn(|| queue.try_recv().ok());
+        let mut bytes = 0;
         for (block, waiter) in std::iter::once(first).chain(waiting).take(GROUP_BLOCKS_MAX) {
-            blocks.push(block);
+            let Some(block) = block.upgrade() else { continue };
+            bytes += block.len() as usize;
+            blocks.push(Payload::clone(&block));
             waiters.push(waiter);
+            if bytes >= limits.group_bytes {
+                break;
+            }
         }
         let began = Instant::now();
-        let results = files.store_or_defer(&blocks, deferred_max);
+        let results = files.store_or_defer(&blocks, limits.deferred_max);
         let metrics = &files.metrics().blocks;
         metrics.write_duration.record_duration(began.elapsed());
         metrics.group_size.record(blocks.len() as u64);
@@ -161,7 +181,9 @@ mod tests {
         let dir = |name: usize| DataDir { path: format!("{name}"), capacity: 1, read_only: false };
         let dirs = (0..DIRS).map(dir).collect();
         let files = BlockStore::open(Arc::new(disk), dirs, BlockStoreOptions::default()).unwrap();
-        let storing = BlockWriters::start(&Arc::new(files), 0).unwrap();
+        let storing =
+            BlockWriters::start(&Arc::new(files), WriteLimits { deferred_max: 0, group_bytes: 1 })
+                .unwrap();
         let block = |number: u8| encoding::encode_block(vec![number; 9].into(), None);
         // The first block of each directory.
         let mut blocks: Vec<Payload> = (0..100).map(block).collect();

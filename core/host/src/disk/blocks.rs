@@ -1,6 +1,10 @@
 //! Block files: the threads that store and read them, and the memory for blocks.
 
-use std::{io, sync::Arc, time::Instant};
+use std::{
+    io,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use mews_core::{
@@ -23,18 +27,27 @@ use crate::{
     buffers::{self, BlockMemory, ConnectionMemory, MemoryPermit, PoolClient},
     clock::Clock,
     db::writer::{StoredBlock, Writer},
-    disk::block_writers::BlockWriters,
-    runtime::Runtime,
+    disk::{
+        block_writers::WriteLimits,
+        workers::{Workers, run_with_permit},
+    },
+    runtime::{Runtime, race},
 };
 
 /// Blocks up to this size are hashed on the calling thread: that is cheaper than passing them to another one.
 const HASH_INLINE_MAX: usize = 16 << 10;
 
+const PIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+const ABANDON_INTERVAL: Duration = Duration::from_millis(250);
+
 /// The block files, with their threads and memory.
 pub struct Blocks<R> {
     runtime: R,
-    files: Arc<BlockStore>,
-    block_writers: BlockWriters,
+    pub files: Arc<BlockStore>,
+    pub workers: Workers,
+    /// Separate from the threads for files, so that uploads go on while a disk hangs.
+    hash_permits: Arc<Semaphore>,
     memory: BlockMemory,
     /// Half of the memory for loads. Background blocks may wait long for a slow link, and must not delay others.
     background_loads: Arc<Semaphore>,
@@ -55,12 +68,15 @@ impl<R: Runtime> Blocks<R> {
     ) -> io::Result<Self> {
         // An unsynced journal cannot stand in for the sync of a file.
         let deferred_max = if config.metadata_fsync { DEFERRED_BLOCK_MAX } else { 0 };
-        let block_writers = BlockWriters::start(&files, deferred_max)?;
+        let limits =
+            WriteLimits { deferred_max, group_bytes: bounds.upload_bytes / 2 / files.dir_count() };
+        let workers = Workers::start(&files, limits, bounds.blocking_threads)?;
         files.metrics().blocks.buffer_capacity.set(bounds.upload_bytes as u64);
         Ok(Self {
             runtime,
             files,
-            block_writers,
+            workers,
+            hash_permits: Arc::new(Semaphore::new(bounds.blocking_threads / 2)),
             memory: BlockMemory::new(bounds, clock)?,
             background_loads: Arc::new(Semaphore::new(
                 (bounds.load_bytes / 2 / config.block_size as usize).max(1),
@@ -91,7 +107,10 @@ impl<R: Runtime> Blocks<R> {
         let payload = if plain.len() <= HASH_INLINE_MAX {
             encoding::encode_block(plain, level)
         } else {
-            self.runtime.run_blocking(move || encoding::encode_block(plain, level)).await?
+            run_with_permit(&self.runtime, &self.hash_permits, move || {
+                encoding::encode_block(plain, level)
+            })
+            .await?
         };
         Ok(match permit {
             Some(permit) => attach_permit(payload, permit),
@@ -100,16 +119,57 @@ impl<R: Runtime> Blocks<R> {
     }
 
     /// Stores a block and then commits the rows that refer to it. The block is pinned throughout.
+    /// Once `abandoned`, it does not wait for a slow disk: such blocks would fill the memory for uploads.
     pub async fn store(
         &self,
         block: Payload,
         then: Batch,
         writer: &Writer,
+        abandoned: impl Future<Output = ()>,
     ) -> Result<Outcome, PeerError> {
-        let (hash, pin) = (block.hash(), self.files.pin(block.hash()));
-        let deferred = self.block_writers.store(block).await?;
-        let stored = Box::new(StoredBlock { _pin: pin, deferred });
+        let (hash, payload) = (block.hash(), &block);
+        let stored = self.workers.run::<R, _, _>(|set| async move {
+            let pin = loop {
+                match self.files.try_pin(hash)? {
+                    Some(pin) => break pin,
+                    None => R::sleep_until(Instant::now() + PIN_POLL_INTERVAL).await,
+                }
+            };
+            Ok(StoredBlock { deferred: set.writers.store(payload.clone()).await?, _pin: pin })
+        });
+        let given_up = async {
+            abandoned.await;
+            loop {
+                R::sleep_until(Instant::now() + ABANDON_INTERVAL).await;
+                if self.files.has_slow_dir() {
+                    return Err(PeerError::Disk("a data disk is slow".to_owned()));
+                }
+            }
+        };
+        let stored = Box::new(race(stored, given_up).await?);
+        drop(block);
         writer.commit(then.with_stored_block(hash), Some(stored)).await
+    }
+
+    /// Unlinks the blocks that a commit has reaped. Files that stay are orphans, which a job finds.
+    pub async fn unlink_reaped(&self, blocks: Vec<Hash>, db: Arc<Db>) {
+        let unlink = move |files: &BlockStore| {
+            files.unlink_reaped(&blocks, &|block| db.has_block_count(block))
+        };
+        if let Err(error) = self.run_on_files(unlink).await {
+            log::warn!("cannot delete unreferenced blocks: {error}");
+        }
+    }
+
+    /// Boxed, because the future of each effect would have its size.
+    fn run_on_files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&BlockStore) -> Result<T, PeerError> + Clone + Send + Sync + 'static,
+    ) -> impl Future<Output = Result<T, PeerError>> {
+        Box::pin(self.workers.run::<R, _, _>(move |set| {
+            let (files, work) = (Arc::clone(&self.files), work.clone());
+            async move { run_with_permit(&self.runtime, &set.permits, move || work(&files)).await? }
+        }))
     }
 
     /// Reads a block and verifies it.
@@ -125,21 +185,19 @@ impl<R: Runtime> Blocks<R> {
 
     /// Like [`Blocks::load`], but into memory that the response to a client has reserved.
     pub async fn load_reserved(&self, hash: Hash) -> Result<Payload, PeerError> {
-        let files = Arc::clone(&self.files);
-        let load = move || {
+        let load = move |files: &BlockStore| {
             let began = Instant::now();
             let loaded = files.load(hash);
             files.metrics().blocks.read_duration.record_duration(began.elapsed());
             loaded
         };
-        self.runtime.run_blocking(load).await?
+        self.run_on_files(load).await
     }
 
     /// Which of these blocks have a file that other nodes may rely on.
     pub async fn has_blocks(&self, blocks: Vec<Hash>, db: Arc<Db>) -> Result<Vec<bool>, PeerError> {
-        let files = Arc::clone(&self.files);
         let is_accepted = move |block| read::has_accepted_block(&*db.shared_snapshot()?, block);
-        self.runtime.run_blocking(move || files.holds_blocks(&blocks, &is_accepted)).await?
+        self.run_on_files(move |files| files.holds_blocks(&blocks, &is_accepted)).await
     }
 
     pub async fn run_chore(
@@ -147,9 +205,9 @@ impl<R: Runtime> Blocks<R> {
         chore: BlockChore,
         db: Arc<Db>,
     ) -> Result<ChoreReport, PeerError> {
-        let files = Arc::clone(&self.files);
-        let work = move || files.run_chore(&chore, &|block| db.has_block_count(block));
-        self.runtime.run_blocking(work).await?
+        let work =
+            move |files: &BlockStore| files.run_chore(&chore, &|block| db.has_block_count(block));
+        self.run_on_files(work).await
     }
 }
 

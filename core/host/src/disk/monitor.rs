@@ -1,7 +1,6 @@
 //! Checks regularly how much space the node's disks have, and whether they can be written.
 
 use std::{
-    collections::BTreeSet,
     fs, io,
     os::unix::fs::MetadataExt,
     path::Path,
@@ -12,18 +11,23 @@ use std::{
 
 use mews_core::{
     block::{
+        checks::{FileSystemInfo, describe_metadata_dir},
         disk,
-        files::{BlockStore, DataDir},
+        files::BlockStore,
     },
     daemon::{plan, setup::Setup},
-    node::gossip::{DiskReport, Space},
+    node::gossip::DiskReport,
     store::{redb::Db, reserve::SpaceReserve},
+    time::Timestamp,
 };
 use rustix::fs::StatVfsMountFlags;
 
 use crate::{
     db::commit_timer::CommitTimer,
     disk::{ballast::adjust_ballast, read_space, subtract_inode_reserve},
+    host::Host,
+    mutex::Mutex,
+    runtime::Runtime,
 };
 
 /// A small disk fills within minutes, and a check costs microseconds.
@@ -36,20 +40,24 @@ const STALL_THRESHOLD: Duration = Duration::from_secs(5);
 /// last.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 
-/// Monitors the free space and the health of a node's directories.
+/// Monitors the free space and the state of a node's directories. Each has a thread of its own, which may hang with it.
 pub struct DiskMonitor {
-    data: Vec<DataDir>,
     meta: String,
     db: Arc<Db>,
     files: Arc<BlockStore>,
     reserve: Arc<SpaceReserve>,
     commits: Arc<CommitTimer>,
-    /// Whether the metadata disk was logged as too slow.
-    stalled: bool,
-    /// Directories that were logged as unwritable.
-    unwritable: BTreeSet<String>,
-    /// The earliest time of the next search for free pages.
-    next_page_scan: Instant,
+    /// The last measurement of the metadata directory, with the free pages of the database.
+    measured: Mutex<Option<(Result<FileSystemInfo, String>, Timestamp)>>,
+}
+
+/// Starts a thread that does some work now, and then after each pause, for ever.
+fn repeat(name: &str, pause: Duration, mut work: impl FnMut() + Send + 'static) -> io::Result<()> {
+    let run = move || loop {
+        work();
+        thread::sleep(pause);
+    };
+    thread::Builder::new().name(name.to_owned()).spawn(run).map(drop)
 }
 
 impl DiskMonitor {
@@ -59,125 +67,84 @@ impl DiskMonitor {
         files: &Arc<BlockStore>,
         reserve: &Arc<SpaceReserve>,
         commits: &Arc<CommitTimer>,
-    ) -> Self {
+    ) -> Arc<Self> {
         let (db, files, reserve) = (Arc::clone(db), Arc::clone(files), Arc::clone(reserve));
-        let (data, meta) = (setup.data_dirs.clone(), setup.metadata_dir.clone());
-        let (unwritable, next_page_scan) = (BTreeSet::new(), Instant::now());
-        let (commits, stalled) = (Arc::clone(commits), false);
-        Self { data, meta, db, files, reserve, commits, stalled, unwritable, next_page_scan }
+        let (meta, commits) = (setup.metadata_dir.clone(), Arc::clone(commits));
+        Arc::new(Self { meta, db, files, reserve, commits, measured: Mutex::default() })
     }
 
-    /// Starts a thread that reports the state of the disks: once now, then every few seconds, for ever.
-    pub fn start(mut self, on_measured: impl Fn(DiskReport) + Send + 'static) -> io::Result<()> {
-        let thread = thread::Builder::new().name("space".to_owned());
-        thread.spawn(move || {
-            loop {
-                adjust_ballast(Path::new(&self.meta));
-                on_measured(self.check_disks());
-                self.measure_free_pages();
-                thread::sleep(CHECK_INTERVAL);
+    pub fn start<R: Runtime>(self: Arc<Self>, host: Arc<Host<R>>) -> io::Result<()> {
+        for dir in 0..self.files.dir_count() {
+            let files = Arc::clone(&self.files);
+            let check = move || {
+                files.check_dir(dir, |path| {
+                    stat_file_system(path).map_err(|error| error.to_string())
+                })
+            };
+            // The first report has the space already.
+            check();
+            repeat(&format!("space-{dir}"), CHECK_INTERVAL, check)?;
+        }
+        let (monitor, clock, mut next_page_scan) = (Arc::clone(&self), host.clock, Instant::now());
+        self.measure_metadata(clock.now().wall);
+        repeat("space", CHECK_INTERVAL, move || {
+            adjust_ballast(Path::new(&monitor.meta));
+            monitor.measure_metadata(clock.now().wall);
+            monitor.measure_free_pages(&mut next_page_scan);
+        })?;
+        let db = Arc::clone(&self.db);
+        repeat("parked-blocks", CHECK_INTERVAL, move || {
+            // The state of the disk tells the operator.
+            if let Err(error) = db.write_parked_blocks() {
+                log::debug!("cannot write the parked blocks: {error}");
             }
         })?;
-        Ok(())
+        let mut stalled_until = Instant::now();
+        repeat("disks", Duration::from_secs(1), move || {
+            if self.files.tick(clock.now().wall) {
+                host.blocks.workers.replace();
+            }
+            let now = Instant::now();
+            if self.commits.take_longest(now) >= STALL_THRESHOLD {
+                stalled_until = now + CHECK_INTERVAL;
+            }
+            let report = self.report_disks(now < stalled_until);
+            host.with_node_now(|node, now| node.record_disks(now, report));
+        })
     }
 
-    fn check_disks(&mut self) -> DiskReport {
-        let mut unwritable = BTreeSet::new();
-        let data = self.measure_data(&mut unwritable);
-        self.detect_stall();
-        let metadata = self.measure_metadata(&mut unwritable);
-        for dir in unwritable.difference(&self.unwritable) {
-            log::error!(
-                "{dir} is not writable, so this node stores no more data there. Check `findmnt -T {dir}` for a read-only file system (ro), and the kernel log (`dmesg`) for disk errors"
-            );
+    /// Waits for no disk.
+    fn report_disks(&self, are_commits_stalled: bool) -> DiskReport {
+        let mut disks = self.files.list_disks();
+        if let Some((measured, at)) = self.measured.lock().clone() {
+            disks.push((
+                describe_metadata_dir(&self.meta, &measured, at, are_commits_stalled),
+                measured.ok(),
+            ));
         }
-        for dir in self.unwritable.difference(&unwritable) {
-            log::info!("{dir} is writable again");
-        }
-        self.unwritable = unwritable;
-        let metrics = self.db.metrics();
-        for (space, room) in [(data, &metrics.data_space), (metadata, &metrics.metadata_space)] {
+        let (report, metrics) = (DiskReport::summarize(disks), self.db.metrics());
+        for (space, room) in
+            [(report.data, &metrics.data_space), (report.metadata, &metrics.metadata_space)]
+        {
             if let Some(space) = space {
                 room.set(space.available, space.total);
             }
         }
-        let unwritable = self.unwritable.len() as u64 + u64::from(self.stalled);
-        let dirs = self.data.iter().filter(|dir| !dir.read_only).map(|dir| &dir.path);
-        let lacks_inodes = dirs
-            .chain([&self.meta])
-            .any(|dir| stat_file_system(dir).is_ok_and(|info| info.lacks_inodes));
-        DiskReport { disks: Vec::new(), data, metadata, unwritable, lacks_inodes }
+        report
     }
 
-    /// Finds out whether the metadata disk hardly completes writes. Then requests time out, as if it were unwritable.
-    fn detect_stall(&mut self) {
-        let longest = self.commits.take_longest(Instant::now());
-        let stalled = longest >= STALL_THRESHOLD;
-        if stalled && !self.stalled {
-            log::error!(
-                "the disk of {} is too slow: a commit has taken {} s, so requests time out. Check the kernel log (`dmesg`) for disk errors, and the load of the disk (`iostat -x 1`)",
-                self.meta,
-                longest.as_secs()
-            );
-        } else if self.stalled && !stalled {
-            log::info!("the disk of {} is fast enough again", self.meta);
-        }
-        self.stalled = stalled;
-    }
-
-    /// The space of the data directories, each file system counted once. Unwritable ones count as full.
-    fn measure_data(&self, unwritable: &mut BTreeSet<String>) -> Option<Space> {
-        let (mut seen, mut all) = (BTreeSet::new(), Space::default());
-        for dir in &self.data {
-            let info = match stat_file_system(&dir.path) {
-                Ok(info) => info,
-                Err(error) => {
-                    log::warn!("cannot measure the free space of {}: {error}", dir.path);
-                    unwritable.insert(dir.path.clone());
-                    continue;
-                }
-            };
-            let fails =
-                !info.writable || (!info.lacks_inodes && self.files.is_dir_failing(&dir.path));
-            if fails && !dir.read_only {
-                unwritable.insert(dir.path.clone());
-            }
-            if seen.insert(info.device) {
-                all.total = all.total.saturating_add(info.space.total);
-                if !dir.read_only && !fails && !info.lacks_inodes {
-                    all.available = all.available.saturating_add(info.space.available);
-                }
-            }
-        }
-        Some(all).filter(|all| all.total > 0)
-    }
-
-    fn measure_metadata(&self, unwritable: &mut BTreeSet<String>) -> Option<Space> {
-        let dir = &self.meta;
-        match (stat_file_system(dir), self.reserve.metadata_space()) {
-            (Ok(info), Ok(disk::Space { total, available })) => {
-                if info.writable && !self.stalled {
-                    return Some(Space { total, available });
-                }
-                if !info.writable {
-                    unwritable.insert(dir.clone());
-                }
-                Some(Space { total, available: 0 })
-            }
-            (Err(error), _) => {
-                log::warn!("cannot measure the free space of {dir}: {error}");
-                None
-            }
-            (_, Err(error)) => {
-                log::warn!("cannot measure the free space of {dir}: {error}");
-                None
-            }
-        }
+    fn measure_metadata(&self, now: Timestamp) {
+        let measured =
+            stat_file_system(&self.meta).map_err(|error| error.to_string()).and_then(|info| {
+                let space = self.reserve.metadata_space().map_err(|error| error.to_string())?;
+                Ok(FileSystemInfo { space, ..info })
+            });
+        *self.measured.lock() = Some((measured, now));
     }
 
     /// Measures the free space inside the database, if its file system has nothing free but the reserve.
-    fn measure_free_pages(&mut self) {
-        if !self.reserve.is_disk_full().unwrap_or(false) || Instant::now() < self.next_page_scan {
+    fn measure_free_pages(&self, next_page_scan: &mut Instant) {
+        if !self.reserve.is_disk_full().unwrap_or(false) || Instant::now() < *next_page_scan {
             return;
         }
         let began = Instant::now();
@@ -187,7 +154,7 @@ impl DiskMonitor {
                 log::warn!("cannot measure the free space inside the metadata database: {error}")
             }
         }
-        self.next_page_scan = Instant::now() + began.elapsed() * SCAN_PAUSE_FACTOR;
+        *next_page_scan = Instant::now() + began.elapsed() * SCAN_PAUSE_FACTOR;
     }
 }
 
@@ -198,15 +165,6 @@ fn measure_database(db: &Db, file: &Path) -> Result<(u64, u64), String> {
     let allocated = fs::metadata(file).map_err(|error| error.to_string())?.blocks() * BLOCK;
     let used = db.used_bytes().map_err(|error| error.to_string())?;
     Ok((allocated, used))
-}
-
-/// The file system of a directory.
-struct FileSystemInfo {
-    device: u64,
-    space: disk::Space,
-    writable: bool,
-    /// Too few inodes are free for another block.
-    lacks_inodes: bool,
 }
 
 /// The bytes that can be written to a directory without touching the default reserve.

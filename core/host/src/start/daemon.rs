@@ -107,7 +107,7 @@ pub async fn run<R: Runtime>(
         let reason = "a listener has panicked".to_owned();
         cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
     }
-    journal::end(&host.db, Path::new(&setup.metadata_dir));
+    let ended = journal::end(&host.db, Path::new(&setup.metadata_dir));
     if let Some(rebuild) = rebuild {
         let is_stopped = async {
             signalled.await;
@@ -119,7 +119,7 @@ pub async fn run<R: Runtime>(
         }
     }
     log::info!("{}", messages::stopped_message(cut_off));
-    match failed {
+    match failed.or(ended.err()) {
         None => Ok(()),
         Some(error) => Err(StartupError::DatabaseFailed { reason: error.to_string() }),
     }

@@ -202,6 +202,7 @@ impl StoreDir {
         logger::count_panics(Arc::clone(metrics));
         let files = Arc::new(files.with_metrics(Arc::clone(metrics)));
         db.set_block_store(Arc::clone(&files));
+        db.set_sync_runner(journal::run_data_sync);
         let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
         journal::spawn_syncer(&db)?;
         let snapshots = Arc::new(Snapshots::new(setup));

@@ -65,11 +65,9 @@ pub fn is_on_fuse(path: &Path) -> io::Result<bool> {
 
 /// Syncs the whole file system of a path. False if each file needs a sync of its own.
 pub fn try_sync_file_system(path: &Path) -> io::Result<bool> {
-    let is_reliable = FileSystem::detect(path)? == FileSystem::WithSyncfs;
-    if is_reliable {
-        rustix::fs::syncfs(File::open(path)?)?;
-    }
-    Ok(is_reliable)
+    let Some(file) = open_for_syncs(path)? else { return Ok(false) };
+    rustix::fs::syncfs(file)?;
+    Ok(true)
 }
 
 /// Opens a directory for [`sync_file_system`]; `None` if that would not be reliable.

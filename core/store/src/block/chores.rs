@@ -9,7 +9,7 @@ use super::{
     BlockEncoding,
     chore::{BlockChore, BlockHealth, ChoreReport},
     dirs::{leaf_number, parse_file_name, parse_folder_name},
-    disk::DiskError,
+    disk::{Disk, DiskError},
     encoding::{self, BLOCK_MAX},
     files::{BlockStore, DataFsync, OnDamage, ReferenceCheck, to_peer_error},
 };
@@ -101,6 +101,7 @@ impl BlockStore {
     }
 
     fn verify(&self, hash: Hash) -> Result<BlockHealth, PeerError> {
+        self.wait_for_unlink(hash)?;
         match self.load_with(hash, OnDamage::Quarantine) {
             Ok(_) => {
                 // The earlier files are obsolete. If one cannot be unlinked now, the next scrub finds it.
@@ -121,18 +122,25 @@ impl BlockStore {
         if health != BlockHealth::Sound || self.fsync == DataFsync::Off {
             return Ok(health);
         }
+        let (mut is_durable, mut failure) = (false, None);
         for (dir, form, file) in self.dirs.candidate_paths(hash) {
-            if self.modified_time(&file)?.is_some() {
-                self.make_durable(dir, hash, form, &file)?;
+            match self.modified_time(&file) {
+                Ok(Some(_)) => {
+                    self.make_durable(dir, hash, form, &file)?;
+                    is_durable = true;
+                }
+                Ok(None) => {}
+                Err(error) => failure = Some(error),
             }
         }
-        Ok(health)
+        failure.filter(|_| !is_durable).map_or(Ok(health), Err)
     }
 
     /// Moves a block to the first directory of its order that has room: copied durably, then unlinked in the old
     /// directory. If another task uses the block meanwhile, the old file stays as a spare copy, and the next rebalance
     /// removes it.
     fn rebalance(&self, hash: Hash) -> Result<bool, PeerError> {
+        self.wait_for_unlink(hash)?;
         let _pin = self.pin(hash);
         if self.is_only_in_preferred_dir(hash)? {
             return Ok(false);

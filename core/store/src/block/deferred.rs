@@ -1,15 +1,19 @@
 //! Deferred syncs: the journal has the bytes of a small block, so its file needs no sync until the next checkpoint.
 //!
 //! The file is written and renamed before its rows are committed, as any other. So reads find it, and a full or dead disk
-//! fails the request. If the checkpoint cannot sync it, and after each crash, it is written again from the journal.
+//! fails the request. After each crash, it is written again from the journal. A checkpoint that cannot sync it in time parks it
+//! in the database.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering::Relaxed,
+};
 
 use mews_base::{error::PeerError, id::Hash};
 
 use super::{
     Payload,
-    disk::DiskError,
+    disk::{Disk, DiskError},
     files::{BlockStore, to_peer_error},
     write::{StagedFile, SyncOrder},
 };
@@ -36,18 +40,23 @@ impl DeferredBlock {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DeferredFile {
     pub(super) dir: usize,
-    pub(super) hash: Hash,
+    pub(crate) hash: Hash,
     pub(super) path: String,
 }
 
 impl BlockStore {
+    pub(crate) fn allow_deferring(&self, is_allowed: bool) {
+        self.may_defer.store(is_allowed, Relaxed);
+    }
+
     /// Makes these files and their folders durable, with one sync for each data directory. Returns the blocks for which
     /// that is not certain: a sync of their directory has failed, now or earlier, or their file is gone.
-    pub(crate) fn sync_deferred(&self, files: &[&DeferredFile]) -> BTreeSet<Hash> {
-        let (disk, dirs) = (&*self.dirs.disk, &self.dirs.dirs);
+    pub(crate) fn sync_deferred(&self, files: &[DeferredFile]) -> BTreeSet<Hash> {
+        let (disk, dirs) = (&self.dirs.disk, &self.dirs.dirs);
         let mut synced: BTreeSet<usize> = files.iter().map(|file| file.dir).collect();
         synced.retain(|dir| {
             let dir = &dirs[*dir];
+            let Ok(_syncing) = dir.syncing.try_lock() else { return false };
             let sync = || disk.sync_file_system(&dir.path);
             !dir.has_failed_sync() && sync().map_err(|error| dir.record_failed_sync(error)).is_ok()
         });

@@ -11,9 +11,9 @@
 //! release finds those after a downgrade. Lookups try both places, because operators may move files between directories.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
@@ -22,8 +22,10 @@ use mews_base::{error::PeerError, id::Hash};
 
 use super::{
     BlockEncoding,
+    checks::FileSystemInfo,
     disk::{Disk, DiskError, INODES_PER_BLOCK},
     files::{BlockStoreError, DataDir, to_peer_error},
+    watch::{Access, DirWatch, WatchedDisk},
 };
 
 /// Suffix of damaged files.
@@ -38,7 +40,7 @@ const LEAF_DIR_COUNT: usize = 1 << 16;
 /// The number of branch folders `ab`. With ten million blocks, each has 39,000 entries, which file systems index.
 const BRANCH_DIR_COUNT: usize = 1 << 8;
 
-const MARKER_FILE: &str = "mews-marker";
+pub const MARKER_FILE: &str = "mews-marker";
 const MARKER_TEXT: &[u8] =
     b"This directory holds blocks of a Mews store. Mews starts only if this file exists:\n without it, the disk is probably not mounted.\n";
 
@@ -53,13 +55,19 @@ pub(super) struct BlockDir {
     is_watched: bool,
     /// A bit for each leaf and each branch folder whose own name, and those of its parents, are known to be durable.
     durable_folders: Vec<AtomicU64>,
-    /// Whether the last write to it has failed.
-    pub(super) is_failing: AtomicBool,
+    pub(super) watch: Arc<DirWatch>,
+    pub(super) measured: Mutex<Option<Result<FileSystemInfo, String>>>,
+    /// Held while a group renames and syncs its files. After a stall, two threads may store the same block, and the unsynced
+    /// file of one must not replace the acknowledged file of the other.
+    pub(super) renaming: Mutex<()>,
+    /// Held during [`Disk::sync_file_system`], which may outlast its checkpoint.
+    pub(super) syncing: Mutex<()>,
     has_failed_sync: AtomicBool,
 }
 
 impl BlockDir {
-    fn open(disk: &dyn Disk, dir: &DataDir) -> Result<Self, DiskError> {
+    fn open(disk: &dyn Disk, dir: &DataDir, watch: DirWatch) -> Result<Self, DiskError> {
+        let is_present = watch.admit(Access::Read).is_ok();
         let folders = LEAF_DIR_COUNT + BRANCH_DIR_COUNT;
         Ok(Self {
             placement_key: first_u64(&Hash::of(dir.path.as_bytes()).0),
@@ -67,13 +75,17 @@ impl BlockDir {
             capacity: dir.capacity.max(1),
             read_only: dir.read_only,
             // The readable part of a failing disk must stay available, and lookups try both kinds of folders.
-            has_leaves: has_leaf_folders(disk, &dir.path).unwrap_or_else(|error| {
-                log::error!("cannot list the folders of data directory {}: {error}", dir.path);
-                true
-            }),
-            is_watched: !dir.read_only && disk.watch_file_system(&dir.path)?,
+            has_leaves: is_present
+                && has_leaf_folders(disk, &dir.path).unwrap_or_else(|error| {
+                    log::error!("cannot list the folders of data directory {}: {error}", dir.path);
+                    true
+                }),
+            is_watched: is_present && !dir.read_only && disk.watch_file_system(&dir.path)?,
             durable_folders: (0..folders / 64).map(|_| AtomicU64::new(0)).collect(),
-            is_failing: AtomicBool::new(false),
+            watch: Arc::new(watch),
+            measured: Mutex::default(),
+            renaming: Mutex::default(),
+            syncing: Mutex::default(),
             has_failed_sync: AtomicBool::new(false),
         })
     }
@@ -91,8 +103,9 @@ impl BlockDir {
 
     /// Remembers a failed sync, and returns its error. A file that was removed meanwhile is no failure of the disk.
     pub(super) fn record_failed_sync(&self, error: DiskError) -> PeerError {
-        if error != DiskError::NotFound && !self.has_failed_sync.swap(true, Relaxed) {
-            self.is_failing.store(true, Relaxed);
+        if matches!(error, DiskError::NoSpace | DiskError::Other(_))
+            && !self.has_failed_sync.swap(true, Relaxed)
+        {
             log::error!(
                 "cannot sync data directory {}: {error}. Check the kernel log (`dmesg`) for disk errors",
                 self.path
@@ -224,9 +237,9 @@ pub fn has_block_files(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
 }
 
 pub(super) struct BlockDirs {
-    pub(super) disk: Arc<dyn Disk>,
+    pub(super) disk: WatchedDisk,
     pub(super) dirs: Vec<BlockDir>,
-    reserve: Option<u64>,
+    pub(super) reserve: Option<u64>,
 }
 
 impl BlockDirs {
@@ -236,6 +249,7 @@ impl BlockDirs {
         dirs: Vec<DataDir>,
         reserve: Option<u64>,
         used_before: bool,
+        left_out: &BTreeMap<String, String>,
     ) -> Result<Self, BlockStoreError> {
         if dirs.is_empty() {
             return Err(BlockStoreError::NoDataDir);
@@ -252,17 +266,20 @@ impl BlockDirs {
         for dir in &dirs {
             let (path, marker) = (dir.path.clone(), format!("{}/{MARKER_FILE}", dir.path));
             let failed = |error| BlockStoreError::Disk { path: dir.path.clone(), error };
-            let has_marker = disk.stat(&marker).map_err(failed)?.is_some();
+            let reason = left_out.get(&path).cloned();
+            let has_marker = reason.is_some() || disk.stat(&marker).map_err(failed)?.is_some();
             if !has_marker && used_before {
                 return Err(BlockStoreError::NoMarker { path, marker });
             }
             // In a read-only one, write nothing, not even a marker: the file system may be read-only too.
-            if !dir.read_only {
+            if !dir.read_only && reason.is_none() {
                 prepare_data_dir(&*disk, &path, has_marker).map_err(failed)?;
             }
-            opened.push(BlockDir::open(&*disk, dir).map_err(failed)?);
+            let watch = DirWatch::new(&path, has_marker || !dir.read_only, dirs.len() == 1, reason);
+            opened.push(BlockDir::open(&*disk, dir, watch).map_err(failed)?);
         }
-        Ok(Self { disk, dirs: opened, reserve })
+        let watches = opened.iter().map(|dir| Arc::clone(&dir.watch)).collect();
+        Ok(Self { disk: WatchedDisk { inner: disk, dirs: watches }, dirs: opened, reserve })
     }
 
     /// The directories in the block's order of preference. Writable ones come first, by weighted rendezvous hashing
@@ -301,7 +318,7 @@ impl BlockDirs {
 
     /// The space that may still be used, for each directory.
     pub(super) fn space_budget(&self) -> SpaceBudget<'_> {
-        SpaceBudget { dirs: self, remaining: vec![None; self.dirs.len()] }
+        SpaceBudget { dirs: self, remaining: vec![None; self.dirs.len()], failure: PeerError::Full }
     }
 }
 
@@ -311,14 +328,19 @@ pub(super) struct SpaceBudget<'a> {
     dirs: &'a BlockDirs,
     /// Bytes and inodes.
     remaining: Vec<Option<(u64, u64)>>,
+    /// Why a block has found no room. A dead disk is not full.
+    pub(super) failure: PeerError,
 }
 
 impl SpaceBudget<'_> {
     /// Takes `len` bytes from the first writable directory in the block's order that has room and is not in `refused`.
+    /// Failing ones come last.
     pub(super) fn allocate(&mut self, hash: Hash, len: u64, refused: &[usize]) -> Option<usize> {
-        let order = self.dirs.rank_dirs(hash).into_iter();
-        let mut writable =
-            order.filter(|index| !self.dirs.dirs[*index].read_only && !refused.contains(index));
+        let mut order = self.dirs.rank_dirs(hash);
+        order.sort_by_cached_key(|index| self.dirs.dirs[*index].watch.lock().is_failing);
+        let mut writable = order
+            .into_iter()
+            .filter(|index| !self.dirs.dirs[*index].read_only && !refused.contains(index));
         writable.find(|index| {
             let (bytes, inodes) = self.remaining_in(*index);
             let left = bytes.checked_sub(len).zip(inodes.checked_sub(INODES_PER_BLOCK));
@@ -337,7 +359,7 @@ impl SpaceBudget<'_> {
             .space(path)
             .and_then(|space| Ok((space.usable_bytes(*reserve), disk.count_spare_inodes(path)?)));
         let left = left.unwrap_or_else(|error| {
-            log::error!("data directory {path}: {error}; no more blocks are written to it");
+            self.failure = to_peer_error(path, error);
             (0, 0)
         });
         self.remaining[index] = Some(left);

@@ -23,6 +23,9 @@ pub enum DiskError {
     NotFound,
     #[error("no space left on the device")]
     NoSpace,
+    /// The call was not made, because its directory hangs or is gone.
+    #[error("{0}")]
+    Skipped(&'static str),
     #[error("{0}")]
     Other(String),
 }

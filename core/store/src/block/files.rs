@@ -8,7 +8,15 @@
 //! After a crash, some files may be orphans: no row counts them. See `orphans`. `write` stores blocks, and `deferred` syncs
 //! those that the journal keeps until then.
 
-use std::sync::{Arc, atomic::AtomicU64};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64},
+    },
+};
+
+use mews_base::{error::PeerError, id::Hash, metrics::Metrics};
 
 pub use super::pins::BlockPin;
 use super::{
@@ -20,7 +28,6 @@ use super::{
     pins::PinCounts,
 };
 use crate::StoreError;
-use mews_base::{error::PeerError, id::Hash, metrics::Metrics};
 
 /// A directory that holds blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,7 +87,7 @@ pub enum BlockStoreError {
 }
 
 /// Whether a row counts this block now, not in an older snapshot: [`Table::BlockCount`](crate::Table::BlockCount) has a
-/// row for it. Called while the pins are locked.
+/// row for it. Called while the block cannot be pinned.
 pub type ReferenceCheck<'a> = &'a dyn Fn(Hash) -> Result<bool, StoreError>;
 
 /// The block store. All methods block on the disk. Many threads may call them.
@@ -90,6 +97,8 @@ pub struct BlockStore {
     pub(super) fsync: DataFsync,
     /// Makes the names of temporary files unique.
     pub(super) next_tmp_id: AtomicU64,
+    /// False while the database has parked blocks.
+    pub(super) may_defer: AtomicBool,
     metrics: Arc<Metrics>,
 }
 
@@ -115,9 +124,20 @@ impl BlockStore {
         dirs: Vec<DataDir>,
         options: BlockStoreOptions,
     ) -> Result<Self, BlockStoreError> {
+        Self::open_without(disk, dirs, options, &BTreeMap::new())
+    }
+
+    /// Like [`BlockStore::open`], but never touches the paths in `left_out`. They are missing, for the given reasons.
+    pub fn open_without(
+        disk: Arc<dyn Disk>,
+        dirs: Vec<DataDir>,
+        options: BlockStoreOptions,
+        left_out: &BTreeMap<String, String>,
+    ) -> Result<Self, BlockStoreError> {
         let BlockStoreOptions { fsync, reserve, used_before } = options;
         Ok(Self {
-            dirs: BlockDirs::open(disk, dirs, reserve, used_before)?,
+            dirs: BlockDirs::open(disk, dirs, reserve, used_before, left_out)?,
+            may_defer: AtomicBool::new(true),
             pins: Arc::default(),
             fsync,
             next_tmp_id: AtomicU64::new(0),
@@ -138,6 +158,25 @@ impl BlockStore {
     /// before [`BlockStore::store`] until the rows that refer to the block are committed.
     pub fn pin(&self, hash: Hash) -> BlockPin {
         self.pins.pin(hash)
+    }
+
+    /// Like [`BlockStore::pin`], but never waits for a disk. `None` while the block's files are being unlinked or set aside.
+    ///
+    /// # Errors
+    /// That may never end, because a directory is stalled.
+    pub fn try_pin(&self, hash: Hash) -> Result<Option<BlockPin>, PeerError> {
+        match self.pins.try_pin(hash) {
+            None if self.has_stalled_dir() => {
+                Err(PeerError::Disk(format!("block {hash} waits for a disk that does not answer")))
+            }
+            pin => Ok(pin),
+        }
+    }
+
+    /// An unlink that has begun has not seen later references, so nobody may rely on the file until it is over.
+    pub(super) fn wait_for_unlink(&self, hash: Hash) -> Result<(), PeerError> {
+        drop(self.try_pin(hash)?.unwrap_or_else(|| self.pin(hash)));
+        Ok(())
     }
 
     pub fn dir_count(&self) -> usize {
@@ -185,6 +224,7 @@ impl BlockStore {
                         None => error = PeerError::Corrupt,
                     }
                 }
+                Err(failure @ DiskError::Skipped(_)) => error = to_peer_error(&file, failure),
                 Err(failure) => {
                     log::error!("{file}: {failure}");
                     error = to_peer_error(&file, failure);
@@ -194,15 +234,19 @@ impl BlockStore {
         Err(error)
     }
 
-    /// Which of these blocks have a file, unverified.
+    /// Which of these blocks have a file, unverified. Fails if one may be in a directory that does not work.
     pub fn has_files(&self, blocks: &[Hash]) -> Result<Vec<bool>, PeerError> {
         let has_file = |hash: &Hash| {
+            self.wait_for_unlink(*hash)?;
+            let mut failure = None;
             for (_, _, file) in self.dirs.candidate_paths(*hash) {
-                if self.modified_time(&file)?.is_some() {
-                    return Ok(true);
+                match self.modified_time(&file) {
+                    Ok(Some(_)) => return Ok(true),
+                    Ok(None) => {}
+                    Err(error) => failure = Some(error),
                 }
             }
-            self.restore_orphan(*hash)
+            failure.map_or_else(|| self.restore_orphan(*hash), Err)
         };
         blocks.iter().map(has_file).collect()
     }
@@ -250,7 +294,7 @@ impl BlockStore {
 
     /// Unlinks every file of a block, those that were set aside included. Returns whether there was any.
     pub(super) fn unlink_all(&self, hash: Hash) -> Result<bool, PeerError> {
-        let mut any = false;
+        let (mut any, mut failure) = (false, None);
         for (_, _, file) in self.dirs.candidate_paths(hash) {
             let damaged = format!("{file}{CORRUPTED_SUFFIX}");
             let orphaned = [&file, &damaged].map(|file| format!("{file}{ORPHAN_SUFFIX}"));
@@ -258,14 +302,14 @@ impl BlockStore {
                 match self.dirs.disk.unlink(&file) {
                     Ok(()) => any = true,
                     Err(DiskError::NotFound) => {}
-                    Err(error) => return Err(to_peer_error(&file, error)),
+                    Err(error) => failure = Some(to_peer_error(&file, error)),
                 }
             }
         }
         if any {
             self.metrics.blocks.deleted.increment();
         }
-        Ok(any)
+        failure.map_or(Ok(any), Err)
     }
 
     pub(super) fn unlink_quarantined(&self, hash: Hash) -> Result<(), PeerError> {
@@ -280,7 +324,7 @@ impl BlockStore {
         {
             match self.dirs.disk.unlink(&file) {
                 Ok(()) => log::info!("{file}: deleted, because the block is intact again"),
-                Err(DiskError::NotFound) => {}
+                Err(DiskError::NotFound | DiskError::Skipped(_)) => {}
                 Err(error) => return Err(to_peer_error(&file, error)),
             }
         }
@@ -328,6 +372,10 @@ impl BlockStore {
             let found = self.read_and_verify(hash, form, file)?;
             if let FileState::Damaged(_) = found {
                 log::error!("{file}: {reason}; set aside as {file}{CORRUPTED_SUFFIX}");
+                // A power failure leaves empty files of unacknowledged writes on a sound disk.
+                if self.dirs.disk.stat(file)?.is_some_and(|entry| entry.len > 0) {
+                    self.dirs.disk.find_dir(file).lock().errors.checksum += 1;
+                }
                 self.dirs.disk.rename(file, &format!("{file}{CORRUPTED_SUFFIX}"))?;
                 self.metrics.blocks.corrupted.increment();
             }
@@ -348,6 +396,8 @@ impl BlockStore {
 pub(super) fn to_peer_error(path: &str, error: DiskError) -> PeerError {
     match error {
         DiskError::NoSpace => PeerError::Full,
-        DiskError::NotFound | DiskError::Other(_) => PeerError::Disk(format!("{path}: {error}")),
+        DiskError::NotFound | DiskError::Skipped(_) | DiskError::Other(_) => {
+            PeerError::Disk(format!("{path}: {error}"))
+        }
     }
 }

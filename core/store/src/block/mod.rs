@@ -1,6 +1,7 @@
 //! Blocks: addressed by their BLAKE3 hash, compressed where that makes them smaller, verified end to end, counted by
 //! live references, deleted after a delay, scrubbed.
 
+pub mod checks;
 pub mod chore;
 mod chores;
 pub mod deferred;
@@ -15,6 +16,7 @@ mod pins;
 pub mod status;
 #[cfg(test)]
 mod tests;
+pub mod watch;
 pub mod write;
 
 use bytes::Bytes;

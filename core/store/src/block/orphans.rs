@@ -10,7 +10,7 @@ use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 use super::{
     chore::OrphanState,
     dirs::{CORRUPTED_SUFFIX, ORPHAN_SUFFIX},
-    disk::DiskError,
+    disk::{Disk, DiskError},
     files::{BlockStore, ReferenceCheck, to_peer_error},
 };
 
@@ -32,7 +32,7 @@ impl BlockStore {
         act: bool,
         is_referenced: ReferenceCheck,
     ) -> Result<OrphanState, PeerError> {
-        // Runs under the lock of the pins. Later pins see the result. Earlier pins that have ended have committed a
+        // Runs while the block cannot be pinned. Later pins see the result. Earlier pins that have ended have committed a
         // row, which `is_referenced` finds.
         let if_unused = |then: &dyn Fn() -> Result<OrphanState, PeerError>| {
             let done = self.pins.unless_pinned(hash, 0, || {
@@ -45,7 +45,7 @@ impl BlockStore {
             OrphanState::No | OrphanState::Kept => Ok(found),
             OrphanState::Found | OrphanState::Expired if !act => Ok(found),
             OrphanState::Found => {
-                // Outside of the lock, because it waits for the disk.
+                // The block may be pinned meanwhile, because this waits for a sync.
                 self.touch_orphan(hash)?;
                 if_unused(&|| self.quarantine_orphan(hash).map(|()| OrphanState::Found))
             }

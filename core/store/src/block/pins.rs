@@ -7,31 +7,70 @@ use std::{
 
 use mews_base::id::Hash;
 
-/// The number of pins on each block. Bounded by the requests in flight, times the blocks that each may use at once.
+/// Never locked during IO, so a disk that hangs holds up only the block whose file it is changing.
 #[derive(Default)]
-pub(super) struct PinCounts(Mutex<BTreeMap<Hash, usize>>);
+pub(super) struct PinCounts(Mutex<Pins>);
+
+#[derive(Default)]
+struct Pins {
+    /// Bounded by the requests in flight, times the blocks that each may use at once.
+    counts: BTreeMap<Hash, usize>,
+    /// The blocks in [`PinCounts::unless_pinned`], which holds their lock.
+    changing: BTreeMap<Hash, Arc<Mutex<()>>>,
+}
 
 impl PinCounts {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, usize>> {
-        // Each change is a single step on the map: a panic elsewhere leaves it whole.
+    fn lock(&self) -> MutexGuard<'_, Pins> {
+        // Each change is a single step on a map: a panic elsewhere leaves it whole.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn pin(self: &Arc<Self>, hash: Hash) -> BlockPin {
-        *self.lock().entry(hash).or_default() += 1;
-        BlockPin { pins: self.clone(), hash }
+    pub(super) fn try_pin(self: &Arc<Self>, hash: Hash) -> Option<BlockPin> {
+        let mut pins = self.lock();
+        if pins.changing.contains_key(&hash) {
+            return None;
+        }
+        *pins.counts.entry(hash).or_default() += 1;
+        Some(BlockPin { pins: self.clone(), hash })
     }
 
-    /// Runs `f` if the block has at most `own_pins` pins. Nothing can be pinned before `f` is done, so `f` must be short: a
-    /// system call or two.
+    pub(super) fn pin(self: &Arc<Self>, hash: Hash) -> BlockPin {
+        loop {
+            if let Some(pin) = self.try_pin(hash) {
+                return pin;
+            }
+            let change = self.lock().changing.get(&hash).cloned();
+            if let Some(change) = change {
+                drop(change.lock());
+            }
+        }
+    }
+
+    /// Runs `f` if the block has at most `own_pins` pins, and no other such call. It cannot be pinned before `f` is done.
     pub(super) fn unless_pinned<R>(
         &self,
         hash: Hash,
         own_pins: usize,
         f: impl FnOnce() -> R,
     ) -> Option<R> {
-        let pins = self.lock();
-        (pins.get(&hash).copied().unwrap_or(0) <= own_pins).then(f)
+        struct EndOnDrop<'a>(&'a PinCounts, Hash);
+        impl Drop for EndOnDrop<'_> {
+            fn drop(&mut self) {
+                self.0.lock().changing.remove(&self.1);
+            }
+        }
+        let change = Arc::new(Mutex::new(()));
+        let _held = change.lock();
+        let mut pins = self.lock();
+        if pins.counts.get(&hash).is_some_and(|count| *count > own_pins)
+            || pins.changing.contains_key(&hash)
+        {
+            return None;
+        }
+        pins.changing.insert(hash, Arc::clone(&change));
+        drop(pins);
+        let _end = EndOnDrop(self, hash);
+        Some(f())
     }
 }
 
@@ -46,8 +85,8 @@ pub struct BlockPin {
 impl Drop for BlockPin {
     fn drop(&mut self) {
         let mut pins = self.pins.lock();
-        match pins.get_mut(&self.hash) {
-            Some(1) | None => drop(pins.remove(&self.hash)),
+        match pins.counts.get_mut(&self.hash) {
+            Some(1) | None => drop(pins.counts.remove(&self.hash)),
             Some(count) => *count -= 1,
         }
     }

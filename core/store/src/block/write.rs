@@ -10,9 +10,10 @@ use mews_base::{error::PeerError, id::Hash};
 use super::{
     BlockEncoding, Payload,
     deferred::{DeferredBlock, DeferredFile},
-    dirs::{BlockDir, SpaceBudget},
+    dirs::SpaceBudget,
     disk::{Disk, DiskError, SYNCFS_FILES_MIN},
     files::{BlockPin, BlockStore, DataFsync, FileState, to_peer_error},
+    watch::Access,
 };
 
 /// A block's file that is written, but not yet synced and renamed into place.
@@ -51,31 +52,19 @@ impl BlockStore {
     /// [`Db::commit_with_blocks`](crate::redb::Db::commit_with_blocks), with the rows that refer to them.
     pub fn store_or_defer(&self, blocks: &[Payload], deferred_max: u32) -> Vec<StoreResult> {
         let _pins: Vec<BlockPin> = blocks.iter().map(|block| self.pin(block.hash())).collect();
-        match self.fsync {
+        let deferred_max = if self.may_defer.load(Relaxed) { deferred_max } else { 0 };
+        let mut results = match self.fsync {
             DataFsync::Batch => self.store_group(blocks, deferred_max),
             DataFsync::Off => self.store_group(blocks, 0),
             DataFsync::Each => blocks.chunks(1).flat_map(|one| self.store_group(one, 0)).collect(),
+        };
+        // A dead disk may fail only at the sync. It comes last now, so another one takes the block.
+        for (block, result) in blocks.chunks(1).zip(&mut results) {
+            if self.dir_count() > 1 && matches!(result, Err(PeerError::Disk(_))) {
+                *result = self.store_group(block, 0).remove(0);
+            }
         }
-    }
-
-    /// Whether this data directory cannot be written to. If its last write has failed, this writes a test file: other
-    /// writes may not follow soon.
-    pub fn is_dir_failing(&self, path: &str) -> bool {
-        let failed = |dir: &&BlockDir| dir.path == path && dir.is_failing.load(Relaxed);
-        self.dirs.dirs.iter().filter(failed).any(|dir| {
-            let fails = self.write_test_file(dir).is_err();
-            dir.is_failing.store(fails, Relaxed);
-            fails
-        })
-    }
-
-    fn write_test_file(&self, dir: &BlockDir) -> Result<(), DiskError> {
-        let tmp = format!("{}/trial.{}", dir.tmp_path(), self.next_tmp_id.fetch_add(1, Relaxed));
-        let disk = &self.dirs.disk;
-        let written =
-            disk.create(&tmp, b"trial").and_then(|()| disk.sync(std::slice::from_ref(&tmp)));
-        self.remove_tmp_file(&tmp);
-        written
+        results
     }
 
     fn store_group(&self, blocks: &[Payload], deferred_max: u32) -> Vec<StoreResult> {
@@ -99,6 +88,7 @@ impl BlockStore {
         // One directory after the other, so that a failing disk fails only its own blocks.
         for (dir, staged_files) in by_dir {
             let block_dir = &self.dirs.dirs[dir];
+            let _renaming = block_dir.renaming.lock();
             let (deferred, others): (Vec<_>, Vec<_>) =
                 staged_files.into_iter().partition(|staged| {
                     (1..=deferred_max).contains(&blocks[staged.index].len())
@@ -113,19 +103,15 @@ impl BlockStore {
                 // A large group shares its two syncs among many blocks.
                 SyncOrder::BeforeRename
             };
-            let mut fails = false;
             for (index, result) in self.commit_files(dir, others, order) {
-                fails |= result.is_err();
                 results[index] = result.map(|()| None);
             }
             for staged in deferred {
                 let renamed = self.rename_into_place(&staged);
-                fails |= renamed.is_err();
                 let file = DeferredFile { dir, hash: staged.hash, path: staged.file };
                 let block = blocks[staged.index].clone();
                 results[staged.index] = renamed.map(|()| Some(DeferredBlock { block, file }));
             }
-            block_dir.is_failing.store(fails, Relaxed);
         }
         for (index, block) in blocks.iter().enumerate() {
             let first = first_indexes[&block.hash()];
@@ -149,23 +135,18 @@ impl BlockStore {
             return Ok((dir, StagedFile { index, hash, tmp: None, file }));
         }
         let (form, bytes) = block.stored_bytes();
-        let (mut failure, mut refused) = (PeerError::Full, Vec::new());
+        let (mut failure, mut refused) = (None, Vec::new());
         while let Some(dir) = budget.allocate(hash, bytes.len() as u64, &refused) {
             match self.write_tmp_file(index, dir, hash, form, bytes, is_direct) {
                 Ok(staged) => return Ok((dir, staged)),
                 // The disk is dead, read-only or full: the next directory takes the block.
                 Err(error) => {
-                    let failing = &self.dirs.dirs[dir];
-                    // Once for each failure of the directory, not for each block.
-                    if !failing.is_failing.swap(true, Relaxed) {
-                        log::error!("data directory {}: {error}", failing.path);
-                    }
                     refused.push(dir);
-                    failure = error;
+                    failure = failure.filter(|earlier| *earlier != PeerError::Full).or(Some(error));
                 }
             }
         }
-        Err(failure)
+        Err(failure.unwrap_or_else(|| budget.failure.clone()))
     }
 
     pub(super) fn write_tmp_file(
@@ -181,8 +162,10 @@ impl BlockStore {
         let tmp =
             format!("{}/{hash}.{}", block_dir.tmp_path(), self.next_tmp_id.fetch_add(1, Relaxed));
         let create = if is_direct { Disk::create_direct } else { Disk::create };
-        if let Err(error) = create(&*self.dirs.disk, &tmp, bytes) {
-            self.remove_tmp_file(&tmp);
+        if let Err(error) = create(&self.dirs.disk, &tmp, bytes) {
+            if !matches!(error, DiskError::Skipped(_)) {
+                self.remove_tmp_file(&tmp);
+            }
             return Err(to_peer_error(&tmp, error));
         }
         self.metrics().blocks.bytes_written.add(bytes.len() as u64);
@@ -194,7 +177,10 @@ impl BlockStore {
     fn find_intact_file(&self, block: &Payload) -> Option<(usize, String)> {
         let (form, bytes) = block.stored_bytes();
         let places = self.dirs.candidate_paths(block.hash()).into_iter();
-        let mut places = places.filter(|(dir, _, _)| !self.dirs.dirs[*dir].has_failed_sync());
+        let mut places = places.filter(|(dir, _, file)| {
+            !self.dirs.dirs[*dir].has_failed_sync()
+                && self.dirs.disk.enter(file, Access::Write).is_ok()
+        });
         let (dir, _, file) = places.find(|(_, found, file)| {
             if *found == form {
                 self.dirs.disk.read(file).is_ok_and(|stored| stored == **bytes)
@@ -262,14 +248,15 @@ impl BlockStore {
 
     fn rename_into_place(&self, staged: &StagedFile) -> Result<(), PeerError> {
         let Some(tmp) = &staged.tmp else { return Ok(()) };
-        let disk = &*self.dirs.disk;
         // Without the temporary file, the disk may be unmounted: create no folder in its mount point.
-        let renamed = match (disk.rename(tmp, &staged.file), staged.file.rsplit_once('/')) {
-            (Err(DiskError::NotFound), Some((folder, _))) if disk.stat(tmp) != Ok(None) => {
-                disk.create_dir(folder).and_then(|()| disk.rename(tmp, &staged.file))
+        let renamed = self.dirs.disk.finish(tmp, |disk| {
+            match (disk.rename(tmp, &staged.file), staged.file.rsplit_once('/')) {
+                (Err(DiskError::NotFound), Some((folder, _))) if disk.stat(tmp) != Ok(None) => {
+                    disk.create_dir(folder).and_then(|()| disk.rename(tmp, &staged.file))
+                }
+                (done, _) => done,
             }
-            (done, _) => done,
-        };
+        });
         renamed.map_err(|error| {
             self.remove_tmp_file(tmp);
             to_peer_error(&staged.file, error)
@@ -318,6 +305,7 @@ impl BlockStore {
         file: &str,
     ) -> Result<(), PeerError> {
         let block_dir = &self.dirs.dirs[dir];
+        self.dirs.disk.enter(file, Access::Write).map_err(|error| to_peer_error(file, error))?;
         if block_dir.has_failed_sync() && !block_dir.read_only {
             let bytes = self.dirs.disk.read(file).map_err(|error| to_peer_error(file, error))?;
             let staged = self.write_tmp_file(0, dir, hash, form, &bytes, false)?;
@@ -332,8 +320,8 @@ impl BlockStore {
     }
 
     /// Removes the file of a write that has failed. If it stays, the next start wipes it, or it is an orphan.
-    fn remove_tmp_file(&self, tmp: &str) {
-        match self.dirs.disk.unlink(tmp) {
+    pub(super) fn remove_tmp_file(&self, tmp: &str) {
+        match self.dirs.disk.finish(tmp, |disk| disk.unlink(tmp)) {
             Ok(()) | Err(DiskError::NotFound) => {}
             Err(error) => log::warn!("cannot delete the unfinished file {tmp}: {error}"),
         }

@@ -65,6 +65,7 @@ impl Journal {
     /// Call only after a checkpoint: the next record overwrites the first.
     fn rewind(&mut self) {
         (self.write_offset, self.changes) = (journal::FIRST_RECORD_OFFSET, 0);
+        self.deferred.clear();
     }
 }
 
@@ -142,10 +143,10 @@ impl Db {
     ) -> Result<(), StoreError> {
         let Some(journal) = journal else {
             transaction.set_quick_repair(true);
-            return self.sync_blocks(None, blocks);
+            return self.sync_blocks(None, blocks, transaction);
         };
         if !journal.syncs_each {
-            self.sync_blocks(None, std::mem::take(&mut blocks))?;
+            self.sync_blocks(None, std::mem::take(&mut blocks), transaction)?;
         }
         let number = journal.last_record + 1;
         let position = JournalPosition { number, run: Some(journal.run) };
@@ -154,7 +155,7 @@ impl Db {
         let record = journal::encode_record(&journal.run, number, applied, &payloads);
         let end = journal.write_offset + record.len() as u64;
         if end > journal.len {
-            self.sync_blocks(Some(journal), blocks)?;
+            self.sync_blocks(Some(journal), blocks, transaction)?;
             transaction.set_quick_repair(true);
             (journal.last_record, journal.idle_ticks) = (number, 0);
             // If this commit fails, the process writes no more.
@@ -182,7 +183,7 @@ impl Db {
         assert_eq!(self.format, Format::CURRENT, "a database is migrated before it is used");
         let last_record = self.read_journal_position()?.number;
         let len = file.len().map_err(|error| StoreError::Engine(error.to_string()))?;
-        self.commit_position(JournalPosition { number: last_record, run: Some(run) })?;
+        self.commit_position(JournalPosition { number: last_record, run: Some(run) }, None)?;
         *self.lock_journal() = Some(Journal {
             file: Box::new(file),
             deferred: Vec::new(),
@@ -294,12 +295,6 @@ impl Db {
         let Some(journal) = &mut *journal else { return Ok(()) };
         journal.idle_ticks = journal.idle_ticks.saturating_add(1);
         if journal.idle_ticks > IDLE_TICKS_MAX {
-            if let Err(error) = self.sync_blocks(Some(journal), &[]) {
-                // The journal keeps the blocks and still has room, so the disk may recover before the next attempt.
-                log::error!("no checkpoint: {error}");
-                journal.idle_ticks = 0;
-                return Ok(());
-            }
             self.checkpoint_journal(journal)
         } else if journal.idle_ticks == 1 && !journal.syncs_each {
             journal.write(|journal| journal.file.sync_data())
@@ -313,32 +308,38 @@ impl Db {
     pub fn end_journal(&self) -> Result<(), StoreError> {
         // Locked until the journal is gone, so that no commit gets into it after the last checkpoint.
         let mut journal = self.lock_journal();
-        self.sync_blocks(journal.as_mut(), &[])?;
         let number = match &*journal {
             Some(journal) => journal.last_record,
             None => self.read_journal_position()?.number,
         };
-        self.commit_position(JournalPosition { number, run: Some(JournalPosition::NO_RUN) })?;
+        self.commit_position(
+            JournalPosition { number, run: Some(JournalPosition::NO_RUN) },
+            journal.as_ref(),
+        )?;
         *journal = None;
         Ok(())
     }
 
     fn checkpoint_journal(&self, journal: &mut Journal) -> Result<(), StoreError> {
         if !journal.is_empty() {
-            self.sync_blocks(Some(journal), &[])?;
             // A number without a record tells a replay that the blocks of the earlier records are durable.
             let (number, run) = (journal.last_record + 1, Some(journal.run));
-            self.commit_position(JournalPosition { number, run })?;
+            self.commit_position(JournalPosition { number, run }, Some(journal))?;
             journal.last_record = number;
             journal.rewind();
         }
         Ok(())
     }
 
-    /// A durable commit, which makes earlier ones durable too.
-    fn commit_position(&self, position: JournalPosition) -> Result<(), StoreError> {
+    /// A durable commit, which makes earlier ones durable too, with the blocks of their journal.
+    fn commit_position(
+        &self,
+        position: JournalPosition,
+        journal: Option<&Journal>,
+    ) -> Result<(), StoreError> {
         self.damage.guard_transaction(|| {
             let transaction = self.begin_durable()?;
+            self.sync_blocks(journal, &[], &transaction)?;
             write_position(&transaction, self, position)?;
             self.damage.guard_write(|| transaction.commit())
         })

@@ -1,7 +1,11 @@
-//! The blocks in the journal: their files are durable before a checkpoint commits, and before the journal is reused or ended.
+//! The blocks in the journal: a checkpoint makes their files durable, or parks them.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
 
+use ::redb::WriteTransaction;
 use mews_base::id::Hash;
 
 use super::{
@@ -15,10 +19,20 @@ use crate::{
     table::key,
 };
 
+/// Runs the sync of the data directories for a checkpoint. Commits wait for it, so it should leave a slow one to another thread.
+pub type SyncRunner = fn(Box<dyn FnOnce() + Send>);
+
 impl Db {
-    /// Sets the block store whose deferred blocks this database commits.
+    /// Sets the block store whose deferred blocks this database commits. Writes the parked blocks, whose files a crash may have torn.
     pub fn set_block_store(&mut self, files: Arc<BlockStore>) {
         self.files = Some(files);
+        if let Err(error) = self.write_parked_blocks() {
+            log::warn!("the database keeps some blocks until a data directory takes them: {error}");
+        }
+    }
+
+    pub fn set_sync_runner(&mut self, run_sync: SyncRunner) {
+        self.run_sync = run_sync;
     }
 
     /// The blocks whose files may be missing or torn after a crash. Call it after [`Db::replay`], and pass the result to
@@ -49,43 +63,47 @@ impl Db {
 
     /// Makes the files of all committed blocks durable, so that the rows of an earlier snapshot no longer need the journal.
     pub(crate) fn sync_committed_blocks(&self) -> Result<(), StoreError> {
-        self.sync_blocks(self.lock_journal().as_mut(), &[])
+        self.checkpoint()?;
+        self.write_parked_blocks().map_err(|error| {
+            StoreError::Engine(format!(
+                "no data directory takes the blocks in its journal: {error}"
+            ))
+        })
     }
 
     /// Makes the files of the journal's blocks durable, and those of `fresh` ones, which are in no record. A block whose
-    /// sync is uncertain is written again. After an error, the journal is still needed, and a later call tries again.
+    /// sync is uncertain or late is parked, so the journal is needed until `transaction` is durable.
     pub(super) fn sync_blocks(
         &self,
-        journal: Option<&mut Journal>,
+        journal: Option<&Journal>,
         fresh: &[DeferredBlock],
+        transaction: &WriteTransaction,
     ) -> Result<(), StoreError> {
         let journaled = journal.iter().flat_map(|journal| &journal.deferred);
-        let deferred: Vec<_> = journaled.chain(fresh.iter().map(|block| &block.file)).collect();
+        let deferred: Vec<_> =
+            journaled.chain(fresh.iter().map(|block| &block.file)).cloned().collect();
         if deferred.is_empty() {
             return Ok(());
         }
         let files = self.files.as_ref().expect("only a database with a block store gets blocks");
-        let mut uncertain = files.sync_deferred(&deferred);
+        let all: BTreeSet<Hash> = deferred.iter().map(|file| file.hash).collect();
+        let result = Arc::new(OnceLock::new());
+        let (store, synced) = (Arc::clone(files), Arc::clone(&result));
+        (self.run_sync)(Box::new(move || drop(synced.set(store.sync_deferred(&deferred)))));
+        let mut uncertain = result.get().cloned().unwrap_or(all);
         let fresh = fresh.iter().filter(|deferred| uncertain.remove(&deferred.block.hash()));
         let mut blocks: Vec<Payload> = fresh.map(|deferred| deferred.block.clone()).collect();
-        if let Some(journal) = &journal {
+        if let Some(journal) = journal {
             blocks.extend(self.read_counted_blocks(journal, uncertain)?);
         }
         if !blocks.is_empty() {
-            log::warn!(
-                "writing {} blocks again, because their files may not be on the disk",
+            log::info!(
+                "a data disk is busy or failing; the database keeps {} new blocks meanwhile",
                 blocks.len()
             );
-            files.rewrite_blocks(&blocks).map_err(|error| {
-                StoreError::Engine(format!(
-                    "no data directory takes the blocks in its journal: {error}"
-                ))
-            })?;
+            files.allow_deferring(false);
         }
-        if let Some(journal) = journal {
-            journal.deferred.clear();
-        }
-        Ok(())
+        self.park_in(transaction, &blocks)
     }
 
     /// Reads these blocks from the journal, except those that were reaped since.

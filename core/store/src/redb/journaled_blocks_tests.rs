@@ -223,11 +223,12 @@ fn failed_sync_is_never_repeated_without_writing_again() {
     let node = RunningNode::with_blocks(&["a"], 4);
     let data = &node.disks.data;
     data.fail_at_step(data.steps(), true);
-    assert!(node.db.checkpoint().is_err() && node.db.end_journal().is_err());
+    node.db.checkpoint().unwrap();
+    assert!(node.db.write_parked_blocks().is_err());
     assert_eq!((0..20).try_for_each(|_| node.db.tick_journal()), Ok(()), "an idle node waits");
     // The disk recovers, and its cache still shows the files.
     data.kill();
-    node.db.checkpoint().unwrap();
+    node.db.write_parked_blocks().unwrap();
     assert_eq!(node.files.store_or_defer(&[test_block(4)], u32::MAX), [Ok(None)]);
     node.assert_files_are_durable(0..5);
 }
@@ -236,7 +237,6 @@ fn failed_sync_is_never_repeated_without_writing_again() {
 fn journal_stays_until_a_data_directory_takes_its_blocks() {
     let node = RunningNode::with_blocks(&["a"], 4);
     node.disks.data.fail_at_step(node.disks.data.steps(), true);
-    assert!(node.db.commit(&[put_batch("does not fit", 1)]).is_err());
     let disks = NodeDisks { data: Arc::default(), dirs: &["new"], ..node.cut_power(1) };
     disks.data.set_capacity(1000);
     assert!(disks.start().is_err() && disks.start().is_err());
@@ -266,6 +266,7 @@ fn checkpoint_restores_damaged_and_missing_files_but_no_reaped_ones() {
     node.disks.data.unlink(&node.disks.find_file(1)).unwrap();
     node.reap(2);
     node.db.checkpoint().unwrap();
+    node.db.write_parked_blocks().unwrap();
     assert_eq!(node.files.load(test_block(2).hash()), Err(PeerError::Missing));
     node.assert_files_are_durable(0..2);
 }
@@ -275,4 +276,27 @@ fn replay_writes_no_reaped_block() {
     let node = RunningNode::with_blocks(&["a"], 2);
     node.reap(1);
     assert_eq!(node.cut_power(1).start().unwrap().replayed, 1);
+}
+
+#[test]
+fn checkpoint_that_does_not_wait_for_the_data_disk_loses_no_block() {
+    let ends: [fn(&RunningNode); 3] =
+        [|node| node.db.checkpoint().unwrap(), |node| node.db.end_journal().unwrap(), |_| {}];
+    for end in ends {
+        let mut node = RunningNode::with_blocks(&["a"], 4);
+        node.db.set_sync_runner(drop);
+        end(&node);
+        (4..12).for_each(|number| node.put(number).unwrap());
+        assert_eq!(node.files.store_or_defer(&[test_block(12)], u32::MAX), [Ok(None)]);
+        node.reap(0);
+        let node = node.cut_power(1).start().unwrap();
+        assert!(matches!(
+            node.files.store_or_defer(&[test_block(13)], u32::MAX)[..],
+            [Ok(Some(_))]
+        ));
+        let steps = node.disks.data.steps();
+        node.db.write_parked_blocks().unwrap();
+        assert_eq!(node.disks.data.steps(), steps, "they are written once");
+        node.assert_files_are_durable(1..12);
+    }
 }

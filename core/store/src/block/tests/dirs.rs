@@ -94,12 +94,12 @@ fn store_with_only_read_only_directories_is_full() {
 fn directory_is_reported_failing_until_a_write_succeeds() {
     let disk = Arc::new(MemDisk::new());
     let files = open_one_dir(&disk);
-    assert!(!files.is_dir_failing("data"));
+    assert_eq!(check_state(&files, 0), DiskState::Ok);
     disk.fail_at_step(disk.steps(), true);
     assert!(files.store(&test_blocks(0..1))[0].is_err());
-    assert!(files.is_dir_failing("data") && !files.is_dir_failing("other"));
+    assert_eq!(check_state(&files, 0), DiskState::Failing);
     disk.kill();
-    assert!(!files.is_dir_failing("data"), "it is tried again");
+    assert_eq!(check_state(&files, 0), DiskState::Ok, "it is tried again");
 }
 
 #[test]

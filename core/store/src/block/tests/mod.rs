@@ -5,6 +5,7 @@
 mod crash;
 mod dirs;
 mod orphans;
+mod watch;
 
 use std::sync::{Arc, Mutex};
 
@@ -18,10 +19,21 @@ use super::{
     encoding::encode_block,
     files::{BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
 };
-use crate::StoreError;
+use crate::{
+    StoreError,
+    block::{checks::FileSystemInfo, status::DiskState},
+};
 
 fn data_dir(path: &str, capacity: u64) -> DataDir {
     DataDir { path: path.to_owned(), capacity, read_only: false }
+}
+
+fn check_state(files: &BlockStore, dir: usize) -> DiskState {
+    let space = Space { total: 1 << 40, available: 1 << 39 };
+    files.check_dir(dir, |_| {
+        Ok(FileSystemInfo { device: 1, space, writable: true, lacks_inodes: false })
+    });
+    files.list_disks()[dir].0.state
 }
 
 fn store_options(fsync: DataFsync) -> BlockStoreOptions {
@@ -306,7 +318,7 @@ fn disk_without_free_inodes_is_reported_full_not_failing() {
     let files =
         BlockStore::open(disk, vec![data_dir("d", 1)], store_options(DataFsync::Batch)).unwrap();
     assert_eq!(files.store(&[test_block(1), test_block(3)]), [Ok(()), Err(PeerError::Full)]);
-    assert!(!files.is_dir_failing("d"));
+    assert_ne!(check_state(&files, 0), DiskState::Failing);
 }
 
 /// A disk that records its calls, or reports a wrong amount of free space.

@@ -1,0 +1,158 @@
+//! Derives the [state](DiskStatus) of each data directory from its [calls](super::watch) and its file system.
+
+use std::sync::{PoisonError, atomic::Ordering::Relaxed};
+
+use mews_base::time::Timestamp;
+
+use super::{
+    dirs::BlockDir,
+    disk::{Disk, DiskError, Space},
+    files::BlockStore,
+    status::{DiskErrors, DiskState, DiskStatus},
+    watch::{Access, DiskCall},
+};
+
+const READ_ONLY: &str = "its file system is read-only";
+
+/// What the kernel knows of a directory's file system without waking its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileSystemInfo {
+    pub device: u64,
+    pub space: Space,
+    pub writable: bool,
+    /// Too few inodes are free for another block.
+    pub lacks_inodes: bool,
+}
+
+impl BlockStore {
+    /// Call each second. Never waits for a disk. True if calls skip another directory from now on: the shell then replaces the
+    /// threads that may be stuck in it.
+    pub fn tick(&self, now: Timestamp) -> bool {
+        self.dirs.dirs.iter().filter(|dir| dir.watch.tick(now)).count() > 0
+    }
+
+    /// Whether a directory is slow, but does not hang yet. Work that has failed for want of it should wait.
+    pub fn has_slow_dir(&self) -> bool {
+        self.dirs.dirs.iter().any(|dir| dir.watch.is_slow())
+    }
+
+    /// Whether calls skip a directory because it does not answer.
+    pub fn has_stalled_dir(&self) -> bool {
+        self.dirs.dirs.iter().any(|dir| dir.watch.is_stalled())
+    }
+
+    /// Times IO that the shell itself does in a data directory. Fails if that is skipped or gone.
+    pub fn begin_call(&self, dir: &str, access: Access) -> Result<DiskCall, DiskError> {
+        Ok(self.dirs.disk.enter(dir, access)?.begin_call(access))
+    }
+
+    /// Call every few seconds, on a thread that may hang with the directory. Touches its disk only after a sign of trouble.
+    pub fn check_dir(
+        &self,
+        index: usize,
+        measure: impl FnOnce(&str) -> Result<FileSystemInfo, String>,
+    ) {
+        let dir = &self.dirs.dirs[index];
+        if dir.watch.admit(Access::Read).is_err() {
+            return;
+        }
+        let call = dir.watch.begin_call(Access::Read);
+        let measured = measure(&dir.path);
+        drop(call);
+        let device = measured.as_ref().ok().map(|info| info.device);
+        let before = dir.measured.lock().unwrap_or_else(PoisonError::into_inner).replace(measured);
+        let is_same_device =
+            before.is_none_or(|it| it.is_ok_and(|info| Some(info.device) == device));
+        let seen = dir.watch.lock();
+        let (is_failing, is_missing) = (seen.is_failing, seen.describe_absence().is_some());
+        drop(seen);
+        if is_same_device && !is_failing && !is_missing {
+            return;
+        }
+        if self.dirs.disk.check_marker(&dir.watch).is_ok() && is_failing && !dir.read_only {
+            self.write_test_file(dir);
+        }
+    }
+
+    /// Finds out whether a failing directory works again: other writes may not follow soon.
+    fn write_test_file(&self, dir: &BlockDir) {
+        let tmp = format!("{}/trial.{}", dir.tmp_path(), self.next_tmp_id.fetch_add(1, Relaxed));
+        let disk = &self.dirs.disk;
+        match disk.create(&tmp, b"trial").and_then(|()| disk.sync(std::slice::from_ref(&tmp))) {
+            Err(DiskError::Skipped(_)) => {}
+            // The watch has recorded the result.
+            Ok(()) | Err(_) => self.remove_tmp_file(&tmp),
+        }
+    }
+
+    /// The data directories in the order of the configuration, with their last measurements. Never waits for a disk.
+    pub fn list_disks(&self) -> Vec<(DiskStatus, Option<FileSystemInfo>)> {
+        self.dirs.dirs.iter().map(|dir| self.describe_dir(dir)).collect()
+    }
+
+    fn describe_dir(&self, dir: &BlockDir) -> (DiskStatus, Option<FileSystemInfo>) {
+        let measured = dir.measured.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let seen = dir.watch.lock();
+        let (state, cause) = match (seen.describe_absence(), seen.describe_hang(), &measured) {
+            (Some(cause), ..) => (DiskState::Missing, Some(cause)),
+            (_, Some(cause), _) => (DiskState::Hung, Some(cause)),
+            (.., Some(Err(cause))) => (DiskState::Failing, Some(cause.clone())),
+            _ if dir.read_only => (DiskState::Ok, None),
+            (.., Some(Ok(info))) if !info.writable => {
+                (DiskState::Failing, Some(READ_ONLY.to_owned()))
+            }
+            _ if seen.is_failing => (DiskState::Failing, None),
+            (.., Some(Ok(info)))
+                if info.lacks_inodes || info.space.usable_bytes(self.dirs.reserve) == 0 =>
+            {
+                (DiskState::Full, None)
+            }
+            _ => (DiskState::Ok, None),
+        };
+        // The mount point of a missing disk is on another one.
+        let info = measured.and_then(Result::ok).filter(|_| state != DiskState::Missing);
+        let status = DiskStatus {
+            path: dir.path.clone(),
+            is_metadata: false,
+            is_read_only: dir.read_only,
+            state,
+            seen: cause.or_else(|| seen.last_error.clone()),
+            errors: seen.errors,
+            verified_at: seen.verified_at,
+            total: info.map_or(0, |info| info.space.total),
+            available: info.map_or(0, |info| info.space.available),
+        };
+        (status, info)
+    }
+}
+
+/// The state of the metadata directory, from a measurement at this time.
+pub fn describe_metadata_dir(
+    path: &str,
+    measured: &Result<FileSystemInfo, String>,
+    at: Timestamp,
+    are_commits_stalled: bool,
+) -> DiskStatus {
+    let (state, seen) = match measured {
+        _ if are_commits_stalled => {
+            (DiskState::Hung, Some("commits are too slow, so requests time out"))
+        }
+        Err(cause) => (DiskState::Failing, Some(cause.as_str())),
+        Ok(info) if !info.writable => (DiskState::Failing, Some(READ_ONLY)),
+        Ok(info) if info.space.usable_bytes(None) == 0 => (DiskState::Full, None),
+        Ok(_) => (DiskState::Ok, None),
+    };
+    let Space { total, available } =
+        measured.as_ref().map_or(Space { total: 0, available: 0 }, |info| info.space);
+    DiskStatus {
+        path: path.to_owned(),
+        is_metadata: true,
+        is_read_only: false,
+        state,
+        seen: seen.map(str::to_owned),
+        errors: DiskErrors::default(),
+        verified_at: measured.is_ok().then_some(at),
+        total,
+        available,
+    }
+}

@@ -1,0 +1,341 @@
+//! Watches the calls to each data directory, and keeps new ones away from a directory that hangs or is gone.
+//!
+//! A call that hangs cannot be cancelled. But while it lasts, later calls are [skipped](DiskError::Skipped), so a directory
+//! takes only the threads that were at work when it stopped. Nothing here touches an idle disk.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
+
+use mews_base::time::Timestamp;
+
+use super::{
+    dirs::MARKER_FILE,
+    disk::{DirEntry, Disk, DiskError, Space},
+    status::DiskErrors,
+};
+
+/// Seconds after which a call is slow, and other directories take over. That is no fault: the disk may be spinning up.
+const SLOW_SECONDS: u64 = 2;
+
+/// Seconds after which a call hangs: twice the longest spin-up.
+pub const HUNG_SECONDS: u64 = 30;
+
+const NO_MARKER: &str = "its file mews-marker is gone";
+
+/// A stalled write holds back only writes: a frozen or busy disk still reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Access {
+    Read,
+    Write,
+}
+
+/// What the calls to one directory have shown.
+#[derive(Default)]
+pub(super) struct Observations {
+    seconds: u64,
+    now: Option<Timestamp>,
+    /// The number of calls in progress, by the second in which they began.
+    calls: BTreeMap<(u64, Access), usize>,
+    is_marker_due: bool,
+    lacks_marker: bool,
+    /// Why the node has started without it.
+    left_out: Option<String>,
+    /// A write has failed, and no sync has succeeded since.
+    pub(super) is_failing: bool,
+    pub(super) errors: DiskErrors,
+    pub(super) last_error: Option<String>,
+    pub(super) verified_at: Option<Timestamp>,
+}
+
+impl Observations {
+    /// The age of the oldest call that holds back this kind of access.
+    fn count_stalled_seconds(&self, access: Access) -> u64 {
+        let oldest = self.calls.keys().find(|(_, kind)| *kind <= access);
+        oldest.map_or(0, |(began, _)| self.seconds - began)
+    }
+
+    pub(super) fn describe_hang(&self) -> Option<String> {
+        let kinds = [(Access::Read, "read"), (Access::Write, "write")];
+        let (_, name) = kinds.iter().find(|it| self.count_stalled_seconds(it.0) >= HUNG_SECONDS)?;
+        Some(format!("a {name} has not returned for over {HUNG_SECONDS} s"))
+    }
+
+    pub(super) fn describe_absence(&self) -> Option<String> {
+        self.left_out.clone().or_else(|| self.lacks_marker.then(|| NO_MARKER.to_owned()))
+    }
+}
+
+pub(super) struct DirWatch {
+    path: String,
+    /// A read-only directory may never have had one.
+    has_marker: bool,
+    /// Seconds after which a stalled call makes others skip the directory.
+    skip_seconds: u64,
+    seen: Mutex<Observations>,
+}
+
+impl DirWatch {
+    /// The only directory of a node is worth waiting for, until it hangs.
+    pub(super) fn new(
+        path: &str,
+        has_marker: bool,
+        is_only_dir: bool,
+        left_out: Option<String>,
+    ) -> Self {
+        let skip_seconds = if is_only_dir { HUNG_SECONDS } else { SLOW_SECONDS };
+        let seen = Mutex::new(Observations { left_out, ..Observations::default() });
+        Self { path: path.to_owned(), has_marker, skip_seconds, seen }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Observations> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets a second pass. True if calls skip the directory from now on.
+    pub(super) fn tick(&self, now: Timestamp) -> bool {
+        let mut seen = self.lock();
+        if seen.now.replace(now).is_none() && seen.left_out.is_none() {
+            // The start has just looked at it.
+            seen.verified_at = Some(now);
+        }
+        seen.seconds += 1;
+        seen.is_marker_due = true;
+        [Access::Read, Access::Write]
+            .map(|it| seen.count_stalled_seconds(it))
+            .contains(&self.skip_seconds)
+    }
+
+    /// Whether a call is slow, but does not hang yet.
+    pub(super) fn is_slow(&self) -> bool {
+        (SLOW_SECONDS..HUNG_SECONDS).contains(&self.lock().count_stalled_seconds(Access::Write))
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.lock().count_stalled_seconds(Access::Write) >= self.skip_seconds
+    }
+
+    /// Fails if the directory is skipped.
+    pub(super) fn admit(&self, access: Access) -> Result<(), DiskError> {
+        let seen = self.lock();
+        if seen.left_out.is_some() {
+            Err(DiskError::Skipped("the node has started without its disk"))
+        } else if seen.count_stalled_seconds(access) >= self.skip_seconds {
+            Err(DiskError::Skipped("its disk does not answer"))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn begin_call(self: &Arc<Self>, access: Access) -> DiskCall {
+        let mut seen = self.lock();
+        let key = (seen.seconds, access);
+        *seen.calls.entry(key).or_default() += 1;
+        DiskCall { dir: Arc::clone(self), key }
+    }
+
+    /// Times a call, and counts its error.
+    fn observe<T>(
+        self: &Arc<Self>,
+        access: Access,
+        call: impl FnOnce() -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
+        let _call = self.begin_call(access);
+        call().inspect_err(|error| self.record_error(access, error))
+    }
+
+    fn record_error(&self, access: Access, error: &DiskError) {
+        let DiskError::Other(text) = error else { return };
+        let mut seen = self.lock();
+        seen.last_error = Some(text.clone());
+        match access {
+            Access::Read => seen.errors.read += 1,
+            Access::Write => (seen.errors.write, seen.is_failing) = (seen.errors.write + 1, true),
+        }
+    }
+}
+
+/// A call to a disk, which lasts until this is dropped.
+pub struct DiskCall {
+    dir: Arc<DirWatch>,
+    key: (u64, Access),
+}
+
+impl Drop for DiskCall {
+    fn drop(&mut self) {
+        let mut seen = self.dir.lock();
+        match seen.calls.get_mut(&self.key) {
+            Some(1) | None => drop(seen.calls.remove(&self.key)),
+            Some(count) => *count -= 1,
+        }
+    }
+}
+
+/// A [`Disk`] for paths in data directories.
+pub(super) struct WatchedDisk {
+    pub(super) inner: Arc<dyn Disk>,
+    pub(super) dirs: Vec<Arc<DirWatch>>,
+}
+
+impl WatchedDisk {
+    pub(super) fn find_dir(&self, path: &str) -> &Arc<DirWatch> {
+        let contains = |dir: &&Arc<DirWatch>| {
+            path.strip_prefix(&dir.path)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        };
+        // One directory may be mounted inside another.
+        let dir = self.dirs.iter().filter(contains).max_by_key(|dir| dir.path.len());
+        dir.expect("the block store uses only its own directories")
+    }
+
+    /// Fails if the disk is no longer mounted. Looks once in each second with IO.
+    pub(super) fn check_marker(&self, dir: &Arc<DirWatch>) -> Result<(), DiskError> {
+        if dir.lock().is_marker_due {
+            let marker = format!("{}/{MARKER_FILE}", dir.path);
+            let found = dir.observe(Access::Read, || self.inner.stat(&marker));
+            let mut seen = dir.lock();
+            seen.is_marker_due = false;
+            match found {
+                Ok(None) if dir.has_marker => seen.lacks_marker = true,
+                Ok(_) => (seen.lacks_marker, seen.verified_at) = (false, seen.now),
+                // The readable part of a failing disk stays available.
+                Err(_) => seen.is_failing = true,
+            }
+        }
+        if dir.lock().lacks_marker { Err(DiskError::Skipped(NO_MARKER)) } else { Ok(()) }
+    }
+
+    /// The directory of a path, unless it is skipped or gone.
+    pub(super) fn enter(&self, path: &str, access: Access) -> Result<&Arc<DirWatch>, DiskError> {
+        let dir = self.find_dir(path);
+        dir.admit(access).and_then(|()| self.check_marker(dir)).map(|()| dir)
+    }
+
+    fn look<T>(
+        &self,
+        path: &str,
+        call: impl FnOnce() -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
+        self.enter(path, Access::Read)?.observe(Access::Read, call)
+    }
+
+    fn change(
+        &self,
+        path: &str,
+        call: impl FnOnce() -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        self.enter(path, Access::Write)?.observe(Access::Write, call)
+    }
+
+    /// The later steps of a write are never skipped: they would leave its file behind.
+    pub(super) fn finish(
+        &self,
+        path: &str,
+        call: impl FnOnce(&dyn Disk) -> Result<(), DiskError>,
+    ) -> Result<(), DiskError> {
+        self.find_dir(path).observe(Access::Write, || call(&*self.inner))
+    }
+}
+
+impl Disk for WatchedDisk {
+    fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.change(path, || self.inner.create(path, bytes).map_err(explain_missing_folder))
+    }
+
+    fn create_direct(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.change(path, || self.inner.create_direct(path, bytes).map_err(explain_missing_folder))
+    }
+
+    fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.change(path, || self.inner.overwrite(path, bytes))
+    }
+
+    fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
+        let Some(first) = paths.first() else { return Ok(()) };
+        self.finish(first, |disk| disk.sync(paths))?;
+        self.find_dir(first).lock().is_failing = false;
+        Ok(())
+    }
+
+    fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
+        self.change(from, || self.inner.rename(from, to))
+    }
+
+    fn sync_renamed(&self, paths: &[String]) -> Result<(), DiskError> {
+        paths.first().map_or(Ok(()), |first| self.finish(first, |disk| disk.sync_renamed(paths)))
+    }
+
+    fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
+        paths.first().map_or(Ok(()), |first| self.finish(first, |disk| disk.sync_dirs(paths)))
+    }
+
+    /// Not timed, because it also waits for the writes of other programs.
+    fn sync_file_system(&self, path: &str) -> Result<(), DiskError> {
+        let dir = self.enter(path, Access::Write)?;
+        self.inner
+            .sync_file_system(path)
+            .inspect_err(|error| dir.record_error(Access::Write, error))
+    }
+
+    fn create_dir(&self, path: &str) -> Result<(), DiskError> {
+        self.finish(path, |disk| disk.create_dir(path))
+    }
+
+    /// Without the marker, a file that exists is still good, but one that does not proves nothing.
+    fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
+        let dir = self.find_dir(path);
+        dir.admit(Access::Read)?;
+        let mounted = self.check_marker(dir);
+        dir.observe(Access::Read, || self.inner.read(path)).or_else(|error| mounted.and(Err(error)))
+    }
+
+    fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
+        self.look(path, || self.inner.stat(path))
+    }
+
+    fn touch(&self, path: &str) -> Result<(), DiskError> {
+        self.change(path, || self.inner.touch(path))
+    }
+
+    fn unlink(&self, path: &str) -> Result<(), DiskError> {
+        self.change(path, || match self.inner.unlink(path) {
+            // A read-only file system refuses before it looks for the file.
+            Err(DiskError::Other(_)) if self.inner.stat(path) == Ok(None) => {
+                Err(DiskError::NotFound)
+            }
+            unlinked => unlinked,
+        })
+    }
+
+    fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {
+        self.look(path, || self.inner.list(path))
+    }
+
+    fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
+        // A large folder takes long on a sound disk, so each entry counts as an answer.
+        let dir = self.enter(path, Access::Read)?;
+        let mut call = dir.begin_call(Access::Read);
+        let scanned = self.inner.scan(path, &mut |name, position| {
+            drop(std::mem::replace(&mut call, dir.begin_call(Access::Read)));
+            visit(name, position);
+        });
+        scanned.inspect_err(|error| dir.record_error(Access::Read, error))
+    }
+
+    fn space(&self, path: &str) -> Result<Space, DiskError> {
+        self.look(path, || self.inner.space(path))
+    }
+
+    fn count_spare_inodes(&self, path: &str) -> Result<u64, DiskError> {
+        self.look(path, || self.inner.count_spare_inodes(path))
+    }
+}
+
+fn explain_missing_folder(error: DiskError) -> DiskError {
+    if error == DiskError::NotFound {
+        DiskError::Other("its folder tmp is gone".to_owned())
+    } else {
+        error
+    }
+}

@@ -1,0 +1,86 @@
+//! Parked blocks: blocks of the journal whose files a checkpoint could not make durable in time. The checkpoint keeps them as
+//! rows instead. No further syncs are deferred meanwhile, so the size of the journal bounds them.
+
+use ::redb::WriteTransaction;
+use mews_base::{error::PeerError, id::Hash, time::Timestamp};
+
+use super::{Db, engine_error};
+use crate::{
+    Batch, Op, Snapshot, StoreError, Table,
+    block::{
+        BlockEncoding, Payload,
+        encoding::{BLOCK_MAX, verify_block},
+    },
+};
+
+/// In [`Table::Meta`], before the hash. The value is `p` (plain) or `z` (zstd), and the bytes of the file.
+const PARKED_PREFIX: &[u8] = b"parked-block/";
+const PARKED_END: &[u8] = b"parked-block0";
+
+impl Db {
+    /// Keeps blocks durably until [`Db::write_parked_blocks`] succeeds. For the start, before the journal has begun.
+    pub fn park_blocks(&self, blocks: &[Payload]) -> Result<(), StoreError> {
+        let transaction = self.begin_durable()?;
+        self.park_in(&transaction, blocks)?;
+        transaction.commit().map_err(engine_error)
+    }
+
+    pub(super) fn park_in(
+        &self,
+        transaction: &WriteTransaction,
+        blocks: &[Payload],
+    ) -> Result<(), StoreError> {
+        for block in blocks {
+            let (form, bytes) = block.stored_bytes();
+            let value =
+                [if form == BlockEncoding::Zstd { b"z" } else { b"p" }, &bytes[..]].concat();
+            let key = [PARKED_PREFIX, &block.hash().0].concat();
+            self.damage.guard_write(|| self.format.put_meta(transaction, &key, &value))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the parked blocks to their files, and then removes their rows. Call it every few seconds, on a thread that may wait
+    /// for the data disks.
+    pub fn write_parked_blocks(&self) -> Result<(), PeerError> {
+        let Some(files) = &self.files else { return Ok(()) };
+        let (blocks, removals) = self.read_parked_blocks()?;
+        if !removals.is_empty() {
+            files.allow_deferring(false);
+            files.rewrite_blocks(&blocks)?;
+            self.commit(&[Batch::new(Timestamp(0), removals)])?.remove(0)?;
+        }
+        files.allow_deferring(true);
+        Ok(())
+    }
+
+    /// The blocks that are still counted, and the removals of all rows.
+    fn read_parked_blocks(&self) -> Result<(Vec<Payload>, Vec<Op>), StoreError> {
+        let (mut blocks, mut removals, rows) = (Vec::new(), Vec::new(), self.snapshot()?);
+        let mut cursor = rows.cursor(Table::Meta, PARKED_PREFIX, Some(PARKED_END))?;
+        while cursor.advance()? {
+            removals.push(Op::Remove { table: Table::Meta, key: cursor.key().to_vec() });
+            match decode_parked_block(cursor.key(), cursor.value()) {
+                Some(block)
+                    if rows
+                        .get(Table::BlockCount, &crate::table::key::block_count(block.hash()))?
+                        .is_some() =>
+                {
+                    blocks.push(block)
+                }
+                Some(_) => {}
+                None => {
+                    log::error!("a block in the database is damaged; the scrub will check its file")
+                }
+            }
+        }
+        Ok((blocks, removals))
+    }
+}
+
+fn decode_parked_block(key: &[u8], value: &[u8]) -> Option<Payload> {
+    let hash = Hash::from_slice(key.strip_prefix(PARKED_PREFIX)?)?;
+    let (form, bytes) = value.split_first()?;
+    let form = if *form == b'z' { BlockEncoding::Zstd } else { BlockEncoding::Plain };
+    verify_block(hash, form, bytes.to_vec().into(), BLOCK_MAX).ok()
+}
