@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use mews_base::id::{Hash, NodeId, Position};
+use mews_base::{
+    id::{Hash, NodeId, Position},
+    time::Reason,
+};
 use mews_store::{
     Batch, Guard, Op, Outcome, Table,
     block::Payload,
@@ -11,7 +14,7 @@ use mews_store::{
 
 use super::{
     get_local,
-    hedged::{ReadPlan, hedged_read, max_rtt, order_for_read},
+    hedged::{PendingCalls, ReadPlan, hedged_read, max_rtt, order_for_read},
     slow_lines,
     write::{write_to_sets, write_until_decided},
 };
@@ -26,6 +29,9 @@ const CONCURRENT_LOADS_MAX: usize = 2;
 
 /// The expected transfer time of a block on a fast line, in addition to its round trips.
 const BLOCK_TRANSFER_TIME: Duration = Duration::from_millis(100);
+
+/// After this time, a check of files is hedged.
+const SLOW_CHECK_TIME: Duration = Duration::from_millis(500);
 
 /// Stores a block on a write quorum of its position, together with the rows of `then`, which must belong to the same
 /// replica set (see [`have_same_replicas`](super::have_same_replicas)). Outcome and errors as in [`write`](super::write()).
@@ -83,11 +89,35 @@ pub async fn write_references(
     // For each block, the replicas with both its references and its file.
     let mut complete: Vec<Vec<NodeId>> = vec![Vec::new(); blocks.len()];
     let has_applied = |node: &NodeId| applied.iter().any(|(each, _)| each == node);
-    for (node, check) in checks.into_iter().filter(|(node, _)| has_applied(node)) {
-        let held = check.await.unwrap_or_else(|error| {
-            log::warn!("cannot get the list of blocks from node {node}: {error}");
-            vec![false; blocks.len()]
-        });
+    let mut pending = PendingCalls::new();
+    for (node, check) in checks {
+        // A replica whose data disk hangs commits, but never checks. One that has committed later then takes its place.
+        let (is_spare, call) = (!has_applied(&node), &call);
+        pending.push(
+            node,
+            Box::pin(async move {
+                if is_spare {
+                    cx.sleep(SLOW_CHECK_TIME, Reason("a replica checks its files")).await;
+                    if let Outcome::Refused { .. } = call(node).await? {
+                        return Err(PeerError::Missing);
+                    }
+                }
+                check.await
+            }),
+        );
+    }
+    let is_short = |nodes: &[NodeId]| !sets.iter().all(|set| set.has_write_quorum(nodes));
+    let mut checked = Vec::new();
+    while pending.keys().any(has_applied) && is_short(&checked) {
+        let (node, held) = match pending.next().await {
+            (node, Ok(held)) => (node, held),
+            (node, Err(_)) if !has_applied(&node) => continue,
+            (node, Err(error)) => {
+                log::warn!("cannot get the list of blocks from node {node}: {error}");
+                (node, Vec::new())
+            }
+        };
+        checked.push(node);
         let mut missing = Vec::new();
         for (at, block) in blocks.iter().enumerate() {
             match held.get(at) {
@@ -102,7 +132,6 @@ pub async fn write_references(
             cx.commit(node, Batch::new(due, fetches)).detach();
         }
     }
-    let is_short = |nodes: &[NodeId]| !sets.iter().all(|set| set.has_write_quorum(nodes));
     let short = blocks.iter().zip(&complete).filter(|(_, nodes)| is_short(nodes));
     Ok((outcome, short.map(|(block, _)| *block).collect()))
 }

@@ -33,7 +33,7 @@ use crate::{
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long the own disk may take before another copy is worth the uplink.
-const LOCAL_STALL_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCAL_STALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a block's time on a slow line matters more than its round trip.
 pub(super) fn is_large_block(view: &View, len: u32) -> bool {
