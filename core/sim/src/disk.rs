@@ -1,7 +1,10 @@
 //! The disk with the block files: the core's in-memory disk, which loses unsynced data in a crash, with optional
 //! faults.
 
-use std::sync::{Mutex, PoisonError};
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, PoisonError},
+};
 
 use mews_core::{
     block::{
@@ -16,23 +19,40 @@ use mews_core::{
 
 use crate::fault::PlantedFault;
 
+/// A lasting fault of one data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirFault {
+    /// The host holds back the work that would hang, until the block store skips the directory.
+    Hung,
+    Full,
+    /// Every call is an IO error.
+    Dead,
+    /// Only its empty mount point is left.
+    Vanished,
+}
+
 /// The disk of a host. Outlives its processes.
 pub struct SimDisk {
     pub mem: MemDisk,
     /// The owner of the files, as recorded in a file beside them.
     owner: Mutex<Option<DataDirOwner>>,
     fault: Option<PlantedFault>,
+    dir_faults: Mutex<BTreeMap<String, DirFault>>,
 }
 
 impl SimDisk {
     pub fn new(fault: Option<PlantedFault>) -> Self {
-        Self { mem: MemDisk::new(), owner: Mutex::default(), fault }
+        Self { mem: MemDisk::new(), owner: Mutex::default(), fault, dir_faults: Mutex::default() }
     }
 
     /// Another disk with the same files.
     #[must_use]
     pub fn copy(&self) -> Self {
-        Self { mem: self.mem.durable_copy(), owner: Mutex::new(self.owner()), fault: self.fault }
+        Self {
+            mem: self.mem.durable_copy(),
+            owner: Mutex::new(self.owner()),
+            ..Self::new(self.fault)
+        }
     }
 
     /// With [`PlantedFault::BlindOrphanGc`]: unlinks the files of blocks that no row counts.
@@ -51,6 +71,31 @@ impl SimDisk {
         Ok(())
     }
 
+    pub fn set_dir_fault(&self, dir: &str, fault: Option<DirFault>) {
+        let mut faults = self.dir_faults.lock().unwrap_or_else(PoisonError::into_inner);
+        faults.remove(dir);
+        faults.extend(fault.map(|fault| (dir.to_owned(), fault)));
+    }
+
+    pub fn find_dir_fault(&self, path: &str) -> Option<DirFault> {
+        self.dir_faults
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .get(path.split('/').next()?)
+            .copied()
+    }
+
+    fn check_dir(&self, path: &str) -> Result<(), DiskError> {
+        match self.find_dir_fault(path) {
+            None | Some(DirFault::Full) => Ok(()),
+            Some(DirFault::Hung) => {
+                Err(DiskError::Other("a call has reached a hung disk".to_owned()))
+            }
+            Some(DirFault::Dead) => Err(DiskError::Other("Input/output error".to_owned())),
+            Some(DirFault::Vanished) => Err(DiskError::NotFound),
+        }
+    }
+
     /// The owner of these files.
     pub fn owner(&self) -> Option<DataDirOwner> {
         // A simulation that panicked has failed anyway.
@@ -64,18 +109,22 @@ impl SimDisk {
 
 impl Disk for SimDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.check_dir(path)?;
         self.mem.create(path, bytes)
     }
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
+        paths.iter().try_for_each(|path| self.check_dir(path))?;
         if self.fault == Some(PlantedFault::NoFileSync) { Ok(()) } else { self.mem.sync(paths) }
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
+        self.check_dir(from)?;
         self.mem.rename(from, to)
     }
 
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
+        paths.iter().try_for_each(|path| self.check_dir(path))?;
         if self.fault == Some(PlantedFault::NoDirectorySync) {
             Ok(())
         } else {
@@ -84,14 +133,17 @@ impl Disk for SimDisk {
     }
 
     fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
+        self.check_dir(path)?;
         self.mem.overwrite(path, bytes)
     }
 
     fn watch_file_system(&self, dir: &str) -> Result<bool, DiskError> {
+        self.check_dir(dir)?;
         self.mem.watch_file_system(dir)
     }
 
     fn sync_file_system(&self, dir: &str) -> Result<(), DiskError> {
+        self.check_dir(dir)?;
         if self.fault == Some(PlantedFault::NoCheckpointSync) {
             Ok(())
         } else {
@@ -100,34 +152,48 @@ impl Disk for SimDisk {
     }
 
     fn scan(&self, path: &str, visit: &mut dyn FnMut(&str, u64)) -> Result<(), DiskError> {
+        self.check_dir(path)?;
         self.mem.scan(path, visit)
     }
 
     fn create_dir(&self, path: &str) -> Result<(), DiskError> {
+        self.check_dir(path)?;
         self.mem.create_dir(path)
     }
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
+        self.check_dir(path)?;
         self.mem.read(path)
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
-        self.mem.stat(path)
+        match self.check_dir(path) {
+            Err(DiskError::NotFound) => Ok(None),
+            checked => checked.and_then(|()| self.mem.stat(path)),
+        }
     }
 
     fn touch(&self, path: &str) -> Result<(), DiskError> {
+        self.check_dir(path)?;
         self.mem.touch(path)
     }
 
     fn unlink(&self, path: &str) -> Result<(), DiskError> {
+        self.check_dir(path)?;
         self.mem.unlink(path)
     }
 
     fn list(&self, path: &str) -> Result<Vec<DirEntry>, DiskError> {
+        self.check_dir(path)?;
         self.mem.list(path)
     }
 
     fn space(&self, path: &str) -> Result<Space, DiskError> {
-        self.mem.space(path)
+        let space = self.mem.space(path)?;
+        Ok(if self.find_dir_fault(path) == Some(DirFault::Full) {
+            Space { available: 0, ..space }
+        } else {
+            space
+        })
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     disaster::Disaster,
     fault::PlantedFault,
     operator::Move,
-    scripts::{forks, lines, seams, sites},
+    scripts::{disks, forks, lines, seams, sites},
     stress,
     swarm::{Disruption, RunPlan},
     workload::{self, RunReport, SingleNodeScenario},
@@ -184,6 +184,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = seams::find_script(value).or_else(|| lines::find_script(value));
             let script = script.or_else(|| sites::find_script(value));
             let script = script.or_else(|| forks::find_script(value));
+            let script = script.or_else(|| disks::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
         "operator" if value == "yes" => plan.enable_operator(seed),
@@ -208,6 +209,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let zones = size()?.max(1);
             plan.zones = (0..plan.zones.len()).map(|host| host % zones).collect();
         }
+        "data_dirs" => plan.options.data_dirs = Some(size()?.max(1)),
         "spare" => plan.spare_hosts = size()?,
         "gateways" => plan.gateways = size()?,
         "far_us" => plan.network.far_us = number()?,

@@ -5,6 +5,7 @@
 //! in groups before their rows, and files are unlinked after the commit that reaped them. Each stage is an event. A
 //! crash may come before any event, or during it.
 
+mod data_dirs;
 mod disks;
 mod peers;
 mod perform;
@@ -67,6 +68,8 @@ pub struct HostOptions {
     pub config: Config,
     /// The kind of database.
     pub engine: Engine,
+    /// The number of data directories. If it is set, the node also gets reports of their states.
+    pub data_dirs: Option<usize>,
     /// Whether it is a single-node cluster.
     pub is_single_node: bool,
     /// The level of its release.
@@ -96,6 +99,7 @@ impl Default for HostOptions {
         Self {
             config,
             engine: Engine::Redb,
+            data_dirs: None,
             is_single_node: true,
             level: Level::CURRENT,
             fault: None,
@@ -157,7 +161,7 @@ pub enum HostEvent {
     Complete(u64, EffectId, Completion),
     /// The writer commits all queued batches.
     CommitBatches,
-    /// The writer unlinks the files of blocks that its commit has reaped.
+    /// The files of blocks that a commit has reaped are unlinked.
     Unlink(Vec<Hash>),
     /// The block threads store all queued blocks.
     StoreBlocks,
@@ -218,6 +222,7 @@ struct Process {
     is_committing: bool,
     block_queue: Vec<(Payload, BlockPin, Batch, CommitWaiter)>,
     is_storing: bool,
+    dirs: data_dirs::DirMonitor,
     stale_snapshot: Option<Box<dyn Snapshot>>,
 }
 
@@ -366,6 +371,7 @@ impl Host {
             is_committing: false,
             block_queue: Vec::new(),
             is_storing: false,
+            dirs: data_dirs::DirMonitor::default(),
             stale_snapshot: None,
         });
         self.drain_node(world);

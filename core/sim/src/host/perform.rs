@@ -316,24 +316,22 @@ impl Host {
                 },
             );
         }
-        // The writer continues after it has unlinked the files.
-        self.schedule_soon(world, HostEvent::Unlink(reaped));
-    }
-
-    pub(super) fn unlink_reaped(&mut self, world: &mut World, hashes: &[Hash]) {
-        let skips_recheck = self.options.fault == Some(PlantedFault::NoBlockPin);
-        if !hashes.is_empty() {
-            let process = self.process();
-            let counted =
-                |hash| if skips_recheck { Ok(false) } else { is_counted(&process.db, hash) };
-            let result = process.files.unlink_reaped(hashes, &counted);
-            world.trace.record(world.now, format_args!("unlinked of {}: {result:?}", hashes.len()));
+        if !reaped.is_empty() {
+            self.schedule_soon(world, HostEvent::Unlink(reaped));
         }
         let process = self.process();
         process.is_committing = !process.commit_queue.is_empty();
         if process.is_committing {
             self.schedule_soon(world, HostEvent::CommitBatches);
         }
+    }
+
+    pub(super) fn unlink_reaped(&mut self, world: &mut World, hashes: &[Hash]) {
+        let skips_recheck = self.options.fault == Some(PlantedFault::NoBlockPin);
+        let process = self.process();
+        let counted = |hash| if skips_recheck { Ok(false) } else { is_counted(&process.db, hash) };
+        let result = process.files.unlink_reaped(hashes, &counted);
+        world.trace.record(world.now, format_args!("unlinked of {}: {result:?}", hashes.len()));
     }
 }
 

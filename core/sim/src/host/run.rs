@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     api::Api,
     effect::{ClientEffect, Effect, EffectId, PeerError, ResponseBody},
-    node::{NodeEffect, NodeEvent, gossip::DiskReport},
+    node::{NodeEffect, NodeEvent},
     rpc::{self, Origin},
     task::Task,
 };
@@ -98,6 +98,9 @@ impl Host {
 
     /// Handles an event in this process.
     pub fn handle_event(&mut self, world: &mut World, event: HostEvent) {
+        if self.is_held_up_by_disk(&event) {
+            return self.schedule(world, Duration::from_millis(100), event);
+        }
         let now = self.now(world);
         self.disk.mem.set_clock(now.wall.0);
         match event {
@@ -141,9 +144,8 @@ impl Host {
                 let process = self.process();
                 if process.node_timeout_at.is_some_and(|due| due <= now.mono) {
                     process.node_timeout_at = None;
-                    // The daemons do this every few seconds. It also ends the report of failed requests.
-                    process.node.record_disks(now, DiskReport::default());
-                    process.node.handle_timeout(now);
+                    self.monitor_disks(world);
+                    self.process().node.handle_timeout(now);
                     self.drain_node(world);
                 }
             }

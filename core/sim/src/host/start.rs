@@ -6,7 +6,7 @@ use mews_core::{
     block::{
         Payload, dirs,
         disk::Disk,
-        files::{BlockStore, BlockStoreError, BlockStoreOptions, DataDir, DataFsync},
+        files::{BlockStore, BlockStoreError, BlockStoreOptions, DataFsync},
     },
     daemon::{
         messages,
@@ -205,7 +205,7 @@ impl Host {
     /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
     /// demands.
     fn open_files(&self, used_before: bool) -> Result<BlockStore, BlockStoreError> {
-        let dirs = vec![DataDir { path: DATA_DIR.to_owned(), capacity: 1, read_only: false }];
+        let dirs = self.list_data_dirs();
         let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
         match BlockStore::open(self.disk.clone(), dirs.clone(), options.clone()) {
             Err(BlockStoreError::NoMarker { marker, .. })

@@ -99,7 +99,7 @@ fn lose_the_primary_zone(stress: &mut Stress) -> Result<(), String> {
     Ok(())
 }
 
-fn wait(stress: &mut Stress, time: Duration) -> Result<(), String> {
+pub(super) fn wait(stress: &mut Stress, time: Duration) -> Result<(), String> {
     stress.run_until(stress.cluster.world.now.after(time))
 }
 

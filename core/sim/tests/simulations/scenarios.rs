@@ -64,6 +64,8 @@ test_scenarios! {
     manifest_without_an_object,
     named_on_a_lost_disk_alone,
     names_of_a_saved_bucket,
+    one_bad_disk_of_three,
+    only_data_disk_is_bad,
     only_host_away,
     operator,
     orphans_without_a_role,

@@ -1,0 +1,107 @@
+//! The data directories of a host: their monitor, and the work that waits while one hangs.
+
+use std::{sync::Arc, time::Duration};
+
+use mews_core::{
+    block::{
+        checks::FileSystemInfo,
+        disk::Disk,
+        files::DataDir,
+        watch::{Access, DiskCall},
+    },
+    effect::{Effect, LocalEffect, PeerEffect},
+    node::gossip::DiskReport,
+    time::Instant,
+};
+
+use super::{Host, HostEvent};
+use crate::{database::Database, disk::DirFault, world::World};
+
+#[derive(Default)]
+pub(super) struct DirMonitor {
+    ticked_at: Option<Instant>,
+    /// The call that hangs, and its directory.
+    hung_call: Option<(String, DiskCall)>,
+}
+
+impl Host {
+    pub fn list_data_dirs(&self) -> Vec<DataDir> {
+        let name = |index| if index == 0 { "data".to_owned() } else { format!("data-{index}") };
+        (0..self.options.data_dirs.unwrap_or(1))
+            .map(|index| DataDir { path: name(index), capacity: 1, read_only: false })
+            .collect()
+    }
+
+    /// The work of the daemons' monitor threads.
+    pub(super) fn monitor_disks(&mut self, world: &mut World) {
+        let (now, disk, is_reported) =
+            (self.now(world), self.disk(), self.options.data_dirs.is_some());
+        let process = self.process();
+        let due = process.dirs.ticked_at.map_or(now.mono, |at| at.after(Duration::from_secs(1)));
+        if now.mono < due {
+            return;
+        }
+        process.dirs.ticked_at =
+            Some(if now.mono.since(due).as_secs() > 1 { now.mono } else { due });
+        process.dirs.hung_call.take_if(|(dir, _)| disk.find_dir_fault(dir).is_none());
+        if let Database::Redb(db) = &process.db
+            && let Err(error) = db.write_parked_blocks()
+        {
+            world.trace.record(world.now, format_args!("blocks stay parked: {error}"));
+        }
+        let mut report = DiskReport::default();
+        if is_reported {
+            process.files.tick(now.wall);
+            for dir in 0..process.files.dir_count() {
+                process.files.check_dir(dir, |path| {
+                    let space = disk.space(path).map_err(|error| error.to_string())?;
+                    Ok(FileSystemInfo {
+                        device: dir as u64,
+                        space,
+                        writable: true,
+                        lacks_inodes: false,
+                    })
+                });
+            }
+            report = DiskReport::summarize(process.files.list_disks());
+        }
+        process.node.record_disks(now, report);
+    }
+
+    /// The worst case of a hung directory: it holds up all work on block files, until the block store skips it.
+    pub(super) fn is_held_up_by_disk(&mut self, event: &HostEvent) -> bool {
+        if self.options.data_dirs.is_none() {
+            return false;
+        }
+        let mut dirs = self.list_data_dirs().into_iter().map(|dir| dir.path);
+        let Some(dir) = dirs.find(|dir| self.disk.find_dir_fault(dir) == Some(DirFault::Hung))
+        else {
+            return false;
+        };
+        if !self.uses_block_files(event) {
+            return false;
+        }
+        let (disk, process) = (Arc::clone(&self.disk), self.process());
+        if process.dirs.hung_call.is_none() {
+            disk.set_dir_fault(&dir, None);
+            let call =
+                process.files.begin_call(&dir, Access::Read).expect("it has worked until now");
+            disk.set_dir_fault(&dir, Some(DirFault::Hung));
+            process.dirs.hung_call = Some((dir, call));
+        }
+        !process.files.has_stalled_dir()
+    }
+
+    fn uses_block_files(&mut self, event: &HostEvent) -> bool {
+        let HostEvent::Perform(task, id) = event else {
+            return matches!(event, HostEvent::StoreBlocks | HostEvent::Unlink(_));
+        };
+        let node = self.node;
+        match self.process().pending_effects.get(&(*task, *id)) {
+            Some((Effect::At(at, PeerEffect::LoadBlock { .. } | PeerEffect::Holds(_)), _)) => {
+                *at == node
+            }
+            other => matches!(other, Some((Effect::Local(LocalEffect::Chore(_)), _))),
+        }
+    }
+}
