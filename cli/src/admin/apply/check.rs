@@ -133,6 +133,7 @@ impl<'a> ChangeChecker<'a> {
                 api::NewPublicRead { enabled: true, prefixes: Some(prefixes.clone()) }.check()
             }
             Change::Parameters(_)
+            | Change::RemoveLostNode { .. }
             | Change::MakeKey { .. }
             | Change::CreateBucket { .. }
             | Change::Expiry { .. }
@@ -205,6 +206,8 @@ fn check_layout(changes: &[Change], current: &CurrentState) -> Result<(), String
         if let Change::Role { id, zone, capacity, tags } = change {
             roles.insert(id, Role { zone, capacity, tags });
             is_changed = true;
+        } else if let Change::RemoveLostNode { id } = change {
+            roles.remove(&id);
         } else if let Change::Parameters(new) = change {
             parameters.replication = new.replication_factor.unwrap_or(parameters.replication);
             parameters.redundancy =

@@ -2,6 +2,7 @@
 
 mod check;
 mod file;
+mod namesakes;
 mod plan;
 
 use std::{
@@ -24,7 +25,7 @@ use super::{
     find,
     value::{as_list, parse_answer},
 };
-use crate::page::Page;
+use crate::{page::Page, terminal};
 
 /// Apply a configuration file for keys, buckets and the layout. Idempotent; anything that the file does not mention is unchanged.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -44,6 +45,9 @@ pub struct ApplyArgs {
     /// show changes without applying them; exit code 1 if there are any
     #[argh(switch)]
     diff: bool,
+    /// replace a node that is down by the new node with its host name, and stop waiting for it; only if its metadata is lost for good
+    #[argh(switch)]
+    replace_lost: bool,
 }
 
 /// `mews apply`.
@@ -58,7 +62,13 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     let wanted = file::parse_state(&text).map_err(refuse_file)?;
     let prefixes = wanted.buckets.values().filter_map(|bucket| bucket.public.as_ref()?.as_ref());
     bucket::warn_of_odd_prefixes(prefixes.flatten());
-    let current = fetch_current_state(client, &wanted)?;
+    let current =
+        CurrentState { replaces_lost: args.replace_lost, ..fetch_current_state(client, &wanted)? };
+    for name in wanted.nodes.keys().filter(|_| !args.replace_lost) {
+        if namesakes::resolve_name(&current, name).is_ok_and(|it| it.successor.is_some()) {
+            terminal::print_to_stderr(&Page::new().warning(format!("{name} is down, and a new node has its name. If its metadata is lost for good, repeat this command with --replace-lost")));
+        }
+    }
     let changes = plan::plan_changes(&wanted, &current)
         .map_err(|failure| refuse_file(vec![failure.to_string()]))?;
     let dir = path.parent().unwrap_or(Path::new(""));
@@ -108,6 +118,8 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
         let refused =
             without_role.filter_map(|node| Some((node.id.clone(), node.refusal.clone()?)));
         current.refused_nodes = refused.collect();
+        current.down_nodes =
+            status.nodes.iter().filter(|node| !node.is_up).map(|node| node.id.clone()).collect();
         current.nodes = find::list_nodes(status);
         let layout = current.layout.insert(client.fetch(Call::GetClusterLayout, &[])?);
         if layout.version == 0 {

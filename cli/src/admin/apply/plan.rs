@@ -7,7 +7,10 @@ use mews_admin_api::api::{
 };
 use mews_base::date;
 
-use super::file::{DesiredBucket, DesiredRole, DesiredState};
+use super::{
+    file::{DesiredBucket, DesiredRole, DesiredState},
+    namesakes::{self, NamedNodes},
+};
 use crate::admin::{
     Failure,
     bucket::{merge_documents, site},
@@ -37,6 +40,10 @@ pub struct CurrentState {
     pub refused_nodes: BTreeMap<String, String>,
     /// Empty if the file has no layout.
     pub nodes: Vec<find::NamedItem>,
+    /// The IDs of those that are down.
+    pub down_nodes: BTreeSet<String>,
+    /// `--replace-lost`.
+    pub replaces_lost: bool,
     /// `None` if the file has no layout.
     pub layout: Option<GetClusterLayoutResponse>,
 }
@@ -163,7 +170,11 @@ fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<Chan
     let Some(layout) = &current.layout else { return Ok(Vec::new()) };
     let mut changes = Vec::new();
     for (name, role) in &wanted.nodes {
-        let id = find::by_prefix(find::NODES, &current.nodes, name)?.id.clone();
+        let NamedNodes { mut id, successor } = namesakes::resolve_name(current, name)?;
+        if let Some(new) = successor.filter(|_| current.replaces_lost) {
+            namesakes::check_replacement(current, layout, name)?;
+            changes.push(Change::RemoveLostNode { id: std::mem::replace(&mut id, new) });
+        }
         let existing = layout.roles.iter().find(|role| role.id == id);
         if existing.is_none_or(|it| !is_same_role(&it.zone, it.capacity, &it.tags, role)) {
             let DesiredRole { zone, capacity, tags } = role.clone();
@@ -191,7 +202,11 @@ fn check_staged_changes(
     layout: &GetClusterLayoutResponse,
 ) -> Result<(), Failure> {
     let is_planned = |staged: &api::StagedRole| {
-        let Some(it) = &staged.role else { return false };
+        let Some(it) = &staged.role else {
+            return changes
+                .iter()
+                .any(|it| matches!(it, Change::RemoveLostNode { id } if *id == staged.id));
+        };
         changes.iter().any(|change| {
             let Change::Role { id, zone, capacity, tags } = change.clone() else {
                 return false;

@@ -65,6 +65,9 @@ impl<'a> ChangeApplier<'a> {
             if let Change::Role { id, zone, capacity, tags } = change {
                 let zone = Some(zone);
                 body.roles.push(api::RoleChange { id, remove: false, zone, capacity, tags });
+            } else if let Change::RemoveLostNode { id } = change {
+                let (zone, capacity, tags) = Default::default();
+                body.roles.push(api::RoleChange { id, remove: true, zone, capacity, tags });
             } else if let Change::Parameters(new) = change {
                 body.parameters = Some(api::ParametersChange {
                     replication_factor: new.replication_factor,
@@ -81,6 +84,20 @@ impl<'a> ChangeApplier<'a> {
         }
         self.client.post(Call::UpdateClusterLayout, &body)?;
         self.client.post(Call::ApplyClusterLayout, &api::ApplyLayoutRequest { version })?;
+        for api::RoleChange { id, .. } in body.roles.iter().filter(|role| role.remove) {
+            let skip = api::SkipDeadRequest {
+                version,
+                allow_missing_data: false,
+                nodes: vec![id.clone()],
+            };
+            let explain = |it: &str| {
+                format!(
+                    "{it}\nThe layout was applied, but waits for the lost node. End that with: mews layout skip-dead-nodes --node {id}"
+                )
+            };
+            let skipped = self.client.post(Call::ClusterLayoutSkipDeadNodes, &skip);
+            skipped.map_err(|failure| failure.map_reason(explain))?;
+        }
         if version == 1 && has_others {
             // A new cluster accepts keys and buckets only after its nodes have synced their tables.
             wait::for_layout_change(self.client)?;
@@ -91,7 +108,7 @@ impl<'a> ChangeApplier<'a> {
     /// Changes a key or a bucket. Only [`Self::apply_all`] changes the layout.
     pub fn apply_change(&mut self, change: &Change) -> Result<(), Failure> {
         match change.clone() {
-            Change::Role { .. } | Change::Parameters(_) => {}
+            Change::Role { .. } | Change::RemoveLostNode { .. } | Change::Parameters(_) => {}
             Change::MakeKey { key } => {
                 let created = key::create_key(self.client, &key, None)?;
                 let api::GetKeyInfoResponse { access_key_id, .. } = parse_answer(&created)?;

@@ -20,6 +20,8 @@ use super::{bucket::site, layout, value::shorten_id};
 pub enum Change {
     /// A role in the layout.
     Role { id: String, zone: String, capacity: Option<u64>, tags: Vec<String> },
+    /// The removal of a node for which the layout change does not wait.
+    RemoveLostNode { id: String },
     /// The number of copies and zones, and the primary zone.
     Parameters(NewParameters),
     /// A new access key.
@@ -92,7 +94,10 @@ impl Change {
     /// The key and the bucket that must exist before it.
     fn list_dependencies(&self) -> (Option<&String>, Option<&String>) {
         match self {
-            Self::Role { .. } | Self::Parameters(_) | Self::MakeKey { .. } => (None, None),
+            Self::Role { .. }
+            | Self::RemoveLostNode { .. }
+            | Self::Parameters(_)
+            | Self::MakeKey { .. } => (None, None),
             Self::ImportKey { .. } | Self::ImportKeyFile { .. } => (None, None),
             Self::CreateBucket { key, .. } | Self::Expiry { key, .. } => (Some(key), None),
             Self::MakeBucket { key, .. } => (key.as_ref(), None),
@@ -145,6 +150,7 @@ impl Change {
                 let tags = add_label(", tags", &(!tags.is_empty()).then(|| tags.join(", ")));
                 format!("~ node {}: zone {zone}, {capacity}{tags}", shorten_id(id))
             }
+            Self::RemoveLostNode { id } => format!("- node {}: lost", shorten_id(id)),
             Self::Parameters(new) => {
                 let copies = new.replication_factor.map(|copies| format!("{copies} copies"));
                 let spread = join_pair(copies, " ", new.zone_redundancy.map(layout::format_zones));

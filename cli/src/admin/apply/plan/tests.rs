@@ -210,3 +210,28 @@ fn primary_zone_is_set_kept_and_removed() {
     assert_eq!(plan("home", json!("home")), "");
     assert_eq!(plan("none", json!("home")), "~ layout: no primary zone");
 }
+
+#[test]
+fn lost_node_is_replaced_by_its_namesake_only_on_request() {
+    let wanted = file::parse_state("[layout.nodes.pod]\nzone = 'z'\ncapacity = '1T'").unwrap();
+    let plan = |down: &[&str], replaces: bool, copies: u64| {
+        let role = |id| json!({ "id": id, "zone": "z", "capacity": 1_000_000_000_000_u64 });
+        let current = json!({
+            "nodes": [{ "id": "old", "names": ["pod"] }, { "id": "new", "names": ["pod"] }],
+            "layout": { "roles": [role("old"), role("other")], "parameters": { "replicationFactor": copies } },
+            "down_nodes": down,
+            "replaces_lost": replaces,
+        });
+        match plan_changes(&wanted, &sample(&current)) {
+            Ok(changes) => changes.iter().map(|it| it.describe(Dialect::Apply) + "\n").collect(),
+            Err(failure) => failure.to_string(),
+        }
+    };
+    assert_eq!(plan(&["old"], true, 2), "- node old: lost\n~ node new: zone z, 1 TB\n");
+    assert_eq!(plan(&["old"], false, 2), "");
+    for down in [&[][..], &["new"], &["old", "new"]] {
+        assert_eq!(plan(down, true, 2), "", "{down:?}");
+    }
+    assert!(plan(&["old"], true, 1).contains("only one copy"));
+    assert!(plan(&["old", "other"], true, 2).contains("another node is down"));
+}
