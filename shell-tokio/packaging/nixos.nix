@@ -77,24 +77,22 @@ in
     systemd.services.mewsd = {
       wantedBy = [ "multi-user.target" ];
       restartTriggers = [ file ];
-      unitConfig.RequiresMountsFor = dirs;
+      unitConfig.RequiresMountsFor = [ cfg.settings.metadata_dir ];
+      # The daemon decides whether it can start without a data disk.
+      unitConfig.WantsMountsFor = dirs;
       environment = lib.mapAttrs' (name: _: {
         name = "MEWS_${lib.toUpper name}_FILE";
         value = "%d/${name}";
       }) cfg.credentials;
       serviceConfig = {
-        # The empty strings remove the commands of the package.
-        ExecStartPre = [
-          ""
-          createToken
-          "${cfg.package}/bin/mewsd check --config ${file}"
-        ];
+        ExecStartPre = [ createToken ];
+        # The empty string removes the command of the package.
         ExecStart = [
           ""
           "${cfg.package}/bin/mewsd serve --config ${file}"
         ];
         LoadCredential = lib.mapAttrsToList (name: path: "${name}:${path}") cfg.credentials;
-        ReadWritePaths = otherDirs;
+        ReadWritePaths = map (dir: "-${dir}") otherDirs;
       };
     };
   };

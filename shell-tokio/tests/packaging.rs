@@ -16,14 +16,14 @@ fn line_after_prefix<'t>(text: &'t str, prefix: &str) -> &'t str {
 }
 
 #[test]
-fn systemd_unit_checks_the_config_and_then_serves() {
+fn systemd_unit_serves_without_an_earlier_command() {
     let unit = include_str!("../packaging/mewsd.service");
     let asked = |key| {
         let all = split_words(line_after_prefix(unit, key));
         args::parse(&all[0], &all[1..], |_| None)
     };
     let config = || "/etc/mews/mews.toml".to_owned();
-    assert_eq!(asked("ExecStartPre="), Invocation::Check { config: config() });
+    assert!(!unit.contains("ExecStartPre="), "it would hang with a data disk");
     assert_eq!(asked("ExecStart="), Invocation::Serve { config: config(), adopt_data: false });
     assert_eq!(line_after_prefix(unit, "Type="), "notify");
 }

@@ -35,6 +35,8 @@ pub enum Invocation {
         /// The store.
         store: RestoreTarget,
     },
+    /// `init-disk`: write the marker of a data directory.
+    InitDisk { dir: String, force: bool },
     /// Print version and commit.
     Version,
     /// Print this on stdout and exit with 0: `--help`, `config-reference`.
@@ -82,6 +84,19 @@ enum DaemonCommand {
     Check(CheckArgs),
     Reference(ReferenceArgs),
     Restore(RestoreArgs),
+    InitDisk(InitDiskArgs),
+}
+
+/// Prepare a data directory on a new or replaced disk. Deletes nothing.
+#[derive(FromArgs, Debug)]
+#[argh(subcommand, name = "init-disk", example = "  {command_name} /mnt/disk2/mews")]
+struct InitDiskArgs {
+    /// directory, as in data_dir
+    #[argh(positional)]
+    dir: String,
+    /// accept a directory on the system disk
+    #[argh(switch)]
+    force: bool,
 }
 
 /// Restore the metadata database from a snapshot. Stop the daemon first. The current database is kept as a backup.
@@ -212,6 +227,7 @@ fn check_command(
             Invocation::Serve { config, adopt_data }
         }
         DaemonCommand::Check(CheckArgs { config }) => Invocation::Check { config },
+        DaemonCommand::InitDisk(InitDiskArgs { dir, force }) => Invocation::InitDisk { dir, force },
         DaemonCommand::Reference(ReferenceArgs {}) => Invocation::Print(config::format_reference()),
         DaemonCommand::Restore(RestoreArgs { from, config, dir }) => {
             let store = match (config, dir) {

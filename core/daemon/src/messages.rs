@@ -8,6 +8,7 @@ use core::{
 use mews_base::{id::NodeId, shell};
 use mews_cluster::{
     node::Api,
+    placement::explain::BinarySize,
     view::{Ports, WebConfig},
 };
 use mews_http::reject::Reject;
@@ -294,6 +295,24 @@ pub fn data_dir_missing(paths: &str) -> String {
 pub fn data_dir_given_up(paths: &str) -> String {
     format!(
         "{paths} was removed from data_dir with the only copies of some blocks. `mews lost` lists their objects"
+    )
+}
+
+pub fn no_dir_to_initialize(dir: &str) -> String {
+    format!("{dir} does not exist. Mount its disk, and create it for the user of the daemon")
+}
+
+pub fn dir_on_system_disk(dir: &str) -> String {
+    format!(
+        "{dir} is on the system disk, so its own disk may not be mounted. Nothing was changed. To store blocks on the system disk, add --force"
+    )
+}
+
+/// The output of `init-disk`, for a file system of `total` bytes.
+pub fn disk_initialized(dir: &str, total: u64) -> String {
+    format!(
+        "{dir} is ready, on a file system of {}. A node that has started without it now restarts by itself. Otherwise, start or restart the daemon.\n",
+        BinarySize(total)
     )
 }
 

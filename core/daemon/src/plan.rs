@@ -112,15 +112,27 @@ pub enum DirState {
     Existing,
 }
 
+/// Whether file systems, NAS or desktops create this name by themselves, such as `.snapshots`, `@eaDir`, `#recycle` or
+/// `$RECYCLE.BIN`.
+pub fn is_system_entry(name: &str) -> bool {
+    const NAMES: [&str; 6] = [
+        "lost+found",
+        "aquota.user",
+        "aquota.group",
+        "System Volume Information",
+        "Network Trash Folder",
+        "Temporary Items",
+    ];
+    NAMES.contains(&name) || name.starts_with(['.', '@', '#', '$'])
+}
+
 /// Checks the names in quickstart's directory. A directory with other files is refused, because `--dir` is probably
 /// mistyped.
 pub fn inspect_dir(dir: &str, names: &[String]) -> Result<DirState, StartupError> {
     if names.iter().any(|name| name == META_DIR) {
         return Ok(DirState::Existing);
     }
-    // The root of a file system has `lost+found`, and dot-files are not content.
-    let harmless = |name: &String| name == "lost+found" || name.starts_with('.');
-    match names.iter().find(|name| !harmless(name)) {
+    match names.iter().find(|name| !is_system_entry(name)) {
         None => Ok(DirState::Fresh),
         Some(name) => {
             Err(StartupError::NotMewsDir { dir: dir.to_owned(), foreign_file: name.clone() })
@@ -150,7 +162,10 @@ mod tests {
     #[test]
     fn quickstart_refuses_directories_with_foreign_files() {
         assert_eq!(inspect_dir("d", &[]), Ok(DirState::Fresh));
-        assert_eq!(inspect_dir("d", &to_strings(&["lost+found", ".keep"])), Ok(DirState::Fresh));
+        assert_eq!(
+            inspect_dir("d", &to_strings(&["lost+found", ".keep", "@eaDir", "#recycle"])),
+            Ok(DirState::Fresh)
+        );
         assert_eq!(
             inspect_dir("d", &to_strings(&["notes.txt", META_DIR, DATA_DIR])),
             Ok(DirState::Existing)

@@ -2,6 +2,7 @@
 
 use core::net::SocketAddr;
 
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{ADMIN_CONNECTIONS_MAX, Api, Contact, REQUESTS_MAX},
     view::Config,
@@ -29,6 +30,8 @@ pub struct Setup {
     pub data_dirs: Vec<DataDir>,
     /// Whether to use data directories of other nodes, or without their database.
     pub adopt_data: bool,
+    /// The same, only for the directories of this node.
+    pub adopt_data_of: Option<NodeId>,
     /// The directory of snapshots. The default is [`plan::SNAPSHOTS_DIR`] in `meta`.
     pub snapshots_dir: Option<String>,
     pub data_fsync: DataFsync,
@@ -186,6 +189,7 @@ impl From<Quickstart> for Setup {
             metadata_dir: within(plan::META_DIR),
             data_dirs: vec![data],
             adopt_data: args.adopt_data,
+            adopt_data_of: None,
             snapshots_dir: None,
             data_fsync: DataFsync::Batch,
             s3: Some(listen("--s3-addr", args.s3_addr)),

@@ -4,9 +4,13 @@ pub(crate) mod abort;
 pub(crate) mod config;
 pub mod daemon;
 mod data_dirs;
+#[cfg(test)]
+mod data_dirs_tests;
+mod late_disks;
 mod listen;
 pub(crate) mod logger;
 pub mod machine;
+mod probe;
 pub mod process;
 mod steps;
 pub(crate) mod store_dir;
@@ -70,7 +74,8 @@ pub fn start_host<R: Runtime>(
     let config = &node.view().config;
     let blocks =
         Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system_error)?;
-    let writable = setup.data_dirs.iter().find(|dir| !dir.read_only);
+    let usable = store_dir.restrict_setup(setup);
+    let writable = usable.data_dirs.iter().find(|dir| !dir.read_only);
     let cache =
         BlockCache::new(writable.map(|dir| dir.path.as_str().into()), config.block_cache_size);
     let host = Host {

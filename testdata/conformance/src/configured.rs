@@ -120,7 +120,7 @@ fn check_reports_unusable_directories(binary: &Path) {
     let message = expect_exit(binary, &["check", "--config", &named], 1);
     for part in [
         format!("metadata_dir: {file} is not a directory"),
-        format!("data_dir: cannot create {file}/below"),
+        format!("data_dir: {file}/below is not a directory"),
         format!("data_dir: {named}.d is read-only and does not exist"),
     ] {
         assert!(message.contains(&part), "no {part:?} in\n{message}");

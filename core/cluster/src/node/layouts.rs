@@ -78,6 +78,15 @@ pub fn has_one_copy(saved: Option<&[u8]>) -> bool {
     history.is_some_and(|history| history.active().any(|layout| layout.parameters.replication == 1))
 }
 
+/// The fewest copies that a saved layout in force keeps; 0 if `node` stores data in none.
+pub fn count_copies_of(node: NodeId, saved: Option<&[u8]>) -> u16 {
+    let history = saved.and_then(|saved| History::decode(saved).ok());
+    let history = history.filter(|it| it.active().any(|layout| layout.storage.contains(&node)));
+    history
+        .and_then(|it| it.active().map(|layout| layout.parameters.replication).min())
+        .unwrap_or(0)
+}
+
 /// The layouts that the tasks of an epoch use.
 #[derive(Clone, Copy, Debug)]
 struct Epoch {

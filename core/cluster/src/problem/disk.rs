@@ -24,7 +24,7 @@ pub(crate) fn describe_state(node: &str, disk: &DiskStatus) -> Option<Problem> {
         ),
         DiskState::Missing => (
             code::DISK_MISSING,
-            "Mount it, and restart the node if it stays missing. If you replace the disk, keep the old one until `mews lost` lists nothing.".to_owned(),
+            "Mount it, or follow the advice in the node's log. Prepare a new disk with `mewsd init-disk`, and keep the old one until `mews lost` lists nothing.".to_owned(),
         ),
     };
     let detail = match &disk.seen {

@@ -143,6 +143,12 @@ pub(super) const TOP_LEVEL: Section = Section {
             "Directory of all snapshots. Each is as large as the database. Created if missing.",
         ),
         key(
+            "adopt_data_of",
+            Described("none"),
+            "\"563e1ac825ee3323aa441e72c26d1030d6d4414aeb3dd25287c531e7fc2bc95d\"",
+            "ID of a node that has lost its metadata directory. A new node with its data directories starts as with `--adopt-data`; all others ignore this option. For Kubernetes, where all pods have the same command line.",
+        ),
+        key(
             "data_fsync",
             Value("\"batch\""),
             "\"batch\"",

@@ -20,7 +20,7 @@ use std::fmt;
 pub use environment::apply_environment;
 use ipnet::IpNet;
 use keys::{ADMIN, S3_API, S3_WEB, TOP_LEVEL};
-use mews_base::span;
+use mews_base::{id::NodeId, span};
 use mews_cluster::{
     node::{Api, Contact},
     placement::layout::REPLICATION_MAX,
@@ -195,6 +195,11 @@ fn read_setup(
         metadata_dir: meta.unwrap_or_default(),
         data_dirs: data,
         adopt_data: false,
+        adopt_data_of: reader
+            .read_value(top, "adopt_data_of", "a node ID of 64 hexadecimal digits", |id| {
+                NodeId::from_hex(id.as_str()?)
+            })
+            .map(|id| id.value),
         snapshots_dir,
         data_fsync,
         s3,

@@ -73,6 +73,30 @@ pub struct DataDirFacts {
     pub owner: Option<DataDirOwner>,
     /// Only needed without a database.
     pub has_blocks: bool,
+    /// See [`DirUse::Postpone`](super::dirs::DirUse::Postpone).
+    pub lacks_marker: bool,
+    pub is_read_only: bool,
+}
+
+impl DataDirFacts {
+    /// A directory that the start leaves out.
+    pub fn unknown(path: &str) -> Self {
+        let (path, real_path) = (path.to_owned(), path.to_owned());
+        Self {
+            path,
+            real_path,
+            owner: None,
+            has_blocks: false,
+            lacks_marker: false,
+            is_read_only: false,
+        }
+    }
+}
+
+/// Whether the option `adopt_data_of` applies to `node`: it has directories of `former`, and none of a third node.
+pub fn is_successor(node: NodeId, former: NodeId, dirs: &[DataDirFacts]) -> bool {
+    let owners = dirs.iter().filter_map(|dir| Some(dir.owner?.node));
+    owners.filter(|owner| *owner != node).collect::<BTreeSet<_>>() == BTreeSet::from([former])
 }
 
 /// The facts that only a [`Step`](super::Step) can find out. Each is set once.

@@ -3,7 +3,9 @@
 //! The daemons and the simulator only gather the facts and perform the steps. A crash may come between any two steps,
 //! so their order matters: a loss is in the database before its evidence, the journal or a marker, goes away.
 
+pub mod dirs;
 mod facts;
+pub mod mounts;
 #[cfg(test)]
 mod tests;
 
@@ -11,7 +13,7 @@ use std::collections::BTreeSet;
 
 pub use facts::{
     DataDirFacts, DatabaseFacts, Facts, Findings, JournalState, Purpose, RowFacts,
-    has_missing_blocks, replay_journal,
+    has_missing_blocks, is_successor, replay_journal,
 };
 use log::Level;
 use mews_base::{id::DatabaseId, time::Timestamp};
@@ -43,8 +45,10 @@ pub enum Step {
     OpenBlocks {
         used_before: bool,
     },
-    /// Writes the blocks of the journal to their files.
-    RewriteBlocks,
+    /// Writes the blocks of the journal to their files. If no directory takes them, it `may_park` them in the database.
+    RewriteBlocks {
+        may_park: bool,
+    },
     /// Sets [`Findings::has_missing_blocks`], by [`has_missing_blocks`].
     SearchBlocks,
     /// Makes the replay durable. From then on, the database needs no journal.
@@ -148,7 +152,7 @@ impl Planner<'_> {
             self.steps.push(Step::Migrate(facts.now));
         }
         if !db.has_journaled_blocks {
-            self.steps.push(Step::OpenBlocks { used_before: db.rows.has_block_counts });
+            self.steps.push(Step::OpenBlocks { used_before: self.needs_markers(&db.rows) });
             self.check_data_dirs(&db.rows)?;
         }
         let owner = DataDirOwner { node: facts.node, start_count: db.boot, database: Some(id) };
@@ -183,6 +187,20 @@ impl Planner<'_> {
     fn record_loss(&mut self, cause: &str) {
         let value = table::encode(&loss::describe_loss(self.facts.now, cause));
         self.steps.push(Step::WriteRow { key: loss::LOSS_KEY, value });
+    }
+
+    fn count_copies(&self) -> u16 {
+        layouts::count_copies_of(self.facts.node, self.facts.layout.as_deref())
+    }
+
+    /// Whether a directory without its marker may be an unmounted disk. A storage node without blocks would soon fill the
+    /// mount point.
+    fn needs_markers(&self, rows: &RowFacts) -> bool {
+        let has_lost_marker = |dir: &DataDirFacts| {
+            dir.lacks_marker && !dir.is_read_only && rows.data_dirs.contains(&dir.real_path)
+        };
+        rows.has_block_counts
+            || (self.facts.data_dirs.iter().any(has_lost_marker) && self.count_copies() > 0)
     }
 
     /// The owner files that name this node.
@@ -227,7 +245,10 @@ impl Planner<'_> {
         if db.has_journaled_blocks {
             // The journal must not end if its blocks went to a wrong disk, or to a mount point.
             self.check_owners(id)?;
-            self.steps.extend([Step::OpenBlocks { used_before: true }, Step::RewriteBlocks]);
+            // A restore sets this database aside, so the blocks must stay in the journal instead.
+            let may_park = self.count_copies() > 1 && facts.purpose != Purpose::Restore;
+            self.steps
+                .extend([Step::OpenBlocks { used_before: true }, Step::RewriteBlocks { may_park }]);
             // After a refusal, the operator may bring back the old directory, which needs these blocks, too.
             self.check_data_dirs(&db.rows)?;
         }

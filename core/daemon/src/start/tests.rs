@@ -39,7 +39,14 @@ impl Disks {
             has_journal: false,
             layout: Some(layouts::encode_first_layout(NODE, layouts::default_role(1), CLUSTER)),
             peers: None,
-            data_dirs: vec![DataDirFacts { path, real_path, owner, has_blocks: true }],
+            data_dirs: vec![DataDirFacts {
+                path,
+                real_path,
+                owner,
+                has_blocks: true,
+                lacks_marker: false,
+                is_read_only: false,
+            }],
             snapshots: vec!["monday".to_owned(), "tuesday".to_owned()],
         };
         let rows = RowFacts {
@@ -89,7 +96,8 @@ fn name_step(step: &Step) -> String {
         Step::AdvanceBoot { has_lost_rows: false, .. } => "advance",
         Step::OpenBlocks { used_before: true } => "blocks",
         Step::OpenBlocks { used_before: false } => "new-blocks",
-        Step::RewriteBlocks => "rewrite",
+        Step::RewriteBlocks { may_park: false } => "rewrite",
+        Step::RewriteBlocks { may_park: true } => "rewrite-or-park",
         Step::SearchBlocks => "search",
         Step::EndJournal => "end",
         Step::SetJournalAside => "aside",

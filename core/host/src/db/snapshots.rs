@@ -11,6 +11,7 @@ use std::{
 };
 
 use mews_core::{
+    block::dirs::MARKER_FILE,
     daemon::{
         plan,
         setup::Setup,
@@ -109,6 +110,10 @@ impl Snapshots {
 
     /// Creates a directory of snapshots, and removes the remains of a crash from it.
     fn prepare_place(&self, dir: &Path) -> io::Result<Place> {
+        // All others are in data directories.
+        if dir != self.dir && !dir.with_file_name(MARKER_FILE).try_exists()? {
+            return Err(io::Error::other("its disk is not mounted"));
+        }
         disk::create_dirs(dir)?;
         remove_dir_if_exists(&dir.join(plan::SNAPSHOT_PARTIAL))?;
         Ok(Place {

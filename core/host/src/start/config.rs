@@ -3,18 +3,23 @@
 use std::{
     fs,
     io::ErrorKind,
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{MetadataExt, PermissionsExt},
     path::{Path, PathBuf},
 };
 
-use mews_core::daemon::{
-    config::{self, ConfigErrors, ConfigSource, SecretFile, ValidConfig},
-    setup::Setup,
-    startup::StartupError,
+use mews_core::{
+    block::files::DataDir,
+    daemon::{
+        args::{self, Invocation},
+        config::{self, ConfigErrors, ConfigSource, SecretFile, ValidConfig},
+        setup::Setup,
+        start::dirs::{DirPolicy, DirProblem, DirUse},
+        startup::StartupError,
+    },
 };
 use rustix::fs::{Access, access};
 
-use crate::tls::certificate_files::FileCertificate;
+use crate::{start::probe, tls::certificate_files::FileCertificate};
 
 /// Why a configuration cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +40,13 @@ pub fn read(path: &str) -> Result<ValidConfig, ConfigError> {
     config::parse_config(&source).map_err(ConfigError::Problems)
 }
 
+/// Whether the configuration file on this process's command line, if any, allows another start.
+pub(super) fn is_still_valid() -> bool {
+    let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let invocation = args::parse("", &Vec::from_iter(words), |_| None);
+    !matches!(invocation, Invocation::Serve { config, .. } if read(&config).is_err())
+}
+
 /// Adds the secrets in the environment to the setup of `quickstart`. Fails with all errors.
 pub fn apply_environment(setup: &mut Setup) -> Result<(), Vec<String>> {
     let to_text = |word: std::ffi::OsString| word.to_string_lossy().into_owned();
@@ -49,49 +61,75 @@ fn read_file_with_mode(path: &str) -> std::io::Result<SecretFile> {
     Ok(SecretFile { text: fs::read_to_string(path)?, mode })
 }
 
-/// Lists everything about a setup's directories that would keep a daemon from starting. Changes nothing.
-pub fn check_paths(setup: &Setup) -> Vec<String> {
-    let meta = find_dir_problem("metadata_dir", &setup.metadata_dir, true);
-    let data =
-        setup.data_dirs.iter().map(|dir| find_dir_problem("data_dir", &dir.path, !dir.read_only));
-    let snapshots = setup.snapshots_dir.iter();
-    let snapshots = snapshots.map(|dir| find_dir_problem("metadata_snapshots_dir", dir, true));
-    let tls = setup.tls.as_ref().and_then(FileCertificate::find_problem);
-    std::iter::once(meta).chain(data).chain(snapshots).chain([tls]).flatten().collect()
+/// Lists everything about a setup's directories that would keep a daemon from starting, and adds other findings to `notes`.
+/// Changes nothing.
+pub fn check_paths(setup: &Setup, notes: &mut Vec<String>) -> std::io::Result<Vec<String>> {
+    let explain = |key: &str, path: &str| {
+        check_access(path, true).err().map(|it| format!("{key}: {}", it.explain(path)))
+    };
+    let mut problems = Vec::from_iter(explain("metadata_dir", &setup.metadata_dir));
+    let (policy, mut lacks_disk) = (probe::read_policy(setup), false);
+    let results = probe::visit_data_dirs(setup, policy, check_data_dir)?;
+    for (DataDir { path, read_only, .. }, result) in setup.data_dirs.iter().zip(results) {
+        match result.unwrap_or(Err(DirProblem::Hung)) {
+            Err(problem) if policy.has_other_copies => {
+                lacks_disk = true;
+                notes.push(problem.explain_absence(path));
+            }
+            _ if *read_only && matches!(fs::exists(path), Ok(false)) => problems.push(format!(
+                "data_dir: {path} is read-only and does not exist; check that its disk is mounted"
+            )),
+            Err(problem) => problems.push(format!("data_dir: {}", problem.explain(path))),
+            Ok(DirUse::Postpone) => notes.push(format!(
+                "the node does not start if it has blocks, or has used this directory: {}",
+                DirProblem::NoMarker.explain(path)
+            )),
+            Ok(_) => notes.extend(compare_owners(&setup.metadata_dir, path)),
+        }
+    }
+    // The snapshots may be on the missing disk.
+    let snapshots = setup.snapshots_dir.as_ref().filter(|_| !lacks_disk);
+    problems.extend(snapshots.and_then(|dir| explain("metadata_snapshots_dir", dir)));
+    problems.extend(setup.tls.as_ref().and_then(FileCertificate::find_problem));
+    Ok(problems)
 }
 
-/// The problem with a directory, if any. A missing one is fine if its parent allows the daemon to create it.
-fn find_dir_problem(key: &str, path: &str, needs_write: bool) -> Option<String> {
-    let mut needed = Access::READ_OK | Access::EXEC_OK;
-    needed.set(Access::WRITE_OK, needs_write);
-    match fs::metadata(path) {
-        Ok(meta) if !meta.is_dir() => Some(format!("{key}: {path} is not a directory")),
-        Ok(_) => access(path, needed).err().map(|_| {
-            format!("{key}: no permission to use {path}; change its owner to the user of the daemon (chown -R)")
-        }),
-        Err(error) if is_missing(&error) && !needs_write => {
-            Some(format!("{key}: {path} is read-only and does not exist; check that its disk is mounted"))
-        }
-        Err(error) if is_missing(&error) => {
-            let parent = find_existing_parent(Path::new(path))?;
-            let parent = parent.display();
-            match fs::metadata(parent.to_string()) {
-                Ok(meta) if !meta.is_dir() => {
-                    Some(format!("{key}: cannot create {path}: {parent} is not a directory"))
-                }
-                Ok(_) => access(parent.to_string(), needed)
-                    .err()
-                    .map(|_| format!("{key}: no permission to create {path} in {parent}")),
-                Err(error) => Some(format!("{key}: cannot access {parent}: {error}")),
-            }
-        }
-        Err(error) => Some(format!("{key}: cannot access {path}: {error}")),
+pub(super) fn check_data_dir(dir: &DataDir, policy: DirPolicy) -> Result<DirUse, DirProblem> {
+    let chosen = policy.choose_use(dir, probe::read_contents(&dir.path)?);
+    match (chosen, check_access(&dir.path, !dir.read_only)) {
+        // The owner of a mount point does not matter.
+        (DirUse::LeaveOut, _) | (DirUse::Postpone, Err(_)) => Err(DirProblem::NoMarker),
+        (_, access) => access.map(|()| chosen),
     }
 }
 
-/// Whether a path does not exist, or cannot exist because a part of it is a file.
-fn is_missing(error: &std::io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+/// Root may use any directory, but the daemon probably runs as the owner of its metadata.
+fn compare_owners(meta: &str, data: &str) -> Option<String> {
+    let (user, owner) = (fs::metadata(meta).ok()?.uid(), fs::metadata(data).ok()?.uid());
+    (rustix::process::geteuid().is_root() && user != 0 && user != owner).then(|| {
+        format!(
+            "{data} and {meta} have different owners; repeat this check as the user of the daemon"
+        )
+    })
+}
+
+/// A missing directory is fine if its parent allows the daemon to create it.
+fn check_access(path: &str, needs_write: bool) -> Result<(), DirProblem> {
+    let mut needed = Access::READ_OK | Access::EXEC_OK;
+    needed.set(Access::WRITE_OK, needs_write);
+    let check = |dir: &Path| -> std::io::Result<()> {
+        if !fs::metadata(dir)?.is_dir() {
+            return Err(ErrorKind::NotADirectory.into());
+        }
+        Ok(access(dir, needed)?)
+    };
+    let checked = match check(Path::new(path)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            find_existing_parent(Path::new(path)).map_or(Ok(()), |parent| check(&parent))
+        }
+        checked => checked,
+    };
+    checked.map_err(|error| probe::diagnose(path, &error))
 }
 
 /// The nearest existing parent of a path.

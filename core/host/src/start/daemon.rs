@@ -27,7 +27,7 @@ use crate::{
     http::serve::Server,
     peer::links,
     runtime::{Runtime, race},
-    start::{self, listen, machine::system_error, process, store_dir::StoreDir},
+    start::{self, late_disks, listen, machine::system_error, process, store_dir::StoreDir},
     system,
     tls::{TlsAcceptor, certificate_files::FileCertificate},
 };
@@ -65,6 +65,7 @@ pub async fn run<R: Runtime>(
     let node = host.runtime.spawn_cancellable(Arc::clone(&host).run_node());
     host.runtime.spawn(links::accept_peers(Arc::clone(&host), rpc.0));
     let rebuild_due = rebuild::spawn_watcher(&host, &setup.metadata_dir)?;
+    let late_disk = late_disks::spawn_watcher(&store_dir, setup, &host.blocks.files)?;
     let prepared = match &setup.quickstart {
         Some(options) => start::run_quickstart(&host, options).await?,
         None => None,
@@ -94,9 +95,15 @@ pub async fn run<R: Runtime>(
     let database_ended = race(async { failed = database_failure.await.ok().flatten() }, async {
         rebuild = rebuild_due.await.ok()
     });
-    race(&mut signalled, database_ended).await;
+    let mut has_new_disk = false;
+    let disk_found = async {
+        late_disk.notified().await;
+        has_new_disk = true;
+    };
+    race(&mut signalled, race(database_ended, disk_found)).await;
+    let restarts = has_new_disk || rebuild.is_some();
     store_dir.ballast.allow_waiting(false);
-    if rebuild.is_none() {
+    if !restarts {
         report_state("STOPPING=1");
     }
     host.stopping.store(true, Ordering::Relaxed);
@@ -108,13 +115,17 @@ pub async fn run<R: Runtime>(
         cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
     }
     let ended = journal::end(&host.db, Path::new(&setup.metadata_dir));
-    if let Some(rebuild) = rebuild {
+    if restarts {
         let is_stopped = async {
             signalled.await;
             true
         };
         if !race(is_stopped, async { false }).await {
-            rebuild.replace_database(host.clock.now().wall)?;
+            match rebuild {
+                Some(rebuild) => rebuild.replace_database(host.clock.now().wall)?,
+                None => ended
+                    .map_err(|error| StartupError::DatabaseFailed { reason: error.to_string() })?,
+            }
             return Err(process::restart(program));
         }
     }

@@ -24,7 +24,7 @@ use crate::{
     db::snapshots::Snapshots,
     start::{
         config::{self, ConfigError},
-        logger, machine,
+        data_dirs, logger, machine,
         store_dir::StoreDir,
     },
 };
@@ -50,9 +50,7 @@ pub(super) fn restart(program: io::Result<PathBuf>) -> StartupError {
     let name = words.next().unwrap_or_default();
     let (Ok(error) | Err(error)) =
         program.map(|program| Command::new(program).arg0(name).args(words).exec());
-    StartupError::explained(format!(
-        "cannot restart: {error}. Start the daemon again; it then rebuilds its database"
-    ))
+    StartupError::explained(format!("cannot restart: {error}. Start the daemon again"))
 }
 
 /// An unsuccessful end of the process, with the text for stderr.
@@ -102,6 +100,9 @@ fn run_command(
             };
             return StoreDir::restore(&setup, &from, Clock::start().now().wall).map_err(failed);
         }
+        Invocation::InitDisk { dir, force } => {
+            return data_dirs::init_disk(&dir, force).map_err(failed);
+        }
         Invocation::Version => return Ok(format!("{name} {}\n", Build::current(commit))),
         Invocation::Print(text) => return Ok(text),
         Invocation::UsageError(text) => return Err(Exit::Usage(text)),
@@ -115,8 +116,9 @@ fn run_command(
 /// Checks a configuration and the files that it refers to. Service managers run this check before each start, so it is
 /// no stricter than that.
 fn check_config(name: &str, path: &str) -> Result<String, Exit> {
-    let ValidConfig { setup, warnings, .. } = read_config_for_start(name, path)?;
-    let problems = config::check_paths(&setup);
+    let ValidConfig { setup, mut warnings, .. } = read_config_for_start(name, path)?;
+    let problems = config::check_paths(&setup, &mut warnings)
+        .map_err(|error| Exit::from_startup_error(name, &machine::system_error(error)))?;
     if problems.is_empty() {
         return Ok(messages::config_is_valid(path, &warnings));
     }

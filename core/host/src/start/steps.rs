@@ -3,11 +3,7 @@
 use std::{fs, path::PathBuf, sync::Arc};
 
 use mews_core::{
-    block::{
-        Payload,
-        disk::Disk,
-        files::{BlockStore, BlockStoreOptions},
-    },
+    block::{Payload, disk::Disk, files::BlockStore},
     daemon::{
         identity::NodeKey,
         messages, plan,
@@ -82,7 +78,11 @@ impl<'a> Starter<'a> {
     pub(super) fn start_node(mut self, now: Timestamp) -> Result<Started, StartupError> {
         let purpose = match self.setup.data_dirs.first() {
             Some(data) if self.setup.quickstart.is_some() => {
-                let space = working_dir_disk().space(&data.path);
+                // A directory that is missing or left out has no size.
+                let is_usable = !self.dir.restrict_setup(self.setup).data_dirs.is_empty()
+                    && fs::metadata(&data.path).is_ok();
+                let path = if is_usable { &data.path } else { &self.setup.metadata_dir };
+                let space = working_dir_disk().space(path);
                 Purpose::Quickstart { capacity: space.map_err(StartupError::explained)?.total }
             }
             Some(_) | None => Purpose::Serve,
@@ -105,6 +105,10 @@ impl<'a> Starter<'a> {
         self.dir.meta.join(name)
     }
 
+    fn snapshots(&self) -> Snapshots {
+        Snapshots::new(&self.dir.restrict_setup(self.setup))
+    }
+
     fn state_files(&self) -> StateFiles {
         StateFiles { meta: self.dir.meta.clone() }
     }
@@ -113,10 +117,11 @@ impl<'a> Starter<'a> {
         let (setup, database) = (self.setup, self.path(plan::DATABASE));
         let has_database = fs::metadata(&database).is_ok_and(|file| file.len() > 0);
         let SavedState { layout, peers, .. } = self.state_files().load()?;
-        let dirs = setup.data_dirs.iter();
+        let dirs = self.dir.data.lock().facts.clone();
+        let is_successor = |former| start::is_successor(self.key.id(), former, &dirs);
         Ok(Facts {
             purpose,
-            adopt_data: setup.adopt_data,
+            adopt_data: setup.adopt_data || setup.adopt_data_of.is_some_and(is_successor),
             now,
             node: self.key.id(),
             has_key: self.has_key,
@@ -128,10 +133,8 @@ impl<'a> Starter<'a> {
             has_journal: self.path(plan::JOURNAL).exists(),
             layout,
             peers,
-            data_dirs: dirs
-                .map(|dir| data_dirs::inspect_data_dir(&dir.path, !has_database))
-                .collect(),
-            snapshots: if has_database { Vec::new() } else { Snapshots::new(setup).list_names() },
+            data_dirs: dirs,
+            snapshots: if has_database { Vec::new() } else { self.snapshots().list_names() },
         })
     }
 
@@ -160,15 +163,16 @@ impl<'a> Starter<'a> {
                 self.db().advance_boot_past(past, has_lost_rows).map_err(failed)?;
             }
             Step::OpenBlocks { used_before } => {
-                let options =
-                    BlockStoreOptions { fsync: setup.data_fsync, reserve: None, used_before };
-                let disk = Arc::new(working_dir_disk());
-                let files = BlockStore::open(disk, setup.data_dirs.clone(), options);
-                self.files = Some(files.map_err(StartupError::explained)?);
+                self.files = Some(dir.data.lock().open_blocks(setup, used_before)?);
             }
-            Step::RewriteBlocks => {
+            Step::RewriteBlocks { may_park } => {
                 let blocks = std::mem::take(&mut self.journaled_blocks);
-                self.files().rewrite_blocks(&blocks).map_err(|error| {
+                let kept = match self.files().rewrite_blocks(&blocks) {
+                    // The node tries again at once, and logs the cause.
+                    Err(_) if may_park => self.db().park_blocks(&blocks).map_err(Into::into),
+                    written => written,
+                };
+                kept.map_err(|error| {
                     StartupError::explained(messages::unwritable_journaled_blocks(
                         &error.to_string(),
                     ))
@@ -189,14 +193,14 @@ impl<'a> Starter<'a> {
                 self.db().compact(len, space.available).map_err(StartupError::explained)?;
             }
             Step::TakeSnapshot(name) => {
-                Snapshots::new(setup).take_snapshot(self.db(), &name, 0).map_err(|error| {
+                self.snapshots().take_snapshot(self.db(), &name, 0).map_err(|error| {
                     StartupError::explained(messages::no_upgrade_snapshot(&error.to_string()))
                 })?;
             }
             Step::Migrate(snapshot) => self.db().migrate(snapshot).map_err(|error| {
                 StartupError::explained(messages::migration_interrupted(&error.to_string()))
             })?,
-            Step::SaveOwner(owner) => data_dirs::save_owner(setup, owner)?,
+            Step::SaveOwner(owner) => dir.data.lock().save_owner(setup, owner)?,
             Step::SaveLayout(bytes) => {
                 let (state, file) = (self.state_files(), StateFile::Layout);
                 state.save(file, &bytes).map_err(startup_error(&state.path(file)))?;

@@ -45,9 +45,12 @@ use crate::{
         snapshots::{self, Snapshots},
     },
     disk::{self, StdDisk, ballast::Ballast, if_found, state_files::StateFiles, warn_of_fuse},
+    mutex::Mutex,
     start::{
-        data_dirs, logger,
+        data_dirs::{ClaimError, DataDirs},
+        logger,
         machine::{self, random_bytes},
+        probe::diagnose,
         steps::{Started, Starter},
     },
 };
@@ -63,8 +66,9 @@ pub struct StoreDir {
     pub(crate) ballast: Arc<Ballast>,
     /// Page cache misses of the database file.
     pub(crate) misses: Arc<PageCacheMisses>,
-    /// The locks last as long as the files are open.
-    _locks: Vec<File>,
+    pub(super) data: Mutex<DataDirs>,
+    /// The lock lasts as long as the file is open.
+    _lock: File,
 }
 
 /// The state and storage of a node after its directories were opened.
@@ -107,15 +111,23 @@ impl StoreDir {
             check_home_dir(home)?;
         }
         let meta = PathBuf::from(&setup.metadata_dir);
-        disk::create_dirs(&meta).map_err(startup_error(&meta))?;
         let name = setup.quickstart_dir.as_ref().unwrap_or(&setup.metadata_dir);
+        disk::create_dirs(&meta).map_err(|error| {
+            StartupError::explained(diagnose(&setup.metadata_dir, &error).explain(name))
+        })?;
         let ballast = Arc::new(Ballast::new(&meta));
         if meta.join(plan::BALLAST_DIR).exists() {
             ballast.adjust();
         }
-        let mut locks = vec![lock_dir(name, &meta.join(plan::LOCK_FILE))?];
-        locks.extend(data_dirs::lock_data_dirs(setup)?);
-        Ok(Self { home, meta, ballast, misses: Arc::default(), _locks: locks })
+        let lock = try_lock_file(&setup.metadata_dir, plan::LOCK_FILE)
+            .map_err(|error| error.into_refusal(name))?;
+        let data = Mutex::new(DataDirs::open(setup)?);
+        Ok(Self { home, meta, ballast, misses: Arc::default(), data, _lock: lock })
+    }
+
+    /// The setup without the data directories that the start has left out.
+    pub(super) fn restrict_setup(&self, setup: &Setup) -> Setup {
+        self.data.lock().restrict_setup(setup)
     }
 
     /// Writes the credentials of a quickstart for its user, unless they exist.
@@ -168,7 +180,8 @@ impl StoreDir {
         drop(rows);
         let replication = config.replication_factor;
         warn_of_fuse(&self.meta);
-        setup.data_dirs.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
+        let usable = self.restrict_setup(setup);
+        usable.data_dirs.iter().for_each(|dir| warn_of_fuse(Path::new(&dir.path)));
         let reserve =
             Arc::new(SpaceReserve::new(Arc::new(working_dir_disk()), &setup.metadata_dir, None));
         let node = node::Setup {
@@ -205,7 +218,7 @@ impl StoreDir {
         db.set_sync_runner(journal::run_data_sync);
         let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
         journal::spawn_syncer(&db)?;
-        let snapshots = Arc::new(Snapshots::new(setup));
+        let snapshots = Arc::new(Snapshots::new(&usable));
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
     }
 
@@ -314,22 +327,22 @@ pub(crate) fn open_private_file(path: &Path) -> std::io::Result<File> {
 }
 
 /// Takes the lock that keeps other daemons out.
-pub(crate) fn lock_dir(dir: &str, path: &Path) -> Result<File, StartupError> {
-    let startup_error = startup_error(path);
-    let mut file = open_private_file(path).map_err(&startup_error)?;
+pub(super) fn try_lock_file(dir: &str, name: &str) -> Result<File, ClaimError> {
+    let failed = |error| ClaimError::Unusable(diagnose(dir, &error));
+    let mut file = open_private_file(&Path::new(dir).join(name)).map_err(failed)?;
     if let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         if error != rustix::io::Errno::WOULDBLOCK {
-            return Err(startup_error(error.into()));
+            return Err(failed(error.into()));
         }
         let mut pid = String::new();
         // Only for the message: the other daemon may not have written its PID yet.
         let by = file.read_to_string(&mut pid).ok().and_then(|_| pid.trim().parse().ok());
-        return Err(StartupError::Locked { dir: dir.to_owned(), pid: by });
+        return Err(ClaimError::Locked(by));
     }
-    file.set_len(0).map_err(&startup_error)?;
+    file.set_len(0).map_err(failed)?;
     match writeln!(file, "{}", std::process::id()) {
         // The number is only for messages, and a node with a full disk must start.
-        Err(error) if !disk::is_full(&error) => Err(startup_error(error)),
+        Err(error) if !disk::is_full(&error) => Err(failed(error)),
         Ok(()) | Err(_) => Ok(file),
     }
 }

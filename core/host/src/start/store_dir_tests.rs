@@ -24,20 +24,20 @@ use mews_core::{
 use crate::start::store_dir::{OpenedNode, StoreDir};
 
 /// A directory of quickstart, removed on drop.
-struct TestHome(PathBuf);
+pub(super) struct TestHome(pub PathBuf);
 
 impl TestHome {
-    fn new(name: &str) -> Self {
+    pub(super) fn new(name: &str) -> Self {
         let path = std::env::temp_dir().join(format!("mews-place-{name}-{}", std::process::id()));
         drop(fs::remove_dir_all(&path));
         Self(path)
     }
 
-    fn meta(&self, name: &str) -> PathBuf {
+    pub(super) fn meta(&self, name: &str) -> PathBuf {
         self.0.join(plan::META_DIR).join(name)
     }
 
-    fn setup(&self) -> Setup {
+    pub(super) fn setup(&self) -> Setup {
         let line = ["quickstart", "--dir", self.0.to_str().expect("a plain name")];
         let Invocation::Quickstart(args) = args::parse("mewsd", &line.map(str::to_owned), |_| None)
         else {
@@ -46,7 +46,7 @@ impl TestHome {
         Setup::from(args)
     }
 
-    fn open(&self) -> Result<OpenedNode, String> {
+    pub(super) fn open(&self) -> Result<OpenedNode, String> {
         open_node(&self.setup()).map(|(_, opened)| opened)
     }
 
@@ -56,12 +56,12 @@ impl TestHome {
         open_node(&setup).map(|(_, opened)| opened)
     }
 
-    fn open_ok(&self) -> OpenedNode {
+    pub(super) fn open_ok(&self) -> OpenedNode {
         self.open().expect("it starts")
     }
 }
 
-fn open_node(setup: &Setup) -> Result<(StoreDir, OpenedNode), String> {
+pub(super) fn open_node(setup: &Setup) -> Result<(StoreDir, OpenedNode), String> {
     let store_dir = StoreDir::open(setup).map_err(|startup_error| startup_error.to_string())?;
     let bounds = bounds::compute_limits(256, 1 << 30, 2);
     let rpc = std::net::SocketAddr::from(([127, 0, 0, 1], 3901));
@@ -77,7 +77,7 @@ fn is_recovering(opened: &OpenedNode) -> bool {
     opened.node.status(opened.clock.now()).nodes.iter().any(|node| node.recovering)
 }
 
-fn store_a_block(opened: &OpenedNode) {
+pub(super) fn store_a_block(opened: &OpenedNode) {
     let block = encode_block(b"a block".as_slice().into(), None);
     assert_eq!(opened.files.store(&[block]), [Ok(())]);
 }
@@ -470,7 +470,7 @@ fn two_daemons_cannot_share_a_data_directory() {
 }
 
 /// Stores one block durably and defers another, whose hash it returns. `None` if the file system defers no blocks.
-fn leave_block_in_journal(home: &TestHome) -> Option<Hash> {
+pub(super) fn leave_block_in_journal(home: &TestHome) -> Option<Hash> {
     let node = home.open_ok();
     let blocks = ["durable", "deferred"].map(|text| encode_block(text.into(), None));
     node.files.store(&blocks[..1]).remove(0).expect("stored");

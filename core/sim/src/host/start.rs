@@ -102,7 +102,6 @@ impl Host {
         let has_database = self.database_disk.exists();
         let has_blocks = !has_database
             && dirs::has_block_files(&*self.disk, DATA_DIR).map_err(|error| error.to_string())?;
-        let (path, real_path) = (DATA_DIR.to_owned(), DATA_DIR.to_owned());
         let unique = self.derive_unique_bytes();
         let fresh = *unique.first_chunk().expect("an ID is shorter than a hash");
         Ok(Facts {
@@ -119,7 +118,11 @@ impl Host {
             has_journal: self.database_disk.disk_image.has_journal(),
             layout: self.state_files.layout.clone(),
             peers: self.state_files.peers.clone(),
-            data_dirs: vec![DataDirFacts { path, real_path, owner: self.disk.owner(), has_blocks }],
+            data_dirs: vec![DataDirFacts {
+                owner: self.disk.owner(),
+                has_blocks,
+                ..DataDirFacts::unknown(DATA_DIR)
+            }],
             snapshots: Vec::new(),
         })
     }
@@ -162,10 +165,15 @@ impl Host {
                 opened.db().advance_boot_past(past, has_lost_rows)?;
             }
             Step::OpenBlocks { used_before } => opened.files = Some(self.open_files(used_before)?),
-            Step::RewriteBlocks if self.options.fault == Some(PlantedFault::NoBlockReplay) => {}
-            Step::RewriteBlocks => {
-                let rewritten = opened.files().rewrite_blocks(&opened.journaled_blocks);
-                rewritten.map_err(|e| messages::unwritable_journaled_blocks(&e.to_string()))?;
+            Step::RewriteBlocks { .. }
+                if self.options.fault == Some(PlantedFault::NoBlockReplay) => {}
+            Step::RewriteBlocks { may_park } => {
+                let blocks = std::mem::take(&mut opened.journaled_blocks);
+                let kept = match (opened.files().rewrite_blocks(&blocks), opened.redb()) {
+                    (Err(_), Some(db)) if may_park => db.park_blocks(&blocks).map_err(Into::into),
+                    (written, _) => written,
+                };
+                kept.map_err(|e| messages::unwritable_journaled_blocks(&e.to_string()))?;
             }
             Step::SearchBlocks => {
                 let rows = opened.db().snapshot()?;

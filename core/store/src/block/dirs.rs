@@ -41,8 +41,8 @@ const LEAF_DIR_COUNT: usize = 1 << 16;
 const BRANCH_DIR_COUNT: usize = 1 << 8;
 
 pub const MARKER_FILE: &str = "mews-marker";
-const MARKER_TEXT: &[u8] =
-    b"This directory holds blocks of a Mews store. Mews starts only if this file exists:\n without it, the disk is probably not mounted.\n";
+pub const MARKER_TEXT: &[u8] =
+    b"This directory holds blocks of a Mews store. Mews uses it only if this file exists:\n without it, the disk is probably not mounted.\n";
 
 pub(super) struct BlockDir {
     pub(super) path: String,
@@ -371,7 +371,12 @@ fn prepare_data_dir(disk: &dyn Disk, path: &str, has_marker: bool) -> Result<(),
     let (blocks, tmp) = (format!("{path}/blocks"), format!("{path}/tmp"));
     disk.create_dir(&blocks)?;
     disk.create_dir(&tmp)?;
-    for stale in disk.list(&tmp)? {
+    // A NAS may add folders of its own. The temporary files of Mews end with a number.
+    let is_own = |name: &str| {
+        name == MARKER_FILE
+            || name.rsplit_once('.').is_some_and(|(_, end)| end.parse::<u64>().is_ok())
+    };
+    for stale in disk.list(&tmp)?.iter().filter(|entry| is_own(&entry.name)) {
         disk.unlink(&format!("{tmp}/{}", stale.name))?;
     }
     if !has_marker {

@@ -16,8 +16,8 @@ spec:
     metadata:
       labels: {{- include "mews.labels" . | nindent 8 }}
       annotations:
-        # Changed options restart the nodes, one by one.
-        checksum/config: {{ toJson .Values.config | sha256sum }}
+        # Changed options restart the nodes, one by one. adopt_data_of is for a pod that is down, so the others must stay up.
+        checksum/config: {{ omit .Values.config "adopt_data_of" | toJson | sha256sum }}
     spec:
       automountServiceAccountToken: false
       # Its variables begin with the name of the service, like those of Mews.

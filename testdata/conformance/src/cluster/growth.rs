@@ -1,7 +1,7 @@
 //! Layout changes under load.
 
 use super::{Cluster, load::WrittenObjects};
-use crate::programs;
+use crate::{lifecycle::expect_exit, programs};
 
 /// Five nodes in three zones. One loses its disks, and a new one replaces it. Then a zone is added. Clients continue
 /// meanwhile, and afterwards every node has all data.
@@ -44,4 +44,26 @@ fn nodes_are_replaced_and_added_under_load() {
         cluster.wait_for_layout(4);
     });
     written.check(&cluster, &[0, 1, 2, 3, new, added]);
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn node_serves_without_its_data_disk_and_takes_a_new_one() {
+    let mut cluster = Cluster::start(&super::mixed_nodes());
+    let mut written = WrittenObjects::default();
+    written.write(&cluster, "before", &[0, 1]);
+    cluster.kill(1);
+    let data = cluster.nodes[1].dir().join("data");
+    std::fs::remove_dir_all(&data).expect("it can be removed");
+    cluster.start_again(1);
+    cluster.wait_for_peers(&[0, 1, 2]);
+    written.write(&cluster, "without", &[1]);
+    written.check(&cluster, &[1]);
+
+    std::fs::create_dir(&data).expect("the node has not created it");
+    expect_exit(&programs::mewsd(), &["init-disk", "--force", &data.display().to_string()], 0);
+    cluster.wait_until(|| {
+        let has_blocks = std::fs::read_dir(data.join("blocks")).is_ok_and(|it| it.count() > 0);
+        has_blocks.then_some(()).ok_or_else(|| cluster.nodes[1].output())
+    });
 }

@@ -1,0 +1,141 @@
+//! Tests of starts with missing, dead and new data disks.
+
+use std::fs;
+
+use mews_core::{
+    block::{files::DataDir, status::DiskState},
+    daemon::{plan, setup::Setup},
+    effect::{SnapshotCommand, SnapshotId},
+    id::{ClusterId, NodeId},
+    node::layouts,
+    placement::{history::History, layout::Parameters},
+    time::Timestamp,
+};
+
+use super::{
+    config::check_paths,
+    data_dirs::{init_disk, read_owner},
+    late_disks::is_ready,
+    store_dir::OpenedNode,
+    store_dir_tests::{TestHome, leave_block_in_journal, open_node, store_a_block},
+};
+
+fn keep_two_copies(home: &TestHome) {
+    let (mut history, now) = (History::default(), Timestamp(1000));
+    for node in [read_owner(&home.setup().metadata_dir).unwrap().node, NodeId([9; 32])] {
+        history.stage_role(node, Some(layouts::default_role(1 << 30)), now).unwrap();
+    }
+    history.stage_parameters(Parameters { replication: 2, ..Parameters::default() }, now).unwrap();
+    history.apply(history.draft().unwrap(), ClusterId([3; 16]), now).unwrap();
+    fs::write(home.meta(plan::LAYOUT_FILE), history.encode()).unwrap();
+}
+
+fn list_missing(node: &OpenedNode) -> Vec<bool> {
+    node.files.list_disks().iter().map(|(disk, _)| disk.state == DiskState::Missing).collect()
+}
+
+#[test]
+fn start_without_a_disk_writes_nothing_there_and_keeps_journaled_blocks() {
+    let home = TestHome::new("left-out");
+    let journaled = leave_block_in_journal(&home);
+    keep_two_copies(&home);
+    let data = home.setup().data_dirs.remove(0).path;
+    fs::remove_dir_all(&data).unwrap();
+    assert_eq!(list_missing(&home.open_ok()), [true]);
+    init_disk(&data, true).expect_err("it does not exist");
+    fs::create_dir(&data).unwrap();
+    let setup = Setup { adopt_data: true, ..home.setup() };
+    assert_eq!(list_missing(&open_node(&setup).unwrap().1), [true]);
+    let mut notes = Vec::new();
+    assert_eq!(check_paths(&setup, &mut notes).unwrap(), [""; 0]);
+    assert!(notes[0].contains("starts without") && notes[0].contains("is mounted"), "{notes:?}");
+    assert_eq!(fs::read_dir(&data).unwrap().count(), 0);
+
+    init_disk(&data, true).unwrap();
+    let node = home.open_ok();
+    assert_eq!(list_missing(&node), [false]);
+    assert!(journaled.is_none_or(|hash| node.files.load(hash).is_ok()));
+}
+
+#[test]
+fn blocks_and_snapshots_avoid_disks_that_are_left_out() {
+    let home = TestHome::new("left-out-of-four");
+    let mut setup = home.setup();
+    let path = |name| home.0.join(name).display().to_string();
+    let dir = |name| DataDir { path: path(name), capacity: 1, read_only: false };
+    setup.data_dirs = ["gone", "no-lock", "no-tmp", "good"].map(dir).to_vec();
+    setup.snapshots_dir = Some(path("gone/snapshots"));
+    open_node(&setup).unwrap();
+    keep_two_copies(&home);
+    fs::remove_dir_all(path("gone")).unwrap();
+    let (lock, tmp) = (path("no-lock/mews-data.lock"), path("no-tmp/tmp"));
+    fs::remove_file(&lock).and_then(|()| fs::create_dir(&lock)).unwrap();
+    fs::remove_dir(&tmp).and_then(|()| fs::write(&tmp, "")).unwrap();
+    let (_, node) = open_node(&setup).unwrap();
+    assert_eq!(list_missing(&node), [true, true, true, false]);
+    store_a_block(&node);
+    for is_daily in [true, false] {
+        let id = SnapshotId { at: Timestamp(1), is_daily };
+        node.snapshots.perform(&node.db, SnapshotCommand::Take { id, rest: 0 }).unwrap();
+    }
+    assert!(!fs::exists(path("gone")).unwrap());
+
+    fs::remove_dir_all(path("good")).unwrap();
+    let take =
+        SnapshotCommand::Take { id: SnapshotId { at: Timestamp(2), is_daily: true }, rest: 0 };
+    node.snapshots.perform(&node.db, take).expect_err("its disk has gone since the start");
+    assert!(!fs::exists(path("good")).unwrap());
+}
+
+#[test]
+fn single_copy_refuses_an_unmounted_disk_even_without_blocks() {
+    let home = TestHome::new("one-copy");
+    home.open_ok();
+    let data = home.0.join(plan::DATA_DIR);
+    fs::remove_dir_all(&data).unwrap();
+    let error = home.open().err().expect("it is not mounted");
+    assert!(error.contains("is mounted") && !data.exists(), "{error}");
+    let mut setup = home.setup();
+    setup.data_dirs[0].path += "-new";
+    open_node(&setup).expect("an empty store may move");
+}
+
+#[test]
+fn folders_of_a_nas_do_not_prevent_a_start() {
+    let home = TestHome::new("nas");
+    for parent in ["", "data", "data/tmp", "data/blocks", "meta"] {
+        for name in ["lost+found", "@eaDir", "#recycle", ".snapshots"] {
+            fs::create_dir_all(home.0.join(parent).join(name).join("inside")).unwrap();
+        }
+        store_a_block(&home.open_ok());
+    }
+}
+
+#[test]
+fn adopt_data_of_applies_only_to_the_successor_of_that_node() {
+    let home = TestHome::new("successor");
+    store_a_block(&home.open_ok());
+    let former = home.open_ok().id;
+    let start = |of| open_node(&Setup { adopt_data_of: Some(of), ..home.setup() }).map(drop);
+    fs::remove_file(home.meta(plan::DATABASE)).unwrap();
+    start(former).expect_err("it is that node itself");
+    fs::remove_dir_all(home.meta("")).unwrap();
+    start(NodeId([9; 32])).expect_err("the blocks are not of that node");
+    start(former).unwrap();
+    fs::remove_dir_all(home.meta("")).unwrap();
+    start(former).expect_err("a second loss needs a new decision");
+}
+
+#[test]
+fn disk_of_another_node_causes_no_restart() {
+    let (home, other) = (TestHome::new("late"), TestHome::new("late-foreign"));
+    drop((home.open_ok(), other.open_ok()));
+    keep_two_copies(&home);
+    let setup = home.setup();
+    let dir = &setup.data_dirs[0];
+    assert_eq!(is_ready(&setup, dir), Ok(true));
+    fs::remove_dir_all(&dir.path).unwrap();
+    assert_eq!(is_ready(&setup, dir), Ok(false));
+    fs::rename(other.0.join(plan::DATA_DIR), &dir.path).unwrap();
+    assert!(is_ready(&setup, dir).unwrap_err().contains("belongs to node"));
+}

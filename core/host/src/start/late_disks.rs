@@ -1,0 +1,67 @@
+//! Waits for the data disks that were not mounted at the start. USB disks and network shares often come late.
+
+use std::{collections::BTreeSet, sync::Arc, thread, time::Duration};
+
+use mews_core::{
+    block::files::{BlockStore, DataDir},
+    daemon::{setup::Setup, start::dirs::DirProblem, startup::StartupError},
+};
+use tokio::sync::Notify;
+
+use super::{config, data_dirs::read_owner, machine::system_error, probe, store_dir::StoreDir};
+
+/// The kernel answers these checks from its cache.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Notifies when the daemon should restart, to use another disk.
+pub(super) fn spawn_watcher(
+    store_dir: &StoreDir,
+    setup: &Setup,
+    files: &Arc<BlockStore>,
+) -> Result<Arc<Notify>, StartupError> {
+    let (awaited, found) = (store_dir.data.lock().list_awaited(setup), Arc::new(Notify::new()));
+    if awaited.is_empty() {
+        return Ok(found);
+    }
+    let (setup, files, notify) = (setup.clone(), Arc::clone(files), Arc::clone(&found));
+    let mut logged = BTreeSet::new();
+    let watch = move || {
+        for dir in awaited.iter().cycle() {
+            thread::sleep(CHECK_INTERVAL);
+            match is_ready(&setup, dir) {
+                // A restart would wait for the threads in a hung disk.
+                Ok(true) if !files.has_stalled_dir() => {
+                    log::warn!("restarting to use data directory {}", dir.path);
+                    return notify.notify_one();
+                }
+                Err(reason) if logged.insert(reason.clone()) => {
+                    log::error!("data directory {} stays unused: {reason}", dir.path);
+                }
+                Ok(_) | Err(_) => {}
+            }
+        }
+    };
+    thread::Builder::new().name("late-disks".to_owned()).spawn(watch).map_err(system_error)?;
+    Ok(found)
+}
+
+/// Whether the disk has appeared. Fails if a start might be refused, which would end a node that works.
+pub(super) fn is_ready(setup: &Setup, dir: &DataDir) -> Result<bool, String> {
+    let policy = probe::read_policy(setup);
+    if !policy.has_other_copies {
+        return Err("the layout has changed. Mount all disks, then restart the daemon".to_owned());
+    }
+    match config::check_data_dir(dir, policy) {
+        Err(DirProblem::NoMarker) => return Ok(false),
+        checked => checked.map_err(|problem| problem.explain(&dir.path))?,
+    };
+    if let Some(owner) = read_owner(&dir.path) {
+        let own = read_owner(&setup.metadata_dir).and_then(|it| Some((it.node, it.database?)));
+        let (node, database) = own.ok_or("its owner cannot be checked. Restart the daemon")?;
+        owner.check(&dir.path, node, database).map_err(|error| error.to_string())?;
+    }
+    if !config::is_still_valid() {
+        return Err("the configuration file has errors now. See `mewsd check`".to_owned());
+    }
+    Ok(true)
+}
