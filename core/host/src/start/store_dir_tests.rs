@@ -509,6 +509,6 @@ fn blocks_in_the_journal_are_written_only_to_the_own_mounted_disk() {
     fs::rename(&data, &unmounted).expect("moved");
     let error = home.open().err().expect("its disk is not mounted");
     assert!(error.contains("has no marker file"), "{error}");
-    fs::remove_dir_all(&data).and_then(|()| fs::rename(&unmounted, &data)).expect("moved");
+    fs::rename(&unmounted, &data).expect("moved");
     assert!(home.open_ok().files.load(hash).is_ok());
 }
