@@ -87,6 +87,7 @@ impl BlockStore {
                 }
             }
             for (dir, staged_files) in by_dir {
+                let _renaming = self.dirs.dirs[dir].renaming.lock();
                 let results = self.commit_files(dir, staged_files, SyncOrder::BeforeRename);
                 let results = results.into_iter();
                 failures.extend(results.filter_map(|(index, result)| Some((index, result.err()?))));

@@ -315,6 +315,7 @@ impl BlockStore {
     }
 
     fn commit_file(&self, dir: usize, staged: StagedFile) -> Result<(), PeerError> {
+        let _renaming = self.dirs.dirs[dir].renaming.lock();
         let mut results = self.commit_files(dir, vec![staged], SyncOrder::BeforeRename);
         results.pop().map_or(Ok(()), |(_, result)| result)
     }
