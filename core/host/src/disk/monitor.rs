@@ -23,7 +23,7 @@ use mews_core::{
 use rustix::fs::StatVfsMountFlags;
 
 use crate::{
-    db::commit_timer::CommitTimer,
+    db::{commit_timer::CommitTimer, file::measure_allocated},
     disk::{ballast::adjust_ballast, read_space, subtract_inode_reserve},
     host::Host,
     mutex::Mutex,
@@ -117,10 +117,9 @@ impl DiskMonitor {
     fn report_disks(&self, are_commits_stalled: bool) -> DiskReport {
         let mut disks = self.files.list_disks();
         if let Some((measured, at)) = self.measured.lock().clone() {
-            disks.push((
-                describe_metadata_dir(&self.meta, &measured, at, are_commits_stalled),
-                measured.ok(),
-            ));
+            let mut status = describe_metadata_dir(&self.meta, &measured, at, are_commits_stalled);
+            self.db.add_damage_to(&mut status);
+            disks.push((status, measured.ok()));
         }
         let (report, metrics) = (DiskReport::summarize(disks), self.db.metrics());
         for (space, room) in
@@ -160,9 +159,7 @@ impl DiskMonitor {
 
 /// Bytes that the database has allocated on the disk, and those that it uses.
 fn measure_database(db: &Db, file: &Path) -> Result<(u64, u64), String> {
-    /// The unit of `st_blocks`, on every file system.
-    const BLOCK: u64 = 512;
-    let allocated = fs::metadata(file).map_err(|error| error.to_string())?.blocks() * BLOCK;
+    let allocated = measure_allocated(file).map_err(|error| error.to_string())?;
     let used = db.used_bytes().map_err(|error| error.to_string())?;
     Ok((allocated, used))
 }

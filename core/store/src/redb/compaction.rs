@@ -12,7 +12,7 @@ const COMPACT_FILE_BYTES_MIN: u64 = 16 << 20;
 const COMPACT_USED_BYTES_MAX: u64 = 2 << 30;
 
 /// The rows of each table from which its size is estimated.
-const SAMPLE_ROWS: u64 = 1000;
+const SAMPLE_ROWS: usize = 1000;
 
 /// Disk space that a compaction may use. It moves pages to places in the file that have been written before.
 const COMPACT_FREE_BYTES_MIN: u64 = 1 << 20;
@@ -33,12 +33,9 @@ impl Db {
     fn fits_into(&self, bytes: u64) -> Result<bool, StoreError> {
         let (rows, mut stored) = (self.snapshot()?, 0);
         for table in Table::ALL {
-            let (mut cursor, mut count, mut sampled) = (rows.cursor(table, &[], None)?, 0, 0);
-            while count < SAMPLE_ROWS && cursor.advance()? {
-                sampled += (cursor.key().len() + cursor.value().len()) as u64;
-                count += 1;
-            }
-            stored += sampled / count.max(1) * rows.count(table)?;
+            let count = rows.count(table)?;
+            stored +=
+                self.measure_rows(table, SAMPLE_ROWS)? / count.clamp(1, SAMPLE_ROWS as u64) * count;
         }
         // Pages are about half full.
         Ok(2 * stored <= bytes && self.used_bytes()? <= bytes)

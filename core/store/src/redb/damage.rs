@@ -13,7 +13,9 @@ use std::{
 };
 
 use super::{Db, engine_error};
-use crate::{BOOT_COUNT_KEY, COPY_MARKER_KEY, DATABASE_ID_KEY, Snapshot, StoreError, Table};
+use crate::{
+    BOOT_COUNT_KEY, COPY_MARKER_KEY, DATABASE_ID_KEY, StoreError, Table, block::status::DiskStatus,
+};
 
 /// Begins the text of the error. Nodes of earlier releases could not decode a new variant.
 const DAMAGED_PAGE: &str = "damaged page";
@@ -83,14 +85,28 @@ impl Db {
         self.damage.is_found.load(Relaxed)
     }
 
+    /// Counts the damage as one error of the metadata disk. Each request may meet the same page again.
+    pub fn add_damage_to(&self, disk: &mut DiskStatus) {
+        if self.is_damaged() {
+            disk.errors.checksum += 1;
+            disk.seen.get_or_insert_with(|| "a page of the database is damaged".to_owned());
+        }
+    }
+
     /// Reads all rows, up to the first damaged page.
     pub fn verify_pages(&self) -> Result<(), StoreError> {
-        for table in Table::ALL {
-            let rows = self.snapshot()?;
-            let mut cursor = rows.cursor(table, &[], None)?;
-            while cursor.advance()? {}
-        }
-        Ok(())
+        Table::ALL.into_iter().try_for_each(|table| self.measure_rows(table, usize::MAX).map(drop))
+    }
+
+    /// The stored bytes of the first rows of a table. Verifies no checksum, because the format marker has none.
+    pub(super) fn measure_rows(&self, table: Table, limit: usize) -> Result<u64, StoreError> {
+        let snapshot = self.snapshot()?;
+        let rows = snapshot.table(table)?;
+        self.damage.guard_read(|| {
+            rows.range::<&[u8]>(..)?.take(limit).try_fold(0, |sum, row| {
+                row.map(|(key, value)| sum + (key.value().len() + value.value().len()) as u64)
+            })
+        })
     }
 
     /// Makes a new database the successor of the one with this ID. A start then accepts the data directories, and knows

@@ -16,6 +16,7 @@ fn a_zeroed_page_causes_errors_but_no_panic_and_no_wrong_answer() {
         let mut errors = Vec::new();
         errors.extend(crate::copy::copy_database(&db, TestDisk::default(), &mut || {}).err());
         assert_eq!(db.is_damaged(), db.verify_pages().is_err(), "page {page}");
+        assert_eq!(db.metrics().table(Table::Meta).damaged.get(), 0, "no false alarm");
         errors.extend(db.used_bytes().err());
         for name in &names {
             match db.snapshot().and_then(|rows| rows.get(Table::Object, &named_key(name))) {

@@ -4,7 +4,7 @@
 use ::redb::WriteTransaction;
 use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 
-use super::{Db, engine_error};
+use super::Db;
 use crate::{
     Batch, Op, Snapshot, StoreError, Table,
     block::{
@@ -22,7 +22,7 @@ impl Db {
     pub fn park_blocks(&self, blocks: &[Payload]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
         self.park_in(&transaction, blocks)?;
-        transaction.commit().map_err(engine_error)
+        self.damage.guard_write(|| transaction.commit())
     }
 
     pub(super) fn park_in(
