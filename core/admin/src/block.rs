@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mews_admin_api::api::{self, BlockRequest, PURGE_MAX, PurgeRequest, RetryRequest};
 use mews_base::id::Hash;
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx, view::View};
 use mews_job::block::{
     inspect,
     purge::{self, Survival},
@@ -30,7 +30,7 @@ pub(super) async fn list_errors(
         let page = inspect::list_errors(cx, view, after).await?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
-        for (block, row) in page {
+        for (block, row) in page.into_iter().filter(|(block, _)| inspect::is_held(view, *block)) {
             let refs = inspect::read_info(cx, view, block).await?.refs;
             all.push(describe_error(cx, block, refs, &row));
         }
@@ -121,6 +121,10 @@ async fn check_lost(
             None => continue,
             Some(Survival::Sound(node)) => format!(
                 "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To fetch it, run `mews block retry-now --all --node '*'`",
+                node.to_string()
+            ),
+            Some(Survival::Unknown(node, PeerError::Disk(reason))) => format!(
+                "node {:.16} may have block {block} on a disk that it cannot read: {reason}. Nothing was deleted. Reconnect that disk, or replace it if it is gone for good",
                 node.to_string()
             ),
             Some(Survival::Unknown(node, error)) => format!(

@@ -267,7 +267,10 @@ fn write_fetches(
 ) {
     let fetches = &metrics.fetches;
     page.sample(&family::BLOCK_RESYNC_QUEUE, &[], count_rows(sizes, Table::Fetch));
-    page.sample(&family::BLOCK_RESYNC_ERRORED, &[], count_rows(sizes, Table::BlockError));
+    // The table also has blocks of partitions that have moved.
+    let missing = status.nodes.iter().find(|it| it.id == status.node).and_then(|it| it.missing);
+    let failed = missing.map_or_else(|| count_rows(sizes, Table::BlockError), |it| it.failed);
+    page.sample(&family::BLOCK_RESYNC_ERRORED, &[], failed);
     page.sample(&family::BLOCK_RESYNCS, &[], fetches.checked.get());
     page.sample(&family::BLOCK_RESYNC_ERRORS, &[], fetches.failed.get());
     page.histogram(&family::BLOCK_RESYNC_DURATION, &[], &fetches.duration);

@@ -2,17 +2,14 @@
 //!
 //! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads and repairs add to it. A block that is needed
 //! here and has no sound file is fetched from one of its [sources]. If no node provides the block, it gets a
-//! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour.
+//! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour. A block that
+//! this node cannot store stays in the queue, because operators take an error for a possible loss.
 
 mod sources;
 
 use std::{sync::OnceLock, time::Duration};
 
-use mews_base::{
-    backoff::Backoff,
-    id::{Hash, Position},
-    time::Timestamp,
-};
+use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     flow::{Either, Window, either},
@@ -55,6 +52,12 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait after a holder had too much to send.
 const BUSY_WAIT: Duration = Duration::from_secs(5);
 
+/// A run gives up after writes to more folders than this have failed: then it is the disk, and not a folder.
+const FAILED_FOLDERS_MAX: usize = 2;
+
+/// The reason in the row of a block that this node no longer holds.
+const MOVED: &str = "its partition moved to other nodes; it is removed here once they have it";
+
 /// Blocks in flight for each holder behind a slow line, and for all of them.
 const FETCHES_PER_SLOW_LINE: usize = 2;
 const SLOW_FETCHES_MAX: usize = 8;
@@ -87,6 +90,8 @@ struct FetchRun<'a> {
     sources: BlockSources,
     /// It is not specific to any block, so the remaining ones stay in the queue.
     stop_reason: OnceLock<PeerError>,
+    /// Folders that have rejected a block, by the first byte of its hash. Their other blocks are not worth a transfer.
+    failed_folders: [OnceLock<(u8, PeerError)>; FAILED_FOLDERS_MAX],
 }
 
 /// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
@@ -96,8 +101,12 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     requeue_failed(cx, view).await?;
     let mut progress = load_progress(cx, view).await?;
     let sources = BlockSources::new(view);
-    let run = FetchRun { cx, view, slice, sources, stop_reason: OnceLock::new() };
-    let end = || run.stop_reason.get().cloned().map_or(Ok(()), Err);
+    let (stop_reason, failed_folders) = Default::default();
+    let run = FetchRun { cx, view, slice, sources, stop_reason, failed_folders };
+    let end = || {
+        let rejection = run.failed_folders[0].get().map(|(_, error)| error);
+        run.stop_reason.get().or(rejection).cloned().map_or(Ok(()), Err)
+    };
     let mut round = catch_up::Step::begin_fetch(cx, view).await?;
     let range = (round.first_key(), None);
     let mut pager = Pager::local(cx, view, Table::Fetch, range).limit(PAGE_BLOCKS);
@@ -164,6 +173,9 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
         let mut ops = Vec::new();
         for (row_key, value) in rows {
             let block = parse_block(Table::BlockError, &row_key)?;
+            if !inspect::is_held(view, block) {
+                continue;
+            }
             let mut row = if is_damaged(Table::BlockError, &value) {
                 BlockErrorRow {
                     errors: 1,
@@ -175,6 +187,11 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
             } else {
                 table::decode(Table::BlockError, &value)?
             };
+            let enqueue = Op::Enqueue { due: now, job: QueueItem::Fetch { block } };
+            if row.reason == MOVED {
+                ops.extend([remove_op(Table::BlockError, row_key), enqueue]);
+                continue;
+            }
             let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
             let has_holder_returned =
                 sources::list_unreached(view, block, &row.reason).iter().any(is_up);
@@ -186,7 +203,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
             }
             row.next_attempt = now.after(retry_delay(row.errors));
             ops.push(merge_op(Table::BlockError, row_key, table::encode(&row)));
-            ops.push(Op::Enqueue { due: now, job: QueueItem::Fetch { block } });
+            ops.push(enqueue);
         }
         commit_local(cx, view, ops).await?;
         rest_after_page(&pager, WorkKind::Recovery).await;
@@ -245,6 +262,12 @@ impl FetchRun<'_> {
     ) -> Result<FetchOutcome, PeerError> {
         let Self { cx, view, .. } = *self;
         let block = parse_block(Table::Fetch, &row_key)?;
+        let folder = block.0[0];
+        if self.failed_folders.iter().filter_map(OnceLock::get).any(|it| it.0 == folder)
+            && is_referenced(cx, view, block).await?
+        {
+            return Ok(FetchOutcome::Postponed);
+        }
         let began = cx.now().mono;
         let outcome = self.verify_or_fetch(block, &value).await?;
         record_metrics(view, &outcome, cx.now().mono.since(began));
@@ -254,10 +277,18 @@ impl FetchRun<'_> {
             }
             FetchOutcome::Fetched { .. } | FetchOutcome::Postponed => {}
             FetchOutcome::Failed { reason } => self.record_failure(block, value, reason).await?,
-            FetchOutcome::StoreFailed { reason } => {
-                // The next run begins with another block, whose data directory may work.
-                self.record_failure(block, value, reason).await?;
-                return Err(PeerError::Disk(reason.clone()));
+            FetchOutcome::StoreFailed { error } => {
+                // A node has provided it, so an earlier error is obsolete.
+                if get_value(cx, view, Table::BlockError, &row_key).await?.is_some() {
+                    commit_local(cx, view, vec![remove_op(Table::BlockError, row_key)]).await?;
+                }
+                if *error == PeerError::Full {
+                    return Ok(self.postpone_rest(PeerError::Full));
+                }
+                let mut slots = self.failed_folders.iter();
+                let has_slot =
+                    slots.any(|it| it.get_or_init(|| (folder, error.clone())).0 == folder);
+                return if has_slot { Ok(FetchOutcome::Postponed) } else { Err(error.clone()) };
             }
         }
         Ok(outcome)
@@ -274,13 +305,12 @@ impl FetchRun<'_> {
             Ok(BlockHealth::Damaged) => damaged = true,
             Ok(BlockHealth::Missing) => {}
             // The disk cannot read or sync the file. A fetched file replaces it.
-            Err(PeerError::Disk(reason)) => log::error!("block {block}: {reason}"),
+            Err(PeerError::Disk(reason)) => log::debug!("block {block}: {reason}"),
             Err(error) => return Err(error),
         }
-        if !view.ring.holds(view.node, Position::of_block(block)) {
+        if !inspect::is_held(view, block) {
             // Keep an error row: a layout may return the partition before the reference is offloaded.
-            let reason = "its partition moved to other nodes; it is removed here once they have it";
-            return Ok(FetchOutcome::Failed { reason: reason.to_owned() });
+            return Ok(FetchOutcome::Failed { reason: MOVED.to_owned() });
         }
         if self.stop_reason.get().is_some() {
             return Ok(FetchOutcome::Postponed);
@@ -311,8 +341,9 @@ impl FetchRun<'_> {
                 Ok(FetchOutcome::Fetched { len })
             }
             Ok(Outcome::Refused { .. }) => Ok(FetchOutcome::Fetched { len: 0 }),
-            Err(PeerError::Disk(reason)) => Ok(FetchOutcome::StoreFailed { reason }),
-            Err(PeerError::Full) => Ok(self.postpone_rest(PeerError::Full)),
+            Err(error @ (PeerError::Disk(_) | PeerError::Full)) => {
+                Ok(FetchOutcome::StoreFailed { error })
+            }
             Err(error) => Err(error),
         }
     }
@@ -334,7 +365,7 @@ impl FetchRun<'_> {
         let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
         let wait = retry_delay(errors);
         // The log has one line for a node that is down, and needs none for each of its blocks.
-        let level = if view.ring.holds(view.node, Position::of_block(block))
+        let level = if inspect::is_held(view, block)
             && sources::list_unreached(view, block, reason).is_empty()
         {
             log::Level::Error
@@ -367,7 +398,7 @@ enum FetchOutcome {
     /// No node provided it.
     Failed { reason: String },
     /// A node provided it, but no data directory could store it.
-    StoreFailed { reason: String },
+    StoreFailed { error: PeerError },
     /// It stays in the queue, because of [`FetchRun::stop_reason`] or a busy holder.
     Postponed,
 }

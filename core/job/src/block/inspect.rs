@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mews_base::id::{Hash, VersionId};
+use mews_base::id::{Hash, NodeId, Position, VersionId};
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
@@ -17,7 +17,10 @@ use mews_store::{
 };
 
 use super::fetch::{self, FetchedRow};
-use crate::{FetchProgress, commit_local, parse_block, parse_block_ref, repair};
+use crate::{
+    FetchProgress, commit_local, parse_block, parse_block_ref, rebalance::offload, repair,
+    run_concurrently,
+};
 
 /// Referrers that [`read_info`] returns at most. A block of zeros may have millions.
 pub const REFS_MAX: usize = 1000;
@@ -46,6 +49,36 @@ pub struct Referrer {
     pub row: BlockRefRow,
 }
 
+/// Whether a layout in force assigns the block to this node.
+pub fn is_held(view: &View, block: Hash) -> bool {
+    view.ring.holds(view.node, Position::of_block(block))
+}
+
+/// Whether a node has a file of each block; `None` if only a disk that fails may have it.
+pub(crate) async fn ask_for_files(
+    cx: Cx,
+    node: NodeId,
+    blocks: &[Hash],
+) -> Result<Vec<Option<bool>>, PeerError> {
+    const QUESTIONS_IN_FLIGHT: usize = 4;
+    let ask = |blocks: Vec<Hash>| async move {
+        match cx.has_blocks(node, blocks).await {
+            Err(PeerError::Disk(reason)) => {
+                log::debug!("node {node} cannot look for a block: {reason}");
+                Ok(None)
+            }
+            answer => answer.map(Some),
+        }
+    };
+    if let Some(held) = ask(blocks.to_vec()).await? {
+        return Ok(held.into_iter().map(Some).collect());
+    }
+    // One such block fails the whole question, although other disks may have the rest.
+    let questions = blocks.iter().map(|block| ask(vec![*block])).collect();
+    let answers = run_concurrently(QUESTIONS_IN_FLIGHT, questions).await?;
+    Ok(answers.into_iter().map(|held| held?.pop()).collect())
+}
+
 /// The state of a block on this node.
 pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerError> {
     let block_key = key::block_count(block);
@@ -66,7 +99,7 @@ pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, Pe
         refs: table::decode_optional::<BlockCountRow>(Table::BlockCount, count)?
             .map(|row| row.refs),
         referrers: referrers.collect::<Result<_, PeerError>>()?,
-        has_file: cx.has_blocks(view.node, vec![block]).await?.first().copied().unwrap_or(false),
+        has_file: ask_for_files(cx, view.node, &[block]).await? == [Some(true)],
         queued: queued.is_some(),
         error: table::decode_optional(Table::BlockError, error)?,
     })
@@ -117,6 +150,8 @@ pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, 
     let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
     let counts = quorum::read_local(cx, view, counts).await?.into_counts();
     let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
+    let moved = if errors > 0 { count_moved(cx, view).await? } else { 0 };
+    let errors = errors.saturating_sub(moved);
     let FetchedRow { since, checked, fetched, bytes } = fetch::load_progress(cx, view).await?;
     let extrapolate = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
     let bytes_left =
@@ -133,4 +168,16 @@ pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, 
         time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
         damaged_rows: repair::read_damage_count(cx, view).await?.unwrap_or(0),
     })
+}
+
+/// The rows of [`Table::BlockError`] in partitions that have moved to other nodes. This node does not lack their blocks.
+async fn count_moved(cx: Cx, view: &View) -> Result<u64, PeerError> {
+    let mut count = 0;
+    for range in offload::list_released_ranges(view) {
+        let mut pager = Pager::local(cx, view, Table::BlockError, key::partition_range(range));
+        while let Some(rows) = pager.next_page().await? {
+            count += rows.len() as u64;
+        }
+    }
+    Ok(count)
 }

@@ -220,9 +220,11 @@ async fn find_files(
         if asked.is_empty() {
             continue;
         }
-        match cx.has_blocks(node, asked.clone()).await {
+        match super::inspect::ask_for_files(cx, node, &asked).await {
             Ok(held) => {
-                let held = asked.into_iter().zip(held).filter(|(_, is_held)| *is_held);
+                failed_nodes.extend(held.contains(&None).then_some(node));
+                let held =
+                    asked.into_iter().zip(held).filter(|(_, is_held)| *is_held == Some(true));
                 let held: BTreeSet<Hash> = held.map(|(block, _)| block).collect();
                 missing.retain(|block| !held.contains(block));
             }

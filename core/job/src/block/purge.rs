@@ -68,9 +68,11 @@ pub async fn find_survival(cx: Cx, view: &View, block: Hash) -> Option<Survival>
     for node in view.ring.sources(Position::of_block(block)) {
         match cx.load_block(node, block).await {
             Ok(_) => return Some(Survival::Sound(node)),
-            Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) => {}
+            Err(PeerError::Missing | PeerError::Corrupt) => {}
             // A former holder without a role may be gone for good.
-            Err(_) if !view.ring.members().contains(&node) => {}
+            Err(error)
+                if !matches!(error, PeerError::Disk(_)) && !view.ring.members().contains(&node) => {
+            }
             Err(error) => unknown = unknown.or(Some(Survival::Unknown(node, error))),
         }
     }

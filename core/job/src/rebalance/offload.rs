@@ -216,7 +216,7 @@ pub(crate) fn forget_progress_op() -> Op {
 }
 
 /// The ranges of positions that this node does not hold, both ends inclusive.
-fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
+pub(crate) fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
     let mut ranges: Vec<(Position, Position)> = Vec::new();
     for (first, last) in view.ring.partitions() {
         if view.ring.holds(view.node, first) {

@@ -10,7 +10,7 @@ use mews_store::{
 };
 
 use super::{Repair, RepairRun, launch};
-use crate::{commit_local, is_referenced, parse_block, scan_from};
+use crate::{block::inspect, commit_local, is_referenced, parse_block, scan_from};
 
 /// Blocks per [`check_sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
 const SAMPLE_SIZE: usize = 32;
@@ -103,18 +103,11 @@ fn list_referenced(rows: Rows) -> Result<Vec<Hash>, PeerError> {
     Ok(blocks)
 }
 
-/// The blocks without a file on this node. If a disk fails, returns all blocks: a fetch reads the local file first.
+/// The blocks without a file on a working disk of this node.
 async fn list_missing(cx: Cx, view: &View, blocks: Vec<Hash>) -> Result<Vec<Hash>, PeerError> {
     if blocks.is_empty() {
         return Ok(blocks);
     }
-    let held = match cx.has_blocks(view.node, blocks.clone()).await {
-        Ok(held) => held,
-        Err(PeerError::Disk(reason)) => {
-            log::error!("{reason}");
-            return Ok(blocks);
-        }
-        Err(error) => return Err(error),
-    };
-    Ok(blocks.into_iter().zip(held).filter(|(_, held)| !held).map(|(block, _)| block).collect())
+    let held = inspect::ask_for_files(cx, view.node, &blocks).await?;
+    Ok(blocks.into_iter().zip(held).filter(|it| it.1 != Some(true)).map(|it| it.0).collect())
 }

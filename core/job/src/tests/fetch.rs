@@ -175,8 +175,8 @@ fn block_of_released_partition_is_fetched_only_when_it_returns() {
     assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
     assert!(cluster.traffic.blocks.is_empty());
     assert_eq!(cluster.hosts[0].count(Table::Fetch), 0);
+    assert_eq!(count_missing(&mut cluster), (0, 0));
     cluster.set_layouts(&[&build_layout(3, 3, |_| vec![0, 1, 2])], 3);
-    cluster.elapse(BACKOFF.first);
     assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
     assert!(cluster.hosts[0].is_block_intact(hash));
     cluster.hosts[0].assert_blocks_sound();
@@ -269,4 +269,32 @@ fn full_disk_keeps_missing_blocks_in_fetch_queue() {
     cluster.hosts[0].disk.set_capacity(u64::MAX);
     assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
     cluster.hosts[0].assert_blocks_sound();
+}
+
+/// The queued and the failed blocks that the first node reports after a fetch.
+fn count_missing(cluster: &mut Cluster) -> (u64, u64) {
+    let missing = cluster.run_to_end(0, Job::Fetch).missing.unwrap();
+    (missing.queued, missing.errors)
+}
+
+#[test]
+fn blocks_that_a_dead_disk_rejects_are_no_errors() {
+    let mut cluster = lose_blocks(40);
+    let disk = Arc::clone(&cluster.hosts[0].disk);
+    disk.fail_at_step(disk.steps(), true);
+    assert_eq!(count_missing(&mut cluster), (40, 0));
+    assert!(cluster.traffic.blocks.values().sum::<u64>() < 10 * 8, "it gives up early");
+    disk.kill();
+    assert_eq!(count_missing(&mut cluster), (0, 0));
+    cluster.hosts[0].assert_blocks_sound();
+}
+
+#[test]
+fn a_disk_error_is_no_proof_of_loss() {
+    use crate::block::purge::{Survival, find_survival};
+    let (mut host, error) = (bare_host(1), PeerError::Disk("not mounted".to_owned()));
+    host.faults.load = Some((0, error.clone()));
+    let found = host
+        .run_flow(|cx, view| async move { find_survival(cx, &view, test_block(1).hash()).await });
+    assert_eq!(found, Some(Survival::Unknown(node_id(0), error)));
 }
