@@ -28,7 +28,7 @@ use mews_base::{
     level::{Feature, Level, LevelTooLow},
     metrics::Metrics,
 };
-use mews_store::claim::ProcessId;
+use mews_store::{block::status::DiskState, claim::ProcessId};
 
 /// A node with a shorter round trip is in the same network.
 pub const LOCAL_RTT: Duration = Duration::from_millis(3);
@@ -62,6 +62,10 @@ pub struct View {
     /// The time that this node has stored last, continued by its uptime. The only storage node of a cluster has no
     /// other clock to compare its own with. `None` turns that check off.
     pub trusted_clock: Option<PeerClock>,
+    /// The data directories that are failing, hung or missing.
+    pub faulty_dirs: BTreeMap<String, DiskState>,
+    /// How often these have changed since the start.
+    pub dir_changes: u64,
     pub config: Config,
     /// The counters of all events. The only mutable part of a view; no decision depends on it.
     pub metrics: Arc<Metrics>,
@@ -85,6 +89,8 @@ impl View {
             level,
             level_obstacle,
             trusted_clock: None,
+            faulty_dirs: BTreeMap::new(),
+            dir_changes: 0,
             config,
             metrics,
         }

@@ -22,6 +22,7 @@ type SavedVariables = BTreeMap<String, String>;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 const UNLIMITED: &str = "unlimited";
+const ANY: &str = "any";
 const NEVER: &str = "never";
 
 /// 100 kbit/s: about a gigabyte a day.
@@ -35,6 +36,8 @@ mews_base::named_enum! {
         Pace = "pace",
         /// The duration of a pass of the scrub.
         ScrubInterval = "scrub-interval",
+        /// When the scrub may read.
+        ScrubHours = "scrub-hours",
         /// Damaged and missing blocks that the scrub has found in this pass. Read-only.
         ScrubCorruptions = "scrub-corruptions_detected",
         /// Whether to keep a daily snapshot of the metadata.
@@ -68,6 +71,9 @@ impl Variable {
         Ok(match self {
             Self::Pace => tuning.pace.name().to_owned(),
             Self::ScrubInterval => span::format_duration(tuning.scrub_interval),
+            Self::ScrubHours => {
+                tuning.scrub_hours.map_or_else(|| ANY.to_owned(), |hours| hours.to_string())
+            }
             Self::ScrubCorruptions => scrub::read_status(cx, view).await?.bad_blocks.to_string(),
             Self::DailySnapshot => if tuning.daily_snapshot { "on" } else { "off" }.to_owned(),
             Self::SnapshotsKept => tuning.snapshots_kept.to_string(),
@@ -92,6 +98,12 @@ impl Variable {
                 format!("{name} must be a duration from {least} to {most}, such as 30d or 12h")
             })
         };
+        let hours = |unset: &str| {
+            let wrong = format!(
+                "{name} must be {unset}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
+            );
+            (value != unset).then(|| DailyHours::parse(value).ok_or(wrong)).transpose()
+        };
         match self {
             Self::Pace => {
                 let paces = Pace::ALL.map(Pace::name).join(", ");
@@ -99,6 +111,7 @@ impl Variable {
                 tuning.pace = pace.ok_or_else(|| format!("{name} must be one of {paces}"))?;
             }
             Self::ScrubInterval => tuning.scrub_interval = time(DAY, 366 * DAY)?,
+            Self::ScrubHours => tuning.scrub_hours = hours(ANY)?,
             Self::ScrubCorruptions => return Err(format!("{name} is read-only")),
             Self::DailySnapshot if matches!(value, "on" | "off") => {
                 tuning.daily_snapshot = value == "on";
@@ -125,13 +138,7 @@ impl Variable {
                 );
                 tuning.background_rate = Some(rate.ok_or(wrong)?);
             }
-            Self::BackgroundHours if value == NEVER => tuning.background_hours = None,
-            Self::BackgroundHours => {
-                let wrong = format!(
-                    "{name} must be {NEVER}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
-                );
-                tuning.background_hours = Some(DailyHours::parse(value).ok_or(wrong)?);
-            }
+            Self::BackgroundHours => tuning.background_hours = hours(NEVER)?,
         }
         Ok(())
     }

@@ -45,6 +45,7 @@ impl Node {
 
     /// Records a measurement of the disks. Call this every second.
     pub fn record_disks(&mut self, now: Now, disks: DiskReport) {
+        self.publish_faulty_dirs(now, &disks.disks);
         self.record_disk_states(now, disks.disks);
         let info = &mut self.membership.info;
         info.disk = disks.data.or(info.disk);

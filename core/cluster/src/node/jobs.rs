@@ -1,14 +1,16 @@
 //! Runs background jobs: each is a task, started when due, and aborted when it would delay a new layout.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mews_base::{id::NodeId, time::Now};
+use mews_store::block::status::{DiskState, DiskStatus};
 
 use super::{CatchUpState, Node, NodeEffect, gossip::MissingBlocks};
 use crate::{
     effect::EffectId,
     job::{self, FetchProgress, Job, JobOutcome, JobResult, OffloadProgress},
     rpc::Origin,
+    view::View,
 };
 
 /// How long a job may continue with an outdated view before it is aborted. The whole cluster waits for it, several
@@ -92,6 +94,21 @@ impl Node {
             self.schedule.make_due(now, Job::Sync);
             // Fetching pauses while the peers are down.
             self.schedule.make_due(now, Job::Fetch);
+        }
+    }
+
+    /// Tells the jobs that a data directory has failed or is back, so that they need not poll the disks.
+    pub(super) fn publish_faulty_dirs(&mut self, now: Now, disks: &[DiskStatus]) {
+        let faulty_dirs: BTreeMap<String, DiskState> = disks
+            .iter()
+            .filter(|it| !it.is_metadata && it.state.is_faulty())
+            .map(|it| (it.path.clone(), it.state))
+            .collect();
+        if faulty_dirs != self.view.faulty_dirs {
+            let dir_changes = self.view.dir_changes + 1;
+            self.view = Arc::new(View { faulty_dirs, dir_changes, ..View::clone(&self.view) });
+            self.schedule.make_due(now.mono, Job::Scrub);
+            self.schedule.make_due(now.mono, Job::Fetch);
         }
     }
 

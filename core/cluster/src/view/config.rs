@@ -13,6 +13,8 @@ pub struct Tuning {
     pub pace: Pace,
     /// The period in which the scrub checks every block once.
     pub scrub_interval: Duration,
+    /// When the scrub may read; `None` for any time.
+    pub scrub_hours: Option<DailyHours>,
     /// Whether to keep a daily snapshot of the metadata.
     pub daily_snapshot: bool,
     /// The number of other snapshots to keep. With 0, there is no daily one either.
@@ -34,6 +36,7 @@ impl Default for Tuning {
         Self {
             pace: Pace::Normal,
             scrub_interval: 30 * DAY,
+            scrub_hours: None,
             daily_snapshot: true,
             snapshots_kept: 2,
             snapshot_hold: 3 * DAY,

@@ -37,6 +37,14 @@ impl DailyHours {
         (minute - self.from).rem_euclid(MINUTES_PER_DAY)
             < (self.until - self.from).rem_euclid(MINUTES_PER_DAY)
     }
+
+    /// The end of the hours that contain this time.
+    pub fn find_end(self, time: Timestamp) -> Option<Timestamp> {
+        let minutes = time.seconds() / 60;
+        let minute = (minutes % MINUTES_PER_DAY as u64) as i64 + self.offset;
+        let left = (self.until - minute).rem_euclid(MINUTES_PER_DAY).unsigned_abs();
+        self.contains(time).then(|| Timestamp((minutes + left).saturating_mul(60_000)))
+    }
 }
 
 fn parse_minutes(text: &str) -> Option<i64> {

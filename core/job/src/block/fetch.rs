@@ -39,7 +39,7 @@ use sources::{BlockSources, FetchError};
 
 use crate::{
     JobOutcome, TimeSlice, block::inspect, commit_local, get_value, is_referenced, keep::catch_up,
-    load_progress_row, merge_op, parse_block, remove_op, rest_after_page, save_meta,
+    load_progress_row, merge_op, parse_block, remove_op, repair, rest_after_page, set_meta_op,
 };
 
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
@@ -119,7 +119,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             let work = run.process_page(rows, &mut progress);
             let (Either::Left(worked) | Either::Right(worked)) =
                 either(work, report_counts(cx, view)).await;
-            save_meta(cx, view, PROGRESS_KEY, &progress).await?;
+            let ops = vec![set_meta_op(PROGRESS_KEY, &progress), repair::request_sample_op()];
+            commit_local(cx, view, ops).await?;
             worked?;
         }
         round.end_page(cx, view, keys, pager.next.clone()).await?;

@@ -1,19 +1,27 @@
 //! Reads and verifies every block periodically, because disks lose data that is never read.
 //!
 //! A pass takes as long as the operator has set, however large the store is. Hashes are evenly distributed, so after a
-//! third of that time, the scrub should be through a third of all possible hashes. Each run of the job continues to
-//! where the pass should be by now. A row stores the position, and the scrub continues from there after a restart.
+//! third of that time, the scrub should be through a third of all possible hashes. It catches up in one batch a day, so
+//! that the disks can sleep in between. A row stores the position, and the scrub continues from there after a restart.
 //!
-//! Each run also looks for the files of a sample of blocks, because a lost disk cannot wait for the end of a pass.
+//! The job also looks for the files of a sample of blocks, because a lost disk cannot wait for the end of a pass.
 
 use std::time::Duration;
 
 use mews_base::{id::Hash, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, task::Cx, view::View};
+use mews_cluster::{
+    effect::PeerError,
+    node::pace::WorkKind,
+    task::Cx,
+    view::{Tuning, View},
+};
 use mews_domain::pager::Pager;
 use mews_store::{
     Table,
-    block::chore::{BlockChore, BlockHealth, ChoreReport},
+    block::{
+        chore::{BlockChore, BlockHealth, ChoreReport},
+        status::DiskState,
+    },
     table::{self, key},
 };
 use serde::{Deserialize, Serialize};
@@ -32,6 +40,9 @@ pub(crate) const PROGRESS_KEY: &[u8] = b"scrub";
 
 /// Blocks between two commits of the position. After a crash, at most this many are checked again.
 const PAGE_BLOCKS: usize = 32;
+
+/// The time between two batches.
+const BATCH_MILLIS: u64 = 24 * 3600 * 1000;
 
 /// The rest after each block, as a multiple of the time that the block took. So the scrub uses a third of the disk,
 /// unless an operator has requested the pass.
@@ -58,6 +69,15 @@ pub(crate) struct ScrubRow {
 impl ScrubRow {
     fn new(started: Timestamp) -> Self {
         Self { started, after: None, ended: false, checked: 0, bad_blocks: 0 }
+    }
+
+    /// The time whose blocks the present batch checks; `None` outside the hours of the scrub.
+    fn find_batch_time(&self, now: Timestamp, tuning: Tuning) -> Option<Timestamp> {
+        match tuning.scrub_hours {
+            Some(hours) => hours.find_end(now),
+            None if now >= self.started.after(tuning.scrub_interval) => Some(now),
+            None => Some(Timestamp(now.0 - now.0.saturating_sub(self.started.0) % BATCH_MILLIS)),
+        }
     }
 
     /// Where the pass should be by now: the first hash that need not be checked yet, or `None` for all of them.
@@ -221,6 +241,10 @@ async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
 
 /// Checks the blocks that are due, for one time slice.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    if view.faulty_dirs.values().any(|state| *state == DiskState::Hung) {
+        // Its blocks would all count as bad, and be fetched again.
+        return Ok(JobOutcome::Stalled("a data disk does not answer"));
+    }
     repair::check_sample(cx, view).await?;
     let (slice, interval) = (TimeSlice::begin(cx, view), view.config.tuning.scrub_interval);
     let control = load_control(cx, view).await?;
@@ -252,7 +276,11 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             break;
         }
         let is_requested = control.has_requested(&row);
-        let target = if is_requested { None } else { row.scheduled_hash(cx.now().wall, interval) };
+        let target = match row.find_batch_time(cx.now().wall, view.config.tuning) {
+            _ if is_requested => None,
+            Some(time) => row.scheduled_hash(time, interval),
+            None => break,
+        };
         let page = list_next_blocks(cx, view, &row, target).await?;
         let sorted = match page.len() {
             0 | 1 => page.clone(),

@@ -10,10 +10,22 @@ use mews_store::{
 };
 
 use super::{Repair, RepairRun, launch};
-use crate::{block::inspect, commit_local, is_referenced, parse_block, scan_from};
+use crate::{
+    block::inspect, commit_local, get_value, is_referenced, parse_block, remove_op, scan_from,
+    set_meta_op,
+};
 
 /// Blocks per [`check_sample`]. If one of 12 data directories is lost, a sample misses it once in 16 times.
 const SAMPLE_SIZE: usize = 32;
+
+/// The same after a change of the disks, when no other sample may follow. It misses that directory once in 10^9 times.
+const FIRST_SAMPLE_SIZE: usize = 256;
+
+/// The key in [`Table::Meta`] of the boot and the [`View::dir_changes`] of the last sample.
+const SAMPLED_KEY: &[u8] = b"sampled";
+
+/// The key of a row in [`Table::Meta`] that requests a sample.
+const SAMPLE_DUE_KEY: &[u8] = b"sample-due";
 
 /// Files that are moved between two rests. Each is read and written as a whole, and each step lists a whole folder.
 const MOVES_PER_STEP: usize = 64;
@@ -62,17 +74,44 @@ impl RepairRun<'_> {
     }
 }
 
+/// Requests a sample, because a file may be missing. The disks are awake then anyway.
+pub(crate) fn request_sample_op() -> Op {
+    set_meta_op(SAMPLE_DUE_KEY, &true)
+}
+
+/// Looks for a lost disk: after a start, after a data directory has failed or returned, and on request. Otherwise it
+/// touches no data disk.
+pub(crate) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let disks = (view.boot, view.dir_changes);
+    let size =
+        if get_value(cx, view, Table::Meta, SAMPLED_KEY).await? != Some(table::encode(&disks)) {
+            // A disk with the only copies may be back.
+            inspect::retry_all(cx, view).await?;
+            FIRST_SAMPLE_SIZE
+        } else if get_value(cx, view, Table::Meta, SAMPLE_DUE_KEY).await?.is_some() {
+            SAMPLE_SIZE
+        } else {
+            return Ok(());
+        };
+    let next = match find_unknown_loss(cx, view, size).await? {
+        // A repair that was running already may have passed the block.
+        true => request_sample_op(),
+        false => remove_op(Table::Meta, SAMPLE_DUE_KEY.to_vec()),
+    };
+    commit_local(cx, view, vec![set_meta_op(SAMPLED_KEY, &disks), next]).await
+}
+
 /// Checks that a few random blocks have files. If one is missing and not queued to be fetched, launches
 /// [`Repair::Blocks`]. A reference without a file is never normal and rarely alone: a data directory is new, emptied,
 /// or on a dead disk.
-pub(crate) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
+async fn find_unknown_loss(cx: Cx, view: &View, size: usize) -> Result<bool, PeerError> {
     let from = cx.random::<32>().to_vec();
     let scan =
         |range, limit| Pager::local(cx, view, Table::BlockCount, range).limit(limit).first_page();
-    let mut rows = scan((from.clone(), None), SAMPLE_SIZE).await?.rows;
-    if rows.len() < SAMPLE_SIZE {
+    let mut rows = scan((from.clone(), None), size).await?.rows;
+    if rows.len() < size {
         // Continue from the first hash, so that a small store is checked completely.
-        let first = scan((Vec::new(), Some(from)), SAMPLE_SIZE - rows.len()).await?;
+        let first = scan((Vec::new(), Some(from)), size - rows.len()).await?;
         rows.extend(first.rows);
     }
     for block in list_missing(cx, view, list_referenced(rows)?).await? {
@@ -86,10 +125,10 @@ pub(crate) async fn check_sample(cx: Cx, view: &View) -> Result<(), PeerError> {
                     "block {block} is in use but has no file. Check for a new data directory or a failed disk. Checking all blocks now and fetching missing ones from other nodes"
                 );
             }
-            return Ok(());
+            return Ok(true);
         }
     }
-    Ok(())
+    Ok(false)
 }
 
 /// The blocks with references among these rows of [`Table::BlockCount`].

@@ -14,7 +14,7 @@ mod rows;
 
 use std::time::Duration;
 
-pub(super) use files::check_sample;
+pub(super) use files::{check_sample, request_sample_op};
 use mews_base::{id::Position, time::Timestamp};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
 use mews_store::{

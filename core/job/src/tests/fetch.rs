@@ -298,3 +298,16 @@ fn a_disk_error_is_no_proof_of_loss() {
         .run_flow(|cx, view| async move { find_survival(cx, &view, test_block(1).hash()).await });
     assert_eq!(found, Some(Survival::Unknown(node_id(0), error)));
 }
+
+#[test]
+fn one_failed_read_reveals_an_emptied_disk() {
+    let blocks: Vec<Payload> = (0..40).map(test_block).collect();
+    let mut cluster = cluster_with_blocks(&blocks);
+    cluster.run(0, Job::Scrub);
+    cluster.hosts[0].lose_blocks();
+    queue_block_repair(&mut cluster, 0, blocks[0].hash());
+    for job in [Job::Fetch, Job::Scrub, Job::Repair, Job::Fetch] {
+        assert_eq!(cluster.run(0, job), JobOutcome::Done);
+    }
+    assert_eq!(cluster.hosts[0].blocks().len(), 40);
+}

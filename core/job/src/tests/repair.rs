@@ -82,6 +82,7 @@ fn replaced_data_disk_is_detected_and_refilled() {
         );
     }
     blocks.iter().for_each(|block| cluster.hosts[1].lose_block(block.hash()));
+    cluster.hosts[1].view_mut().boot += 1;
     while cluster.run(1, Job::Scrub) == JobOutcome::Paused {}
     finish_repairs(&mut cluster, 1);
     while cluster.hosts[1].count(Table::Fetch) > 0 {

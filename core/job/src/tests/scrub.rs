@@ -145,3 +145,27 @@ fn scrub_commands_from_a_clock_that_was_ahead_affect_no_later_pass() {
         assert_eq!(read_scrub_row(&host).checked, 10, "{command:?}");
     }
 }
+
+/// The hours, counted from a midnight, in which the jobs of an idle node use its data disk.
+fn list_busy_hours(scrub_hours: &str) -> Vec<u64> {
+    let mut host = bare_host(7);
+    let tuning = &mut host.view_mut().config.tuning;
+    variables::Variable::ScrubHours.set_in(tuning, scrub_hours).unwrap();
+    host.elapse(Duration::from_secs(86_400 - host.now.wall.seconds() % 86_400));
+    host.put_data(POSITION, test_id(1), &(0..300).map(test_block).collect::<Vec<_>>());
+    let is_busy = |_: &u64| {
+        host.trace.clear();
+        for job in [Job::Fetch, Job::Scrub, Job::Queue, Job::Repair, Job::Offload, Job::Watch] {
+            host.run(job);
+        }
+        host.elapse(Duration::from_secs(3600));
+        host.trace.iter().any(|line| line.contains("Holds") || line.contains("Chore"))
+    };
+    (0..60).filter(is_busy).collect()
+}
+
+#[test]
+fn an_idle_node_reads_blocks_at_its_start_and_in_one_batch_a_day() {
+    assert_eq!(list_busy_hours("any"), [0, 24, 48]);
+    assert_eq!(list_busy_hours("12-20 UTC+2"), [0, 10, 34, 58]);
+}

@@ -73,3 +73,19 @@ fn scrub_and_repair_run_within_ten_seconds_of_the_start() {
         assert!(begun.contains(&job.name()), "{begun:?}");
     }
 }
+
+#[test]
+fn jobs_learn_when_a_data_directory_fails_or_returns() {
+    use mews_store::block::status::{DiskState, DiskStatus};
+    let mut node = crate::testing::create_single_node(Now::default());
+    let states = [DiskState::Full, DiskState::Missing, DiskState::Missing, DiskState::Ok];
+    let changes = states.map(|state| {
+        let disks = vec![DiskStatus { state, ..crate::testing::create_disk("data") }];
+        node.record_disks(
+            Now::default(),
+            crate::node::gossip::DiskReport { disks, ..Default::default() },
+        );
+        node.view.dir_changes
+    });
+    assert_eq!(changes, [0, 1, 1, 2]);
+}
