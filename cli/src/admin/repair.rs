@@ -68,11 +68,12 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
             return Err(Failure::Usage(format!("{repair} does not support {other}")));
         }
     };
-    if args.wait && (matches!(repair, "scrub" | "hand-over") || action != "start") {
-        let worker = if repair == "hand-over" { "offload" } else { "scrub" };
-        return Err(Failure::Usage(format!(
-            "--wait requires start; see `mews worker info {worker}`"
-        )));
+    if args.wait && action != "start" {
+        return Err(Failure::Usage("--wait requires start".to_owned()));
+    }
+    if args.wait && repair == "hand-over" {
+        let message = "hand-over does not support --wait; see `mews worker info offload`";
+        return Err(Failure::Usage(message.to_owned()));
     }
     let body = RepairRequest { repair_type, cancel, pause_secs: None };
     let mut json = find::call_nodes(client, Call::LaunchRepairOperation, &args.node, &body)?;

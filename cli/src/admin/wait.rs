@@ -7,7 +7,7 @@ use std::{
 
 use mews_admin_api::{
     advice,
-    api::{GetClusterLayoutHistoryResponse, WorkerInfoResp},
+    api::{GetClusterLayoutHistoryResponse, ScrubPass, WorkerInfoResp},
     call::Call,
 };
 use mews_cluster::placement::explain::BinarySize;
@@ -26,6 +26,9 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of consecutive failed checks. A restarting node is available again within half a minute.
 const FAILURES_MAX: u32 = 60;
+
+/// This many runs of the job `fetch` fail in a row within about a minute.
+const FETCH_FAILURES_MAX: u64 = 7;
 
 /// The progress of an operation.
 enum WaitStatus {
@@ -54,7 +57,10 @@ pub(super) fn for_repair(client: &Client, node: &str, repair: &str) -> Result<St
 
 /// The stage of a repair, from the answer of `ListWorkers`.
 fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Failure> {
-    if let Some(left) = format_repair_progress(answer, &format!("repair {repair}")) {
+    let passes = || answer.success.values().filter_map(|workers| find_pass(workers));
+    let is_scrubbing = repair == "scrub" && passes().any(|pass| pass.state == "requested");
+    let worker = if is_scrubbing { "scrub".to_owned() } else { format!("repair {repair}") };
+    if let Some(left) = format_repair_progress(answer, &worker) {
         return Ok(WaitStatus::Running(left));
     }
     if let Some(errors) = format_node_errors(answer) {
@@ -63,7 +69,11 @@ fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Fai
         )));
     }
     let nodes = &answer.success;
-    if let Some(left) = format_blocks_left(answer).filter(|_| repair == "blocks") {
+    let is_fetching = |workers: &Vec<WorkerInfoResp>| {
+        needs_fetches(workers, repair)
+            && find_busy_fetch(workers).is_some_and(|it| it.consecutive_errors < FETCH_FAILURES_MAX)
+    };
+    if let Some(left) = format_blocks_left(answer).filter(|_| nodes.values().any(is_fetching)) {
         return Ok(WaitStatus::Running(left));
     }
     let describe = |(node, workers): (&String, &Vec<WorkerInfoResp>)| {
@@ -72,6 +82,13 @@ fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Fai
     let failures: Vec<String> = nodes.iter().filter_map(describe).collect();
     Ok(if !failures.is_empty() {
         WaitStatus::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
+    } else if repair == "scrub" {
+        let checked: u64 = passes().map(|pass| pass.checked).sum();
+        let found = match passes().map(|pass| pass.bad_blocks).sum::<u64>() {
+            0 => "none is damaged".to_owned(),
+            bad => format!("{bad} were damaged or missing, and are repaired"),
+        };
+        WaitStatus::Complete(format!("Scrub complete: {checked} blocks checked; {found}.\n"))
     } else if nodes.values().all(|workers| reports_leftovers(workers)) {
         WaitStatus::Complete("Repair complete.\n".to_owned())
     } else {
@@ -82,6 +99,21 @@ fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Fai
     })
 }
 
+fn find_pass(workers: &[WorkerInfoResp]) -> Option<&ScrubPass> {
+    workers.iter().find_map(|worker| worker.scrub.as_ref())
+}
+
+/// The job `fetch`, if its queue has blocks.
+fn find_busy_fetch(workers: &[WorkerInfoResp]) -> Option<&WorkerInfoResp> {
+    workers.iter().find(|worker| worker.name == "fetch" && worker.queue_length > Some(0))
+}
+
+/// Whether the repair has left blocks to the job `fetch`.
+fn needs_fetches(workers: &[WorkerInfoResp], repair: &str) -> bool {
+    repair == "blocks"
+        || (repair == "scrub" && find_pass(workers).is_some_and(|it| it.bad_blocks > 0))
+}
+
 /// Releases before 0.3.0 do not report unrepaired items.
 fn reports_leftovers(workers: &[WorkerInfoResp]) -> bool {
     workers.iter().any(|worker| worker.unrepaired.is_some())
@@ -90,7 +122,20 @@ fn reports_leftovers(workers: &[WorkerInfoResp]) -> bool {
 /// Describes the items that a finished repair could not fix on one node.
 fn find_leftovers(workers: &[WorkerInfoResp], repair: &str) -> Option<String> {
     let unfetched: u64 = workers.iter().filter_map(|worker| worker.persistent_errors).sum();
-    if repair == "blocks" && unfetched > 0 {
+    let state = find_pass(workers).map(|pass| pass.state.as_str());
+    if repair == "scrub" && state == Some("cancelled") {
+        Some("the scrub was cancelled".to_owned())
+    } else if repair == "scrub" && state != Some("complete") {
+        Some(
+            "it does not tell the result of this pass; see `mews worker info scrub` and its log"
+                .to_owned(),
+        )
+    } else if needs_fetches(workers, repair) && find_busy_fetch(workers).is_some() {
+        Some(
+            "it cannot fetch or store blocks now, and retries; see `mews worker info fetch`"
+                .to_owned(),
+        )
+    } else if needs_fetches(workers, repair) && unfetched > 0 {
         Some(format!("{unfetched} blocks could not be fetched; see `mews block list-errors`"))
     } else if repair == "rebalance" && !reports_leftovers(workers) {
         // The next step would be to remove a disk.
@@ -273,6 +318,30 @@ mod tests {
         assert!(
             matches!(judge(0, 0), Ok(WaitStatus::Complete(words)) if words.contains("complete"))
         );
+    }
+
+    #[test]
+    fn a_scrub_is_complete_once_its_bad_blocks_are_fetched() {
+        for (state, bad, [queued, failures, errors], expected) in [
+            ("requested", 0, [0, 0, 0], "running"),
+            ("complete", 0, [5, 0, 0], "complete"),
+            ("complete", 2, [2, 0, 0], "running"),
+            ("complete", 2, [0, 0, 0], "complete"),
+            ("complete", 2, [2, FETCH_FAILURES_MAX, 0], "failed"),
+            ("complete", 2, [0, 0, 1], "failed"),
+            ("cancelled", 0, [0, 0, 0], "failed"),
+        ] {
+            let answer = json!({ "success": { "aa": [
+                { "name": "scrub", "scrub": { "state": state, "badBlocks": bad } },
+                { "name": "fetch", "queueLength": queued, "consecutiveErrors": failures, "persistentErrors": errors },
+            ] } });
+            let found = match assess_repair(&sample(&answer), "scrub") {
+                Ok(WaitStatus::Running(_)) => "running",
+                Ok(WaitStatus::Complete(_)) => "complete",
+                Ok(WaitStatus::Failed(_)) | Err(_) => "failed",
+            };
+            assert_eq!(found, expected, "{answer}");
+        }
     }
 
     #[test]

@@ -148,8 +148,9 @@ pub(super) async fn list(
 ) -> Result<Vec<api::WorkerInfoResp>, AdminError> {
     let filter = filter.unwrap_or_default();
     let status = cluster::read_status(cx).await?;
-    let resync = inspect::read_resync_progress(cx, view).await?;
+    // The scrub comes first, so that the counts include all blocks that a complete pass has queued.
     let scrub = scrub::read_status(cx, view).await?;
+    let resync = inspect::read_resync_progress(cx, view).await?;
     let (waiting, webhooks) = describe_webhooks(cx, view).await?;
     // Read running repairs before failures, so that a repair that ends in between is not missed.
     let repairs = repair::list_running(cx, view).await?;
@@ -197,6 +198,7 @@ pub(super) async fn list(
             bytes_left: Some((job.job == Job::Fetch).then_some(resync.bytes_left)),
             secs_left: left.map(|left| left.as_secs()),
             unrepaired: Some((job.job == Job::Repair).then(|| unrepaired.clone())),
+            scrub: (job.job == Job::Scrub).then(|| describe_pass(&scrub)),
         }
     });
     let repairs = repairs.iter().map(|(repair, row)| {
@@ -343,6 +345,16 @@ fn describe_pace(pace: &PaceStatus) -> Option<String> {
     let (name, recent, usual) =
         (slowest.operation.name(), millis(slowest.recent), millis(slowest.baseline));
     Some(format!("slowed down for requests: {name} takes {recent:.1} ms, usually {usual:.1} ms"))
+}
+
+fn describe_pass(scrub: &scrub::ScrubStatus) -> api::ScrubPass {
+    let state = match scrub {
+        scrub::ScrubStatus { is_cancelled: true, .. } => "cancelled",
+        scrub::ScrubStatus { ended: true, .. } => "complete",
+        scrub::ScrubStatus { is_requested: true, .. } => "requested",
+        scrub::ScrubStatus { .. } => "scheduled",
+    };
+    api::ScrubPass { state: state.to_owned(), checked: scrub.checked, bad_blocks: scrub.bad_blocks }
 }
 
 fn describe_scrub(scrub: &scrub::ScrubStatus, now: Timestamp) -> Vec<String> {

@@ -96,6 +96,20 @@ pub struct WorkerInfoResp {
     /// For the worker `repair`: what the last run of each repair has left unrepaired, by the name of the repair.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unrepaired: Option<Option<BTreeMap<String, String>>>,
+    /// For the worker `scrub`: its latest pass.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scrub: Option<ScrubPass>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ScrubPass {
+    /// `scheduled` or `requested` while it runs; then `complete` or `cancelled`.
+    pub state: String,
+    pub checked: u64,
+    /// Damaged and missing blocks.
+    pub bad_blocks: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -117,6 +117,9 @@ pub struct ScrubStatus {
     pub started: Option<Timestamp>,
     /// Whether the pass is complete.
     pub ended: bool,
+    /// Whether an operator has requested the pass, and it has not ended.
+    pub is_requested: bool,
+    pub is_cancelled: bool,
     /// The progress of the pass.
     pub thousandths: u16,
     pub checked: u64,
@@ -195,8 +198,10 @@ pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result
 }
 
 pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> {
-    let row = load_progress(cx, view).await?;
+    // In this order, because the end of a pass removes its request.
     let control = load_control(cx, view).await?;
+    let row = load_progress(cx, view).await?.filter(|row| !control.wants_new_pass(row));
+    let row = row.or(control.start.map(ScrubRow::new));
     let started = row.map(|row| row.started);
     let row = row.unwrap_or_else(|| ScrubRow::new(Timestamp(0)));
     let share = row.after.map_or(0, |hash| key::thousandths_before(&hash.0));
@@ -204,6 +209,8 @@ pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> 
     Ok(ScrubStatus {
         started,
         ended: row.ended,
+        is_requested: !row.ended && control.has_requested(&row),
+        is_cancelled: control.has_cancelled(&row),
         thousandths,
         checked: row.checked,
         bad_blocks: row.bad_blocks,

@@ -95,7 +95,7 @@ fn scrub_can_be_started_paused_resumed_and_cancelled() {
     host.put_data(POSITION, test_id(1), &(0..100).map(test_block).collect::<Vec<_>>());
     host.run(Job::Scrub);
     host.elapse(Duration::from_secs(10));
-    send_command(&mut host, Start);
+    assert!(send_command(&mut host, Start).is_requested, "before the job has run");
     assert!(send_command(&mut host, Pause(scrub::DEFAULT_PAUSE)).paused_until.is_some());
     assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
     assert_eq!(read_scrub_row(&host).checked, 0, "it pauses");
@@ -113,7 +113,7 @@ fn scrub_can_be_started_paused_resumed_and_cancelled() {
     host.run(Job::Scrub);
     assert!((20..80).contains(&read_scrub_row(&host).checked), "{:?}", read_scrub_row(&host));
     assert!(!read_scrub_row(&host).ended);
-    send_command(&mut host, Cancel);
+    assert!(send_command(&mut host, Cancel).is_cancelled);
     host.run(Job::Scrub);
     assert!(read_scrub_row(&host).ended && read_scrub_row(&host).checked < 100);
     host.elapse(DEFAULT_INTERVAL);
