@@ -102,7 +102,12 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
 /// `mews stats`.
 pub fn run_stats(client: &Client) -> Result<Output, Failure> {
     let show = |statistics: GetClusterStatisticsResponse| Page::from(statistics.freeform);
-    Output::parse(client.get(Call::GetClusterStatistics, &[])?, show)
+    let mut json = client.get(Call::GetClusterStatistics, &[])?;
+    // Releases before 0.4.0 refuse the parameter.
+    if json.get("usage").is_some() {
+        json = client.get(Call::GetClusterStatistics, &[("showUsage", "true")])?;
+    }
+    Output::parse(json, show)
 }
 
 pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {

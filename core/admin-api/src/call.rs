@@ -104,7 +104,7 @@ calls! {
     /// Get the health of the cluster.
     GetClusterHealth() -> GetClusterHealthResponse: "Cluster", Get;
     /// Get the disk usage of the cluster.
-    GetClusterStatistics() -> GetClusterStatisticsResponse: "Cluster", Get;
+    GetClusterStatistics() -> GetClusterStatisticsResponse: "Cluster", Get ("showUsage");
     /// Connect to nodes.
     ConnectClusterNodes(Vec<String>) -> Vec<ConnectNodeResponse>: "Cluster", Post;
     /// Get the current layout and the staged changes.

@@ -147,6 +147,7 @@ fn describe_parameter(call: Call, name: &str) -> Value {
         "offset" => ("Number of items to skip.", "integer"),
         "limit" => ("Maximum number of items.", "integer"),
         "showSecretKey" => ("Include the secret key.", "boolean"),
+        "showUsage" => ("Ask the nodes what uses their space.", "boolean"),
         "globalAlias" => ("Global alias.", "string"),
         "bucketId" => ("Bucket ID.", "string"),
         "key" => ("Object key.", "string"),

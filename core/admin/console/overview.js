@@ -26,10 +26,24 @@ async function load(options) {
 
 const usage = async (options) => {
   // Without a quorum, nobody knows. That is not the same as nothing.
-  const buckets = await getAll("ListBucketsInfo", options).catch(() => null);
+  const calls = [getAll("ListBucketsInfo", options), get("GetClusterStatistics", { showUsage: true }, options)];
+  const [buckets, space] = await Promise.all(calls.map((call) => call.catch(() => null)));
   const sum = (field) => buckets && buckets.reduce((total, bucket) => total + bucket[field], 0);
-  return { buckets: buckets && buckets.length, objects: sum("objects"), bytes: sum("bytes") };
+  return { buckets: buckets && buckets.length, objects: sum("objects"), bytes: sum("bytes"), kinds: space?.usage };
 };
+
+const hint = (text) => h("div", { class: "hint" }, text);
+
+/** The space that current objects do not explain. */
+function explainUsage({ oldVersions, openUploads, heldBySnapshots, freeSoon, isEstimate, hasMoreDeleted }) {
+  const deleted = (size) => (hasMoreDeleted ? `${bytes(size)} (counted in part)` : `up to ${bytes(size)}`);
+  return [
+    oldVersions > 0 && `including ${isEstimate ? "about " : ""}${bytes(oldVersions)} of old versions`,
+    openUploads > 0 && `plus ${bytes(openUploads)} of open uploads`,
+    heldBySnapshots > 0 && `plus ${deleted(heldBySnapshots)} held by snapshots`,
+    freeSoon > 0 && `plus ${deleted(freeSoon)} that is free in some minutes`,
+  ].filter(Boolean).map(hint);
+}
 
 const KINDS = { healthy: "good", degraded: "warning", unavailable: "bad" };
 
@@ -96,7 +110,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
     h("div", { class: "summary" },
       h("div", { class: "figures" },
-        tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", completeCopies < copies ? `${completeCopies} of ${copies} complete` : number(copies)], ["Missing copies", missing], ["Free for new data", bytes(space.dataAvail)]),
+        tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", completeCopies < copies ? `${completeCopies} of ${copies} complete` : number(copies)], ["Missing copies", missing], ["Free for new data", [bytes(space.dataAvail), space.limitedBy && hint(`limited by ${space.limitedBy.text}`)]]),
         stored),
       placed.length > 1 && drawMap(placed, { lines, relayed, nameOf })),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "Without a role" : `Zone ${name}`,
@@ -107,6 +121,6 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
 
 export async function show({ live }) {
   // Usage needs a look at each bucket, so it is loaded less often.
-  const stored = await live(60, usage, (sum) => tiles(["Stored", bytes(sum.bytes)], ["Objects", [number(sum.objects), " ", link(`in ${count(sum.buckets, "bucket")}`, "#/buckets", { class: "hint" })]]));
+  const stored = await live(60, usage, (sum) => tiles(["Stored", [bytes(sum.bytes), sum.kinds && explainUsage(sum.kinds)]], ["Objects", [number(sum.objects), " ", link(`in ${count(sum.buckets, "bucket")}`, "#/buckets", { class: "hint" })]]));
   return [h("h1", {}, "Overview"), await live(5, load, (data) => view(data, stored))];
 }

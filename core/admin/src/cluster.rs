@@ -15,7 +15,7 @@ use mews_cluster::{
         gossip::{NoticeKind, Space},
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
-    placement::{explain::BinarySize, layout::Role},
+    placement::layout::Role,
     problem::Severity,
     task::{Cx, Reason},
     view::{Consistency, View},
@@ -229,28 +229,6 @@ pub(super) fn describe_role(role: &Role) -> api::NodeAssignedRole {
         zone: role.zone.clone(),
         capacity: role.capacity,
         tags: role.tags.clone(),
-    }
-}
-
-pub(super) fn get_statistics(status: &Status) -> api::GetClusterStatisticsResponse {
-    let members = status.history.members();
-    let disks: Vec<Space> =
-        status.nodes.iter().filter(|n| members.contains(&n.id)).filter_map(|n| n.disk).collect();
-    let (free, total) =
-        disks.iter().fold((0, 0), |sum, disk| (sum.0 + disk.available, sum.1 + disk.total));
-    let layout = status.history.current();
-    let usable = layout.map_or(0, |layout| layout.partition_size() * layout.partitions() as u64);
-    let copies = layout.map_or(1, |layout| u64::from(layout.parameters.replication));
-    api::GetClusterStatisticsResponse {
-        freeform: format!(
-            "Usable capacity of the layout: {}\nFree disk space: {} of {}, enough for {} of new data\n",
-            BinarySize(usable),
-            BinarySize(free),
-            BinarySize(total),
-            BinarySize(free / copies)
-        ),
-        data_avail: free / copies,
-        usable_capacity: usable,
     }
 }
 

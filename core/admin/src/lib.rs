@@ -41,6 +41,7 @@ mod recovery;
 mod row;
 mod serve;
 mod share;
+mod space;
 #[cfg(test)]
 mod tests;
 mod ticket;

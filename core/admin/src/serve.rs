@@ -254,7 +254,9 @@ async fn dispatch_call(
     Ok(match call {
         Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
         Call::GetClusterHealth => json!(health::get_health(&status().await?)),
-        Call::GetClusterStatistics => json!(cluster::get_statistics(&status().await?)),
+        Call::GetClusterStatistics => {
+            json!(crate::space::get_statistics(cx, view, query.is_set("showUsage")?).await?)
+        }
         Call::ConnectClusterNodes => json!(cluster::connect_nodes(cx, parse_body(body)?).await?),
         Call::GetClusterLayout => json!(layout::get(&status().await?)),
         Call::UpdateClusterLayout => json!(layout::update(cx, parse_body(body)?).await?),

@@ -13,7 +13,6 @@ use mews_store::{
     Table,
     table::{self, CounterRow, key},
 };
-use serde_json::Value;
 
 use crate::{error::AdminError, per_node};
 
@@ -26,6 +25,18 @@ pub(super) async fn get_node_statistics(
     view: &View,
 ) -> Result<api::LocalGetNodeStatisticsResponse, AdminError> {
     let sum = sum_counters(cx, view).await?;
+    let measured = Box::pin(mews_job::usage::measure(cx, view)).await;
+    let measured =
+        measured.inspect_err(|error| log::warn!("cannot explain the used space: {error}"));
+    let usage = measured.ok().map(|it| api::SpaceUsage {
+        current_objects: sum.bytes.saturating_sub(it.old_versions),
+        old_versions: it.old_versions,
+        open_uploads: sum.parts,
+        held_by_snapshots: it.held_by_snapshots,
+        free_soon: it.free_soon,
+        is_estimate: it.is_estimate,
+        has_more_deleted: it.has_more_deleted,
+    });
     Ok(api::LocalGetNodeStatisticsResponse {
         freeform: format!(
             "{} objects ({}) and {} incomplete uploads on this node.\n",
@@ -36,6 +47,7 @@ pub(super) async fn get_node_statistics(
         objects: sum.objects,
         bytes: sum.bytes,
         uploads: sum.uploads,
+        usage,
     })
 }
 
@@ -50,6 +62,7 @@ async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
         sum.objects = sum.objects.saturating_add(row.objects);
         sum.bytes = sum.bytes.saturating_add(row.bytes);
         sum.uploads = sum.uploads.saturating_add(row.uploads);
+        sum.parts = sum.parts.saturating_add(row.parts);
     }
     Ok(sum)
 }
@@ -62,27 +75,58 @@ pub(super) async fn estimate_cluster_bytes(
     status: &Status,
 ) -> Result<Option<u64>, AdminError> {
     let Some(layout) = status.history.current() else { return Ok(None) };
+    let answers = ask_storage_nodes(cx, view, status, layout).await?;
+    let counts: Vec<_> = answers.iter().map(|(node, answer)| (*node, answer.bytes)).collect();
+    Ok(extrapolate_total(layout, &counts))
+}
+
+/// Like [`estimate_cluster_bytes`], by the kind of data.
+pub(super) async fn estimate_cluster_usage(
+    cx: Cx,
+    view: &View,
+    status: &Status,
+) -> Result<Option<api::SpaceUsage>, AdminError> {
+    let Some(layout) = status.history.current() else { return Ok(None) };
+    let answers = ask_storage_nodes(cx, view, status, layout).await?.into_iter();
+    let nodes: Vec<_> = answers.filter_map(|(node, answer)| Some((node, answer.usage?))).collect();
+    let total = |bytes: fn(&api::SpaceUsage) -> u64| {
+        let counts: Vec<_> = nodes.iter().map(|(node, usage)| (*node, bytes(usage))).collect();
+        extrapolate_total(layout, &counts).unwrap_or(0)
+    };
+    Ok((!nodes.is_empty()).then(|| api::SpaceUsage {
+        current_objects: total(|it| it.current_objects),
+        old_versions: total(|it| it.old_versions),
+        open_uploads: total(|it| it.open_uploads),
+        held_by_snapshots: total(|it| it.held_by_snapshots),
+        free_soon: total(|it| it.free_soon),
+        is_estimate: nodes.len() < layout.storage.len() || nodes.iter().any(|it| it.1.is_estimate),
+        has_more_deleted: nodes.iter().any(|it| it.1.has_more_deleted),
+    }))
+}
+
+/// The statistics of the storage nodes that respond.
+async fn ask_storage_nodes(
+    cx: Cx,
+    view: &View,
+    status: &Status,
+    layout: &Layout,
+) -> Result<Vec<(NodeId, api::LocalGetNodeStatisticsResponse)>, AdminError> {
     let call = per_node::build_call(Call::GetNodeStatistics, "");
     let others = layout.storage.iter().filter(|node| **node != view.node && status.is_up(**node));
     let asked: Vec<_> = others.map(|node| (*node, cx.call_admin(*node, call.clone()))).collect();
     let mut counts = Vec::new();
     if layout.storage.contains(&view.node) {
-        counts.push((view.node, sum_counters(cx, view).await?.bytes));
+        counts.push((view.node, get_node_statistics(cx, view).await?));
     }
     for (node, asked) in asked {
         let text = asked.await.unwrap_or_else(|error| Err(error.to_string()));
-        match text.and_then(|text| parse_stored_bytes(&text)) {
-            Ok(bytes) => counts.push((node, bytes)),
+        match text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string())) {
+            Ok(answer) => counts.push((node, answer)),
             // The other nodes are enough for an estimate.
             Err(error) => log::debug!("cannot get the usage of {node}: {error}"),
         }
     }
-    Ok(extrapolate_total(layout, &counts))
-}
-
-fn parse_stored_bytes(text: &str) -> Result<u64, String> {
-    let answer: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
-    answer["bytes"].as_u64().ok_or_else(|| format!("no bytes in {text}"))
+    Ok(counts)
 }
 
 pub(super) fn extrapolate_total(layout: &Layout, counts: &[(NodeId, u64)]) -> Option<u64> {

@@ -25,6 +25,7 @@ pub mod sync;
 #[cfg(test)]
 mod tests;
 
+pub mod usage;
 pub mod variables;
 pub mod watch;
 

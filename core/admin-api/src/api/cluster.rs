@@ -306,8 +306,40 @@ pub struct HealthStatus(pub String);
 #[serde(rename_all = "camelCase")]
 pub struct GetClusterStatisticsResponse {
     pub freeform: String,
+    /// The bytes of new data that fit with all their copies.
     pub data_avail: u64,
     pub usable_capacity: u64,
+    /// The resource that runs out first.
+    pub limited_by: Option<SpaceLimit>,
+    /// Only with `showUsage`, and if a storage node reports it.
+    pub usage: Option<SpaceUsage>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SpaceLimit {
+    pub node: String,
+    /// `data`, `metadata`, `inodes` or `unwritable`.
+    pub resource: String,
+    pub text: String,
+}
+
+/// The bytes of one copy, before compression and deduplication.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct SpaceUsage {
+    pub current_objects: u64,
+    pub old_versions: u64,
+    pub open_uploads: u64,
+    /// Deleted data that snapshots keep. Each block counts with the full block size.
+    pub held_by_snapshots: u64,
+    /// Data that was deleted in the last minutes. A block without references counts with the full block size.
+    pub free_soon: u64,
+    /// Old versions, or nodes without an answer, are extrapolated.
+    pub is_estimate: bool,
+    /// There is more deleted data than was counted.
+    pub has_more_deleted: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -69,6 +69,8 @@ pub struct LocalGetNodeStatisticsResponse {
     pub objects: u64,
     pub bytes: u64,
     pub uploads: u64,
+    /// `null` if the node cannot read the metadata for it; its log says why.
+    pub usage: Option<super::SpaceUsage>,
 }
 
 /// A job or a running repair. Repairs lack `bytesLeft` and `unrepaired`.

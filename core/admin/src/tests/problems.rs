@@ -38,6 +38,23 @@ fn three_nodes() -> Status {
     status
 }
 
+#[test]
+fn free_space_follows_the_tightest_resource() {
+    let mut status = three_nodes();
+    let free = |gib: u64| Some(Space { total: 100 << 30, available: gib << 30 });
+    let limit = |status: &Status| {
+        let answer = crate::space::describe_free_space(status);
+        (answer.data_avail >> 30, answer.limited_by.expect("a limit").text)
+    };
+    (status.nodes[0].disk, status.nodes[1].disk) = (free(90), free(3));
+    assert_eq!(limit(&status), (2, "the data disk of cellar, with 3.0 GiB free".to_owned()));
+    assert!(crate::space::describe_free_space(&status).freeform.contains("shed is unknown"));
+    status.nodes[0].condition.metadata = free(1);
+    assert_eq!(limit(&status), (0, "the metadata disk of attic, with 1.0 GiB free".to_owned()));
+    (status.nodes[0].disk, status.nodes[0].condition.unwritable) = (free(0), 1);
+    assert_eq!(limit(&status), (0, "an unwritable data disk of attic".to_owned()));
+}
+
 fn lacking(queued: u64) -> Option<MissingBlocks> {
     Some(MissingBlocks { version: 1, queued, failed: 0, bytes: queued << 20 })
 }

@@ -138,6 +138,11 @@ impl SnapshotHold {
         self.holds.is_empty()
     }
 
+    /// The due times of held blocks in the queue.
+    pub(crate) fn list_ends(&self) -> Vec<Timestamp> {
+        self.holds.iter().map(|hold| hold.since.after(self.duration)).collect()
+    }
+
     /// When to judge a block again; `None` if no snapshot holds it.
     pub(crate) fn held_until(&self, count: &BlockCountRow) -> Option<Timestamp> {
         let holds = self.holds.iter().filter(|hold| hold.covers(count));

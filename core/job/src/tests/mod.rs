@@ -26,6 +26,7 @@ mod snapshot;
 mod sync;
 mod tombstones;
 mod uploads;
+mod usage;
 mod versions;
 
 use std::{

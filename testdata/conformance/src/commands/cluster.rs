@@ -119,6 +119,7 @@ fn blocks_are_inspected_and_purged(binary: &Path) {
     let cli = &CliRunner::start(binary);
     assert_eq!(signed::put(&cli.daemon, "commands", &[7; 100_000]).status, 200);
     cli.expect(&["repair", "scrub", "--wait"], "blocks checked; none is damaged.");
+    cli.expect(&["stats"], "current objects: 97.");
     cli.expect(&["block", "list-errors"], "No block errors.");
     cli.expect(&["lost"], "No object is lost. Objects and versions checked: 1.");
     assert_eq!(cli.json(&["lost"])["checked"], 1);
