@@ -509,6 +509,7 @@ impl Stress {
 
     /// All hosts are off for a month. After that, everything on them must be consistent.
     fn check_after_downtime(&mut self) -> Result<(), String> {
+        let set_back = self.list_set_back_clocks();
         for host in 0..self.cluster.hosts.len() {
             let how = if self.rng.one_in(2) { Crash::Kill } else { Crash::Power };
             self.cluster.crash(host, how);
@@ -518,6 +519,7 @@ impl Stress {
             self.boot(host)?;
         }
         self.confirm_clock()?;
+        self.confirm_clocks_of(set_back)?;
         // The search for orphaned files begins five minutes after a start, and that for references without data
         // earlier.
         let now = self.cluster.world.now;

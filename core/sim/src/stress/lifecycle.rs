@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_core::{job::watch, task::Task};
+use mews_core::{job::watch, task::Task, view::CLOCK_JUMP_MAX};
 
 use super::Stress;
 use crate::{
@@ -52,7 +52,21 @@ impl Stress {
         if self.members.len() - self.plan.gateways > 1 {
             return Ok(());
         }
-        for host in self.members.clone() {
+        self.confirm_clocks_of(self.members.clone())
+    }
+
+    /// The hosts whose clock was ahead for so long that they doubt its correction. They leave orphans alone for a day.
+    pub(crate) fn list_set_back_clocks(&self) -> Vec<usize> {
+        let hosts = self.cluster.hosts.iter().filter(|host| {
+            let now = host.now(&self.cluster.world);
+            host.view()
+                .is_some_and(|view| view.corrected_time(now) > now.wall.after(CLOCK_JUMP_MAX))
+        });
+        hosts.map(|host| host.number).collect()
+    }
+
+    pub(crate) fn confirm_clocks_of(&mut self, hosts: Vec<usize>) -> Result<(), String> {
+        for host in hosts {
             let view = self.cluster.hosts[host].view().ok_or("it is down")?;
             let confirm = |cx| async move {
                 watch::confirm_clock(cx, &view).await.expect("its database works")
