@@ -1,5 +1,5 @@
 //! The Admin API: `/v2/<Call>` with the names, methods and JSON fields of Garage's API, so that its tools work here. A
-//! few calls are additions. [`call::Call`] lists all.
+//! few calls are additions. [`mews_admin_api::call::Call`] lists all.
 //!
 //! The node that receives a call about the cluster answers from its own knowledge. A call about nodes goes to those
 //! that its parameter `node` selects: `self`, `*`, or the prefix of an id; see `each`.

@@ -484,7 +484,7 @@ async fn commit_attempt(
     send_lifting_seal(cx, view, target, &write.content, guards, send).await
 }
 
-/// Writes `ops`, which hold a row with this content, like [`send_lifting_seal`].
+/// Writes `ops`, which hold a row with this content, like `send_lifting_seal`.
 pub async fn write_lifting_seal(
     cx: Cx,
     view: &View,
