@@ -54,8 +54,8 @@ use crate::{
     workload::{self, SingleNodeScenario},
 };
 
-/// The maximum number of seeds to try for each fault.
-const SEEDS_MAX: u64 = 40;
+/// The maximum number of seeds to try for each fault. The rarest shows in about one of 40.
+const SEEDS_MAX: u64 = 200;
 
 #[derive(Clone, Debug)]
 pub struct Detection {
