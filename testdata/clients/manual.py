@@ -101,6 +101,7 @@ def follow_operations(folder, programs):
         home.start("mewsd serve --config /etc/mews/mews.toml")
         home.run("mews --config /etc/mews/mews.toml node id", expect=home.node_id)
         home.run(page.take("metrics alerts"))
+        home.run(page.take("scrub-hours"), expect="Scrub complete")
         home.run_refused(page.take("mews lost"), "has no role")
         snapshot, restore = page.take("meta snapshot").splitlines()
         home.run(snapshot)
