@@ -3,6 +3,7 @@
 //! The doc comment of a field is its description in the document, so notes for developers are plain comments. Words
 //! such as [`HealthStatus`] are strings, because a later release may know more of them.
 
+mod backup;
 mod bucket;
 mod certificate;
 mod cluster;
@@ -12,6 +13,7 @@ mod key;
 mod layout;
 mod lenient;
 mod node;
+mod record;
 mod request;
 
 use std::collections::BTreeMap;
@@ -19,8 +21,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    bucket::*, certificate::*, cluster::*, disk::*, kept::*, key::*, layout::*,
-    lenient::read_answer, node::*, request::*,
+    backup::*, bucket::*, certificate::*, cluster::*, disk::*, kept::*, key::*, layout::*,
+    lenient::read_answer, node::*, record::*, request::*,
 };
 
 /// The answer of a call about nodes, by their IDs.
