@@ -202,7 +202,7 @@ pub use mews_wire as wire;
 
 pub use mews_base::{
     api, backoff, checksum, date, error, id, level, metrics, rate, release, seed, shell, size,
-    span, spelling, time,
+    span, spelling, syncfs, time,
 };
 
 pub mod service;

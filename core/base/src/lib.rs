@@ -20,5 +20,6 @@ pub mod shell;
 pub mod size;
 pub mod span;
 pub mod spelling;
+pub mod syncfs;
 pub mod table;
 pub mod time;

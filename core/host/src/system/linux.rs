@@ -14,6 +14,7 @@ use std::{
     path::Path,
 };
 
+use mews_core::syncfs;
 use rustix::{
     fs::{Advice, FallocateFlags, OFlags, StatVfsMountFlags, fadvise, fallocate},
     io::{Errno, ReadWriteFlags, preadv2},
@@ -25,42 +26,12 @@ use super::CacheHit;
 /// The flag for writes that bypass the page cache.
 pub const DIRECT_IO: Option<OFlags> = Some(OFlags::DIRECT);
 
-// The values of `f_type`, from statfs(2).
-const EXT4: i128 = 0xef53;
-const XFS: i128 = 0x5846_5342;
-const BTRFS: i128 = 0x9123_683e;
-const F2FS: i128 = 0xf2f5_2010;
+/// Its `f_type`, from statfs(2).
 const FUSE: i128 = 0x6573_5546;
 
-/// Kinds of file systems, by what makes a change durable on them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FileSystem {
-    /// One `syncfs` is known to make all changes durable.
-    WithSyncfs,
-    /// The kernel does not pass `syncfs` on. A sync of a directory also succeeds if the file system ignores it, as
-    /// mergerfs does.
-    Fuse,
-    /// Each file and each directory needs its own sync.
-    Other,
-}
-
-impl FileSystem {
-    fn detect(path: &Path) -> io::Result<Self> {
-        Ok(Self::from_magic(rustix::fs::statfs(path)?.f_type.into()))
-    }
-
-    fn from_magic(magic: i128) -> Self {
-        // The field is signed on some 32-bit platforms.
-        match magic & 0xffff_ffff {
-            EXT4 | XFS | BTRFS | F2FS => Self::WithSyncfs,
-            FUSE => Self::Fuse,
-            _ => Self::Other,
-        }
-    }
-}
-
+/// There, a sync of a directory also succeeds if the file system ignores it, as mergerfs does.
 pub fn is_on_fuse(path: &Path) -> io::Result<bool> {
-    Ok(FileSystem::detect(path)? == FileSystem::Fuse)
+    Ok(i128::from(rustix::fs::statfs(path)?.f_type) == FUSE)
 }
 
 /// Syncs the whole file system of a path. False if each file needs a sync of its own.
@@ -72,16 +43,9 @@ pub fn try_sync_file_system(path: &Path) -> io::Result<bool> {
 
 /// Opens a directory for [`sync_file_system`]; `None` if that would not be reliable.
 pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
-    let is_reliable = FileSystem::detect(dir)? == FileSystem::WithSyncfs
-        && reports_lost_writes(&rustix::system::uname().release().to_string_lossy());
+    let (magic, system) = (rustix::fs::statfs(dir)?.f_type.into(), rustix::system::uname());
+    let is_reliable = syncfs::is_reliable(magic, &system.release().to_string_lossy());
     is_reliable.then(|| File::open(dir)).transpose()
-}
-
-/// Whether `syncfs` of this kernel fails after a lost write. See syncfs(2).
-fn reports_lost_writes(release: &str) -> bool {
-    let mut numbers =
-        release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse::<u32>().ok());
-    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(5), Some(8))
 }
 
 /// Syncs the whole file system of a directory. Fails if it has lost a write since the last call, or since its opening.
@@ -189,19 +153,6 @@ fn send_notification(socket: &OsStr, state: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn syncfs_is_used_only_on_file_systems_that_are_known_to_support_it() {
-        let signed_btrfs = 0x9123_683e_u32.cast_signed().into();
-        assert_eq!(FileSystem::from_magic(signed_btrfs), FileSystem::WithSyncfs);
-        assert_eq!(FileSystem::from_magic(FUSE), FileSystem::Fuse);
-    }
-
-    #[test]
-    fn lost_writes_are_reported_from_linux_5_8_on() {
-        assert!(["5.8.0", "5.10-rc1", "6.1.0-18-arm64"].into_iter().all(reports_lost_writes));
-        assert!(!["5.4.0-150-generic", "4.19.97-v7+", ""].into_iter().any(reports_lost_writes));
-    }
 
     fn write_limit(root: &Path, file: &str, limit: &str) {
         let path = root.join(file);

@@ -1,0 +1,215 @@
+//! Access to the folder of a backup by relative paths, and the syncs that make changes durable.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File, OpenOptions},
+    io::{self, ErrorKind, Write},
+    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    path::{Path, PathBuf},
+};
+
+use serde::Serialize;
+
+use crate::format;
+
+pub struct Root {
+    pub path: PathBuf,
+    /// The open folder, if one `syncfs` makes all changes durable.
+    whole_disk: Option<File>,
+}
+
+impl Root {
+    pub fn open(path: &Path) -> Result<Self, String> {
+        let whole_disk = system::open_for_syncs(path);
+        let whole_disk = whole_disk.map_err(|error| format!("{}: {error}", path.display()))?;
+        Ok(Self { path: path.to_owned(), whole_disk })
+    }
+
+    pub fn join(&self, relative: &str) -> PathBuf {
+        self.path.join(relative)
+    }
+
+    /// The message for a failed action on a path.
+    pub fn describe_error(&self, action: &str, relative: &str, error: &io::Error) -> String {
+        let path = self.join(relative);
+        if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
+            let path = self.path.display();
+            return format!(
+                "{path} is full. Earlier runs are intact. Make room, or shorten --keep; the next run continues"
+            );
+        }
+        format!("cannot {action} {}: {error}", path.display())
+    }
+
+    /// Runs an action on a path, and describes its error.
+    pub fn attempt<T>(
+        &self,
+        action: &str,
+        relative: &str,
+        work: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> Result<T, String> {
+        work(&self.join(relative)).map_err(|error| self.describe_error(action, relative, &error))
+    }
+
+    /// Like [`Self::attempt`]; `None` if the path does not exist.
+    pub fn attempt_if_present<T>(
+        &self,
+        action: &str,
+        relative: &str,
+        work: impl FnOnce(&Path) -> io::Result<T>,
+    ) -> Result<Option<T>, String> {
+        self.attempt(action, relative, |path| match work(path) {
+            Err(error)
+                if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+            {
+                Ok(None)
+            }
+            result => result.map(Some),
+        })
+    }
+
+    /// Does not follow a symbolic link.
+    pub fn examine(&self, relative: &str) -> Result<Option<fs::Metadata>, String> {
+        self.attempt_if_present("examine", relative, |path| fs::symlink_metadata(path))
+    }
+
+    pub fn read_file(&self, relative: &str) -> Result<Option<Vec<u8>>, String> {
+        self.attempt_if_present("read", relative, |path| fs::read(path))
+    }
+
+    pub fn remove_file(&self, relative: &str) -> Result<(), String> {
+        self.attempt_if_present("delete", relative, |path| fs::remove_file(path)).map(drop)
+    }
+
+    pub fn create_folders(&self, relative: &str) -> Result<(), String> {
+        self.attempt("create", relative, |path| fs::create_dir_all(path))
+    }
+
+    /// Returns false if the folder has other contents.
+    pub fn remove_empty_folder(&self, relative: &str) -> Result<bool, String> {
+        let removed =
+            self.attempt_if_present("delete", relative, |path| match fs::remove_dir(path) {
+                Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
+                result => result.map(|()| true),
+            });
+        Ok(removed?.unwrap_or(true))
+    }
+
+    /// The names in a folder; none if it does not exist.
+    pub fn list_names(&self, relative: &str) -> Result<Vec<String>, String> {
+        let names = self.attempt_if_present("list", relative, |path| {
+            let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name()));
+            names.map(|name: io::Result<_>| Ok(name?.to_string_lossy().into_owned())).collect()
+        });
+        Ok(names?.unwrap_or_default())
+    }
+
+    /// Syncs a written file, unless [`Self::sync_changes`] does that.
+    pub fn sync_staged_file(&self, file: &File) -> io::Result<()> {
+        if self.whole_disk.is_some() { Ok(()) } else { file.sync_all() }
+    }
+
+    /// Writes a file that becomes durable with [`Self::sync_changes`].
+    pub fn stage_file(&self, relative: &str, bytes: &[u8]) -> Result<(), String> {
+        self.attempt("write", relative, |path| {
+            let mut file = File::create(path)?;
+            file.write_all(bytes)?;
+            self.sync_staged_file(&file)
+        })
+    }
+
+    /// Makes staged files durable, and the creation, renaming or removal of these paths.
+    pub fn sync_changes<'a>(&self, paths: impl Iterator<Item = &'a str>) -> Result<(), String> {
+        if let Some(folder) = &self.whole_disk {
+            return self.attempt("sync", "", |_| system::sync_file_system(folder));
+        }
+        let list_parents = |path: &'a str| path.match_indices('/').map(move |(at, _)| &path[..at]);
+        let folders: BTreeSet<&str> = paths.flat_map(list_parents).chain([""]).collect();
+        folders.into_iter().try_for_each(|folder| self.sync_folder(folder))
+    }
+
+    pub fn sync_folder(&self, relative: &str) -> Result<(), String> {
+        let sync = |path: &Path| match File::open(path)?.sync_all() {
+            // Network file systems have no such call, because their server changes folders at once.
+            Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
+            result => result,
+        };
+        self.attempt_if_present("sync", relative, sync).map(drop)
+    }
+
+    /// Replaces a file atomically and durably.
+    pub fn replace_file(&self, relative: &str, bytes: &[u8], access: Access) -> Result<(), String> {
+        let temporary = format!("{}/document.tmp", format::META_DIR);
+        self.remove_file(&temporary)?;
+        self.attempt("write", relative, |path| {
+            let mode = if access == Access::Private { 0o600 } else { 0o666 };
+            let mut options = OpenOptions::new();
+            let mut file =
+                options.write(true).create_new(true).mode(mode).open(self.join(&temporary))?;
+            if access == Access::Private && file.metadata()?.permissions().mode() & 0o077 != 0 {
+                let reason = "its file system lets other users read it. Mount that with umask=077, or leave out --keys";
+                return Err(io::Error::other(reason));
+            }
+            file.write_all(bytes)?;
+            file.sync_all()?;
+            fs::rename(self.join(&temporary), path)
+        })?;
+        self.sync_folder(parent_of(relative))
+    }
+
+    pub fn write_document(
+        &self,
+        relative: &str,
+        document: &impl Serialize,
+        access: Access,
+    ) -> Result<(), String> {
+        let mut line = Vec::new();
+        format::push_line(&mut line, document);
+        self.replace_file(relative, &line, access)
+    }
+}
+
+/// Who may read a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// As the umask says.
+    Usual,
+    Private,
+}
+
+/// Empty for a name at the top.
+pub fn parent_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(parent, _)| parent)
+}
+
+#[cfg(target_os = "linux")]
+mod system {
+    use std::{fs::File, io, path::Path};
+
+    use mews_base::syncfs;
+
+    pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
+        let (magic, system) = (rustix::fs::statfs(dir)?.f_type.into(), rustix::system::uname());
+        let is_reliable = syncfs::is_reliable(magic, &system.release().to_string_lossy());
+        is_reliable.then(|| File::open(dir)).transpose()
+    }
+
+    pub fn sync_file_system(dir: &File) -> io::Result<()> {
+        rustix::fs::syncfs(dir)?;
+        // `syncfs` may report success for a file system that errors have shut down.
+        dir.sync_all()
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod system {
+    use std::{fs::File, io, path::Path};
+
+    pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
+        File::open(dir).map(|_| None)
+    }
+
+    pub fn sync_file_system(_: &File) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}

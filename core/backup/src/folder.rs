@@ -1,0 +1,232 @@
+//! Opens the folder of a backup, and refuses one that is not mounted, foreign or in use.
+
+use std::{
+    collections::BTreeMap,
+    fs::{DirBuilder, File, OpenOptions, TryLockError},
+    io::ErrorKind,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    durable::{Access, Root},
+    format::{
+        self, FORMAT, IDENTITY_FILE, Identity, KeyRecord, LOCK_FILE, META_DIR, RUNS_DIR, RunRecord,
+        STAGING_DIR,
+    },
+    fstab,
+    journal::Journal,
+};
+
+pub const DEFAULT_KEEP: Duration = Duration::from_secs(30 * 86_400);
+
+/// Deleting it makes room to finish a transaction on a full disk.
+pub const RESERVE_FILE: &str = ".mews/incoming/reserve";
+
+/// Names that systems put on an empty disk. Hidden files count as such, too.
+const SYSTEM_NAMES: [&str; 5] =
+    ["lost+found", "System Volume Information", "$RECYCLE.BIN", "@eaDir", "#recycle"];
+
+#[derive(Serialize, Deserialize)]
+struct KeysDocument {
+    keys: Vec<KeyRecord>,
+}
+
+/// An open backup. Its lock keeps runs out, and also readers if it was opened for a run.
+pub struct Folder {
+    pub(crate) root: Root,
+    /// `None` if its file is damaged.
+    pub(crate) identity: Option<Identity>,
+    /// For a reader: the renames that an interrupted run has committed, but not performed.
+    pub(crate) pending: BTreeMap<String, String>,
+    _lock: Option<File>,
+}
+
+impl Folder {
+    /// Whether a run has ever begun in this folder.
+    pub fn is_backup(dir: &Path) -> bool {
+        dir.join(IDENTITY_FILE).exists() || dir.join(RUNS_DIR).exists()
+    }
+
+    /// Opens a backup without writing to it.
+    pub fn open_for_reading(dir: &Path) -> Result<Self, String> {
+        if !Self::is_backup(dir) {
+            let dir = dir.display();
+            return Err(format!(
+                "{dir} has no backup. Check the path, and that its disk is mounted"
+            ));
+        }
+        let root = Root::open(dir)?;
+        let lock = root.attempt_if_present("open", LOCK_FILE, |path| File::open(path))?;
+        lock.as_ref().map(|file| check_lock(&root, file.try_lock_shared())).transpose()?;
+        let identity = read_identity(&root)?;
+        let pending = Journal::read(&root)?.unwrap_or_default().list_pending(&root)?;
+        Ok(Self { root, identity, pending, _lock: lock })
+    }
+
+    /// Opens or creates the backup of a cluster. With `adopts`, it may continue that of another cluster.
+    pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, String> {
+        let is_new = !Self::is_backup(dir);
+        if is_new {
+            create_folder(dir)?;
+        }
+        let root = Root::open(dir)?;
+        root.create_folders(META_DIR)?;
+        let open = |path: &Path| OpenOptions::new().append(true).create(true).open(path);
+        let lock = root.attempt("write", LOCK_FILE, open)?;
+        check_lock(&root, lock.try_lock())?;
+        let (dir, cluster_id) = (dir.display(), cluster_id.to_owned());
+        let stored = read_identity(&root)?;
+        let identity = match stored.clone() {
+            Some(identity) if adopts || identity.cluster_id == cluster_id => {
+                Identity { cluster_id, ..identity }
+            }
+            Some(_) => {
+                return Err(format!(
+                    "{dir} is the backup of another store. Choose another folder. If this store was restored from it, continue it with `mews backup --adopt`"
+                ));
+            }
+            None if is_new || adopts => {
+                let keep_secs = DEFAULT_KEEP.as_secs();
+                Identity { format: FORMAT, cluster_id, last_run: 0, keep_secs, decrypts: false }
+            }
+            None => {
+                return Err(format!(
+                    "{dir}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run `mews backup` with --adopt and your --keep"
+                ));
+            }
+        };
+        let mut folder =
+            Self { root, identity: stored, pending: BTreeMap::new(), _lock: Some(lock) };
+        folder.recover()?;
+        folder.update_identity(identity)?;
+        Ok(folder)
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.root.path
+    }
+
+    /// Finishes the committed transaction, if there is one, and discards all other staged files.
+    pub(crate) fn recover(&self) -> Result<(), String> {
+        self.root.remove_file(RESERVE_FILE)?;
+        Journal::read(&self.root)?.map(|journal| journal.replay(&self.root)).transpose()?;
+        let remove = |path: &Path| std::fs::remove_dir_all(path);
+        self.root.attempt_if_present("delete", STAGING_DIR, remove).map(drop)
+    }
+
+    pub(crate) fn update_identity(&mut self, identity: Identity) -> Result<(), String> {
+        if self.identity.as_ref() != Some(&identity) {
+            self.root.write_document(IDENTITY_FILE, &identity, Access::Usual)?;
+            self.identity = Some(identity);
+        }
+        Ok(())
+    }
+
+    /// The present place of a file that the catalog names.
+    pub fn locate_file(&self, file: &str) -> PathBuf {
+        self.root.join(self.pending.get(file).map_or(file, String::as_str))
+    }
+
+    /// The numbers of the kept runs, the oldest first.
+    pub fn list_runs(&self) -> Result<Vec<u64>, String> {
+        let names = self.root.list_names(RUNS_DIR)?;
+        let parse = |name: &String| name.strip_suffix(".json")?.parse().ok();
+        let mut numbers: Vec<u64> = names.iter().filter_map(parse).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
+    pub fn read_run(&self, number: u64) -> Result<RunRecord, String> {
+        let is_valid = |run: &RunRecord| {
+            run.number == number && run.buckets.iter().all(|it| format::is_contained(&it.folder))
+        };
+        let file = run_file(number, "json");
+        let run = self.root.read_file(&file)?.and_then(|line| format::parse_line(&line));
+        run.filter(is_valid).ok_or_else(|| self.describe_damage(&file))
+    }
+
+    pub(crate) fn write_run(&self, run: &RunRecord) -> Result<(), String> {
+        self.root.create_folders(RUNS_DIR)?;
+        self.root.write_document(&run_file(run.number, "json"), run, Access::Usual)?;
+        self.root.sync_folder(META_DIR)
+    }
+
+    pub(crate) fn remove_run(&self, number: u64) -> Result<(), String> {
+        self.root.remove_file(&run_file(number, "keys.json"))?;
+        self.root.remove_file(&run_file(number, "json"))
+    }
+
+    /// `None` if this run has not stored the access keys.
+    pub fn read_keys(&self, number: u64) -> Result<Option<Vec<KeyRecord>>, String> {
+        let file = run_file(number, "keys.json");
+        let Some(line) = self.root.read_file(&file)? else { return Ok(None) };
+        let document = format::parse_line::<KeysDocument>(&line);
+        document.map(|it| Some(it.keys)).ok_or_else(|| self.describe_damage(&file))
+    }
+
+    pub(crate) fn write_keys(&self, number: u64, keys: Vec<KeyRecord>) -> Result<(), String> {
+        let file = run_file(number, "keys.json");
+        self.root.write_document(&file, &KeysDocument { keys }, Access::Private)
+    }
+
+    pub(crate) fn describe_damage(&self, file: &str) -> String {
+        format!("{} is damaged", self.root.join(file).display())
+    }
+}
+
+fn run_file(number: u64, extension: &str) -> String {
+    format!("{RUNS_DIR}/{number:06}.{extension}")
+}
+
+/// `None` if it is missing or damaged. Fails for a later format, whose other documents may differ.
+fn read_identity(root: &Root) -> Result<Option<Identity>, String> {
+    let line = root.read_file(IDENTITY_FILE)?.unwrap_or_default();
+    let document = format::parse_line::<serde_json::Value>(&line).unwrap_or_default();
+    match document["format"].as_u64() {
+        Some(format) if format > FORMAT.into() => Err(format!(
+            "{} has format {format}, which a later release has written. Upgrade Mews on this machine",
+            root.path.display()
+        )),
+        _ => Ok(serde_json::from_value(document).ok()),
+    }
+}
+
+fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), String> {
+    result.map_err(|error| match error {
+        TryLockError::WouldBlock => format!(
+            "{} is in use by another backup, restore or verification. Wait until that ends",
+            root.path.display()
+        ),
+        TryLockError::Error(error) => root.describe_error("lock", LOCK_FILE, &error),
+    })
+}
+
+fn create_folder(dir: &Path) -> Result<(), String> {
+    let shown = dir.display();
+    let absolute = std::path::absolute(dir).map_err(|error| format!("{shown}: {error}"))?;
+    if let Some(point) = fstab::find_missing_mount(&absolute) {
+        return Err(format!("{shown} is below {point}, which is not mounted. Mount it first"));
+    }
+    // The objects are as private here as in the store.
+    match DirBuilder::new().mode(0o700).create(dir) {
+        Ok(()) => return Root::open(absolute.parent().unwrap_or(dir))?.sync_folder(""),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Err(format!(
+                "the folder above {shown} does not exist. Check that its disk is mounted"
+            ));
+        }
+        Err(error) => return Err(format!("cannot create {shown}: {error}")),
+    }
+    let is_foreign = |name: &String| !name.starts_with('.') && !SYSTEM_NAMES.contains(&&**name);
+    match Root::open(dir)?.list_names("")?.into_iter().find(is_foreign) {
+        None => Ok(()),
+        Some(name) => Err(format!(
+            "{shown} is no backup, and contains other files, such as {name}. Choose a new or empty folder"
+        )),
+    }
+}

@@ -1,0 +1,36 @@
+//! Backups as plain files. The manual describes the [format](../../docs/backup.md#format) of the folder.
+//!
+//! A [run](run_backup) compares the listing of a [`Source`] with the *catalog*, fetches the missing contents into a staging
+//! folder, and commits them by renames. A [`Folder`] also reads the state after any kept run.
+//!
+//! **Invariant:** the catalog names only verified, durable files, whenever a run is interrupted (`journal`).
+//!
+//! **Invariant:** only `expiry` deletes contents, and only those that no kept run refers to.
+
+mod catalog;
+mod content;
+mod durable;
+mod expiry;
+mod fetch;
+mod folder;
+mod format;
+mod fstab;
+mod history;
+mod journal;
+mod names;
+mod report;
+mod run;
+mod source;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod walk;
+
+pub use catalog::{Catalog, CatalogReader};
+pub use content::ContentVerifier;
+pub use folder::{DEFAULT_KEEP, Folder};
+pub use format::{BucketState, Entry, KeyRecord, RunRecord};
+pub use report::{Findings, RunProgress, RunReport};
+pub use run::{Operator, RunOptions, run_backup};
+pub use source::{KeyListing, ObjectReader, ReadError, Source};
+pub use verify::{VerifyReport, verify_backup};

@@ -1,0 +1,203 @@
+//! Chooses the file for a key: the key itself wherever the file system can hold it.
+//!
+//! Only the file system knows which names it refuses, and which it takes for equal. So each name is first created in the
+//! *mirror*, a tree in the staging folder, which also reserves it until the commit.
+
+use std::{
+    fs::{self, File},
+    io::{self, ErrorKind},
+    os::unix::fs::MetadataExt,
+};
+
+use mews_admin_api::api::BucketRecord;
+use mews_domain::digest;
+
+use crate::{durable::Root, format::BucketState};
+
+const MIRROR_DIR: &str = ".mews/incoming/tree";
+
+const NAME_MAX: usize = 255;
+
+/// Leaves half of `PATH_MAX` to the folder of the backup.
+const PATH_MAX: usize = 2048;
+
+/// What a substitute keeps of a name. It then fits into the 143 bytes of eCryptfs.
+const STEM_MAX: usize = 100;
+const EXTENSION_MAX: usize = 10;
+
+/// More substitutes than keys can plausibly compete for.
+const SUBSTITUTES_MAX: u32 = 100;
+
+/// The folder of a bucket. One that has several aliases keeps its folder of the previous run.
+pub fn name_bucket(bucket: &BucketRecord, previous: &[BucketState]) -> String {
+    let is_plain = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
+    let aliases = || bucket.global_aliases.iter().filter(is_plain);
+    let is_known = |name: &&String| previous.iter().any(|state| state.folder == **name);
+    let known = aliases().nth(1).and_then(|_| aliases().find(is_known));
+    if let Some(alias) = known.or_else(|| aliases().next()) {
+        return alias.clone();
+    }
+    let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases).find(is_plain);
+    let id: String = bucket.id.chars().filter(char::is_ascii_alphanumeric).take(16).collect();
+    format!("{}~{id}", local.map_or("bucket", String::as_str))
+}
+
+/// The names to try for a part of a key, in order.
+fn list_candidates(name: &str) -> impl Iterator<Item = String> {
+    let is_possible =
+        !matches!(name, "" | "." | "..") && name.len() <= NAME_MAX && !name.contains(['\0', '/']);
+    let substitutes = (1..=SUBSTITUTES_MAX).map(move |attempt| build_substitute(name, attempt));
+    is_possible.then(|| name.to_owned()).into_iter().chain(substitutes)
+}
+
+/// A name that every file system accepts. Later attempts use ASCII alone.
+fn build_substitute(name: &str, attempt: u32) -> String {
+    let is_extension = |text: &str| {
+        (1..=EXTENSION_MAX).contains(&text.len())
+            && text.bytes().all(|it| it.is_ascii_alphanumeric())
+    };
+    let dot = name.rfind('.').filter(|at| is_extension(&name[at + 1..]));
+    let (stem, extension) = name.split_at(dot.unwrap_or(name.len()));
+    let is_refused =
+        |c: char| c.is_control() || "\"*/:<>?\\|".contains(c) || (attempt > 1 && !c.is_ascii());
+    let stem = stem[..stem.floor_char_boundary(STEM_MAX)].replace(is_refused, "_");
+    let number = if attempt > 1 { format!("-{attempt}") } else { String::new() };
+    format!("{stem}~{}{number}{extension}", &digest::sha256_hex(name.as_bytes())[..8])
+}
+
+/// The folders of a key, and its last name. A key with too long a path is one name.
+fn split_key(key: &str) -> (Option<&str>, &str) {
+    let substitute_len = "~12345678-100".len();
+    let is_short = key.len() + key.matches('/').count() * substitute_len < PATH_MAX - 2 * NAME_MAX;
+    match key.rsplit_once('/').filter(|_| is_short) {
+        Some((folders, name)) => (Some(folders), name),
+        None => (None, key),
+    }
+}
+
+/// Whether the file system has refused a name, and not failed. FUSE drivers differ in their errors for that.
+fn is_refusal(error: &io::Error) -> bool {
+    use ErrorKind::{AlreadyExists, InvalidFilename, InvalidInput, IsADirectory, NotFound};
+    matches!(error.kind(), AlreadyExists | InvalidFilename | InvalidInput | IsADirectory | NotFound)
+        || error.raw_os_error() == Some(rustix::io::Errno::ILSEQ.raw_os_error())
+}
+
+/// The file in the mirror that reserves a path.
+pub fn mirror_file(path: &str) -> String {
+    format!("{MIRROR_DIR}/{path}")
+}
+
+/// Hands out the paths for the keys of a bucket.
+pub struct PathChooser<'a> {
+    root: &'a Root,
+    bucket: &'a str,
+    device: u64,
+    /// The folders of the last key: each name, and the path that it has got.
+    folders: Vec<(String, String)>,
+}
+
+impl<'a> PathChooser<'a> {
+    pub fn new(root: &'a Root, bucket: &'a str) -> Result<Self, String> {
+        let device = root.attempt("examine", "", |path| fs::metadata(path))?.dev();
+        Ok(Self { root, bucket, device, folders: Vec::new() })
+    }
+
+    /// Whether a path is the key itself, so that no better one exists.
+    pub fn is_plain(&self, key: &str, path: &str) -> bool {
+        path.split_once('/') == Some((self.bucket, key))
+    }
+
+    /// Reserves the path for a key. Returns `own`, its present path, if no better one is free.
+    pub fn choose_file(&mut self, key: &str, own: Option<&str>) -> Result<String, String> {
+        let (folders, name) = split_key(key);
+        let parent = self.choose_parent(folders)?;
+        self.find_path(&parent, name, |path| {
+            if Some(path) == own {
+                return Ok(true);
+            }
+            let mirror = mirror_file(path);
+            match File::create_new(self.root.join(&mirror)) {
+                Err(error) if is_refusal(&error) => Ok(false),
+                Err(error) => Err(self.root.describe_error("create", &mirror, &error)),
+                Ok(_) if self.root.examine(path)?.is_none() => Ok(true),
+                Ok(_) => self.root.remove_file(&mirror).map(|()| false),
+            }
+        })
+    }
+
+    /// Creates the folder for a key that ends with a slash, or for the bucket if the key is empty.
+    pub fn create_folder(&mut self, key: &str) -> Result<String, String> {
+        let path = self.choose_parent(split_key(key).0)?;
+        self.root.create_folders(&path)?;
+        Ok(format!("{path}/"))
+    }
+
+    fn choose_parent(&mut self, folders: Option<&str>) -> Result<String, String> {
+        if self.folders.is_empty() {
+            self.root.create_folders(MIRROR_DIR)?;
+        }
+        let names =
+            [self.bucket].into_iter().chain(folders.into_iter().flat_map(|it| it.split('/')));
+        let mut parent = String::new();
+        for (depth, name) in names.enumerate() {
+            if self.folders.get(depth).is_none_or(|(known, _)| known != name) {
+                let path = self.find_path(&parent, name, |path| self.reserve_folder(path))?;
+                self.folders.truncate(depth);
+                self.folders.push((name.to_owned(), path));
+            }
+            parent.clone_from(&self.folders[depth].1);
+        }
+        Ok(parent)
+    }
+
+    fn reserve_folder(&self, path: &str) -> Result<bool, String> {
+        let mirror = mirror_file(path);
+        match fs::create_dir(self.root.join(&mirror)) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                return Ok(self.root.examine(&mirror)?.is_some_and(|found| found.is_dir()));
+            }
+            Err(error) if is_refusal(&error) => return Ok(false),
+            Err(error) => return Err(self.root.describe_error("create", &mirror, &error)),
+            Ok(()) => {}
+        }
+        // A symbolic link or another disk would lead out of the backup.
+        let is_usable = |found: fs::Metadata| found.is_dir() && found.dev() == self.device;
+        if self.root.examine(path)?.is_none_or(is_usable) {
+            return Ok(true);
+        }
+        self.root.remove_empty_folder(&mirror).map(|_| false)
+    }
+
+    fn find_path(
+        &self,
+        parent: &str,
+        name: &str,
+        reserve: impl Fn(&str) -> Result<bool, String>,
+    ) -> Result<String, String> {
+        for candidate in list_candidates(name) {
+            let path = if parent.is_empty() { candidate } else { format!("{parent}/{candidate}") };
+            if reserve(&path)? {
+                return Ok(path);
+            }
+        }
+        Err(format!("cannot create a file for {name} in {}", self.root.join(parent).display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn impossible_names_get_substitutes_that_keep_their_extension() {
+        let first = |name| list_candidates(name).next().unwrap();
+        assert_eq!(
+            [first("a:b.jpg"), first(".."), first("")],
+            ["a:b.jpg", "..~5ec1f7e7", "~e3b0c442"]
+        );
+        let long = format!("{}.jpeg", "é".repeat(200));
+        assert!(first(&long).len() < 143 && first(&long).ends_with(".jpeg"));
+        assert!(build_substitute("a:é?.jpg", 1).starts_with("a_é_~"));
+        assert!(build_substitute("a:é?.jpg", 2).is_ascii());
+    }
+}

@@ -1,0 +1,107 @@
+//! What a run has done, and what it has left out.
+
+use std::time::Duration;
+
+use mews_cluster::placement::explain::BinarySize;
+
+const LISTED_FINDINGS_MAX: usize = 1000;
+
+/// Things that are missing or damaged. Each makes the exit code 1. The texts contain keys, which must be escaped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    pub count: u64,
+    /// The first ones.
+    pub texts: Vec<String>,
+}
+
+impl Findings {
+    pub fn add(&mut self, text: String) {
+        self.count += 1;
+        if self.texts.len() < LISTED_FINDINGS_MAX {
+            self.texts.push(text);
+        }
+    }
+
+    /// A line for each finding, and one for the unlisted ones.
+    pub fn to_lines(&self) -> Vec<String> {
+        let more = self.count - self.texts.len() as u64;
+        let rest = (more > 0).then(|| format!("and {more} more"));
+        self.texts.iter().cloned().chain(rest).collect()
+    }
+}
+
+/// Each version and delete marker counts as an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RunProgress {
+    /// The objects that were compared, and their size.
+    pub objects: u64,
+    pub bytes: u64,
+    pub copied: u64,
+    pub copied_bytes: u64,
+}
+
+impl RunProgress {
+    pub fn format_line(&self, elapsed: Duration) -> String {
+        let rate = (self.copied_bytes as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
+        let Self { objects, copied, copied_bytes, .. } = *self;
+        let (bytes, rate) = (BinarySize(copied_bytes), BinarySize(rate));
+        format!("compared {}, copied {copied}, {bytes}, {rate}/s", format_objects(objects))
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunReport {
+    pub run: u64,
+    pub progress: RunProgress,
+    /// The versions that were deleted or changed at the source since the last run.
+    pub retired: u64,
+    /// The files that were missing or damaged in the backup, and were copied again.
+    pub repaired: u64,
+    pub keep: Duration,
+    pub omissions: Findings,
+    /// Why the run has ended early.
+    pub abort: Option<String>,
+}
+
+impl RunReport {
+    /// Why the backup is not complete.
+    pub fn describe_failure(&self) -> Option<String> {
+        let omission = self.omissions.texts.first().map(|first| match self.omissions.count {
+            1 => format!("incomplete: {first}"),
+            count => format!("incomplete in {count} places, such as {first}"),
+        });
+        self.abort.clone().or(omission)
+    }
+
+    /// The lines after the omissions.
+    pub fn summarize(&self) -> Vec<String> {
+        let RunProgress { objects, bytes, copied, copied_bytes } = self.progress;
+        let mut lines = Vec::new();
+        if self.repaired > 0 {
+            let repaired = format_objects(self.repaired);
+            lines.push(format!("Missing or damaged in the backup, and copied again: {repaired}."));
+        }
+        if self.retired > 0 {
+            let (retired, keep) = (format_objects(self.retired), format_keep(self.keep));
+            lines.push(format!("Deleted or changed in the store, and kept for {keep}: {retired}."));
+        }
+        let copied = format!("{}, {}", format_objects(copied), BinarySize(copied_bytes));
+        let all = format!("{}, {}", format_objects(objects), BinarySize(bytes));
+        lines.push(match self.describe_failure() {
+            None => format!("Run {} copied {copied}. The backup is complete: {all}.", self.run),
+            Some(_) => format!("Run {} copied {copied}. The backup is incomplete.", self.run),
+        });
+        lines
+    }
+}
+
+pub fn format_objects(count: u64) -> String {
+    format!("{count} object{}", if count == 1 { "" } else { "s" })
+}
+
+fn format_keep(keep: Duration) -> String {
+    match (keep.as_secs() / 86_400, keep.as_secs() % 86_400) {
+        (days @ 2.., 0) => format!("{days} days"),
+        _ => mews_base::span::format_duration(keep),
+    }
+}

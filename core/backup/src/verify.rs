@@ -1,0 +1,123 @@
+//! Reads a whole backup, and compares it with its own checksums.
+
+use std::{collections::BTreeMap, io::ErrorKind};
+
+use crate::{
+    catalog::{self, Catalog},
+    content::ContentVerifier,
+    folder::Folder,
+    format::{CATALOG_DIR, Entry, IDENTITY_FILE},
+    report::Findings,
+    walk::format_version,
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VerifyReport {
+    pub files: u64,
+    pub bytes: u64,
+    /// Rot and lost files.
+    pub damage: Findings,
+    /// What the last run has not copied.
+    pub omissions: Findings,
+}
+
+/// For each bucket, the number of entries that each run has recorded.
+type RecordedCounts = BTreeMap<String, BTreeMap<u64, u64>>;
+
+/// Covers the contents of all kept runs. Calls `show_progress` after each piece that it has read.
+pub fn verify_backup(
+    folder: &Folder,
+    show_progress: &mut dyn FnMut(&VerifyReport),
+) -> Result<VerifyReport, String> {
+    let mut report = VerifyReport::default();
+    let mut counts = verify_runs(folder, &mut report)?;
+    for bucket in catalog::list_buckets(folder)? {
+        counts.entry(bucket).or_default();
+    }
+    let oldest = folder.list_runs()?.first().copied().unwrap_or(0);
+    for (bucket, recorded) in counts {
+        let mut reader = Catalog::open(folder, &bucket)?.read_keys("");
+        // By how much each run has changed the number of entries.
+        let mut steps: BTreeMap<u64, i64> = BTreeMap::new();
+        while let Some(mut entries) = reader.next_key()? {
+            // An interrupted expiry has deleted the files of the others.
+            entries.retain(|entry| entry.gone_in_run.is_none_or(|gone| gone > oldest));
+            for entry in &entries {
+                *steps.entry(entry.first_run).or_default() += 1;
+                *steps.entry(entry.gone_in_run.unwrap_or(u64::MAX)).or_default() -= 1;
+            }
+            verify_key(folder, &bucket, &entries, &mut report, show_progress);
+        }
+        let count_entries = |run: u64| steps.range(..=run).map(|(_, step)| step).sum::<i64>();
+        let is_short = |(run, count): &(&u64, &u64)| count_entries(**run) < count.cast_signed();
+        let short = recorded.iter().rfind(is_short);
+        if reader.damaged_lines > 0 || short.is_some() {
+            let which = short.map(|(run, _)| format!(": it lacks objects of run {run}"));
+            let damage = folder.describe_damage(&format!("{CATALOG_DIR}/{bucket}"));
+            report.damage.add(damage + &which.unwrap_or_default());
+        }
+    }
+    Ok(report)
+}
+
+fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCounts, String> {
+    if folder.identity.is_none() {
+        report.damage.add(folder.describe_damage(IDENTITY_FILE));
+    }
+    let (numbers, mut counts) = (folder.list_runs()?, RecordedCounts::new());
+    if numbers.is_empty() {
+        report.omissions.add("no run is recorded".to_owned());
+    }
+    for number in &numbers {
+        let run = match folder.read_keys(*number).and_then(|_| folder.read_run(*number)) {
+            Ok(run) => run,
+            Err(reason) => {
+                report.damage.add(reason);
+                continue;
+            }
+        };
+        let is_last = Some(number) == numbers.last();
+        if is_last && run.finished.is_none() {
+            report.omissions.add(format!("the last run, of {}, was interrupted", run.started));
+        }
+        for state in run.buckets {
+            if is_last && run.finished.is_some() && state.objects.is_none() {
+                report.omissions.add(format!("bucket {}: not listed to its end", state.folder));
+            }
+            counts.entry(state.folder).or_default().extend(state.objects.map(|it| (*number, it)));
+        }
+    }
+    Ok(counts)
+}
+
+fn verify_key(
+    folder: &Folder,
+    bucket: &str,
+    entries: &[Entry],
+    report: &mut VerifyReport,
+    show_progress: &mut dyn FnMut(&VerifyReport),
+) {
+    let mut files = BTreeMap::new();
+    for entry in entries {
+        files.extend(entry.content_file().map(|file| (file, entry)));
+        if let Some(reason) = entry.missing.as_ref().filter(|_| entry.gone_in_run.is_none()) {
+            report.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
+        }
+    }
+    for (file, entry) in files {
+        let path = folder.locate_file(file);
+        let read = ContentVerifier::new(&entry.object, &entry.parts).matches_file(&path, |len| {
+            report.bytes += len;
+            show_progress(report);
+        });
+        report.files += 1;
+        let fault = match read {
+            Ok(true) => continue,
+            Ok(false) => "does not match its checksum".to_owned(),
+            Err(error) if error.kind() == ErrorKind::NotFound => "is missing".to_owned(),
+            Err(error) => format!("cannot be read: {error}"),
+        };
+        let version = format_version(bucket, &entry.object);
+        report.damage.add(format!("{version}: {} {fault}", path.display()));
+    }
+}
