@@ -94,7 +94,8 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
             listed.iter_mut().for_each(|part| part.checksum = None);
         }
         let decrypted = decrypt_checksums(decryptor.as_ref(), &stored);
-        let is_import = call.request.header(IMPORT_HEADER).is_some();
+        let is_import =
+            call.request.header(IMPORT_HEADER).is_some() && call.bucket().permissions.owner;
         let part_min = if is_import { 0 } else { call.view.config.part_min };
         let chosen = parts::select_listed(&listed, part_min, |number| decrypted.get(&number));
         let chosen = match chosen {

@@ -36,8 +36,8 @@ const STORED_HEADERS: &[&str] = &[
     IMPORT_HEADER,
 ];
 
-/// Marks a copy by `mews import`, so that the next import can tell it from a write of a client. Such a copy keeps the
-/// parts of its source, however small they are, and so its entity tag.
+/// Marks a copy by `mews import`, so that the next import can tell it from a write of a client. If an owner of the
+/// bucket makes such a copy, it keeps the parts of its source, however small they are, and so its entity tag.
 pub const IMPORT_HEADER: &str = "x-mews-import";
 
 /// The storage class of an object, unless it is the first of [`STORAGE_CLASSES`].

@@ -14,6 +14,7 @@ use mews_store::{
     Table, Writer,
     table::{self, key, queue::QueueItem, upload::PartRow},
 };
+use serde_json::{Value, json};
 
 use super::{assert_no_open_intent, get_ok, put_ok, take_trace, test_data};
 
@@ -201,6 +202,26 @@ fn completing_an_upload_is_idempotent() {
     assert_eq!(get_ok(&mut host, "/bucket/k"), b"overwritten");
     let different = complete_upload(&mut host, "/bucket/k", &upload, &[(1, &other)]);
     assert_eq!(different.outcome(), "404 NoSuchUpload");
+}
+
+#[test]
+fn import_header_allows_small_parts_only_to_owners() {
+    let mut host = setup_host();
+    host.add_key("MKwriter", "the secret of a writer", false);
+    let id = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["id"].take();
+    let permissions = json!({ "read": true, "write": true });
+    let grant = json!({ "bucketId": id, "accessKeyId": "MKwriter", "permissions": permissions });
+    host.admin("AllowBucketKey", &grant).ok();
+    let as_writer = |req: Req| req.key("MKwriter", "the secret of a writer");
+    let upload = create_upload(&mut host, "/bucket/k");
+    let etags = [1, 2].map(|number| put_part(&mut host, "/bucket/k", &upload, number, b"x"));
+    let completion = complete_req("/bucket/k", &upload, &[(1, &etags[0]), (2, &etags[1])])
+        .header("x-mews-import", "origin");
+    assert_eq!(host.send(as_writer(completion.clone())).outcome(), "400 EntityTooSmall");
+    assert_eq!(host.send(completion).outcome(), "200");
+
+    host.send(as_writer(Req::put("/bucket/marked", "x").header("x-mews-import", "origin")));
+    assert_eq!(host.send(Req::get("/bucket/marked")).header("x-mews-import"), Some("origin"));
 }
 
 #[test]
