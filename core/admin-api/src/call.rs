@@ -233,11 +233,24 @@ calls! {
     CreateObjectTicket(TicketRequest) -> CreateObjectTicketResponse: "Object", Post;
     /// Create a link with which anybody can download an object for some time. Not in Garage.
     CreateShareLink(ShareLinkRequest) -> CreateShareLinkResponse: "Object", Post;
+    /// List a page of the buckets with all their settings, as backups store them. Not in Garage.
+    ListBucketRecords() -> ListBucketRecordsResponse: "Backup", Get ("after");
+    /// List a page of the versions in a bucket with all their properties, as backups store them. Not in Garage.
+    ListObjectRecords() -> ListObjectRecordsResponse: "Backup", Get ("bucketId", "prefix", "after", "limit");
+    /// List the sizes of the parts of a version. Not in Garage.
+    ListObjectParts() -> ListObjectPartsResponse: "Backup", Get ("bucketId", "key", "versionId");
+    /// Report a run of a backup. Not in Garage.
+    ReportBackup(ReportBackupRequest) -> BackupResp: "Backup", Post;
+    /// List the backups that have reported a run. Not in Garage.
+    ListBackups() -> Vec<BackupResp>: "Backup", Get;
+    /// Forget the reports of a backup. Its files stay. Not in Garage.
+    ForgetBackup() -> Nothing: "Backup", Post ("name");
 }
 
 impl Call {
     /// The lowest level of a cluster that may answer it. `ListLostObjects` and `ContinueClusterLayout` send and store
-    /// nothing new, and must work while a lost node or a fork keeps the level from rising.
+    /// nothing new, and must work while a lost node or a fork keeps the level from rising. Nor do the listings of
+    /// records, so a backup works during an upgrade.
     #[expect(clippy::wildcard_enum_match_arm, reason = "a test checks the level of each call")]
     pub fn level(self) -> Level {
         match self {
@@ -250,7 +263,10 @@ impl Call {
             | Self::DiscardKeptObjects
             | Self::PreviewPurgeBlocks
             | Self::ClearDiskErrors
-            | Self::ListHeldObjects => Level(4),
+            | Self::ListHeldObjects
+            | Self::ReportBackup
+            | Self::ListBackups
+            | Self::ForgetBackup => Level(4),
             _ => Level::OLDEST_PEER,
         }
     }

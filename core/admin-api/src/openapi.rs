@@ -151,6 +151,10 @@ fn describe_parameter(call: Call, name: &str) -> Value {
         "globalAlias" => ("Global alias.", "string"),
         "bucketId" => ("Bucket ID.", "string"),
         "key" => ("Object key.", "string"),
+        "prefix" => ("Prefix of the object keys.", "string"),
+        "after" => ("The value of `next` in the last answer.", "string"),
+        "versionId" => ("Version ID, or `null` for the null version.", "string"),
+        "name" => ("Name of the backup.", "string"),
         _ => ("ID.", "string"),
     };
     let schema = match kind {
@@ -160,7 +164,7 @@ fn describe_parameter(call: Call, name: &str) -> Value {
     };
     let required = match name {
         "id" => call.method() == Method::Post,
-        other => call == Call::InspectObject && matches!(other, "bucketId" | "key"),
+        other => matches!(other, "bucketId" | "key" | "versionId" | "name"),
     };
     json!({
         "name": name,

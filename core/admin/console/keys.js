@@ -107,13 +107,13 @@ async function createToken(context) {
     action: "Create",
     body: [
       field("Name", h("input", { name: "name", required: true, autocomplete: "off" })),
-      field("It may", select("scope", [["Metrics", "read metrics"], ["read", "see the cluster, without secrets and objects"], ["*", "do everything"]], "Metrics")),
+      field("It may", select("scope", [["Metrics", "read metrics"], ["read", "see the cluster, without secrets and objects"], ["Backup", "back up all buckets"], ["*", "do everything"]], "Metrics")),
       field("Expires", select("days", LIVES, "")),
     ],
     submit: ({ name, scope, days }) => {
       const reads = ["GetCurrentAdminTokenInfo", "GetClusterStatus", "GetClusterHealth", "GetClusterStatistics", "GetClusterLayout", "GetClusterLayoutHistory", "GetNodeInfo",
         "GetNodeStatistics", "GetNodeHistory", "ListWorkers", "ListBlockErrors", "ListBuckets", "ListBucketsInfo", "GetBucketInfo", "ListKeys", "ListKeysInfo",
-        "ListAdminTokens", "GetWorkerVariable", "Metrics"];
+        "ListAdminTokens", "ListBackups", "GetWorkerVariable", "Metrics"];
       const names = scope === "read" ? reads : [scope];
       return post("CreateAdminToken", { name: name.trim() || "Unnamed token", scope: names, expiration: expiry(days) });
     },

@@ -20,8 +20,8 @@ async function load(options) {
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
   const lines = status.lines.map((line) => ({ ...line, rttMillis: round(line.rttMillis, 1), bytesPerSecond: round(line.bytesPerSecond, 2) }));
-  const { layoutVersion, nodes, advice, problems, node, copies, completeCopies, relayed } = status;
-  return { health, space, layoutVersion, nodes, advice, problems, node, copies, completeCopies, lines, relayed };
+  const { layoutVersion, nodes, advice, problems, node, copies, completeCopies, relayed, backups } = status;
+  return { health, space, layoutVersion, nodes, advice, problems, node, copies, completeCopies, lines, relayed, backups };
 }
 
 const usage = async (options) => {
@@ -94,7 +94,21 @@ const LINE_COLUMNS = [
   { label: "Rate", cell: ({ bytesPerSecond }) => (bytesPerSecond === null ? "not measured yet" : formatRate(bytesPerSecond)) },
 ];
 
-function view({ health, space, layoutVersion, nodes, advice, problems, node, copies, completeCopies, lines, relayed }, stored) {
+function backupState({ overdue, failure, lastRun }) {
+  const state = overdue ? badge("overdue", "warning") : failure === null ? badge("ok", "good") : badge("failed", "warning");
+  return [state, failure !== null && hint(`${time(lastRun)}: ${failure}`)];
+}
+
+const BACKUP_COLUMNS = [
+  { label: "Name", main: true, cell: ({ name }) => name },
+  { label: "State", cell: backupState },
+  { label: "Last success", cell: ({ lastSuccess }) => (lastSuccess ? time(lastSuccess) : "never") },
+  { label: "Objects", number: true, cell: ({ lastSuccess, objects }) => (lastSuccess ? number(objects) : "–") },
+  { label: "Size", number: true, cell: (backup) => (backup.lastSuccess ? bytes(backup.bytes) : "–") },
+  { label: "Overdue after", number: true, cell: ({ overdueAfterSecs }) => duration(overdueAfterSecs) },
+];
+
+function view({ health, space, layoutVersion, nodes, advice, problems, node, copies, completeCopies, lines, relayed, backups }, stored) {
   const nameOf = nameNodes(nodes);
   const groups = Map.groupBy(nodes.toSorted((a, b) => nameOf(a.id).localeCompare(nameOf(b.id))), ({ role }) => role?.zone ?? null);
   const zones = Array.from(groups, ([name, nodes]) => ({ name, nodes })).sort((a, b) => (a.name === null) - (b.name === null) || (a.name > b.name ? 1 : -1));
@@ -115,6 +129,7 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
       placed.length > 1 && drawMap(placed, { lines, relayed, nameOf })),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "Without a role" : `Zone ${name}`,
       h("div", { class: "cards" }, nodes.map((each) => nodeCard(each, node, nameOf)))))),
+    backups.length > 0 && section("Backups", table(BACKUP_COLUMNS, backups)),
     lines.length > 0 && h("details", {}, h("summary", {}, "Lines between zones"), table(LINE_COLUMNS, lines)),
   ];
 }

@@ -31,6 +31,23 @@ pub(super) const WRITE_OBJECTS: &str = "WriteObjects";
 /// GetKeyInfo without `showSecretKey`, in the scope of a token.
 pub(super) const KEY_INFO_WITHOUT_SECRET: &str = "GetKeyInfoWithoutSecret";
 
+/// Reading objects below `/backup/`, and the [`BACKUP_CALLS`], in the scope of a token.
+pub(super) const BACKUP_SCOPE: &str = "Backup";
+
+const BACKUP_CALLS: [Call; 5] = [
+    Call::ListBucketRecords,
+    Call::ListObjectRecords,
+    Call::ListObjectParts,
+    Call::ReportBackup,
+    Call::ListBackups,
+];
+
+/// Whether a scope permits `name`, by itself or as a part of [`BACKUP_SCOPE`].
+fn is_in_scope(scope: &Scope, name: &str) -> bool {
+    scope.covers(name)
+        || (scope.covers(BACKUP_SCOPE) && BACKUP_CALLS.iter().any(|call| call.name() == name))
+}
+
 /// The token that has authorized a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum AdminPrincipal {
@@ -44,7 +61,23 @@ impl AdminPrincipal {
     pub(super) fn covers(&self, name: &str) -> bool {
         match self {
             Self::ConfigToken => true,
-            Self::StoredToken(_, row) => row.scope.value.covers(name),
+            Self::StoredToken(_, row) => is_in_scope(&row.scope.value, name),
+        }
+    }
+
+    /// Whether the token permits everything.
+    pub(super) fn has_full_access(&self) -> bool {
+        match self {
+            Self::ConfigToken => true,
+            Self::StoredToken(_, row) => row.scope.value == Scope::All,
+        }
+    }
+
+    /// `None` for a token of the configuration.
+    pub(super) fn token_id(&self) -> Option<&str> {
+        match self {
+            Self::ConfigToken => None,
+            Self::StoredToken(id, _) => Some(id),
         }
     }
 
@@ -141,7 +174,7 @@ fn check_token_row(
         )));
     }
     match &row.scope.value {
-        scope if scope.covers(name) => Ok(row),
+        scope if is_in_scope(scope, name) => Ok(row),
         scope if name == Call::GetKeyInfo.name() && scope.covers(KEY_INFO_WITHOUT_SECRET) => {
             Ok(row)
         }

@@ -39,7 +39,7 @@ type KeysById = BTreeMap<String, AccessKeyRow>;
 type KeysOfBucket<'a> = Vec<(&'a String, &'a AccessKeyRow)>;
 
 /// For each bucket, the keys that have permissions or a local alias for it.
-fn group_by_bucket(keys: &KeysById) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
+pub(super) fn group_by_bucket(keys: &KeysById) -> BTreeMap<BucketId, KeysOfBucket<'_>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (key_id, key) in keys {
         for bucket in key::list_buckets(key) {

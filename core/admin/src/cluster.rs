@@ -22,7 +22,7 @@ use mews_cluster::{
 };
 use mews_domain::policy::denials;
 
-use crate::{disk, error::AdminError, layout::describe_wait, zones};
+use crate::{backup, disk, error::AdminError, layout::describe_wait, zones};
 
 /// How long a change may take to reach the disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,9 @@ pub(super) async fn get_status_with_policies(
     view: &View,
 ) -> Result<api::GetClusterStatusResponse, AdminError> {
     denials::report_policy_problems(cx, view).await;
-    Ok(get_status(&read_status(cx).await?))
+    let (status, reports) = backup::read_status_with_backups(cx, view).await?;
+    let backups = backup::describe_backups(&reports, status.now.wall);
+    Ok(api::GetClusterStatusResponse { backups, ..get_status(&status) })
 }
 
 pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
@@ -116,6 +118,7 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         relayed: zones::describe_relayed(status),
         nodes: nodes.collect(),
         jobs: jobs.collect(),
+        backups: Vec::new(),
         advice: Vec::new(),
         problems: describe_problems(status),
     };

@@ -38,6 +38,10 @@ impl AdminError {
         Self { status: 501, code: "NotImplemented", message }
     }
 
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self { status: 503, code: "ServiceUnavailable", message: message.into() }
+    }
+
     pub fn internal(message: impl Into<String>) -> Self {
         Self { status: 500, code: "InternalError", message: message.into() }
     }
@@ -117,11 +121,7 @@ impl From<PeerError> for AdminError {
         if !error.is_temporary() {
             return Self::internal(error.to_string());
         }
-        Self {
-            status: 503,
-            code: "ServiceUnavailable",
-            message: format!("too few nodes are available ({error}); see `mews status`"),
-        }
+        Self::unavailable(format!("too few nodes are available ({error}); see `mews status`"))
     }
 }
 

@@ -7,7 +7,7 @@ use mews_admin_api::{
 };
 use mews_cluster::{
     node::status::{NodeStatus, Status},
-    problem::{Code, Problem, Severity, code, disk::format_disk},
+    problem::{Code, Problem, Severity, Subject, code, disk::format_disk, join_some},
     view::Consistency,
 };
 use mews_store::block::status::DiskState;
@@ -80,6 +80,15 @@ pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
 pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
     let mut health = compute_health(status);
     health.message = advice::describe_health(&health, &find_outage(status)).text;
+    let own = status.nodes.iter().filter(|node| node.id == status.node);
+    let overdue = own.flat_map(|node| &node.problems).filter_map(|problem| {
+        if let Subject::Backup(name) = &problem.subject { Some(name.clone()) } else { None }
+    });
+    match &overdue.collect::<Vec<_>>()[..] {
+        [] => {}
+        [name] => health.message += &format!(" The backup {name} is overdue."),
+        names => health.message += &format!(" The backups {} are overdue.", join_some(names)),
+    }
     health
 }
 

@@ -98,6 +98,11 @@ impl<'de> Deserializer<'de> for StrictValue {
     }
 }
 
+pub(super) fn encode_answer(answer: &impl serde::Serialize) -> Result<String, AdminError> {
+    let text = serde_json::to_string(answer);
+    text.map_err(|error| AdminError::internal(format!("cannot encode the answer: {error}")))
+}
+
 #[cfg(test)]
 mod tests {
     use serde::Deserialize;

@@ -11,6 +11,7 @@
 mod alias;
 pub mod auth;
 mod authorize;
+mod backup;
 mod block;
 mod browser;
 mod bucket;
@@ -37,6 +38,8 @@ mod objects;
 mod per_node;
 mod permission;
 mod query;
+pub mod record;
+mod record_pages;
 mod recovery;
 mod row;
 mod serve;

@@ -15,10 +15,11 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
+use mews_domain::backup::BackupReport;
 use mews_job::events;
 use mews_store::{Read, Table};
 
-use crate::{cluster, error::AdminError};
+use crate::{backup, error::AdminError};
 
 pub(super) const PATH: &str = "/metrics";
 
@@ -27,7 +28,7 @@ const RPC_ENDPOINTS: [&str; 6] = ["Read", "Commit", "StoreBlock", "LoadBlock", "
 
 /// The page for Prometheus. Its cost does not depend on the amount of stored data.
 pub(super) async fn get_page(cx: Cx, view: &View) -> Result<String, AdminError> {
-    let status = cluster::read_status(cx).await?;
+    let (status, backups) = backup::read_status_with_backups(cx, view).await?;
     let counts = Read::Count(Table::ALL.to_vec());
     let rows = quorum::read_local(cx, view, counts).await?.into_counts();
     let mut webhooks = Vec::new();
@@ -35,7 +36,7 @@ pub(super) async fn get_page(cx: Cx, view: &View) -> Result<String, AdminError> 
         let (queue, state) = events::read_state(cx, view, name).await?;
         webhooks.push((&name[..], queue.waiting, queue.dropped + state.expired));
     }
-    Ok(format_page(view, &status, &rows, &webhooks))
+    Ok(format_page(view, &status, &rows, &webhooks, &backups))
 }
 
 /// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped events for each.
@@ -44,11 +45,12 @@ pub(super) fn format_page(
     status: &Status,
     rows: &[u64],
     webhooks: &[(&str, u64, u64)],
+    backups: &[(String, BackupReport)],
 ) -> String {
     let (mut page, metrics) = (MetricsPage::default(), &*view.metrics);
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
     write_node(&mut page, view, status);
-    write_health(&mut page, status);
+    write_health(&mut page, status, backups);
     write_members(&mut page, status);
     write_layout(&mut page, view, status);
     let s3 = [&family::API_S3_REQUESTS, &family::API_S3_ERRORS, &family::API_S3_DURATION];
@@ -93,7 +95,7 @@ fn write_node(page: &mut MetricsPage, view: &View, status: &Status) {
     page.sample(&family::PANICS, &[], metrics.panics.get());
 }
 
-fn write_health(page: &mut MetricsPage, status: &Status) {
+fn write_health(page: &mut MetricsPage, status: &Status, backups: &[(String, BackupReport)]) {
     let health = crate::health::compute_health(status);
     let healthy = health.storage_nodes > 0 && health.storage_nodes_up == health.storage_nodes;
     page.flag(&family::CLUSTER_HEALTHY, &[], healthy);
@@ -109,6 +111,10 @@ fn write_health(page: &mut MetricsPage, status: &Status) {
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
     page.sample(&family::NODES_WITH_PROBLEMS, &[], health.nodes_with_problems);
     write_problems(page, status);
+    for (name, report) in backups {
+        let seconds = report.last_success.map_or(0, |at| at.seconds());
+        page.sample(&family::BACKUP_LAST_SUCCESS, &[name], seconds);
+    }
     let me = status.nodes.iter().find(|node| node.id == status.node);
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);
@@ -420,7 +426,9 @@ mod tests {
             space.set(1, 2);
         }
         metrics.storage.with_label("Commit").record_duration(Duration::from_millis(1));
-        let text = format_page(view, &status, &[3; Table::ALL.len()], &[("photos", 1, 2)]);
+        let backups = [("usb".to_owned(), BackupReport::default())];
+        let text =
+            format_page(view, &status, &[3; Table::ALL.len()], &[("photos", 1, 2)], &backups);
         let described: Vec<_> = text
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())

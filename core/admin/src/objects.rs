@@ -4,6 +4,8 @@
 //! The key is a query parameter, because browsers normalise paths such as `a/../b`. Browsers request images, videos and
 //! downloads without headers of the page, so these URLs carry a [`ticket`].
 //!
+//! Backups and restores use `/backup/BUCKET_ID` in the same way. There, only tokens count, and the bucket's policy does not.
+//!
 //! The writers of a bucket choose the content of its objects. So no response may run as a page of this origin,
 //! where the operator's token is.
 
@@ -17,7 +19,7 @@ use mews_s3::{
     auth::canonical,
     call::Response,
     error::{Code, S3Error},
-    operator,
+    operator::{self, OperatorGrant},
     request::{self, Operation, Request, Requirement},
     serve::answer::{error_response, send_response},
 };
@@ -26,29 +28,57 @@ use percent_encoding::percent_decode;
 
 use crate::{
     auth::Tokens,
-    authorize::{READ_OBJECTS, WRITE_OBJECTS, authorize_request},
+    authorize::{BACKUP_SCOPE, READ_OBJECTS, WRITE_OBJECTS, authorize_request},
     error::AdminError,
     key_session,
     ticket::{self, TicketSubject},
 };
 
-const PATH: &str = "/s3/";
+/// The paths below which this API serves requests of the S3 API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ObjectPath {
+    Console,
+    Backup,
+}
 
-/// The name of this path in metrics and logs.
-const OPERATION: &str = "Objects";
+impl ObjectPath {
+    /// The path of a request, if it is one of these and enabled.
+    pub(super) fn find(view: &View, head: &RequestHead) -> Option<Self> {
+        let mut enabled =
+            view.config.console.then_some(Self::Console).into_iter().chain([Self::Backup]);
+        enabled.find(|path| head.target.starts_with(path.prefix().as_bytes()))
+    }
+
+    fn prefix(self) -> &'static str {
+        match self {
+            Self::Console => "/s3/",
+            Self::Backup => "/backup/",
+        }
+    }
+
+    /// Its name in metrics and logs.
+    fn operation(self) -> &'static str {
+        match self {
+            Self::Console => "Objects",
+            Self::Backup => "BackupObjects",
+        }
+    }
+}
 
 /// Header fields that mean something else to the S3 API than to this one.
 const STRIPPED_HEADERS: [&str; 5] =
     ["authorization", "cookie", "host", "origin", "x-forwarded-host"];
 
-pub(super) fn is_object_path(head: &RequestHead) -> bool {
-    head.target.starts_with(PATH.as_bytes())
-}
-
 /// Serves a request to an object or to a bucket. Errors are XML documents, as in the S3 API.
-pub(super) async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
+pub(super) async fn serve(
+    cx: Cx,
+    view: Arc<View>,
+    path: ObjectPath,
+    head: RequestHead,
+    tokens: Arc<Tokens>,
+) {
     let visit = RequestLog::begin(cx, &head);
-    let response = match Box::pin(handle_request(cx, &view, head, &tokens)).await {
+    let response = match Box::pin(handle_request(cx, &view, path, head, &tokens)).await {
         Ok(response) => response,
         Err(error) => {
             log::debug!("{} {}: {error}", visit.method, visit.path);
@@ -61,29 +91,35 @@ pub(super) async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Ar
     let response = Response { head, ..response };
     let status = response.head.status;
     let is_aborted = send_response(cx, &view, &visit, response).await;
-    visit.end(cx, &view.metrics.admin, OPERATION, status, is_aborted);
+    visit.end(cx, &view.metrics.admin, path.operation(), status, is_aborted);
 }
 
 async fn handle_request(
     cx: Cx,
     view: &Arc<View>,
+    path: ObjectPath,
     head: RequestHead,
     tokens: &Tokens,
 ) -> Result<Response, S3Error> {
     let authorization = head.get("authorization").map(<[u8]>::to_vec);
-    let ObjectTarget { bucket, ticket, head } = ObjectTarget::parse(head);
-    if key_session::is_signed(&head, authorization.as_deref()) {
+    let ObjectTarget { bucket, ticket, head } = ObjectTarget::parse(path, head);
+    let is_backup = path == ObjectPath::Backup;
+    if !is_backup && key_session::is_signed(&head, authorization.as_deref()) {
         return key_session::handle_request(cx, view, head, authorization).await;
     }
     let bucket = BucketId::from_hex(&bucket).ok_or_else(|| {
-        S3Error::new(Code::NoSuchBucket, "The path must be /s3/ and the ID of a bucket.")
+        let message = format!("The path must be {} and the ID of a bucket.", path.prefix());
+        S3Error::new(Code::NoSuchBucket, message)
     })?;
     let request = request::parse_unchecked(head, &view.config)?;
     let denied = |error: AdminError| match error.status {
         403 => S3Error::new(Code::AccessDenied, error.message),
         _ => S3Error::new(Code::ServiceUnavailable, error.message),
     };
-    let granted = match ticket {
+    let permissions = match ticket {
+        Some(_) if is_backup => {
+            return Err(S3Error::new(Code::AccessDenied, "This path needs a token, not a ticket."));
+        }
         Some(ticket) if is_read(&request) => {
             let subject = TicketSubject::of(bucket, &request);
             ticket::check(cx, view, &ticket, &subject).await.map_err(denied)?;
@@ -91,17 +127,17 @@ async fn handle_request(
         }
         Some(_) => return Err(S3Error::new(Code::AccessDenied, "A ticket only reads its object.")),
         None => {
-            let scope = required_scope(request.op);
+            let scope = required_scope(path, &request);
             let principal =
                 authorize_request(cx, view, tokens, authorization.as_deref(), scope).await;
             let principal = principal.map_err(denied)?;
-            // No other scope than `*` contains the name of an operation of S3.
-            let owner = principal.covers(Operation::PutBucketPolicy.name());
-            let (read, write) = (principal.covers(READ_OBJECTS), principal.covers(WRITE_OBJECTS));
-            Permissions { read, write, owner }
+            let owner = principal.has_full_access();
+            let read = is_backup || principal.covers(READ_OBJECTS);
+            Permissions { read, write: principal.covers(WRITE_OBJECTS), owner }
         }
     };
-    operator::handle_request(cx, view, bucket, granted, request).await
+    let grant = OperatorGrant { permissions, ignores_policy: is_backup };
+    operator::handle_request(cx, view, bucket, grant, request).await
 }
 
 fn is_read(request: &Request) -> bool {
@@ -110,7 +146,11 @@ fn is_read(request: &Request) -> bool {
 
 /// The name that the scope of a token must contain. For settings of buckets, only `*` does: no other scope can contain the
 /// names of S3's operations.
-fn required_scope(op: Operation) -> &'static str {
+fn required_scope(path: ObjectPath, request: &Request) -> &'static str {
+    let op = request.op;
+    if path == ObjectPath::Backup {
+        return if is_read(request) { BACKUP_SCOPE } else { op.name() };
+    }
     match op.needs() {
         Requirement::Signature | Requirement::CreateBucket | Requirement::Owner => op.name(),
         Requirement::Any | Requirement::Read | Requirement::ReadOrWrite => READ_OBJECTS,
@@ -128,9 +168,9 @@ struct ObjectTarget {
 }
 
 impl ObjectTarget {
-    fn parse(mut head: RequestHead) -> Self {
+    fn parse(below: ObjectPath, mut head: RequestHead) -> Self {
         let (path, query) = head.path_and_query();
-        let bucket = String::from_utf8_lossy(&path[PATH.len()..]).into_owned();
+        let bucket = String::from_utf8_lossy(&path[below.prefix().len()..]).into_owned();
         let (mut key, mut ticket, mut rest) = (None, None, Vec::new());
         for pair in query.unwrap_or_default().split(|byte| *byte == b'&') {
             let value = |name: &[u8]| {
@@ -232,7 +272,7 @@ mod tests {
     fn object_key_is_taken_from_the_query() {
         let id = "0b".repeat(16);
         let path = format!("/s3/{id}?list-type=2&key=a%2F..%2Fb%20%26c&prefix=x%2F&ticket=1.2");
-        let target = ObjectTarget::parse(request_head(&path));
+        let target = ObjectTarget::parse(ObjectPath::Console, request_head(&path));
         let expected = format!("/{id}/a%2F..%2Fb%20%26c?list-type=2&prefix=x%2F");
         assert_eq!(String::from_utf8(target.head.target), Ok(expected));
         assert_eq!(target.ticket.as_deref(), Some(&b"1.2"[..]));

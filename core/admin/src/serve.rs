@@ -22,13 +22,13 @@ use crate::{
     alias,
     auth::Tokens,
     authorize::{AdminPrincipal, METRICS_SCOPE, authorize_request},
-    browser, bucket, certificate, check_domain, cluster, console,
+    backup, browser, bucket, certificate, check_domain, cluster, console,
     error::AdminError,
     fork, health, inspect,
-    json_body::parse_body,
+    json_body::{encode_answer, parse_body},
     key, layout, metrics, objects, per_node, permission,
     query::AdminQuery,
-    recovery, share, ticket, token, upload,
+    record_pages, recovery, share, ticket, token, upload,
 };
 
 /// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand nodes.
@@ -43,8 +43,8 @@ pub fn create_task(view: Arc<View>, seed: Seed, head: RequestHead, tokens: Arc<T
 
 /// Serves one request. Every path through it responds exactly once.
 pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
-    if view.config.console && objects::is_object_path(&head) {
-        return Box::pin(objects::serve(cx, view, head, tokens)).await;
+    if let Some(path) = objects::ObjectPath::find(&view, &head) {
+        return Box::pin(objects::serve(cx, view, path, head, tokens)).await;
     }
     let visit = RequestLog::begin(cx, &head);
     if let Some((response, content)) = console::serve_file(&head).filter(|_| view.config.console) {
@@ -72,6 +72,7 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
     };
     let (status, content_type, body) = match result {
         AdminBody::Json(status, value) => (status, "application/json", value.to_string()),
+        AdminBody::EncodedJson(text) => (200, "application/json", text),
         AdminBody::Text(status, text) => (status, "text/plain; charset=utf-8", text),
         AdminBody::Metrics(page) => (200, CONTENT_TYPE, page),
         AdminBody::OpenApi => (200, "application/json", OPENAPI_DOCUMENT.to_owned()),
@@ -131,6 +132,7 @@ pub(super) fn build_response_head(request: &RequestHead, status: u16, len: u64) 
 
 enum AdminBody {
     Json(u16, Value),
+    EncodedJson(String),
     Text(u16, String),
     Metrics(String),
     OpenApi,
@@ -176,6 +178,11 @@ async fn handle_request(
     };
     if !call.takes_body() {
         check_empty_body(call, &body)?;
+    }
+    if call == Call::ListObjectRecords {
+        // A backup without changes consists of these pages. A `Value` would allocate for each field of each record.
+        let page = Box::pin(record_pages::list_objects(cx, view, &query)).await?;
+        return encode_answer(&page).map(AdminBody::EncodedJson);
     }
     let answer = if call.is_per_node() {
         json!(per_node::fan_out(cx, view, call, query.get("node"), &body).await?)
@@ -253,7 +260,9 @@ async fn dispatch_call(
     let (status, id) = (|| cluster::read_status(cx), || query.require("id"));
     Ok(match call {
         Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
-        Call::GetClusterHealth => json!(health::get_health(&status().await?)),
+        Call::GetClusterHealth => {
+            json!(health::get_health(&backup::read_status_with_backups(cx, view).await?.0))
+        }
         Call::GetClusterStatistics => {
             json!(crate::space::get_statistics(cx, view, query.is_set("showUsage")?).await?)
         }
@@ -325,6 +334,13 @@ async fn dispatch_call(
         Call::CreateShareLink => {
             json!(share::create_link(cx, view, &request.principal, parse_body(body)?).await?)
         }
+        Call::ListBucketRecords => json!(record_pages::list_buckets(cx, view, query).await?),
+        Call::ListObjectParts => json!(record_pages::list_parts(cx, view, query).await?),
+        Call::ReportBackup => {
+            json!(backup::report(cx, view, &request.principal, parse_body(body)?).await?)
+        }
+        Call::ListBackups => json!(backup::list(cx, view).await?),
+        Call::ForgetBackup => json!(backup::forget(cx, view, query.require("name")?).await?),
         _ => per_node::run_locally(cx, view, call, body).await?,
     })
 }

@@ -1,4 +1,6 @@
 mod aliases;
+mod backup_access;
+mod backup_reports;
 mod buckets;
 mod connecting;
 mod deletion;
@@ -11,6 +13,7 @@ mod objects;
 mod permissions;
 mod problems;
 mod public;
+mod records;
 mod uploads;
 mod websites;
 
@@ -161,6 +164,7 @@ fn single_node_status_has_the_expected_json() {
         "zones": [zone],
         "nodes": [only_node],
         "jobs": [],
+        "backups": [],
         "problems": [],
         "advice": [
             { "isWarning": false, "text": "Layout version 1." },

@@ -30,8 +30,8 @@ use mews_store::{
 use crate::{
     auth::{Tokens, hash_token},
     authorize::{
-        AdminPrincipal, KEY_INFO_WITHOUT_SECRET, METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS,
-        is_token_id,
+        AdminPrincipal, BACKUP_SCOPE, KEY_INFO_WITHOUT_SECRET, METRICS_SCOPE, READ_OBJECTS,
+        WRITE_OBJECTS, is_token_id,
     },
     error::AdminError,
     query::AdminQuery,
@@ -58,7 +58,7 @@ fn parse_change(change: TokenChange) -> Result<ParsedTokenChange, AdminError> {
 /// All names that a scope may contain.
 fn scope_names() -> impl Iterator<Item = &'static str> {
     let calls = Call::ALL.iter().map(|call| call.name());
-    calls.chain([METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS, KEY_INFO_WITHOUT_SECRET])
+    calls.chain([METRICS_SCOPE, READ_OBJECTS, WRITE_OBJECTS, KEY_INFO_WITHOUT_SECRET, BACKUP_SCOPE])
 }
 
 fn parse_scope(given: &[String]) -> Result<Scope, AdminError> {

@@ -18,7 +18,7 @@ use mews_store::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// Stands for the cluster in keys of [`Table::Setting`]. The IDs of buckets are random.
-const CLUSTER_SETTINGS_ID: BucketId = BucketId([0; 16]);
+pub(crate) const CLUSTER_SETTINGS_ID: BucketId = BucketId([0; 16]);
 
 /// The prefix of the keys of all certificates. The domain follows.
 pub const CERTIFICATE_PREFIX: &str = "tls/certificate/";

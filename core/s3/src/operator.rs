@@ -32,13 +32,22 @@ pub(crate) fn is_for_operators(op: Operation) -> bool {
     )
 }
 
-/// Runs the operation of a request that names `bucket` by its ID. `granted` also decides about what else the request
-/// does: reading the source of a copy, comparing the object, or bypassing its lock.
+/// What the Admin API has granted to a request.
+#[derive(Clone, Copy, Debug)]
+pub struct OperatorGrant {
+    /// They also decide about what else the request does: reading the source of a copy, comparing the object, or
+    /// bypassing its lock.
+    pub permissions: Permissions,
+    /// For backups and restores, which the policy of a tenant must not hinder.
+    pub ignores_policy: bool,
+}
+
+/// Runs the operation of a request that names `bucket` by its ID.
 pub fn handle_request(
     cx: Cx,
     view: &Arc<View>,
     bucket: BucketId,
-    granted: Permissions,
+    grant: OperatorGrant,
     request: Request,
 ) -> BoxFuture<'_, Result<Response, S3Error>> {
     Box::pin(async move {
@@ -50,7 +59,7 @@ pub fn handle_request(
             return Err(S3Error::new(Code::MethodNotAllowed, message));
         }
         request::check_duplicates(&request)?;
-        let (name, key) = (bucket.to_string(), temporary_key(bucket, granted));
+        let (name, key) = (bucket.to_string(), temporary_key(bucket, grant.permissions));
         let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
         if found.is_none() {
             // It may be too new for this node's copy.
@@ -61,6 +70,7 @@ pub fn handle_request(
         if let Some(bucket) = &mut found {
             // Other clients know the bucket by its name.
             bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
+            bucket.ignores_policy = grant.ignores_policy;
         }
         let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
         let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });

@@ -64,7 +64,7 @@ fn build_request(token: &str, call: &str, body: &Value) -> (RequestHead, Bytes) 
     (head, body)
 }
 
-/// A request below `/s3/`, without a token if it is empty.
+/// A request below `/s3/`, unless its target is a whole path. It has no token if that is empty.
 fn build_object_request(
     line: &str,
     token: &str,
@@ -76,7 +76,8 @@ fn build_object_request(
     let header = (!token.is_empty()).then(|| ("authorization".to_owned(), value));
     let head = RequestHead {
         method: method.to_owned(),
-        target: format!("/s3/{target}").into_bytes(),
+        target: format!("{}{target}", if target.starts_with('/') { "" } else { "/s3/" })
+            .into_bytes(),
         headers: header
             .into_iter()
             .chain(

@@ -350,6 +350,15 @@ impl Host {
             Command::View => Report::View(Arc::clone(&self.view)),
             Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,
             Command::Start(_) => Report::Done,
+            // A host has no `Node`, so this is the status of a new single node with its ID.
+            Command::Status => {
+                let (config, seed) = (crate::view::Config::default(), self.seed.child());
+                let setup = crate::node::Setup::single_node(self.view.node, 1, config, seed);
+                let service = Arc::new(crate::service::Service::default());
+                let node =
+                    crate::node::Node::new(setup, service, self.now).expect("nothing is saved");
+                Report::Status(Box::new(node.status(self.now)))
+            }
             other => panic!("neither a request of S3 nor a job asks for this: {other:?}"),
         }
     }

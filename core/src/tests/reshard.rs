@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use super::{
     get_object, get_path, put_object, schedules::run_in_random_order, spread_cluster, test_bytes,
 };
@@ -179,6 +181,38 @@ fn listings_are_unchanged_during_reshard() {
         drop(run_move_until(&mut cluster, in_transit(key)));
         assert_eq!(listings(&mut cluster), before, "at {key}");
     }
+}
+
+#[test]
+fn object_records_are_unchanged_during_reshard() {
+    let mut cluster = filled_cluster();
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    expect_success(&mut cluster, Req::put("/bucket?versioning", versioning));
+    for key in ["a", "b/2", "b/2", "e"] {
+        put_object(&mut cluster, 0, key, test_bytes(9));
+    }
+    let bucket = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
+    let first = format!("ListObjectRecords?bucketId={}", bucket["id"].as_str().unwrap());
+    let list = |cluster: &mut Cluster, limit: usize| {
+        let (mut all, mut after) = (Vec::new(), String::new());
+        loop {
+            let call = format!("{first}&limit={limit}{after}");
+            let page = cluster.admin(GATEWAY, &call, &Value::Null).ok();
+            all.extend(page["versions"].as_array().unwrap().clone());
+            let Some(next) = page["next"].as_str() else { return all };
+            after = format!("&after={next}");
+        }
+    };
+    let before = list(&mut cluster, 100);
+    assert_eq!(before.len(), KEYS.len() + 4);
+    for key in KEYS {
+        drop(run_move_until(&mut cluster, in_transit(key)));
+        for limit in [1, 3, 100] {
+            assert_eq!(list(&mut cluster, limit), before, "at {key}, in pages of {limit}");
+        }
+    }
+    finish_move(&mut cluster);
+    assert_eq!(list(&mut cluster, 2), before);
 }
 
 #[test]

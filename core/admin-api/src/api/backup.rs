@@ -17,6 +17,13 @@ pub struct ReportBackupRequest {
     pub overdue_after_secs: Option<u64>,
 }
 
+impl ReportBackupRequest {
+    /// The most bytes in `name`.
+    pub const NAME_MAX: usize = 1024;
+    /// The most bytes in `failure`. Every node stores it, and each status contains it.
+    pub const FAILURE_MAX: usize = 4096;
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::LayoutWait;
+use super::{BackupResp, LayoutWait};
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -24,6 +24,8 @@ pub struct GetClusterStatusResponse {
     pub relayed: Vec<RelayedPair>,
     pub nodes: Vec<NodeResp>,
     pub jobs: Vec<JobResp>,
+    /// The reports of backups that this node has.
+    pub backups: Vec<BackupResp>,
     pub advice: Vec<Advice>,
     /// Everything that needs attention, the most severe first. `advice` has each as a warning.
     pub problems: Vec<ProblemResp>,
@@ -60,11 +62,11 @@ pub struct ProblemSeverity(pub String);
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProblemSubject {
-    #[cfg_attr(test, schemars(extend("enum" = ["cluster", "node", "disk", "bucket", "job"])))]
+    #[cfg_attr(test, schemars(extend("enum" = ["cluster", "node", "disk", "bucket", "job", "backup"])))]
     pub kind: String,
     /// The ID of the node that has the problem, or has reported it.
     pub node: Option<String>,
-    /// The name of the disk, the bucket or the job.
+    /// The name of the disk, the bucket, the job or the backup.
     pub name: Option<String>,
 }
 

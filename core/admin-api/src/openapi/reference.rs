@@ -19,6 +19,9 @@ mews token create monitoring --scope GetClusterHealth,Metrics
 
 * **Tokens.** The admin token of a node permits every call. A token of `mews token create` permits the calls that its scope names. A scope that can
   create or change tokens can grant itself everything.
+* **The scope `Backup`** permits the calls of the section [Backup](#backup), except `ForgetBackup`. It also permits S3's GetObject and HeadObject at
+  `/backup/BUCKET_ID?key=KEY`. The scope `*` permits the other operations on a bucket and its objects there. The bucket's policy does not apply to
+  this path.
 * **Bodies and answers** are JSON. A `?` marks a parameter or field that may be absent. Unknown parameters and fields are refused.
 * **Errors** have a status of 400 or above, and an [Error](#error) as their body.
 * **Calls with the parameter `node`** go to the nodes that it selects: an ID prefix, `self`, or `*` for all. They answer

@@ -71,6 +71,7 @@ families! {
     CLUSTER_WRITABLE = "mews_cluster_writable" Gauge [] "1 if all partitions have a write quorum of storage nodes with free disk space.";
     NODES_WITH_PROBLEMS = "mews_nodes_with_problems" Gauge [] "Nodes that need their operator: known loss, unreadable objects, a missing encryption key, rows that are held back, a jump of the clock, no free inodes.";
     PROBLEMS = "mews_problems" Gauge ["code", "severity"] "Problems of the cluster that this node knows of, as in `mews status`.";
+    BACKUP_LAST_SUCCESS = "mews_backup_last_success_timestamp_seconds" Gauge ["name"] "When a backup has last reported a success. 0 if it never has.";
     UNWRITABLE_DIRECTORIES = "mews_unwritable_directories" Gauge [] "Directories of this node on a disk that is read-only, failing, hung or missing.";
     DISK_STATE = "mews_disk_state" Gauge ["volume", "path", "state"] "1 for the state of each directory of this node: `ok`, `full`, `failing`, `hung` or `missing`.";
     DISK_ERRORS = "mews_disk_errors" Gauge ["volume", "path", "kind"] "`read`, `write` and `checksum` errors of a directory since the last `mews disk clear`.";

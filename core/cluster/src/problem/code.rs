@@ -54,6 +54,9 @@ codes! {
     // Snapshots.
     SNAPSHOT_FAILING = "snapshot-failing" Error "A node cannot make its daily or configured snapshot of the metadata.";
 
+    // Backups.
+    BACKUP_OVERDUE = "backup-overdue" Warning "A backup has had no success for longer than its `--overdue-after`.";
+
     // Clocks.
     CLOCK_SKEW = "clock-skew" Warning "The clocks of two nodes differ by more than three seconds.";
     CLOCK_JUMP = "clock-jump" Error "The clock of the only storage node has jumped ahead.";

@@ -67,6 +67,8 @@ pub enum Subject {
     Bucket(String),
     #[serde(rename = "j")]
     Job(String),
+    #[serde(rename = "k")]
+    Backup(String),
 }
 
 impl Subject {
@@ -78,6 +80,7 @@ impl Subject {
             Self::Disk(name) => ("disk", name.as_str()),
             Self::Bucket(name) => ("bucket", name.as_str()),
             Self::Job(name) => ("job", name.as_str()),
+            Self::Backup(name) => ("backup", name.as_str()),
         };
         (kind, Some(name).filter(|name| !name.is_empty()))
     }

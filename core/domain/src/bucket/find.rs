@@ -38,6 +38,8 @@ pub struct ResolvedBucket {
     pub permissions: Permissions,
     /// The key's permissions for single prefixes.
     pub prefixes: PrefixPermissions,
+    /// Whether the bucket's policy neither allows nor denies anything to the request: it belongs to a backup or a restore.
+    pub ignores_policy: bool,
     /// Set if the request writes to a bucket with event notifications.
     pub event_context: Option<Arc<EventContext>>,
 }
@@ -175,6 +177,7 @@ async fn read_bucket(
         read_at,
         permissions,
         prefixes,
+        ignores_policy: false,
         event_context: None,
     }))
 }

@@ -294,7 +294,7 @@ impl AccessCheck<'_> {
     ) -> Decision {
         let Some(text) = &self.bucket.row.policy.value else { return Decision::NoMatch };
         let is_owner = self.sender.is_some() && self.bucket.permissions.owner;
-        if is_owner && is_policy_operation(self.op) {
+        if self.bucket.ignores_policy || (is_owner && is_policy_operation(self.op)) {
             return Decision::NoMatch;
         }
         let parsed = policy::parse_cached(text);

@@ -1,12 +1,30 @@
-//! Checks the document of a bucket setting without a cluster, so that `mews import` can preview a refusal.
+//! The documents of bucket settings without a cluster: `mews import` previews a refusal, and backups store them.
 
-use mews_domain::policy::{BucketPolicy, SIZE_MAX};
+use std::collections::BTreeMap;
 
-use crate::bucket::{
-    cors::BucketCors, lifecycle::BucketLifecycle, lock::BucketLock, ownership::BucketOwnership,
-    public_access_block::BucketPublicAccess, setting::Setting, tagging::BucketTagging,
-    versioning::BucketVersioning, website::BucketWebsite,
+use bytes::Bytes;
+use mews_domain::{
+    bucket::public::effective_acl,
+    policy::{BucketPolicy, SIZE_MAX},
 };
+use mews_store::table::{
+    access::{BucketRow, SettingRow},
+    public::Acl,
+};
+
+use crate::{
+    bucket::{
+        cors::BucketCors, encryption::print_encryption, lifecycle::BucketLifecycle,
+        lock::BucketLock, notification::Notifications, ownership::BucketOwnership,
+        public_access_block::BucketPublicAccess, setting::Setting, tagging::BucketTagging,
+        versioning::BucketVersioning, website::BucketWebsite,
+    },
+    error::S3Error,
+    request::acl::canned_name,
+};
+
+/// The names of the settings that have a [`SettingRow`] of their own.
+pub const SETTING_ROW_NAMES: [&str; 1] = [BucketTagging::NAME];
 
 /// The maximum size of a bucket policy.
 pub const POLICY_SIZE_MAX: usize = SIZE_MAX;
@@ -42,4 +60,39 @@ fn reprint_setting<S: Setting>(document: &str) -> Result<String, String> {
 pub fn check_policy(document: &str, names: &[String]) -> Result<bool, String> {
     let policy = BucketPolicy::parse(document, |name| names.iter().any(|each| each == name))?;
     Ok(policy.needs_trusted_proxies())
+}
+
+/// The settings that a bucket has, by their query parameters, each as its GET returns it. `acl` is the name of a canned
+/// ACL. `setting_rows` has the bucket's rows by their names.
+///
+/// # Errors
+/// If a document cannot be printed.
+pub fn print_settings(
+    row: &BucketRow,
+    setting_rows: &BTreeMap<String, SettingRow>,
+) -> Result<BTreeMap<String, String>, S3Error> {
+    let tags = setting_rows.get(BucketTagging::NAME).and_then(|row| row.document.value.clone());
+    let acl = Some(effective_acl(row, row.acl.value)).filter(|acl| *acl != Acl::Private);
+    let documents = [
+        ("acl", acl.map(|acl| canned_name(acl).into())),
+        ("cors", print_if_set::<BucketCors>(&row.cors.value)?),
+        ("encryption", print_encryption(row)?),
+        ("lifecycle", print_if_set::<BucketLifecycle>(&row.lifecycle.value)?),
+        ("notification", print_if_set::<Notifications>(&row.notifications.value)?),
+        ("object-lock", print_if_set::<BucketLock>(&row.lock.value)?),
+        ("ownershipControls", print_if_set::<BucketOwnership>(&row.ownership.value)?),
+        ("policy", row.policy.value.clone().map(Bytes::from)),
+        ("publicAccessBlock", print_if_set::<BucketPublicAccess>(&row.public_access_block.value)?),
+        ("tagging", print_if_set::<BucketTagging>(&tags)?),
+        ("versioning", print_if_set::<BucketVersioning>(&row.versioning.value)?),
+        ("website", print_if_set::<BucketWebsite>(&row.website.value)?),
+    ];
+    let to_text = |(name, document): (&str, Option<Bytes>)| {
+        Some((name.to_owned(), String::from_utf8_lossy(&document?).into_owned()))
+    };
+    Ok(documents.into_iter().filter_map(to_text).collect())
+}
+
+fn print_if_set<S: Setting>(value: &S::Value) -> Result<Option<Bytes>, S3Error> {
+    (*value != S::Value::default()).then(|| S::to_xml(value)).transpose()
 }

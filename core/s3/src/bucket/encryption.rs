@@ -2,6 +2,7 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_PutBucketEncryption.html>
 
+use bytes::Bytes;
 use mews_base::level::Feature;
 use mews_cluster::task::Cx;
 use mews_store::table::access::{BucketRow, EncryptionOptions};
@@ -76,12 +77,19 @@ impl BlockedTypesXml {
 }
 
 pub(crate) async fn get_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let row = setting::read_bucket_row(cx, call).await?;
-    let (encrypts, options) = (row.encryption.value, row.encryption_options.value);
-    if !encrypts && options == EncryptionOptions::default() {
+    let Some(document) = print_encryption(&setting::read_bucket_row(cx, call).await?)? else {
         let message = "The server side encryption configuration was not found";
         let error = S3Error::new(Code::ServerSideEncryptionConfigurationNotFoundError, message);
         return Err(error.detail("BucketName", &call.bucket().name));
+    };
+    Ok(Response::xml(200, document))
+}
+
+/// The document of a bucket's encryption configuration; `None` if it has none.
+pub(super) fn print_encryption(row: &BucketRow) -> Result<Option<Bytes>, S3Error> {
+    let (encrypts, options) = (row.encryption.value, row.encryption_options.value);
+    if !encrypts && options == EncryptionOptions::default() {
+        return Ok(None);
     }
     let rule = EncryptionRuleXml {
         apply_server_side_encryption_by_default: encrypts
@@ -91,7 +99,7 @@ pub(crate) async fn get_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Respo
             encryption_type: vec![if blocks { "SSE-C" } else { "NONE" }.to_owned()],
         }),
     };
-    Ok(Response::xml(200, xml::to_xml(ROOT, &EncryptionXml { rule })?))
+    xml::to_xml(ROOT, &EncryptionXml { rule }).map(Some)
 }
 
 /// A document may set the default encryption, the blocked types, or both. The other part stays, so that a block of

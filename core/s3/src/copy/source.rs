@@ -50,6 +50,7 @@ pub(crate) async fn resolve_and_authorize(
             find_or_confirm(cx, &call.view, key, name, |found| found.permissions.read).await?;
         found.ok_or_else(|| no_such_bucket(&source.bucket))?
     };
+    bucket.ignores_policy = call.bucket().ignores_policy && bucket.id == call.bucket().id;
     let header = (&call.request, "x-amz-source-expected-bucket-owner");
     access::check_owner(cx, &call.view, header, Some(&bucket), RowSource::Quorum).await?;
     if bucket.is_in_transit(&source.key) {

@@ -4,4 +4,4 @@ pub mod page;
 pub mod token;
 pub mod v1;
 pub mod v2;
-pub(crate) mod versions;
+pub mod versions;

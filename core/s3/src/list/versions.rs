@@ -1,26 +1,34 @@
-//! ListObjectVersions.
+//! ListObjectVersions, and the pages of versions that backups read.
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/API/API_ListObjectVersions.html>
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::{date, id::VersionId};
-use mews_cluster::{effect::PeerError, flow, task::Cx};
+use mews_base::{
+    date,
+    id::{BucketId, VersionId},
+};
+use mews_cluster::{effect::PeerError, flow, task::Cx, view::View};
 use mews_domain::{
-    data::Version,
+    data::{Target, Version},
     index::{self, ListKind},
     object::row,
 };
 use mews_store::{
     ListEntry, ListQuery, ListStart, Listing, Table,
-    table::{self, key, object::ObjectRow},
+    table::{
+        self,
+        access::BucketRow,
+        key,
+        object::{Content, ObjectRow},
+    },
 };
 use serde::Serialize;
 
 use super::page::{self, CommonPrefix, ListRequest};
 use crate::{
     call::{OwnerXml, Response, S3Call},
-    error::S3Error,
+    error::{Code, S3Error},
     object::meta::storage_class_of,
     request::KEY_MAX,
     xml,
@@ -166,28 +174,95 @@ async fn list_entries(
     if params.max_keys == 0 || params.prefix.len() > KEY_MAX {
         return Ok((Vec::new(), false));
     }
-    let after = ListStart::After(key.as_bytes().to_vec());
     let resumed = read_resumed_key(cx, call, params, key, version).await?;
-    let (current_from, versions_from) = match (&resumed, key) {
-        (_, "") => (ListStart::Start, ListStart::Start),
-        (None, _) => (after.clone(), after),
-        (Some(resumed), _) => {
-            (after, ListStart::AfterUpload(resumed.key.clone(), key::invert_id(resumed.after)))
-        }
-    };
-    // Two rows more than the page has: the current row and the null version of a key may be out of order.
-    let plan = |from| ListQuery {
-        limit: params.max_keys + 2,
-        ..page::build_query(call, Table::Object, params, from)
-    };
-    let row = &call.bucket().row;
-    let list = |kind, from| index::list_page(cx, &call.view, row, kind, plan(from));
-    let current = list(ListKind::Objects, current_from);
-    let (current, versions) = flow::join(current, list(ListKind::Versions, versions_from)).await;
-    let (mut entries, mut truncated) = merge_listings(current?, versions?, resumed)?;
+    let query = page::build_query(call, Table::Object, params, ListStart::Start);
+    let [current, versions] = plan_listings(query, key.as_bytes(), resumed.as_ref());
+    let list = |kind, query| index::list_page(cx, &call.view, &call.bucket().row, kind, query);
+    let (current, versions) =
+        flow::join(list(ListKind::Objects, current), list(ListKind::Versions, versions)).await;
+    let MergedPage { mut entries, mut truncated, .. } =
+        merge_listings(current?, versions?, resumed)?;
     truncated |= entries.len() > params.max_keys;
     entries.truncate(params.max_keys);
     Ok((entries, truncated))
+}
+
+/// The queries for the current rows and for the version rows of a page. `after` is empty for the first page.
+fn plan_listings(page: ListQuery, after: &[u8], resumed: Option<&ResumedKey>) -> [ListQuery; 2] {
+    let current =
+        if after.is_empty() { ListStart::Start } else { ListStart::After(after.to_vec()) };
+    let versions = match resumed {
+        Some(resumed) => ListStart::AfterUpload(resumed.key.clone(), key::invert_id(resumed.after)),
+        None => current.clone(),
+    };
+    // Two rows more than the page has: the current row and the null version of a key may be out of order.
+    [current, versions].map(|from| ListQuery { from, limit: page.limit + 2, ..page.clone() })
+}
+
+/// A place in a listing of versions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VersionCursor {
+    /// The last key that was listed. Empty at the beginning.
+    pub key: Vec<u8>,
+    /// The [rank](ObjectRow::version_rank) of its last listed version, if older ones may follow.
+    pub rank: Option<VersionId>,
+}
+
+/// A version or a delete marker, with its present tags, ACL and lock.
+#[derive(Debug)]
+pub struct ListedVersion {
+    pub row: ObjectRow,
+    /// Its key, and the beginning of a page that follows it.
+    pub cursor: VersionCursor,
+}
+
+/// Up to `limit` versions with a prefix, and whether more may follow. Unlike ListObjectVersions, it fails instead of
+/// listing a placeholder for a damaged row. A majority must have confirmed `row` since the request began.
+///
+/// # Errors
+/// 503 if too few replicas answer, or the page would be wrong.
+pub async fn read_version_page(
+    cx: Cx,
+    view: &View,
+    (bucket, row): (BucketId, &BucketRow),
+    prefix: &[u8],
+    after: &VersionCursor,
+    limit: usize,
+) -> Result<(Vec<ListedVersion>, bool), S3Error> {
+    let resumed = match after.rank.filter(|_| after.key.starts_with(prefix)) {
+        Some(rank) => {
+            let target = Target::of(bucket, row, &after.key);
+            Some(ResumedKey::read(cx, view, &target, Version::Id(rank)).await?)
+        }
+        None => None,
+    };
+    let query =
+        ListQuery { prefix: prefix.to_vec(), ..ListKind::Objects.first_page(bucket, limit) };
+    let [current, versions] = plan_listings(query, &after.key, resumed.as_ref());
+    // In this order: a write moves the null version from the current row to a version row, and both reads could miss it.
+    let current = index::list_page(cx, view, row, ListKind::Objects, current).await?;
+    let versions = index::list_page(cx, view, row, ListKind::Versions, versions).await?;
+    let MergedPage { entries, truncated, damaged } = merge_listings(current, versions, resumed)?;
+    let unavailable = |message: String| Err(S3Error::new(Code::ServiceUnavailable, message));
+    if let Some(key) = damaged {
+        return unavailable(format!(
+            "the record of the object {:?} is damaged; see `mews status`, or upload or delete the object",
+            String::from_utf8_lossy(&key)
+        ));
+    }
+    if truncated && entries.is_empty() {
+        return unavailable("all versions of this page were deleted meanwhile; retry".to_owned());
+    }
+    let has_more = truncated || entries.len() > limit;
+    let (mut entries, mut listed) = (entries.into_iter().peekable(), Vec::new());
+    while listed.len() < limit
+        && let Some(VersionEntry { key, version: Some(row), .. }) = entries.next()
+    {
+        let may_continue = entries.peek().map_or(truncated, |next| next.key == key);
+        let cursor = VersionCursor { key, rank: may_continue.then(|| row.version_rank()) };
+        listed.push(ListedVersion { row, cursor });
+    }
+    Ok((listed, has_more))
 }
 
 /// `None` if the page begins with a new key.
@@ -210,19 +285,34 @@ async fn read_resumed_key(
         return Ok(None);
     }
     let target = call.bucket().target(key.as_bytes());
-    let null = target.version_row(Version::Null);
-    let read = |target| row::read(cx, &call.view, target, false);
-    let (current, null) = flow::join(read(&target), read(&null)).await;
-    let (current, null) = (current?.map(|stored| stored.row), null?.map(|stored| stored.row));
-    let after = match version {
-        Version::Id(id) => id,
-        Version::Null => {
-            let named = current.iter().chain(&null).find(|row| Version::of(row) == version);
-            // All versions of the key follow if the null version is gone.
-            named.map_or(VersionId([0xff; 16]), ObjectRow::version_rank)
-        }
-    };
-    Ok(Some(ResumedKey { key: key.as_bytes().to_vec(), after, current, null }))
+    ResumedKey::read(cx, &call.view, &target, version).await.map(Some)
+}
+
+impl ResumedKey {
+    /// `last` is the last version on the previous page.
+    async fn read(cx: Cx, view: &View, target: &Target, last: Version) -> Result<Self, S3Error> {
+        let null = target.version_row(Version::Null);
+        let read = |target| row::read(cx, view, target, false);
+        // In this order: a write moves the null version from the current row to its version row.
+        let current = read(target).await?.map(|stored| stored.row);
+        let null = read(&null).await?.map(|stored| stored.row);
+        let after = match last {
+            Version::Id(id) => id,
+            Version::Null => {
+                let named = current.iter().chain(&null).find(|row| Version::of(row) == last);
+                // All versions of the key follow if the null version is gone.
+                named.map_or(VersionId([0xff; 16]), ObjectRow::version_rank)
+            }
+        };
+        Ok(Self { key: target.key().to_vec(), after, current, null })
+    }
+}
+
+struct MergedPage {
+    entries: Vec<VersionEntry>,
+    truncated: bool,
+    /// The first key for which no replica that has answered has an intact row.
+    damaged: Option<Vec<u8>>,
 }
 
 /// Merges a page of current objects and a page of versions. Objects that were not replaced since versioning was enabled
@@ -231,7 +321,7 @@ fn merge_listings(
     current: Listing,
     versions: Listing,
     resumed: Option<ResumedKey>,
-) -> Result<(Vec<VersionEntry>, bool), S3Error> {
+) -> Result<MergedPage, S3Error> {
     let decode = |value: &[u8]| table::decode(Table::Object, value).map_err(PeerError::Store);
     let truncated = current.truncated || versions.truncated;
     let current_end = page::last_key(&current).filter(|_| current.truncated).map(<[u8]>::to_vec);
@@ -261,13 +351,14 @@ fn merge_listings(
     if let Some(ResumedKey { key, after, current, null }) = resumed {
         let rows = keys.entry(key).or_default();
         rows.after = Some(after);
-        rows.versions.extend(null.filter(|row| row.content != table::object::Content::Deleted));
+        rows.versions.extend(null);
         rows.current = current;
     }
-    let mut entries: Vec<VersionEntry> = Vec::new();
+    let (mut entries, mut damaged) = (Vec::new(), None);
     for (key, rows) in keys {
         let end = versions_end.as_ref().filter(|(end, _)| *end == key).map(|(_, last)| *last);
         if is_covered(&key) {
+            damaged = damaged.or_else(|| rows.has_placeholder().then(|| key.clone()));
             entries.extend(rows.into_entries(&key, end));
         }
     }
@@ -275,7 +366,7 @@ fn merge_listings(
     entries.extend(prefixes.map(|key| VersionEntry { key, version: None, is_latest: false }));
     // Stable: the versions of a key stay in order.
     entries.sort_by(|a, b| a.key.cmp(&b.key));
-    Ok((entries, truncated))
+    Ok(MergedPage { entries, truncated, damaged })
 }
 
 /// The last key or common prefix of a page, and its last version.
@@ -297,17 +388,39 @@ struct KeyVersions {
     after: Option<VersionId>,
 }
 
+/// The versions and delete markers of a key, newest first, each with its present tags, ACL and lock. Takes the key's
+/// object row and its version rows, in any order. They may be tombstones.
+pub fn order_versions(current: Option<&ObjectRow>, mut versions: Vec<ObjectRow>) -> Vec<ObjectRow> {
+    versions.retain(|row| row.content != Content::Deleted);
+    if let Some(current) = current.filter(|row| row.content.meta().is_some()) {
+        let name = Version::of(current);
+        match versions.iter_mut().find(|row| Version::of(row) == name) {
+            // Only the version row has the present lock, and the object row may have later marks.
+            Some(kept) if kept.version == current.version => {
+                let marks = std::mem::take(&mut kept.marks).merge(current.marks.clone());
+                let base = if name == Version::Null { current } else { &*kept };
+                *kept = ObjectRow { marks, lock: kept.lock, ..base.clone() };
+            }
+            // The current null version replaces an older one, or has no version row yet.
+            Some(older) => *older = current.clone(),
+            None if name == Version::Null => versions.push(current.clone()),
+            // It was deleted by its ID, and its successor is not promoted yet.
+            None => {}
+        }
+    }
+    versions.sort_by_key(|row| std::cmp::Reverse(row.version_rank()));
+    versions
+}
+
 impl KeyVersions {
+    /// Whether a listing has put a placeholder in place of a damaged row.
+    fn has_placeholder(&self) -> bool {
+        self.current.iter().chain(&self.versions).any(|row| row.version == VersionId::default())
+    }
+
     /// The versions of the key, newest first, back to `end`.
     fn into_entries(mut self, key: &[u8], end: Option<VersionId>) -> Vec<VersionEntry> {
-        if let Some(current) = self.current.clone().filter(|row| row.content.meta().is_some())
-            && Version::of(&current) == Version::Null
-        {
-            // The current null version has no version row yet, or replaces an older one.
-            self.versions.retain(|row| Version::of(row) != Version::Null);
-            self.versions.push(current);
-        }
-        self.versions.sort_by_key(|row| std::cmp::Reverse(row.version_rank()));
+        self.versions = order_versions(self.current.as_ref(), self.versions);
         let latest = match (&self.current, self.after) {
             (Some(current), _) => Some(current.version),
             // A delete marker, which the listing of objects omits.

@@ -12,7 +12,7 @@ pub(crate) const UNTIL_HEADER: &str = "x-amz-object-lock-retain-until-date";
 
 pub(crate) const HOLD_HEADER: &str = "x-amz-object-lock-legal-hold";
 
-pub(crate) fn mode_name(mode: RetentionMode) -> &'static str {
+pub fn mode_name(mode: RetentionMode) -> &'static str {
     match mode {
         RetentionMode::Governance => "GOVERNANCE",
         RetentionMode::Compliance => "COMPLIANCE",

@@ -4,7 +4,7 @@
 pub mod acl;
 pub(crate) mod copy_source;
 pub(crate) mod form;
-pub(crate) mod lock;
+pub mod lock;
 mod operation;
 pub(crate) mod query;
 mod route;

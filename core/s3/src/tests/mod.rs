@@ -115,6 +115,7 @@ fn build_call(host: &Host, req: Req) -> S3Call {
             row: bucket.into(),
             permissions,
             prefixes: Default::default(),
+            ignores_policy: false,
             event_context: None,
         }),
     }

@@ -1,0 +1,242 @@
+//! The calls about reports of backups, and the problem of an overdue one.
+
+use std::time::Duration;
+
+use mews_admin_api::api::{self, ReportBackupRequest};
+use mews_base::{
+    date,
+    time::{Stamp, Timestamp},
+};
+use mews_cluster::{
+    flow::{Either, either},
+    node::status::Status,
+    problem::{Problem, Subject, code, format_duration},
+    quorum,
+    task::{Cx, Reason},
+    view::View,
+};
+use mews_domain::{
+    self as domain,
+    backup::{self, BackupReport, BackupReports},
+    bucket::find::RowSource,
+    certificate::to_json,
+};
+use mews_store::table::{access::SettingRow, token::AdminTokenRow};
+
+use crate::{authorize::AdminPrincipal, cluster, error::AdminError};
+
+/// Each status and each page of metrics reads all reports.
+pub(super) const BACKUPS_MAX: usize = 100;
+
+/// The characters of a failure that a problem quotes.
+const QUOTED_MAX: usize = 200;
+
+/// The health must not wait for a disk that hangs.
+const LOCAL_READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(super) fn describe_backups(reports: &BackupReports, now: Timestamp) -> Vec<api::BackupResp> {
+    reports.iter().map(|(name, report)| describe_backup(name, report, now)).collect()
+}
+
+fn describe_backup(name: &str, report: &BackupReport, now: Timestamp) -> api::BackupResp {
+    api::BackupResp {
+        name: name.to_owned(),
+        last_run: date::to_iso8601(report.last_run),
+        failure: report.failure.clone(),
+        last_success: report.last_success.map(date::to_iso8601),
+        objects: report.objects,
+        bytes: report.bytes,
+        overdue_after_secs: report.overdue_after_secs,
+        overdue: report.overdue_since(now).is_some(),
+    }
+}
+
+pub(super) async fn list(cx: Cx, view: &View) -> Result<Vec<api::BackupResp>, AdminError> {
+    let reports = backup::list_reports(cx, view, RowSource::Quorum).await?;
+    Ok(describe_backups(&reports, cx.now().wall))
+}
+
+fn check_request(request: &ReportBackupRequest) -> Result<(), AdminError> {
+    let (name_max, failure_max) = (ReportBackupRequest::NAME_MAX, ReportBackupRequest::FAILURE_MAX);
+    // A backtick would end the command that a problem suggests, and begin another one.
+    let is_forbidden = |c: char| c.is_control() || c == '`';
+    if !(1..=name_max).contains(&request.name.len()) || request.name.contains(is_forbidden) {
+        return Err(AdminError::invalid(format!(
+            "the name of a backup must have 1 to {name_max} bytes, and neither control characters nor backticks"
+        )));
+    }
+    if request.failure.as_ref().is_some_and(|failure| failure.len() > failure_max) {
+        return Err(AdminError::invalid(format!("`failure` is longer than {failure_max} bytes")));
+    }
+    Ok(())
+}
+
+pub(super) async fn report(
+    cx: Cx,
+    view: &View,
+    principal: &AdminPrincipal,
+    request: ReportBackupRequest,
+) -> Result<api::BackupResp, AdminError> {
+    check_request(&request)?;
+    let reports = backup::list_reports(cx, view, RowSource::Quorum).await?;
+    let known = reports.iter().find(|(name, _)| *name == request.name).map(|(_, report)| report);
+    if known.is_none() && reports.len() >= BACKUPS_MAX {
+        return Err(AdminError::invalid(format!(
+            "the cluster has reports of {BACKUPS_MAX} backups, the maximum; remove one with `mews backup forget NAME`"
+        )));
+    }
+    let token = choose_token(cx, view, principal, &request.name, known).await?;
+    let (now, mut written) = (cx.now().wall, None::<(Stamp, BackupReport)>);
+    let change = |row: &mut SettingRow| {
+        let before = backup::parse_row(row)?;
+        let is_expected = |holder: &Option<String>| {
+            *holder == token || known.is_some_and(|known| known.token == *holder)
+        };
+        if before.as_ref().is_some_and(|before| !is_expected(&before.token)) {
+            return Err(name_taken(&request.name));
+        }
+        // A concurrent report that has replaced this one counts as the later one. Otherwise, they would undo each other.
+        if written.as_ref().is_none_or(|(at, _)| row.document.at <= *at) {
+            let report = BackupReport { token: token.clone(), ..add_run(before, &request, now) };
+            row.document.set(to_json(&report), now);
+            written = Some((row.document.at, report));
+        }
+        Ok(())
+    };
+    edit_report(cx, view, &request.name, change).await?;
+    let (_, report) = written.expect("a row is changed before it is written");
+    Ok(describe_backup(&request.name, &report, now))
+}
+
+/// The token to which a name belongs after a report. An administrator's run by hand does not take it from a timer.
+async fn choose_token(
+    cx: Cx,
+    view: &View,
+    principal: &AdminPrincipal,
+    name: &str,
+    known: Option<&BackupReport>,
+) -> Result<Option<String>, AdminError> {
+    let own = principal.token_id().map(str::to_owned);
+    let Some(holder) = known.map(|known| &known.token).filter(|holder| **holder != own) else {
+        return Ok(own);
+    };
+    if let Some(id) = holder {
+        let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, view, id.as_bytes()).await?;
+        if row.is_none_or(|row| row.deleted || row.is_expired(cx.now().wall)) {
+            return Ok(own);
+        }
+    }
+    if principal.has_full_access() { Ok(holder.clone()) } else { Err(name_taken(name)) }
+}
+
+fn name_taken(name: &str) -> AdminError {
+    AdminError::denied(format!(
+        "another token reports the backup {0}; choose another --name, or let an administrator run `mews backup forget {0}`",
+        quote_argument(name)
+    ))
+}
+
+fn add_run(
+    before: Option<BackupReport>,
+    run: &ReportBackupRequest,
+    now: Timestamp,
+) -> BackupReport {
+    let mut report = before.unwrap_or(BackupReport { first_run: now, ..BackupReport::default() });
+    (report.last_run, report.failure) = (now, run.failure.clone());
+    if run.failure.is_none() {
+        (report.last_success, report.objects, report.bytes) = (Some(now), run.objects, run.bytes);
+    }
+    if let Some(seconds) = run.overdue_after_secs {
+        report.overdue_after_secs = (seconds > 0).then_some(seconds);
+    }
+    report
+}
+
+pub(super) async fn forget(cx: Cx, view: &View, name: &str) -> Result<api::Nothing, AdminError> {
+    let (now, mut is_known) = (cx.now().wall, false);
+    let change = |row: &mut SettingRow| {
+        is_known |= row.document.value.is_some();
+        row.document.set(None, now);
+        Ok(())
+    };
+    edit_report(cx, view, name, change).await?;
+    let message = format!("no backup has the name `{name}`; see `mews backup list`");
+    is_known.then_some(api::Nothing).ok_or_else(|| AdminError::not_found("NoSuchBackup", message))
+}
+
+async fn edit_report(
+    cx: Cx,
+    view: &View,
+    name: &str,
+    change: impl FnMut(&mut SettingRow) -> Result<(), AdminError>,
+) -> Result<(), AdminError> {
+    let or_empty = |row: Option<SettingRow>| Ok(row.unwrap_or_default());
+    let edited = quorum::edit_row(cx, view, &backup::row_key(name), or_empty, change).await?;
+    edited.map(drop).ok_or_else(|| domain::Error::Contended(name.to_owned()).into())
+}
+
+/// The status with the problems of overdue backups, and the reports. Reads this node's copy, so it needs no quorum.
+pub(super) async fn read_status_with_backups(
+    cx: Cx,
+    view: &View,
+) -> Result<(Status, BackupReports), AdminError> {
+    let read = Box::pin(backup::list_reports(cx, view, RowSource::Local));
+    let timeout = cx.sleep(LOCAL_READ_TIMEOUT, Reason("the reports of backups are being read"));
+    let reports = match either(read, timeout).await {
+        Either::Left(reports) => reports.map_err(|error| error.to_string()),
+        Either::Right(()) => Err("the database does not answer".to_owned()),
+    };
+    // The status is needed most when the database fails, which is a problem of its own.
+    let reports = reports.unwrap_or_else(|error| {
+        log::warn!("cannot read the reports of backups: {error}");
+        Vec::new()
+    });
+    let mut status = cluster::read_status(cx).await?;
+    add_problems(&mut status, &reports);
+    Ok((status, reports))
+}
+
+/// Adds a problem for each overdue backup. Every node finds them by itself.
+pub(super) fn add_problems(status: &mut Status, reports: &BackupReports) {
+    let (own, now) = (status.node, status.now.wall);
+    let problems = reports.iter().filter_map(|(name, report)| find_overdue(name, report, now));
+    if let Some(node) = status.nodes.iter_mut().find(|node| node.id == own) {
+        node.problems.extend(problems.map(|problem| Problem { is_local: true, ..problem }));
+    }
+}
+
+fn find_overdue(name: &str, report: &BackupReport, now: Timestamp) -> Option<Problem> {
+    let since = report.overdue_since(now)?;
+    let age = |at: Timestamp| format_duration(now.seconds().saturating_sub(at.seconds()));
+    let success = match report.last_success {
+        Some(at) => format!("its last success was {} ago", age(at)),
+        None => format!("it has had no success since its first run, {} ago", age(report.first_run)),
+    };
+    let failure = report.failure.as_deref().map(|failure| {
+        format!(" Its last run failed {} ago: {}.", age(report.last_run), shorten_failure(failure))
+    });
+    let seen = format!("The backup {name} is overdue: {success}.{}", failure.unwrap_or_default());
+    let advice = format!(
+        "Check its schedule and its target, and run it again. If it is no longer wanted, run `mews backup forget {}`.",
+        quote_argument(name)
+    );
+    Some(code::BACKUP_OVERDUE.report(Subject::Backup(name.to_owned()), seen, advice).since(since))
+}
+
+/// The beginning of a failure, on one line and without its period.
+fn shorten_failure(failure: &str) -> String {
+    let mut letters = failure.trim_end().trim_end_matches('.').chars();
+    let kept: String = letters.by_ref().take(QUOTED_MAX).collect();
+    // The console offers text in backticks as a command to copy.
+    let kept = kept.replace(char::is_control, " ").replace('`', "'");
+    if letters.next().is_some() { kept + " […]" } else { kept }
+}
+
+/// A name as one word of a shell. A backup chooses its name, and an administrator may paste the command.
+fn quote_argument(name: &str) -> String {
+    let end_of_options = if name.starts_with('-') { "-- " } else { "" };
+    if name.chars().all(|c| c.is_alphanumeric() || "-_.,:/@+".contains(c)) {
+        return format!("{end_of_options}{name}");
+    }
+    format!("{end_of_options}'{}'", name.replace('\'', "'\\''"))
+}

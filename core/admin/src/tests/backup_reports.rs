@@ -1,0 +1,158 @@
+//! The reports of backups, and the problem of an overdue one.
+
+use std::time::Duration;
+
+use mews_admin_api::api::ReportBackupRequest;
+use mews_base::{date, level::Level};
+use mews_core::testing::{Host, cluster::Cluster};
+use serde_json::{Value, json};
+
+use super::backup_access::create_token;
+use crate::{backup::BACKUPS_MAX, metrics};
+
+const DAY: u64 = 86_400;
+
+fn build_run(name: &str, failure: Option<&str>, overdue_after: Option<u64>) -> Value {
+    let objects = if failure.is_some() { 1 } else { 7 };
+    json!({ "name": name, "failure": failure, "objects": objects, "bytes": 9, "overdueAfterSecs": overdue_after })
+}
+
+fn list_problems(host: &mut Host) -> Vec<Value> {
+    let status = host.admin("GetClusterStatus", &Value::Null).ok();
+    status["problems"].as_array().unwrap().clone()
+}
+
+#[test]
+fn reports_reach_the_cluster_and_a_failure_keeps_the_last_success() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.set_down(&[2]);
+    let first = cluster.admin(0, "ReportBackup", &build_run("pi:/usb", None, Some(DAY))).ok();
+    assert_eq!((&first["lastSuccess"], &first["overdue"]), (&first["lastRun"], &json!(false)));
+    let other = cluster.admin(1, "ReportBackup", &build_run("pi:/usb2", None, None)).ok();
+    cluster.elapse(Duration::from_secs(DAY + 60));
+    cluster.set_down(&[0]);
+    let failed = cluster.admin(2, "ReportBackup", &build_run("pi:/usb", Some("full"), None)).ok();
+    let expected = json!({
+        "name": "pi:/usb", "lastRun": failed["lastRun"], "failure": "full", "lastSuccess": first["lastSuccess"],
+        "objects": 7, "bytes": 9, "overdueAfterSecs": DAY, "overdue": true,
+    });
+    assert!(failed == expected && failed["lastRun"] != first["lastRun"], "{failed}");
+    cluster.set_down(&[1]);
+    assert_eq!(cluster.admin(0, "ListBackups", &Value::Null).ok(), json!([failed, other]));
+
+    let never = cluster.admin(0, "ReportBackup", &build_run("pi:/usb", Some("full"), Some(0))).ok();
+    assert_eq!((&never["overdueAfterSecs"], &never["overdue"]), (&Value::Null, &json!(false)));
+    cluster.admin(0, "ForgetBackup?name=pi:/usb", &Value::Null).ok();
+    let again = cluster.admin(2, "ForgetBackup?name=pi:/usb", &Value::Null);
+    assert_eq!(again.error(), "404 NoSuchBackup");
+    cluster.set_down(&[0, 1]);
+    assert_eq!(cluster.admin(2, "ListBackups", &Value::Null).error(), "503 ServiceUnavailable");
+    let status = cluster.admin(2, "GetClusterStatus", &Value::Null).ok();
+    assert!(status["backups"].is_array(), "the status needs no quorum");
+}
+
+#[test]
+fn a_name_belongs_to_its_token_while_that_is_valid() {
+    let mut cluster = Cluster::replicated(3);
+    let expiration = date::to_iso8601(cluster.now.wall.after(Duration::from_secs(DAY)));
+    let expiring = json!({ "scope": ["Backup"], "expiration": expiration });
+    let first = create_token(&mut cluster, &expiring);
+    let [second, third] =
+        [(); 2].map(|()| create_token(&mut cluster, &json!({ "scope": ["Backup"] })));
+    let report = |cluster: &mut Cluster, token: &str, name: &str| {
+        cluster.admin_as(token, "ReportBackup", &build_run(name, None, None)).status
+    };
+    assert_eq!(report(&mut cluster, &first, "usb"), 200);
+    assert_eq!(report(&mut cluster, &second, "usb"), 403);
+    assert_eq!(report(&mut cluster, "token", "usb"), 200, "an administrator");
+    assert_eq!(report(&mut cluster, &first, "usb"), 200, "it keeps its name");
+    cluster.elapse(Duration::from_secs(DAY));
+    assert_eq!(report(&mut cluster, &second, "usb"), 200, "the first has expired");
+    assert_eq!(report(&mut cluster, &third, "usb"), 403);
+    let id = second.split('.').next().unwrap();
+    cluster.admin(0, &format!("DeleteAdminToken?id={id}"), &Value::Null).ok();
+    assert_eq!(report(&mut cluster, &third, "usb"), 200, "the second is deleted");
+
+    assert_eq!(report(&mut cluster, "token", "nas"), 200);
+    assert_eq!(report(&mut cluster, &third, "nas"), 403, "the configured token has it");
+    cluster.admin(0, "ForgetBackup?name=nas", &Value::Null).ok();
+    assert_eq!(report(&mut cluster, &third, "nas"), 200);
+}
+
+#[test]
+fn reports_are_bounded_and_need_level_4() {
+    let mut host = Host::new();
+    let long_name = "n".repeat(ReportBackupRequest::NAME_MAX + 1);
+    let long_failure = "f".repeat(ReportBackupRequest::FAILURE_MAX + 1);
+    for (name, failure) in
+        [("", None), ("a\nb", None), ("a`b", None), (&long_name, None), ("a", Some(&*long_failure))]
+    {
+        let refused = host.admin("ReportBackup", &build_run(name, failure, None));
+        assert_eq!(refused.error(), "400 InvalidRequest", "{name}");
+    }
+    let report = |host: &mut Host, number: usize| {
+        host.admin("ReportBackup", &build_run(&number.to_string(), None, Some(u64::MAX))).status
+    };
+    assert!((0..BACKUPS_MAX).all(|number| report(&mut host, number) == 200));
+    assert_eq!((report(&mut host, BACKUPS_MAX), report(&mut host, 0)), (400, 200));
+    host.admin("ForgetBackup?name=0", &Value::Null).ok();
+    assert_eq!(report(&mut host, BACKUPS_MAX), 200);
+    assert_eq!(list_problems(&mut host), [Value::Null; 0]);
+
+    host.view_mut().level = Level(3);
+    assert_ne!(report(&mut host, 1), 200);
+    host.admin("ListBucketRecords", &Value::Null).ok();
+}
+
+#[test]
+fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
+    let mut host = Host::new();
+    let read_metrics = |host: &mut Host| {
+        host.run_flow(|cx, view| async move { metrics::get_page(cx, &view).await }).unwrap()
+    };
+    let done = host.admin("ReportBackup", &build_run("usb", None, Some(2 * DAY))).ok();
+    let success = date::parse_iso8601(done["lastSuccess"].as_str().unwrap().as_bytes()).unwrap();
+    host.elapse(Duration::from_secs(DAY));
+    host.admin("ReportBackup", &build_run("usb", Some("the disk\nis full."), None)).ok();
+    assert_eq!(list_problems(&mut host), [Value::Null; 0]);
+    host.elapse(Duration::from_secs(2 * DAY));
+
+    let [problem] = &list_problems(&mut host)[..] else { panic!("one problem") };
+    assert_eq!(
+        (&problem["code"], &problem["severity"]),
+        (&json!("backup-overdue"), &json!("warning"))
+    );
+    assert_eq!(
+        (&problem["subject"]["kind"], &problem["subject"]["name"]),
+        (&json!("backup"), &json!("usb"))
+    );
+    assert_eq!(problem["since"], date::to_iso8601(success.after(Duration::from_secs(2 * DAY))));
+    assert_eq!(
+        problem["seen"],
+        "The backup usb is overdue: its last success was 3 d ago. Its last run failed 2 d ago: the disk is full."
+    );
+    assert!(problem["advice"].as_str().unwrap().ends_with("run `mews backup forget usb`."));
+    let health = host.admin("GetClusterHealth", &Value::Null).ok();
+    assert_eq!(health["status"], "healthy");
+    assert!(health["message"].as_str().unwrap().ends_with(" The backup usb is overdue."));
+    let page = read_metrics(&mut host);
+    assert!(page.contains("mews_problems{code=\"backup-overdue\",severity=\"warning\"} 1\n"));
+    let sample = "mews_backup_last_success_timestamp_seconds{name=\"usb\"}";
+    assert!(page.contains(&format!("{sample} {}\n", success.seconds())), "{page}");
+
+    host.admin("ReportBackup", &build_run("usb", None, None)).ok();
+    assert_eq!(list_problems(&mut host), [Value::Null; 0]);
+}
+
+#[test]
+fn a_backup_without_a_success_is_overdue_from_its_first_report() {
+    let mut host = Host::new();
+    for _ in 0..3 {
+        assert_eq!(list_problems(&mut host), [Value::Null; 0]);
+        host.admin("ReportBackup", &build_run("Jo's disk", Some("no"), Some(5 * DAY / 2))).ok();
+        host.elapse(Duration::from_secs(DAY));
+    }
+    let [problem] = &list_problems(&mut host)[..] else { panic!("one problem") };
+    assert!(problem["seen"].as_str().unwrap().contains("no success since its first run, 3 d ago"));
+    assert!(problem["advice"].as_str().unwrap().ends_with(r"forget 'Jo'\''s disk'`."));
+}
