@@ -14,6 +14,7 @@ use mews_cluster::{placement::explain::BinarySize, problem::code};
 
 use super::{
     Client, Failure, Output,
+    backups::show_backups,
     layout::format_role_capacity,
     value::{format_duration, has_field, or_dash, parse_answer, shorten_id},
 };
@@ -143,6 +144,10 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         [id, host, address, state, zone, capacity, free, build.to_string()]
     });
     let page = Page::new().table(headings, rows).blank_line().append(show_zone_links(status.lines));
+    let page = match status.backups[..] {
+        [] => page,
+        _ => page.append(show_backups(&status.backups)).blank_line(),
+    };
     advice.into_iter().fold(page, append_advice)
 }
 

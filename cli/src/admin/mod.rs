@@ -1,6 +1,7 @@
 //! Commands for operators. Each makes one or two calls of the Admin API, and formats the answer.
 
 pub mod apply;
+pub mod backups;
 pub mod block;
 pub mod bucket;
 pub mod change;

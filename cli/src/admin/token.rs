@@ -61,7 +61,7 @@ struct TokenCreate {
     /// name of the token
     #[argh(positional)]
     name: String,
-    /// allowed calls, separated by commas; * for all
+    /// allowed calls, separated by commas; * for all, Backup for `mews backup`
     #[argh(option, arg_name = "calls")]
     scope: String,
     /// lifetime: 12h, 30d, 1y (default: unlimited)

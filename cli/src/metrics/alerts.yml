@@ -190,6 +190,14 @@ groups:
           summary: "{{ $labels.instance }}: a TLS certificate expires soon, or is missing"
           description: "`mews status` names it, and the last error if it could not be renewed."
 
+      - alert: MewsBackupOverdue
+        expr: max by (code) (mews_problems{code="backup-overdue"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Overdue backups: {{ $value }}"
+          description: "`mews backup list` shows the last success and the last failure of each."
+
       - alert: MewsWorkerFails
         expr: mews_job_failures > 3
         for: 1h
