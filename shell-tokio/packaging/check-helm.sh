@@ -24,7 +24,7 @@ expect() {
 # Three nodes and the layout.
 render '{}'
 expect 4 'replication_factor = 3'
-expect 0 'kind: Ingress\|kind: ServiceMonitor'
+expect 0 'kind: Ingress\|kind: ServiceMonitor\|kind: CronJob'
 
 # The layout keeps its number of copies, because other zones may have raised it.
 render '{replicas: 1}'
@@ -43,4 +43,14 @@ render '{ingress: {s3: {hosts: [s3.example.org, "*.s3.example.org"]}, web: {host
 expect 2 'kind: Ingress'
 expect 1 'host: "\*.s3.example.org"'
 expect 1 'key: MEWS_METRICS_TOKEN'
+
+render '{backup: {enabled: true, claim: usb, options: [--connections, 4]}}'
+expect 1 'kind: CronJob'
+expect 1 'claimName: usb'
+expect 1 '- "default/mews"'
+expect 1 '- "4"'
+if helm template mews "$chart" --set backup.enabled=true > /dev/null 2>&1; then
+  echo "expected a refusal of a backup without a claim" >&2
+  exit 1
+fi
 echo "the chart writes valid configurations"

@@ -8,7 +8,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir -p "$work/tar/$name"
 cp "$programs/$daemon" "$programs/mews" LICENSE-MIT LICENSE-APACHE \
-  $from/mewsd.service $from/mews.sysusers $from/mews.toml $from/mews-setup "$work/tar/$name"
+  $from/mewsd.service $from/mews.sysusers $from/mews.toml $from/mews-setup \
+  $from/mews-backup.service $from/mews-backup.timer $from/backup.env "$work/tar/$name"
 cp "$notices" "$work/tar/$name/NOTICES.txt"
 tar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner -C "$work/tar" -c "$name" \
   | gzip -9n > "dist/$name.tar.gz"
@@ -28,7 +29,11 @@ put 755 "$programs/$daemon" "/usr/bin/$daemon"
 put 755 "$programs/mews" /usr/bin/mews
 put 755 $from/mews-setup /usr/bin/mews-setup
 put 644 $from/mewsd.service /usr/lib/systemd/system/mewsd.service
+put 644 $from/mews-backup.service /usr/lib/systemd/system/mews-backup.service
+put 644 $from/mews-backup.timer /usr/lib/systemd/system/mews-backup.timer
 put 644 $from/mews.toml /etc/mews/mews.toml
+# It may get a token. systemd reads it as root.
+put 600 $from/backup.env /etc/mews/backup.env
 put 644 core/CONFIGURATION.md /usr/share/doc/mews/CONFIGURATION.md
 put 644 CHANGELOG.md /usr/share/doc/mews/CHANGELOG.md
 put 644 LICENSE-MIT /usr/share/doc/mews/copyright
@@ -43,7 +48,7 @@ gzip -9n "$root/usr/share/man/man1/mews.1"
 find "$root" -exec touch -h -d "@$SOURCE_DATE_EPOCH" {} +
 
 if command -v rpmbuild > /dev/null; then
-  files=$(cd "$root" && find . ! -type d ! -path ./etc/mews/mews.toml | sed 's/^\.//' | sort)
+  files=$(cd "$root" && find . ! -type d ! -path './etc/mews/*' | sed 's/^\.//' | sort)
   cat > "$work/mews.spec" <<SPEC
 Name: mews
 Version: $version
@@ -79,6 +84,7 @@ $(sed 1d $from/prerm)
 %files
 %defattr(-,root,root)
 %config(noreplace) /etc/mews/mews.toml
+%config(noreplace) /etc/mews/backup.env
 $files
 SPEC
   rpmbuild -bb --quiet --target "$rpm-linux" -D "_topdir $work/rpm" -D "_rpmdir $work/rpm" "$work/mews.spec"
@@ -90,7 +96,7 @@ fi
 if command -v dpkg-deb > /dev/null; then
   put 755 $from/postinst /DEBIAN/postinst
   put 755 $from/prerm /DEBIAN/prerm
-  echo /etc/mews/mews.toml > "$root/DEBIAN/conffiles"
+  printf '%s\n' /etc/mews/mews.toml /etc/mews/backup.env > "$root/DEBIAN/conffiles"
   cat > "$root/DEBIAN/control" <<CONTROL
 Package: mews
 Version: $version

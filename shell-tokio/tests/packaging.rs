@@ -29,6 +29,41 @@ fn systemd_unit_serves_without_an_earlier_command() {
 }
 
 #[test]
+fn backup_unit_finds_its_settings_and_may_write_to_its_target() {
+    let unit = include_str!("../packaging/mews-backup.service");
+    let (settings, pack) =
+        (include_str!("../packaging/backup.env"), include_str!("../packaging/pack.sh"));
+    let command = split_words(line_after_prefix(unit, "ExecStart="));
+    assert_eq!(command[..3], ["/usr/bin/mews", "backup", "${BACKUP_DIR}"]);
+    for variable in command.iter().filter_map(|word| word.strip_prefix('$')) {
+        assert!(
+            settings.contains(&format!("{}=", variable.trim_matches(['{', '}']))),
+            "{variable}"
+        );
+    }
+    let target = line_after_prefix(settings, "BACKUP_DIR=");
+    let writable = split_words(line_after_prefix(unit, "ReadWritePaths="));
+    assert!(writable.iter().any(|path| target.starts_with(path.trim_start_matches('-'))));
+    let path = line_after_prefix(unit, "EnvironmentFile=");
+    assert!(pack.contains(&format!("put 600 $from/backup.env {path}\n")), "it may have a token");
+}
+
+#[test]
+fn scheduled_backups_are_packaged_but_off() {
+    let pack = include_str!("../packaging/pack.sh");
+    for unit in ["mews-backup.service", "mews-backup.timer"] {
+        assert!(pack.contains(&format!("$from/{unit} /usr/lib/systemd/system/{unit}\n")), "{unit}");
+    }
+    assert!(!include_str!("../packaging/postinst").contains("mews-backup"));
+    assert!(include_str!("../packaging/prerm").contains("disable mews-backup.timer"));
+    assert!(
+        include_str!("../packaging/helm/values.yaml").contains("\nbackup:\n  enabled: false\n")
+    );
+    let job = include_str!("../packaging/helm/templates/backup.yaml");
+    assert!(job.contains("concurrencyPolicy: Forbid") && job.contains("- --name\n"));
+}
+
+#[test]
 fn container_examples_publish_the_console_on_localhost_only() {
     for text in [
         include_str!("../packaging/Dockerfile"),

@@ -64,6 +64,27 @@ serviceMonitor:
   # Needed if the Secret has MEWS_METRICS_TOKEN.
   useToken: false
 
+# A CronJob that runs `mews backup`.
+backup:
+  enabled: false
+  schedule: "0 3 * * *"
+  # Existing PersistentVolumeClaim for the target. The chart does not create it, so that `helm uninstall` keeps the backup.
+  claim: ""
+  # Secret whose MEWS_ADMIN_TOKEN is a token with the scope Backup.
+  secret: mews-backup
+  # Name of the backup in `mews status`. Default: NAMESPACE/RELEASE.
+  name: ""
+  # Time without a success after which `mews status` warns.
+  overdueAfter: 2d
+  # Further options of `mews backup`, such as [--keep, 90d]. With --yes, it stores objects of SSE-S3 decrypted.
+  options: []
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+  # More fields of its pod, such as nodeSelector.
+  pod: {}
+
 resources:
   requests:
     cpu: 100m
