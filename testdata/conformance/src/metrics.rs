@@ -144,8 +144,9 @@ fn every_documented_metric_is_exported(binary: &Path) {
         exported.insert(family.unwrap_or_else(|| panic!("{name} is not documented")).name);
         assert!(value.parse::<f64>().is_ok_and(f64::is_finite), "{series} {value}");
     }
-    // This daemon has no certificate, webhook or second zone.
+    // This daemon has no backup, certificate, webhook or second zone.
     exported.extend([
+        family::BACKUP_LAST_SUCCESS.name,
         family::CERTIFICATE_EXPIRY.name,
         family::LINE_ROUND_TRIP.name,
         family::LINE_RATE.name,
