@@ -7,6 +7,7 @@ use mews_domain::{bucket::name, key};
 
 use crate::{
     config,
+    export::args::ExportArgs,
     quickstart::WantedBucket,
     setup::{list_address_conflicts, parse_listen_address},
 };
@@ -35,6 +36,8 @@ pub enum Invocation {
         /// The store.
         store: RestoreTarget,
     },
+    /// `export`: write the objects of stopped nodes to a folder.
+    Export(ExportArgs),
     /// `init-disk`: write the marker of a data directory.
     InitDisk { dir: String, force: bool },
     /// Print version and commit.
@@ -84,6 +87,7 @@ enum DaemonCommand {
     Check(CheckArgs),
     Reference(ReferenceArgs),
     Restore(RestoreArgs),
+    Export(ExportArgs),
     InitDisk(InitDiskArgs),
 }
 
@@ -227,6 +231,7 @@ fn check_command(
             Invocation::Serve { config, adopt_data }
         }
         DaemonCommand::Check(CheckArgs { config }) => Invocation::Check { config },
+        DaemonCommand::Export(args) => Invocation::Export(args.check()?),
         DaemonCommand::InitDisk(InitDiskArgs { dir, force }) => Invocation::InitDisk { dir, force },
         DaemonCommand::Reference(ReferenceArgs {}) => Invocation::Print(config::format_reference()),
         DaemonCommand::Restore(RestoreArgs { from, config, dir }) => {
@@ -424,6 +429,7 @@ mod tests {
             ("quickstart --secret-key abcdefghi", "--access-key"),
             ("quickstart --access-key a/b --secret-key abcdefghi", "visible ASCII"),
             ("quickstart --access-key a --secret-key short", "8 to 256"),
+            ("export out --data d", "missing --dir, --config or --metadata"),
             ("quickstart --bucket Photos", "--bucket Photos"),
             ("quickstart --bucket 127.0.0.1", "must not be IP addresses"),
         ] {

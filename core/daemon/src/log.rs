@@ -181,7 +181,8 @@ fn format_json(at: Timestamp, record: &Record<'_>, fields: LogFields) -> String 
     serde_json::Value::Object(object).to_string()
 }
 
-fn escape_control(c: char) -> Vec<char> {
+/// A character, or its escape sequence if it could control a terminal.
+pub fn escape_control(c: char) -> Vec<char> {
     if c.is_control() { c.escape_default().collect() } else { vec![c] }
 }
 

@@ -82,6 +82,11 @@ pub fn upgrade_snapshot_name(at: Timestamp) -> String {
     format!("{}-before-{VERSION}", snapshot_name(at))
 }
 
+/// The creation time in the name of a snapshot of any kind.
+pub fn find_snapshot_time(name: &str) -> Option<Timestamp> {
+    parse_snapshot_name(name.split_inclusive('Z').next()?)
+}
+
 /// Whether [`upgrade_snapshot_name`] returned this name, in any release.
 pub fn is_upgrade_snapshot(name: &str) -> bool {
     name.split_once("-before-").and_then(|(at, _)| parse_snapshot_name(at)).is_some()

@@ -7,6 +7,7 @@ mod clock;
 mod db;
 mod disk;
 mod drive;
+mod export;
 mod host;
 mod http;
 mod mutex;

@@ -23,6 +23,7 @@ mod commands;
 mod configured;
 mod daemon;
 mod events;
+mod export;
 mod http_cases;
 mod imports;
 mod kill9;

@@ -22,6 +22,7 @@ use mews_core::release::Build;
 use crate::{
     clock::Clock,
     db::snapshots::Snapshots,
+    export,
     start::{
         config::{self, ConfigError},
         data_dirs, logger, machine,
@@ -99,6 +100,12 @@ fn run_command(
                 RestoreTarget::Config(config) => read_config(name, &config)?.setup,
             };
             return StoreDir::restore(&setup, &from, Clock::start().now().wall).map_err(failed);
+        }
+        Invocation::Export(args) => {
+            let setups = args.config.iter().map(|path| Ok(read_config(name, path)?.setup));
+            let setups = setups.collect::<Result<Vec<_>, Exit>>()?;
+            return export::run_export(&args, &setups)
+                .map_err(|text| Exit::Failed(format!("{name}: {text}\n")));
         }
         Invocation::InitDisk { dir, force } => {
             return data_dirs::init_disk(&dir, force).map_err(failed);

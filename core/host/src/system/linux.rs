@@ -26,6 +26,9 @@ use super::CacheHit;
 /// The flag for writes that bypass the page cache.
 pub const DIRECT_IO: Option<OFlags> = Some(OFlags::DIRECT);
 
+/// The flag for reads that leave a file's access time unchanged. Only its owner and root may use it.
+pub const KEEP_ACCESS_TIME: OFlags = OFlags::NOATIME;
+
 /// Its `f_type`, from statfs(2).
 const FUSE: i128 = 0x6573_5546;
 

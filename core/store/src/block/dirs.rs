@@ -177,6 +177,23 @@ impl BlockDir {
     }
 }
 
+/// Every path in these data directories at which the bytes of a block may be, likeliest first. Needs no open directory.
+pub fn list_possible_files(
+    dirs: &[String],
+    hash: Hash,
+) -> impl Iterator<Item = (BlockEncoding, String)> {
+    let [first, second] = leaf_number(hash).to_be_bytes();
+    let branches = dirs.iter().map(move |dir| format!("{dir}/blocks/{first:02x}"));
+    let folders = branches.clone().chain(branches.map(move |it| format!("{it}/{second:02x}")));
+    let files = folders.flat_map(move |folder| {
+        [BlockEncoding::Plain, BlockEncoding::Zstd]
+            .map(|form| (form, join_file_name(&folder, hash, form)))
+    });
+    ["", ORPHAN_SUFFIX, CORRUPTED_SUFFIX]
+        .into_iter()
+        .flat_map(move |suffix| files.clone().map(move |(form, file)| (form, file + suffix)))
+}
+
 fn join_file_name(folder: &str, hash: Hash, form: BlockEncoding) -> String {
     match form {
         BlockEncoding::Plain => format!("{folder}/{hash}"),

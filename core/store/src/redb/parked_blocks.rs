@@ -54,6 +54,11 @@ impl Db {
         Ok(())
     }
 
+    /// The parked blocks, whose files may be missing or torn.
+    pub fn list_parked_blocks(&self) -> Result<Vec<Payload>, StoreError> {
+        Ok(self.read_parked_blocks()?.0)
+    }
+
     /// The blocks that are still counted, and the removals of all rows.
     fn read_parked_blocks(&self) -> Result<(Vec<Payload>, Vec<Op>), StoreError> {
         let (mut blocks, mut removals, rows) = (Vec::new(), Vec::new(), self.snapshot()?);

@@ -152,7 +152,7 @@ fn find_texts(document: &str, name: &str) -> Vec<String> {
 }
 
 /// Bytes that differ from block to block, and compress well: the stores are in the repository.
-fn make_content(len: usize) -> Vec<u8> {
+pub fn make_content(len: usize) -> Vec<u8> {
     (0..len).map(|at| (at % 251 + at / 65_536 + len).to_le_bytes()[0]).collect()
 }
 

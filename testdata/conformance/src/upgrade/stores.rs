@@ -31,7 +31,7 @@ test_both_daemons! {
 }
 
 /// The files below a folder, relative to it.
-fn list_files(folder: &Path) -> Vec<PathBuf> {
+pub fn list_files(folder: &Path) -> Vec<PathBuf> {
     let (mut files, mut folders) = (Vec::new(), vec![folder.to_owned()]);
     while let Some(next) = folders.pop() {
         for entry in fs::read_dir(next).expect("a readable folder") {
@@ -66,7 +66,7 @@ fn record_store(release: Release, packed: &Path) {
     }
 }
 
-fn unpack_store(release: Release) -> Arc<TempDir> {
+pub fn unpack_store(release: Release) -> Arc<TempDir> {
     let packed = find_repository().join("testdata/releases").join(release.version());
     if !packed.exists() {
         assert!(std::env::var_os("BLESS").is_some(), "{packed:?} is missing; BLESS=1 writes it");

@@ -1,0 +1,329 @@
+//! Opens the directories of stopped nodes. Every file is opened for reading only.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::{self, Read},
+    path::{Path, PathBuf},
+    time::UNIX_EPOCH,
+};
+
+use bytes::Bytes;
+use mews_core::{
+    block::{
+        Payload,
+        dirs::list_possible_files,
+        encoding::{BLOCK_MAX, decode_block},
+    },
+    daemon::{
+        export::{args::ExportArgs, coverage::SourceFacts, rows::Replica},
+        identity::{self, NodeKey},
+        owner::DataDirOwner,
+        plan,
+        setup::Setup,
+        snapshots::DAILY_DIR,
+        start::replay_journal,
+    },
+    id::Hash,
+    placement::history::History,
+    store::{
+        apply::DeletionDelays,
+        redb::{Db, OpenError},
+    },
+    time::Timestamp,
+    view::{Config, EncryptionKey},
+};
+use rustix::{
+    fs::{FlockOperation, Mode, OFlags},
+    io::Errno,
+};
+
+use super::overlay::Overlay;
+use crate::{
+    disk::{if_found, parent_dir},
+    start::store_dir::startup_error,
+    system,
+};
+
+/// redb's page cache for each database. Scans read each page once.
+const CACHE_BYTES: usize = 8 << 20;
+
+/// The open sources of an export.
+#[derive(Default)]
+pub(super) struct StoppedNodes {
+    /// One for each of `replicas`.
+    facts: Vec<SourceFacts>,
+    pub(super) replicas: Vec<Replica>,
+    pub(super) keys: Vec<EncryptionKey>,
+    /// Sources and parts of them that cannot be used. Others may make up for them.
+    unusable: Vec<String>,
+    data_dirs: Vec<String>,
+    /// Blocks from journals and databases, whose files may be missing. The size of a journal bounds them.
+    unfiled_blocks: BTreeMap<Hash, Payload>,
+    /// Keep daemons out until the export has ended.
+    locks: Vec<File>,
+}
+
+fn open_read_only(path: &Path) -> io::Result<File> {
+    let open =
+        |flags| rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC | flags, Mode::empty());
+    let opened = match open(system::KEEP_ACCESS_TIME) {
+        Err(Errno::PERM) => open(OFlags::empty()),
+        opened => opened,
+    };
+    Ok(opened?.into())
+}
+
+fn read_if_found(path: &Path) -> io::Result<Option<Vec<u8>>> {
+    let Some(mut file) = if_found(open_read_only(path))? else { return Ok(None) };
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}
+
+/// `None` if the file does not exist.
+fn parse_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Option<T>) -> Result<Option<T>, String> {
+    let bytes = read_if_found(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    let invalid = || format!("{}: the file is damaged, or has another format", path.display());
+    bytes.map(|bytes| parse(&bytes).ok_or_else(invalid)).transpose()
+}
+
+fn parse_keys(bytes: &[u8]) -> Option<Vec<EncryptionKey>> {
+    identity::parse_encryption_keys(str::from_utf8(bytes).ok()?)
+}
+
+/// Refuses a target inside of `source`, also through symbolic links, and also if it does not exist yet.
+fn check_target_outside(target: &Path, source: &Path) -> Result<(), String> {
+    let absolute =
+        std::path::absolute(target).map_err(|error| format!("{}: {error}", target.display()))?;
+    let existing = absolute.ancestors().find_map(|path| fs::canonicalize(path).ok());
+    // A source that cannot be resolved is reported when it is opened.
+    match existing.zip(fs::canonicalize(source).ok()) {
+        Some((existing, real)) if existing.starts_with(&real) => Err(format!(
+            "{} is inside the source {}; choose a folder elsewhere",
+            target.display(),
+            source.display()
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// The files of one database.
+struct DatabasePaths {
+    file: PathBuf,
+    /// The directory with the node's ID, layout and keys. For a snapshot, it is the one above the snapshots.
+    home: PathBuf,
+    /// Whether the name of its folder is that of a snapshot: the time in it.
+    snapshot_time: Option<Timestamp>,
+}
+
+impl DatabasePaths {
+    /// `given` is a metadata directory, the folder of a snapshot, or a database file.
+    fn find(given: &Path) -> Self {
+        // An error shows when the database is opened.
+        let given = fs::canonicalize(given).unwrap_or_else(|_| given.to_owned());
+        let file = if given.is_file() { given } else { given.join(plan::DATABASE) };
+        let dir = parent_dir(&file);
+        let snapshot_time =
+            dir.file_name().and_then(|name| plan::find_snapshot_time(name.to_str()?));
+        let above = parent_dir(dir);
+        let is_in_node = above.ends_with(plan::SNAPSHOTS_DIR) || above.ends_with(DAILY_DIR);
+        let home = if is_in_node && snapshot_time.is_some() { parent_dir(above) } else { dir };
+        Self { home: home.to_owned(), snapshot_time, file }
+    }
+}
+
+impl StoppedNodes {
+    /// `setups` are the configurations that `args` names. Fails if a daemon runs, or if no database can be used.
+    pub(super) fn open(args: &ExportArgs, setups: &[Setup]) -> Result<Self, String> {
+        let mut nodes = Self { data_dirs: args.data.clone(), ..Self::default() };
+        let mut metadata = args.metadata.clone();
+        for dir in &args.dir {
+            metadata.push(format!("{dir}/{}", plan::META_DIR));
+            nodes.data_dirs.push(format!("{dir}/{}", plan::DATA_DIR));
+        }
+        for setup in setups {
+            metadata.push(setup.metadata_dir.clone());
+            nodes.data_dirs.extend(setup.data_dirs.iter().map(|dir| dir.path.clone()));
+            nodes.keys.extend_from_slice(&setup.config.encryption_keys);
+        }
+        for path in &args.encryption_key_file {
+            let keys = parse_file(Path::new(path), parse_keys)?;
+            nodes.keys.extend(keys.ok_or_else(|| format!("{path} does not exist"))?);
+        }
+        for source in args.dir.iter().chain(&metadata).chain(&nodes.data_dirs) {
+            check_target_outside(Path::new(&args.target), Path::new(source))?;
+        }
+        for dir in nodes.data_dirs.clone() {
+            nodes.lock_dir(Path::new(&dir), plan::DATA_LOCK)?;
+            if let Err(error) = fs::metadata(Path::new(&dir).join("blocks")) {
+                nodes.unusable.push(format!("{dir}: cannot read its blocks: {error}"));
+            }
+        }
+        for given in metadata {
+            let paths = DatabasePaths::find(Path::new(&given));
+            if paths.home.join(plan::OWNER_FILE).exists() {
+                check_target_outside(Path::new(&args.target), &paths.home)?;
+            }
+            nodes.lock_dir(parent_dir(&paths.file), plan::LOCK_FILE)?;
+            if let Err(reason) = nodes.add_database(&given, &paths) {
+                nodes.unusable.push(format!("{given}: {reason}"));
+            }
+        }
+        if nodes.replicas.is_empty() {
+            let reasons = nodes.unusable.join("\n  ");
+            return Err(format!(
+                "no database can be read; name a snapshot with --metadata, or another node\n  {reasons}"
+            ));
+        }
+        Ok(nodes)
+    }
+
+    /// Takes a shared lock, which needs no write access.
+    fn lock_dir(&mut self, dir: &Path, name: &str) -> Result<(), String> {
+        let locked = open_read_only(&dir.join(name)).and_then(|file| {
+            rustix::fs::flock(&file, FlockOperation::NonBlockingLockShared)?;
+            Ok(file)
+        });
+        match if_found(locked) {
+            Ok(file) => self.locks.extend(file),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return Err(format!(
+                    "a running daemon uses {}; stop it first, or copy its objects with `mews backup`",
+                    dir.display()
+                ));
+            }
+            Err(error) => self
+                .unusable
+                .push(format!("{}: cannot check whether a daemon uses it: {error}", dir.display())),
+        }
+        Ok(())
+    }
+
+    /// A small file of a node. The export goes on without one that is damaged.
+    fn read_optional<T>(&mut self, path: &Path, parse: impl Fn(&[u8]) -> Option<T>) -> Option<T> {
+        parse_file(path, parse).unwrap_or_else(|reason| {
+            self.unusable.push(reason);
+            None
+        })
+    }
+
+    fn add_database(&mut self, given: &str, paths: &DatabasePaths) -> Result<(), String> {
+        let DatabasePaths { file, home, snapshot_time } = paths;
+        let keys = self.read_optional(&home.join(plan::ENCRYPTION_KEY), parse_keys);
+        self.keys.extend(keys.into_iter().flatten());
+        let (db, modified) = open_database(file)?;
+        let key = self.read_optional(&home.join(plan::NODE_KEY), |bytes| {
+            NodeKey::from_text(str::from_utf8(bytes).ok()?)
+        });
+        let owner = self.read_optional(&home.join(plan::OWNER_FILE), |bytes| {
+            DataDirOwner::parse(str::from_utf8(bytes).ok()?)
+        });
+        let node = key.map(|key| key.id()).or(owner.map(|owner| owner.node));
+        let history =
+            self.read_optional(&home.join(plan::LAYOUT_FILE), |it| History::decode(it).ok());
+        // A database far from any node is a snapshot that was copied there.
+        let snapshot_time = snapshot_time.or(node.is_none().then_some(modified));
+        let path = given.to_owned();
+        let mut facts =
+            SourceFacts { path, node, history, snapshot_time, ..SourceFacts::default() };
+        if let Err(reason) = self.recover_last_writes(db, parent_dir(file), &mut facts) {
+            facts.defects.push(format!("the last writes may be missing: {reason}"));
+        }
+        let rows = db.snapshot().map_err(|error| error.to_string())?;
+        let is_outdated = owner.is_some_and(|owner| db.boot_count() <= owner.start_count);
+        if let Err(error) = facts.read_rows(&rows, is_outdated) {
+            facts.defects.push(error.to_string());
+        }
+        self.facts.push(facts);
+        self.replicas.push(Replica::new(rows));
+        Ok(())
+    }
+
+    /// Replays the journal in memory, and keeps the blocks that a start would write again.
+    fn recover_last_writes(
+        &mut self,
+        db: &Db,
+        dir: &Path,
+        facts: &mut SourceFacts,
+    ) -> Result<(), String> {
+        let path = dir.join(plan::JOURNAL);
+        let read = || read_if_found(&path).map_err(startup_error(&path));
+        let replayed =
+            replay_journal(db, &path.display().to_string(), read, &system::read_boot_id());
+        let (state, blocks) = replayed.map_err(|error| error.to_string())?;
+        facts.add_journal_state(state);
+        let mut keep = |blocks: Vec<Payload>| {
+            self.unfiled_blocks.extend(blocks.into_iter().map(|block| (block.hash(), block)));
+        };
+        keep(blocks);
+        db.list_parked_blocks().map(keep).map_err(|error| error.to_string())
+    }
+
+    /// The facts about each database, with the damage that was met so far.
+    pub(super) fn list_facts(&self) -> Vec<SourceFacts> {
+        let mut all = self.facts.clone();
+        for (facts, replica) in all.iter_mut().zip(&self.replicas) {
+            facts.defects.extend(replica.list_damage());
+        }
+        all
+    }
+
+    pub(super) fn list_warnings(&self) -> Vec<String> {
+        let facts = self.list_facts();
+        self.unusable
+            .iter()
+            .cloned()
+            .chain(facts.iter().flat_map(SourceFacts::list_warnings))
+            .collect()
+    }
+
+    /// The uncompressed bytes of the first sound copy.
+    pub(super) fn load_block(&self, hash: Hash) -> Result<Bytes, String> {
+        let decode = |form, stored| {
+            let block = decode_block(hash, form, stored, BLOCK_MAX).map_err(|it| it.to_string())?;
+            Ok::<_, String>(block.stored_bytes().1.clone())
+        };
+        if let Some((form, stored)) = self.unfiled_blocks.get(&hash).map(Payload::stored_bytes) {
+            return decode(form, stored.clone());
+        }
+        let mut problem = format!("block {hash} is missing");
+        for (form, file) in list_possible_files(&self.data_dirs, hash) {
+            let stored = read_if_found(Path::new(&file)).map_err(|error| error.to_string());
+            match stored.and_then(|found| found.map(|it| decode(form, it.into())).transpose()) {
+                Ok(Some(bytes)) => return Ok(bytes),
+                Ok(None) => {}
+                Err(reason) => {
+                    log::warn!("cannot use {file}: {reason}");
+                    problem = format!("block {hash} is damaged or unreadable");
+                }
+            }
+        }
+        Err(format!("{problem}; add a data directory with a copy of it, with --data"))
+    }
+}
+
+/// Also returns the time of the file's last change.
+fn open_database(path: &Path) -> Result<(&'static Db, Timestamp), String> {
+    let failed = |error: io::Error| format!("cannot read {}: {error}", path.display());
+    let file = open_read_only(path).map_err(failed)?;
+    let metadata = file.metadata().map_err(failed)?;
+    // redb would create a new database in it.
+    if metadata.len() == 0 {
+        return Err(format!("{} is empty", path.display()));
+    }
+    let age = metadata.modified().map_err(failed)?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    // They only date queued work, which never runs here.
+    let Config { block_delay, tombstone_delay, .. } = Config::default();
+    let delays = DeletionDelays { block: block_delay, tombstone: tombstone_delay };
+    let db =
+        Db::open(Overlay::new(file).map_err(failed)?, CACHE_BYTES, delays).map_err(|error| {
+            // The usual advice for damage is about a start.
+            if let OpenError::Damaged(reason) = &error {
+                return format!("the database is damaged ({reason})");
+            }
+            error.to_string()
+        })?;
+    // It is never closed, because that commits once more, which panics after damage.
+    Ok((Box::leak(Box::new(db)), Timestamp(0).after(age)))
+}

@@ -1,0 +1,148 @@
+//! Stopped nodes as the source of a backup.
+
+use std::{
+    collections::BTreeMap,
+    io::Write,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use mews_backup::{KeyListing, KeyRecord, ObjectReader, ReadError, Source};
+use mews_core::{
+    admin::record::{describe_bucket, describe_object, order_versions},
+    admin_api::api::{BucketRecord, ObjectRecord},
+    daemon::export::{
+        content::{self, ContentReader},
+        coverage::prove_complete,
+        rows::{self, KeyRows, scan_rows},
+    },
+    date,
+    domain::data::Version,
+    id::{BucketId, Position},
+    table::{
+        access::{AccessKeyRow, BucketRow},
+        key,
+        object::ObjectRow,
+    },
+    view::Consistency,
+};
+
+use super::nodes::StoppedNodes;
+
+pub(super) struct ExportSource<'a> {
+    nodes: &'a StoppedNodes,
+    consistency: Consistency,
+    buckets: BTreeMap<BucketId, BucketRow>,
+    keys: BTreeMap<String, AccessKeyRow>,
+    has_reported_gap: AtomicBool,
+}
+
+impl<'a> ExportSource<'a> {
+    pub(super) fn new(nodes: &'a StoppedNodes, consistency: Consistency) -> Self {
+        let buckets = scan_rows::<BucketRow>(&nodes.replicas, key::ALL)
+            .filter(|(_, row)| !row.deleted)
+            .filter_map(|(id, row)| Some((BucketId::from_slice(&id)?, row)));
+        let keys = scan_rows::<AccessKeyRow>(&nodes.replicas, key::ALL)
+            .filter(|(_, row)| !row.deleted)
+            .map(|(id, row)| (String::from_utf8_lossy(&id).into_owned(), row));
+        let (buckets, keys) = (buckets.collect(), keys.collect());
+        Self { nodes, consistency, buckets, keys, has_reported_gap: AtomicBool::new(false) }
+    }
+
+    pub(super) fn describe_buckets(&self) -> Result<Vec<BucketRecord>, String> {
+        let describe = |(id, row): (&BucketId, &BucketRow)| {
+            let prefix = key::setting(*id, "");
+            let settings = scan_rows(&self.nodes.replicas, key::prefix_range(&prefix[..]))
+                .map(|(it, row)| (String::from_utf8_lossy(&it[prefix.len()..]).into_owned(), row));
+            describe_bucket(*id, row, &settings.collect(), &self.keys)
+                .map_err(|error| format!("cannot describe the settings of bucket {id}: {error}"))
+        };
+        self.buckets.iter().map(describe).collect()
+    }
+
+    pub(super) fn describe_keys(&self) -> Vec<KeyRecord> {
+        let describe = |(id, row): (&String, &AccessKeyRow)| KeyRecord {
+            access_key_id: id.clone(),
+            secret_access_key: row.secret.clone(),
+            name: row.name.value.clone(),
+            create_bucket: row.create_bucket.value,
+            expiration: row.expiration.value.map(date::to_iso8601),
+        };
+        self.keys.iter().map(describe).collect()
+    }
+
+    /// Why the nodes may lack acknowledged writes. Returns that only once.
+    pub(super) fn take_gap(&self) -> Option<String> {
+        if self.has_reported_gap.load(Relaxed) {
+            return None;
+        }
+        let gap = prove_complete(&self.nodes.list_facts(), self.consistency).err();
+        self.has_reported_gap.store(gap.is_some(), Relaxed);
+        gap
+    }
+
+    fn find_bucket(&self, record: &BucketRecord) -> (BucketId, &BucketRow) {
+        let found =
+            BucketId::from_hex(&record.id).and_then(|id| Some((id, self.buckets.get(&id)?)));
+        found.expect("a run only asks for the buckets that it was given")
+    }
+
+    fn find_version(
+        &self,
+        bucket: &BucketRecord,
+        record: &ObjectRecord,
+    ) -> Result<(Position, ObjectRow), ReadError> {
+        let (bucket, key) = (self.find_bucket(bucket), record.key.as_bytes());
+        let version = record.version_id.as_deref().map_or(Some(Version::Null), Version::parse);
+        version
+            .and_then(|version| rows::find_version(&self.nodes.replicas, bucket, key, version))
+            .ok_or_else(|| ReadError::Failed("its metadata is unreadable".to_owned()))
+    }
+}
+
+impl Source for ExportSource<'_> {
+    fn list_keys<'a>(&'a self, record: &'a BucketRecord) -> KeyListing<'a> {
+        let (id, bucket) = self.find_bucket(record);
+        let describe = move |KeyRows { key, current, versions }| {
+            let newest_first = order_versions(current.as_ref(), versions);
+            Vec::from_iter(newest_first.iter().rev().map(|row| describe_object(&key, row, bucket)))
+        };
+        let keys = rows::list_keys(&self.nodes.replicas, (id, bucket)).map(describe);
+        // Damage that this listing meets may void the proof of completeness.
+        let gap = std::iter::once_with(|| self.take_gap()).flatten();
+        Box::new(keys.filter(|versions| !versions.is_empty()).map(Ok).chain(gap.map(Err)))
+    }
+
+    fn open_reader(&self) -> Box<dyn ObjectReader + '_> {
+        Box::new(self)
+    }
+}
+
+impl ObjectReader for &ExportSource<'_> {
+    fn look_up_key(&mut self, _: &BucketRecord, key: &str) -> Result<Vec<ObjectRecord>, String> {
+        Err(format!("{key} has changed, although its nodes are stopped"))
+    }
+
+    fn list_parts(
+        &mut self,
+        bucket: &BucketRecord,
+        version: &ObjectRecord,
+    ) -> Result<Vec<u64>, ReadError> {
+        let (position, row) = self.find_version(bucket, version)?;
+        let parts = content::list_parts(&self.nodes.replicas, position, &row);
+        Ok(parts.map_err(ReadError::Failed)?.iter().map(|part| part.size).collect())
+    }
+
+    fn read_content(
+        &mut self,
+        bucket: &BucketRecord,
+        version: &ObjectRecord,
+        into: &mut dyn Write,
+    ) -> Result<(), ReadError> {
+        let (position, row) = self.find_version(bucket, version)?;
+        let (replicas, keys) = (&self.nodes.replicas, &self.nodes.keys);
+        let reader =
+            ContentReader { replicas, keys, load_block: &|hash| self.nodes.load_block(hash) };
+        let mut write = |bytes: &[u8]| into.write_all(bytes).map_err(|error| error.to_string());
+        reader.read(position, &row, &mut write).map_err(ReadError::Failed)
+    }
+}
