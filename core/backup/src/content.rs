@@ -10,12 +10,33 @@ use mews_admin_api::api::ObjectRecord;
 use mews_base::checksum::{Algorithm, Scope};
 use mews_domain::digest::{self, Hasher};
 
-/// Uses the checksum of the whole object if there is one, because that is many times faster than the MD5 of an ETag.
+use crate::format::Entry;
+
+/// What a verification needs beside the record of an object.
+#[derive(Clone, Debug, Default)]
+pub struct ContentFacts {
+    pub parts: Vec<u64>,
+    pub crc64nvme: Option<String>,
+}
+
+impl ContentFacts {
+    pub fn of(entry: &Entry) -> Self {
+        Self { parts: entry.parts.clone(), crc64nvme: entry.crc64nvme.clone() }
+    }
+}
+
+enum Expected {
+    /// Preferred, because it is many times faster than MD5.
+    Checksum(Vec<u8>),
+    Etag,
+    /// A copy of a multipart object keeps its ETag, but not its parts. The node has verified its blocks.
+    Nothing,
+}
+
 pub struct ContentVerifier<'a> {
     object: &'a ObjectRecord,
     hasher: Hasher,
-    /// `None` if the ETag is verified.
-    checksum: Option<Vec<u8>>,
+    expected: Expected,
     /// The lengths of the parts that have not ended, if the ETag is made of them.
     parts: &'a [u64],
     part_sums: Vec<[u8; 16]>,
@@ -24,16 +45,23 @@ pub struct ContentVerifier<'a> {
 }
 
 impl<'a> ContentVerifier<'a> {
-    pub fn new(object: &'a ObjectRecord, parts: &'a [u64]) -> Self {
+    pub fn new(object: &'a ObjectRecord, facts: &'a ContentFacts) -> Self {
         let whole = object.checksum.as_ref().filter(|it| it.scope == Scope::FullObject.name());
-        let whole = whole.and_then(|checksum| {
-            let algorithm = Algorithm::from_name(checksum.algorithm.as_bytes())?;
-            Some((algorithm, algorithm.decode(checksum.value.as_bytes())?))
-        });
-        let (algorithm, checksum) = whole.unzip();
-        let parts = if checksum.is_some() { &[] } else { parts };
-        let hasher = Hasher::new(algorithm.unwrap_or(Algorithm::Md5));
-        Self { object, hasher, checksum, parts, part_sums: Vec::new(), part_len: 0, len: 0 }
+        let whole =
+            whole.and_then(|it| Some((Algorithm::from_name(it.algorithm.as_bytes())?, &it.value)));
+        let known = whole.or(facts.crc64nvme.as_ref().map(|value| (Algorithm::Crc64Nvme, value)));
+        let (algorithm, expected, parts) = match known {
+            Some((algorithm, value)) => {
+                let value = algorithm.decode(value.as_bytes()).unwrap_or_default();
+                (algorithm, Expected::Checksum(value), &[][..])
+            }
+            None if object.etag.contains('-') && facts.parts.is_empty() => {
+                (Algorithm::Crc64Nvme, Expected::Nothing, &[][..])
+            }
+            None => (Algorithm::Md5, Expected::Etag, &facts.parts[..]),
+        };
+        let hasher = Hasher::new(algorithm);
+        Self { object, hasher, expected, parts, part_sums: Vec::new(), part_len: 0, len: 0 }
     }
 
     pub fn update(&mut self, mut bytes: &[u8]) {
@@ -50,16 +78,19 @@ impl<'a> ContentVerifier<'a> {
         self.part_len += bytes.len() as u64;
     }
 
-    pub fn is_match(mut self) -> bool {
+    /// Whether the content is right, and its checksum for later verifications if it had none.
+    pub fn finish(mut self) -> (bool, Option<String>) {
         // Ends the empty parts of an empty object.
         self.update(&[]);
-        let value = self.hasher.finish().value;
-        self.len == self.object.size
-            && match self.checksum {
-                Some(checksum) => checksum == value,
-                None if self.part_sums.is_empty() => digest::to_hex(&value) == self.object.etag,
-                None => digest::multipart_etag(&self.part_sums) == self.object.etag,
-            }
+        let (sum, etag) = (self.hasher.finish(), &self.object.etag);
+        let is_match = match &self.expected {
+            Expected::Checksum(value) => *value == sum.value,
+            Expected::Etag if self.part_sums.is_empty() => digest::to_hex(&sum.value) == *etag,
+            Expected::Etag => digest::multipart_etag(&self.part_sums) == *etag,
+            Expected::Nothing => true,
+        };
+        let own = matches!(self.expected, Expected::Nothing).then(|| sum.to_base64(None));
+        (is_match && self.len == self.object.size, own)
     }
 
     /// Reads a whole file. `count` gets the length of each piece.
@@ -68,7 +99,7 @@ impl<'a> ContentVerifier<'a> {
         let mut buffer = vec![0; self.object.size.clamp(1, 256 << 10) as usize];
         loop {
             match file.read(&mut buffer) {
-                Ok(0) => return Ok(self.is_match()),
+                Ok(0) => return Ok(self.finish().0),
                 Ok(len) => {
                     self.update(&buffer[..len]);
                     count(len as u64);
@@ -88,12 +119,26 @@ mod tests {
     fn etag_of_parts_is_verified_in_pieces_of_any_length() {
         let etag = digest::multipart_etag(&[&b"abc"[..], b"de", b""].map(digest::md5));
         let object = ObjectRecord { etag, size: 5, ..ObjectRecord::default() };
+        let facts = ContentFacts { parts: vec![3, 2, 0], crc64nvme: None };
         for (content, is_right) in [("abcde", true), ("abcdE", false), ("abcd", false)] {
             for piece_len in 1..=5 {
-                let mut verifier = ContentVerifier::new(&object, &[3, 2, 0]);
+                let mut verifier = ContentVerifier::new(&object, &facts);
                 content.as_bytes().chunks(piece_len).for_each(|piece| verifier.update(piece));
-                assert_eq!(verifier.is_match(), is_right, "{content} {piece_len}");
+                assert_eq!(verifier.finish(), (is_right, None), "{content} {piece_len}");
             }
         }
+    }
+
+    #[test]
+    fn copy_of_a_multipart_object_without_a_checksum_gets_one() {
+        let object = ObjectRecord { etag: "e-2".to_owned(), size: 1, ..ObjectRecord::default() };
+        let verify = |crc64nvme, content: &[u8]| {
+            let facts = ContentFacts { parts: Vec::new(), crc64nvme };
+            let mut verifier = ContentVerifier::new(&object, &facts);
+            verifier.update(content);
+            verifier.finish()
+        };
+        let (is_right, own) = verify(None, b"a");
+        assert!(is_right && verify(own.clone(), b"a").0 && !verify(own, b"b").0);
     }
 }

@@ -16,13 +16,20 @@ pub struct Root {
     pub path: PathBuf,
     /// The open folder, if one `syncfs` makes all changes durable.
     whole_disk: Option<File>,
+    #[cfg(test)]
+    pub kill: crate::tests::KillSwitch,
 }
 
 impl Root {
     pub fn open(path: &Path) -> Result<Self, String> {
         let whole_disk = system::open_for_syncs(path);
         let whole_disk = whole_disk.map_err(|error| format!("{}: {error}", path.display()))?;
-        Ok(Self { path: path.to_owned(), whole_disk })
+        Ok(Self {
+            path: path.to_owned(),
+            whole_disk,
+            #[cfg(test)]
+            kill: crate::tests::KillSwitch::default(),
+        })
     }
 
     pub fn join(&self, relative: &str) -> PathBuf {
@@ -48,6 +55,8 @@ impl Root {
         relative: &str,
         work: impl FnOnce(&Path) -> io::Result<T>,
     ) -> Result<T, String> {
+        #[cfg(test)]
+        self.kill.take_step()?;
         work(&self.join(relative)).map_err(|error| self.describe_error(action, relative, &error))
     }
 

@@ -37,8 +37,8 @@ pub fn expire_runs(
     let runs = numbers.iter().filter_map(|number| folder.read_run(*number).ok());
     let starts: Vec<_> = runs.map(|run| (run.number, run.start_time())).collect();
     let oldest = find_oldest_kept(&starts, now, keep).or(numbers.first().copied()).unwrap_or(0);
-    for number in numbers.iter().take_while(|number| **number < oldest) {
-        folder.remove_run(*number)?;
+    for pair in numbers.windows(2).take_while(|pair| pair[0] < oldest) {
+        folder.remove_run(pair[0], pair[1])?;
     }
     folder.root.sync_folder(RUNS_DIR)?;
     for bucket in catalog::list_buckets(folder)? {
@@ -57,7 +57,9 @@ fn expire_segment(
     findings: &mut Findings,
 ) -> Result<(), String> {
     let root = &folder.root;
-    let text = root.read_file(file)?.unwrap_or_default();
+    // No segment is empty, so such a file counts as one damaged line.
+    let text =
+        root.read_file(file)?.filter(|text| !text.is_empty()).unwrap_or_else(|| b"\n".to_vec());
     // Much faster than parsing, which most segments do not need.
     let has_no_history = std::str::from_utf8(&text).is_ok_and(|it| !it.contains("\"goneInRun\""));
     if has_no_history && catalog::split_lines(&text).all(format::is_sealed) {

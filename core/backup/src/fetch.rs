@@ -14,9 +14,9 @@ use std::{
 use mews_admin_api::api::{BucketRecord, ObjectRecord};
 
 use crate::{
-    content::ContentVerifier,
+    content::{ContentFacts, ContentVerifier},
     durable::{Root, parent_of},
-    format::{self, Entry, STAGING_DIR, has_content, identify_content, is_in_tree},
+    format::{self, Entry, LOST_FILE, STAGING_DIR, has_content, identify_content, is_in_tree},
     history::merge_history,
     journal::Journal,
     names::mirror_file,
@@ -102,7 +102,7 @@ struct Content {
     /// The file that the catalog names.
     stored: Option<String>,
     staged: Option<String>,
-    parts: Vec<u64>,
+    facts: ContentFacts,
     /// Whether one of the files is known to be right.
     is_intact: bool,
 }
@@ -124,8 +124,8 @@ impl KeyFetcher<'_> {
         let mut contents: HashMap<String, Content> = HashMap::new();
         for entry in &task.old {
             let Some(file) = entry.content_file() else { continue };
-            let (stored, parts) = (Some(file.to_owned()), entry.parts.clone());
-            let content = Content { stored, parts, ..Content::default() };
+            let (stored, facts) = (Some(file.to_owned()), ContentFacts::of(entry));
+            let content = Content { stored, facts, ..Content::default() };
             contents.insert(identify_content(self.folder, &entry.object), content);
         }
         let mut changes = 0;
@@ -166,10 +166,10 @@ impl KeyFetcher<'_> {
                 |file: &String| contents.values().all(|it| it.staged.as_ref() != Some(file));
             let staged = reserved.filter(is_free).unwrap_or_else(|| format!("{STAGING_DIR}/{id}"));
             entry.missing = match self.stage_content(&entry.object, &staged, task.decrypts) {
-                Ok(parts) => {
+                Ok(facts) => {
                     let content = contents.entry(id).or_default();
-                    (content.staged, content.parts, content.is_intact) =
-                        (Some(staged), parts, true);
+                    (content.staged, content.facts, content.is_intact) =
+                        (Some(staged), facts, true);
                     None
                 }
                 Err(ReadError::Changed) => {
@@ -198,7 +198,7 @@ impl KeyFetcher<'_> {
         if has_time && !self.repairs && entry.missing.is_none() {
             return Ok(true);
         }
-        let verifier = ContentVerifier::new(object, &content.parts);
+        let verifier = ContentVerifier::new(object, &content.facts);
         // A file that cannot be read is replaced like a wrong one.
         let is_right = verifier.matches_file(&self.root.join(file), drop).unwrap_or(false);
         if is_right && !has_time {
@@ -208,13 +208,13 @@ impl KeyFetcher<'_> {
         Ok(is_right)
     }
 
-    /// Writes and verifies a content. Returns the lengths of its parts.
+    /// Writes and verifies a content.
     fn stage_content(
         &mut self,
         object: &ObjectRecord,
         staged: &str,
         decrypts: bool,
-    ) -> Result<Vec<u64>, ReadError> {
+    ) -> Result<ContentFacts, ReadError> {
         let fail = |reason: &str| Err(ReadError::Failed(reason.to_owned()));
         match object.encryption.as_deref() {
             Some(ObjectRecord::SSE_C) => return fail("encrypted with a key of its client (SSE-C)"),
@@ -234,12 +234,14 @@ impl KeyFetcher<'_> {
             _ => ReadError::Unreachable(root.describe_error("write", staged, &error)),
         };
         let file = File::create(root.join(staged)).map_err(to_error)?;
-        let verifier = ContentVerifier::new(object, &parts);
+        let facts = ContentFacts { parts, crc64nvme: None };
+        let verifier = ContentVerifier::new(object, &facts);
         let mut sink = ContentSink { file: &file, verifier, transfer: self.transfer, error: None };
         let read = self.reader.read_content(self.bucket, object, &mut sink);
+        let (is_match, crc64nvme) = sink.verifier.finish();
         let result = match (sink.error, read) {
             (Some(error), _) => Err(to_error(error)),
-            (None, Ok(())) if !sink.verifier.is_match() => {
+            (None, Ok(())) if !is_match => {
                 Err(ReadError::Failed("its content does not match its checksum".to_owned()))
             }
             (None, read) => read,
@@ -252,7 +254,7 @@ impl KeyFetcher<'_> {
             Err(_) => file.set_len(0),
         }
         .map_err(to_error)?;
-        result.map(|()| parts)
+        result.map(|()| ContentFacts { crc64nvme, ..facts })
     }
 
     fn plan_renames(
@@ -272,6 +274,7 @@ impl KeyFetcher<'_> {
         let (mut outcome, mut files) = (KeyOutcome::default(), HashMap::new());
         for entry in &mut entries {
             if !has_content(&entry.object) {
+                outcome.copied += u64::from(entry.first_run == self.run);
                 let is_current = entry.gone_in_run.is_none() && Some(&entry.object) == current;
                 let folder = folder_place.filter(|_| is_current && !entry.object.delete_marker);
                 let before = std::mem::replace(&mut entry.file, folder.cloned());
@@ -284,17 +287,18 @@ impl KeyFetcher<'_> {
                 let place =
                     file_place.filter(|_| content.is_intact && Some(&id) == current_id.as_ref());
                 let file = place.cloned().unwrap_or_else(|| format::version_file(&id));
-                if self.move_content(&content, (&id, &file), &mut outcome)? {
-                    files.insert(id.clone(), (file, content.parts, content.is_intact));
+                if self.move_content((&entry.object, &content), (&id, &file), &mut outcome)? {
+                    files.insert(id.clone(), (file, content.facts, content.is_intact));
                 }
             }
             match files.get(&id) {
-                Some((file, parts, is_intact)) => {
-                    (entry.file, entry.parts) = (Some(file.clone()), parts.clone());
+                Some((file, facts, is_intact)) => {
+                    entry.file = Some(file.clone());
+                    ContentFacts { parts: entry.parts, crc64nvme: entry.crc64nvme } = facts.clone();
                     entry.missing.take_if(|_| *is_intact);
                 }
                 None if entry.file.take().is_some() => {
-                    entry.missing.get_or_insert("its file was deleted from the backup".to_owned());
+                    entry.missing.get_or_insert(LOST_FILE.to_owned());
                 }
                 None => {}
             }
@@ -305,22 +309,26 @@ impl KeyFetcher<'_> {
     /// Plans the renames that put a content into `file`. Returns false if the backup does not have it.
     fn move_content(
         &self,
-        content: &Content,
+        (object, content): (&ObjectRecord, &Content),
         (id, file): (&str, &str),
         outcome: &mut KeyOutcome,
     ) -> Result<bool, String> {
-        let Journal { leave, enter } = &mut outcome.renames;
+        let Journal { leave, enter, .. } = &mut outcome.renames;
         let mut stored = content.stored.as_deref();
         if let Some(old) = stored.filter(|old| *old != file) {
             outcome.vacated.extend(is_in_tree(old).then(|| parent_of(old).to_owned()));
+            // After the loss of a journal, it may have moved already, and `old` may be its successor.
+            let verifier = ContentVerifier::new(object, &content.facts);
+            let is_there = !is_in_tree(file)
+                && verifier.matches_file(&self.root.join(file), drop).unwrap_or(false);
             if !self.root.examine(old)?.is_some_and(|found| found.is_file()) {
-                stored = None;
-            } else if content.staged.is_some() {
+                stored = stored.filter(|_| is_there);
+            } else if content.staged.is_some() || is_there {
                 leave.push((old.to_owned(), format!("{STAGING_DIR}/{id}.damaged")));
             } else if is_in_tree(file) {
                 enter.push((old.to_owned(), file.to_owned()));
             } else {
-                // No entry refers to a file there, but it would make the journal skip this move.
+                // A wrong file there would make the journal skip this move.
                 self.root.remove_file(file)?;
                 leave.push((old.to_owned(), file.to_owned()));
             }

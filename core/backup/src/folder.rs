@@ -155,8 +155,14 @@ impl Folder {
         self.root.sync_folder(META_DIR)
     }
 
-    pub(crate) fn remove_run(&self, number: u64) -> Result<(), String> {
-        self.root.remove_file(&run_file(number, "keys.json"))?;
+    /// Its access keys pass to the next run, unless that has its own.
+    pub(crate) fn remove_run(&self, number: u64, next: u64) -> Result<(), String> {
+        let (keys, next_keys) = (run_file(number, "keys.json"), run_file(next, "keys.json"));
+        if self.root.examine(&next_keys)?.is_none() {
+            let rename = |path: &Path| std::fs::rename(path, self.root.join(&next_keys));
+            self.root.attempt_if_present("move", &keys, rename)?;
+        }
+        self.root.remove_file(&keys)?;
         self.root.remove_file(&run_file(number, "json"))
     }
 

@@ -17,6 +17,7 @@ pub const DAMAGED_LINES_FILE: &str = ".mews/damaged-lines.txt";
 pub const RUNS_DIR: &str = ".mews/runs";
 pub const CATALOG_DIR: &str = ".mews/catalog";
 pub const VERSIONS_DIR: &str = ".mews/versions";
+pub const FOUND_DIR: &str = ".mews/found";
 pub const STAGING_DIR: &str = ".mews/incoming";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,9 +56,18 @@ pub struct BucketState {
     /// Its name in the backup.
     pub folder: String,
     pub bucket: BucketRecord,
+    /// The last run that has selected it.
+    pub copied_in_run: u64,
     /// The number of its entries in the catalog. `None` if the run has not listed them all.
     pub objects: Option<u64>,
     pub bytes: u64,
+}
+
+impl BucketState {
+    /// Its folder and its ID are names, too.
+    pub fn is_named(&self, name: &String) -> bool {
+        *name == self.folder || *name == self.bucket.id || self.bucket.global_aliases.contains(name)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +79,9 @@ pub struct KeyRecord {
     pub create_bucket: bool,
     pub expiration: Option<String>,
 }
+
+/// The value of [`Entry::missing`] for a content that the backup once had.
+pub const LOST_FILE: &str = "its file is gone from the backup, and the store no longer has it";
 
 /// A line of the catalog: a version as some consecutive runs have seen it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +98,9 @@ pub struct Entry {
     /// The lengths of its parts, if it was uploaded in parts.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<u64>,
+    /// Computed at the copy, if nothing else can verify the content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crc64nvme: Option<String>,
     /// Why the backup lacks its content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<String>,

@@ -22,6 +22,8 @@ pub struct Journal {
     pub leave: Vec<Rename>,
     /// All others, which may take the places of those. Each is done once its source is gone.
     pub enter: Vec<Rename>,
+    /// Folders to remove if they are empty then, each with the one above it that stays.
+    pub vacated: BTreeMap<String, String>,
 }
 
 impl Journal {
@@ -39,7 +41,8 @@ impl Journal {
     }
 
     fn list_paths(&self) -> impl Iterator<Item = &str> {
-        list_paths(&self.leave).chain(list_paths(&self.enter))
+        let vacated = self.vacated.keys().map(String::as_str);
+        list_paths(&self.leave).chain(list_paths(&self.enter)).chain(vacated)
     }
 
     pub fn commit(&self, root: &Root) -> Result<(), String> {
@@ -59,6 +62,12 @@ impl Journal {
             root.sync_changes(list_paths(&self.leave))?;
         }
         self.enter.iter().try_for_each(|rename| rename_if_present(root, rename))?;
+        for (folder, kept) in self.vacated.iter().rev() {
+            let mut folder = folder.as_str();
+            while folder != kept && folder.contains('/') && root.remove_empty_folder(folder)? {
+                folder = parent_of(folder);
+            }
+        }
         root.sync_changes(list_paths(&self.enter))?;
         root.remove_file(JOURNAL_FILE)?;
         root.sync_folder(parent_of(JOURNAL_FILE))

@@ -27,7 +27,6 @@ mod verify;
 mod walk;
 
 pub use catalog::{Catalog, CatalogReader};
-pub use content::ContentVerifier;
 pub use folder::{DEFAULT_KEEP, Folder};
 pub use format::{BucketState, Entry, KeyRecord, RunRecord};
 pub use report::{Findings, RunProgress, RunReport};

@@ -12,7 +12,10 @@ use std::{
 use mews_admin_api::api::BucketRecord;
 use mews_domain::digest;
 
-use crate::{durable::Root, format::BucketState};
+use crate::{
+    durable::{Root, parent_of},
+    format::{BucketState, FOUND_DIR},
+};
 
 const MIRROR_DIR: &str = ".mews/incoming/tree";
 
@@ -91,15 +94,18 @@ pub fn mirror_file(path: &str) -> String {
 pub struct PathChooser<'a> {
     root: &'a Root,
     bucket: &'a str,
+    run: u64,
     device: u64,
+    /// The number of files that it has moved away.
+    pub set_aside: u64,
     /// The folders of the last key: each name, and the path that it has got.
     folders: Vec<(String, String)>,
 }
 
 impl<'a> PathChooser<'a> {
-    pub fn new(root: &'a Root, bucket: &'a str) -> Result<Self, String> {
+    pub fn new(root: &'a Root, bucket: &'a str, run: u64) -> Result<Self, String> {
         let device = root.attempt("examine", "", |path| fs::metadata(path))?.dev();
-        Ok(Self { root, bucket, device, folders: Vec::new() })
+        Ok(Self { root, bucket, run, device, set_aside: 0, folders: Vec::new() })
     }
 
     /// Whether a path is the key itself, so that no better one exists.
@@ -111,6 +117,10 @@ impl<'a> PathChooser<'a> {
     pub fn choose_file(&mut self, key: &str, own: Option<&str>) -> Result<String, String> {
         let (folders, name) = split_key(key);
         let parent = self.choose_parent(folders)?;
+        let plain = format!("{parent}/{name}");
+        if self.is_plain(key, &plain) && list_candidates(name).next().is_some_and(|it| it == name) {
+            self.clear_place(&plain)?;
+        }
         self.find_path(&parent, name, |path| {
             if Some(path) == own {
                 return Ok(true);
@@ -123,6 +133,42 @@ impl<'a> PathChooser<'a> {
                 Ok(_) => self.root.remove_file(&mirror).map(|()| false),
             }
         })
+    }
+
+    /// Moves a file away that no entry can own, such as one whose line was damaged. It would pass for the current version.
+    fn clear_place(&mut self, path: &str) -> Result<(), String> {
+        // An invalid name has no file.
+        let is_taken =
+            fs::symlink_metadata(self.root.join(path)).is_ok_and(|found| found.is_file());
+        if is_taken && !path.contains('~') && self.has_exact_names()? {
+            let found = format!("{FOUND_DIR}/{}/{path}", self.run);
+            self.root.create_folders(parent_of(&found))?;
+            self.root.attempt("move", path, |path| fs::rename(path, self.root.join(&found)))?;
+            self.set_aside += 1;
+        }
+        Ok(())
+    }
+
+    /// Whether the file system tells all names apart, so that no file there belongs to a similar key.
+    fn has_exact_names(&self) -> Result<bool, String> {
+        self.root.create_folders(&format!("{MIRROR_DIR}/.Caf\u{e9}"))?;
+        let exists = |name: &&str| self.root.join(&format!("{MIRROR_DIR}/{name}")).exists();
+        Ok(![".caf\u{e9}", ".Cafe\u{301}", ".Caf\u{e9}."].iter().any(exists))
+    }
+
+    /// Fails if a folder above a file has become a way out of the backup.
+    pub fn check_parents(&self, file: &str) -> Result<(), String> {
+        for (at, _) in file.match_indices('/') {
+            let found = self.root.examine(&file[..at])?;
+            if found.is_some_and(|it| it.is_symlink() || (it.is_dir() && it.dev() != self.device)) {
+                let folder = self.root.join(&file[..at]);
+                return Err(format!(
+                    "{} is a symbolic link or another disk. Put the folder itself back there",
+                    folder.display()
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Creates the folder for a key that ends with a slash, or for the bucket if the key is empty.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use mews_cluster::placement::explain::BinarySize;
 
+use crate::format::FOUND_DIR;
+
 const LISTED_FINDINGS_MAX: usize = 1000;
 
 /// Things that are missing or damaged. Each makes the exit code 1. The texts contain keys, which must be escaped.
@@ -57,6 +59,10 @@ pub struct RunReport {
     pub retired: u64,
     /// The files that were missing or damaged in the backup, and were copied again.
     pub repaired: u64,
+    /// The files of no entry that were in the place of an object.
+    pub set_aside: u64,
+    /// Whether the run was for some buckets only.
+    pub is_selective: bool,
     pub keep: Duration,
     pub omissions: Findings,
     /// Why the run has ended early.
@@ -81,6 +87,12 @@ impl RunReport {
             let repaired = format_objects(self.repaired);
             lines.push(format!("Missing or damaged in the backup, and copied again: {repaired}."));
         }
+        if self.set_aside > 0 {
+            let Self { run, set_aside, .. } = self;
+            lines.push(format!(
+                "Unknown files in the place of objects, moved to {FOUND_DIR}/{run}: {set_aside}."
+            ));
+        }
         if self.retired > 0 {
             let (retired, keep) = (format_objects(self.retired), format_keep(self.keep));
             lines.push(format!("Deleted or changed in the store, and kept for {keep}: {retired}."));
@@ -88,6 +100,10 @@ impl RunReport {
         let copied = format!("{}, {}", format_objects(copied), BinarySize(copied_bytes));
         let all = format!("{}, {}", format_objects(objects), BinarySize(bytes));
         lines.push(match self.describe_failure() {
+            None if self.is_selective => format!(
+                "Run {} copied {copied}. The selected buckets are complete: {all}.",
+                self.run
+            ),
             None => format!("Run {} copied {copied}. The backup is complete: {all}.", self.run),
             Some(_) => format!("Run {} copied {copied}. The backup is incomplete.", self.run),
         });

@@ -78,7 +78,7 @@ impl Run<'_> {
     ) -> Result<(), String> {
         let root = &self.folder.root;
         for state in record.buckets.iter_mut().filter(|state| selected.contains(&state.folder)) {
-            PathChooser::new(root, &state.folder)?.create_folder("")?;
+            PathChooser::new(root, &state.folder, report.run)?.create_folder("")?;
             let before = report.progress;
             if walk_bucket(self, state, self.source.list_keys(&state.bucket), report)? {
                 state.objects = Some(report.progress.objects - before.objects);
@@ -98,11 +98,6 @@ impl Run<'_> {
     }
 }
 
-/// Whether one of the names of a bucket is this one. Its folder and its ID are names, too.
-fn is_named(state: &BucketState, name: &String) -> bool {
-    *name == state.folder || *name == state.bucket.id || state.bucket.global_aliases.contains(name)
-}
-
 /// The buckets after the run, and the folders of those that it copies.
 fn plan_buckets(
     buckets: Vec<BucketRecord>,
@@ -115,10 +110,10 @@ fn plan_buckets(
         ..BucketState::default()
     };
     let mut states: Vec<_> = buckets.into_iter().map(to_state).collect();
-    if let Some(name) = selection.iter().find(|name| !states.iter().any(|it| is_named(it, name))) {
+    if let Some(name) = selection.iter().find(|name| !states.iter().any(|it| it.is_named(name))) {
         return Err(format!("the store has no bucket {name}"));
     }
-    states.retain(|it| selection.is_empty() || selection.iter().any(|name| is_named(it, name)));
+    states.retain(|it| selection.is_empty() || selection.iter().any(|name| it.is_named(name)));
     let mut selected = BTreeSet::new();
     for state in &mut states {
         // Two buckets claim one alias while that is being moved.
@@ -145,11 +140,12 @@ pub fn run_backup(
     let identity = folder.identity.clone().ok_or("the backup was not opened for a run")?;
     let numbers = folder.list_runs()?;
     let previous = numbers.iter().rev().find_map(|number| folder.read_run(*number).ok());
-    let (buckets, selected) =
+    let (mut buckets, selected) =
         plan_buckets(options.buckets, &options.selection, previous.unwrap_or_default().buckets)?;
     let keep = options.keep.unwrap_or(Duration::from_secs(identity.keep_secs));
     let number = identity.last_run.max(numbers.last().copied().unwrap_or(0)) + 1;
     let mut report = RunReport { run: number, keep, ..RunReport::default() };
+    report.is_selective = !options.selection.is_empty();
     options.omissions.into_iter().for_each(|text| report.omissions.add(text));
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
     expiry::expire_runs(folder, earliest, keep, &mut report.omissions)?;
@@ -158,6 +154,9 @@ pub fn run_backup(
     folder.update_identity(identity.clone())?;
 
     let started = options.clocks.iter().max().copied().unwrap_or_default();
+    for state in buckets.iter_mut().filter(|state| selected.contains(&state.folder)) {
+        state.copied_in_run = number;
+    }
     let time = date::to_iso8601(started);
     let mut record = RunRecord { number, started: time, buckets, ..RunRecord::default() };
     folder.write_run(&record)?;

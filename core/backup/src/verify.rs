@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, io::ErrorKind};
 
 use crate::{
     catalog::{self, Catalog},
-    content::ContentVerifier,
+    content::{ContentFacts, ContentVerifier},
     folder::Folder,
-    format::{CATALOG_DIR, Entry, IDENTITY_FILE},
+    format::{CATALOG_DIR, Entry, IDENTITY_FILE, LOST_FILE},
     report::Findings,
     walk::format_version,
 };
@@ -17,7 +17,7 @@ pub struct VerifyReport {
     pub bytes: u64,
     /// Rot and lost files.
     pub damage: Findings,
-    /// What the last run has not copied.
+    /// What the last run has not copied, and lost files that runs have named already.
     pub omissions: Findings,
 }
 
@@ -100,13 +100,15 @@ fn verify_key(
     let mut files = BTreeMap::new();
     for entry in entries {
         files.extend(entry.content_file().map(|file| (file, entry)));
-        if let Some(reason) = entry.missing.as_ref().filter(|_| entry.gone_in_run.is_none()) {
+        let matters = |reason: &&String| entry.gone_in_run.is_none() || *reason == LOST_FILE;
+        if let Some(reason) = entry.missing.as_ref().filter(matters) {
             report.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
         }
     }
     for (file, entry) in files {
         let path = folder.locate_file(file);
-        let read = ContentVerifier::new(&entry.object, &entry.parts).matches_file(&path, |len| {
+        let facts = ContentFacts::of(entry);
+        let read = ContentVerifier::new(&entry.object, &facts).matches_file(&path, |len| {
             report.bytes += len;
             show_progress(report);
         });

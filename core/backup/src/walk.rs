@@ -1,7 +1,6 @@
 //! Compares the keys of one bucket with its catalog, hands those that differ to threads, and commits their results.
 
 use std::{
-    collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Mutex, PoisonError,
@@ -18,7 +17,9 @@ use crate::{
     durable::parent_of,
     fetch::{KeyFetcher, KeyOutcome, KeyTask, looks_intact},
     folder::RESERVE_FILE,
-    format::{BucketState, Entry, STAGING_DIR, has_content, is_folder_marker, is_in_tree},
+    format::{
+        BucketState, Entry, LOST_FILE, STAGING_DIR, has_content, is_folder_marker, is_in_tree,
+    },
     journal::Journal,
     names::PathChooser,
     report::RunReport,
@@ -50,8 +51,6 @@ struct Ticket {
 struct Batch {
     changes: KeyChanges,
     journal: Journal,
-    /// Folders that may become empty, each with the one above it that stays.
-    vacated: BTreeMap<String, String>,
     entries: usize,
 }
 
@@ -112,7 +111,7 @@ pub fn walk_bucket(
             report,
             name,
             catalog: Catalog::open(run.folder, name)?,
-            paths: PathChooser::new(root, name)?,
+            paths: PathChooser::new(root, name, number)?,
             tasks,
             results,
             queued_entries: 0,
@@ -191,6 +190,7 @@ impl BucketWalk<'_> {
         if is_in_place && is_current_intact && self.is_unchanged(&old, &listed)? {
             self.count_entries(&old);
         } else {
+            own.map(|file| self.paths.check_parents(file)).transpose()?;
             let decrypts = self.run.allows_decryption(&listed);
             self.queue_task(KeyTask {
                 key,
@@ -225,7 +225,14 @@ impl BucketWalk<'_> {
     fn count_entries(&mut self, entries: &[Entry]) {
         let report = &mut *self.report;
         for Entry { object, gone_in_run, missing, .. } in entries {
-            report.retired += u64::from(*gone_in_run == Some(report.run));
+            if *gone_in_run == Some(report.run) {
+                report.retired += 1;
+                if missing.as_deref() == Some(LOST_FILE) {
+                    report
+                        .omissions
+                        .add(format!("{}: {LOST_FILE}", format_version(self.name, object)));
+                }
+            }
             if gone_in_run.is_some() {
                 continue;
             }
@@ -294,6 +301,7 @@ impl BucketWalk<'_> {
         batch.journal.leave.extend(renames.leave);
         batch.journal.enter.extend(renames.enter);
         batch
+            .journal
             .vacated
             .extend(vacated.into_iter().map(|folder| (folder, ticket.kept_folder.clone())));
         if is_changed && !entries.is_empty() {
@@ -302,17 +310,10 @@ impl BucketWalk<'_> {
     }
 
     fn commit_batch(&mut self) -> Result<(), String> {
-        let Batch { changes, mut journal, vacated, .. } = std::mem::take(&mut self.batch);
-        let root = &self.run.folder.root;
+        let Batch { changes, mut journal, .. } = std::mem::take(&mut self.batch);
         journal.enter.extend(self.catalog.stage_changes(changes)?);
         if !journal.enter.is_empty() {
-            journal.commit(root)?;
-        }
-        for (folder, kept) in vacated.iter().rev() {
-            let mut folder = folder.as_str();
-            while folder != kept && folder.contains('/') && root.remove_empty_folder(folder)? {
-                folder = parent_of(folder);
-            }
+            journal.commit(&self.run.folder.root)?;
         }
         self.last_commit = Instant::now();
         Ok(())
@@ -320,6 +321,7 @@ impl BucketWalk<'_> {
 
     /// Also commits the finished keys of an aborted run.
     fn finish(&mut self) -> Result<(), String> {
+        self.report.set_aside += self.paths.set_aside;
         self.collect_results(0)?;
         self.run.folder.root.remove_file(RESERVE_FILE)?;
         self.commit_batch()?;
