@@ -21,7 +21,7 @@ mews token create monitoring --scope GetClusterHealth,Metrics
   create or change tokens can grant itself everything.
 * **The scope `Backup`** permits the calls of the section [Backup](#backup), except `ForgetBackup`. It also permits S3's GetObject and HeadObject at
   `/backup/BUCKET_ID?key=KEY`. The scope `*` permits the other operations on a bucket and its objects there. The bucket's policy does not apply to
-  this path.
+  this path. There, a PutObject with the header `x-mews-etag` stores that multipart ETag, and answers with the MD5 of its body.
 * **Bodies and answers** are JSON. A `?` marks a parameter or field that may be absent. Unknown parameters and fields are refused.
 * **Errors** have a status of 400 or above, and an [Error](#error) as their body.
 * **Calls with the parameter `node`** go to the nodes that it selects: an ID prefix, `self`, or `*` for all. They answer

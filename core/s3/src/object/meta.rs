@@ -40,6 +40,9 @@ const STORED_HEADERS: &[&str] = &[
 /// bucket makes such a copy, it keeps the parts of its source, however small they are, and so its entity tag.
 pub const IMPORT_HEADER: &str = "x-mews-import";
 
+/// The entity tag for a PUT of `mews restore`. A copy of a multipart object has that of its source, but no parts to upload.
+pub const RESTORED_ETAG_HEADER: &str = "x-mews-etag";
+
 /// The storage class of an object, unless it is the first of [`STORAGE_CLASSES`].
 pub const CLASS_HEADER: &str = "x-amz-storage-class";
 

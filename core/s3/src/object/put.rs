@@ -29,7 +29,7 @@ use crate::{
     object::{
         conditional_write::{self, WriteCondition, WriteReport, write_by_consensus},
         expiration, lock,
-        meta::{self, ObjectOptions},
+        meta::{self, ObjectOptions, RESTORED_ETAG_HEADER},
         version,
     },
     quota,
@@ -47,6 +47,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let len = check_length(&call.request)?;
     let options = ObjectOptions::from_request(call)?;
     let (view, bucket) = (&*call.view, call.bucket());
+    let etag = parse_restored_etag(call)?;
     let condition = WriteCondition::from_headers(call);
     let needs_consensus = match &condition {
         Some(condition) => condition.prepare_put(cx, view, &target, len).await?,
@@ -58,7 +59,8 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     call.open_object_body(cx, encryptor, None)?;
 
     let (form, tags) = (call.request.form.as_deref(), options.marks.tags.clone());
-    let mut put = ObjectPut { view, bucket, target: &target, form, condition, encryptor, options };
+    let mut put =
+        ObjectPut { view, bucket, target: &target, form, condition, encryptor, etag, options };
     let (WriteOutcome::Done(version, _), summary) =
         put.store_body(cx, len, needs_consensus).await?
     else {
@@ -70,6 +72,27 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     Ok(sse::add_headers(response, call, encryptor.map(|encryptor| &encryptor.stored)))
 }
 
+/// Only the Admin API's path for backups knows this header.
+fn parse_restored_etag(call: &S3Call) -> Result<Option<&str>, S3Error> {
+    if !call.bucket().ignores_policy {
+        return Ok(None);
+    }
+    let Some(etag) = call.request.header_text(RESTORED_ETAG_HEADER)? else { return Ok(None) };
+    let is_multipart = etag.split_once('-').is_some_and(|(sum, parts)| {
+        sum.len() == 32
+            && sum.bytes().all(|it| it.is_ascii_hexdigit())
+            && parts.parse::<u16>().is_ok()
+    });
+    let invalid = || {
+        S3Error::invalid_argument(
+            RESTORED_ETAG_HEADER,
+            etag,
+            "This is no ETag of a multipart object.",
+        )
+    };
+    is_multipart.then_some(Some(etag)).ok_or_else(invalid)
+}
+
 /// A PUT whose headers are parsed and accepted.
 struct ObjectPut<'a> {
     view: &'a View,
@@ -78,6 +101,8 @@ struct ObjectPut<'a> {
     form: Option<&'a FormUpload>,
     condition: Option<&'a WriteCondition>,
     encryptor: Option<&'a Encryptor>,
+    /// Stored in place of the MD5 of the body.
+    etag: Option<&'a str>,
     /// Taken by the write.
     options: ObjectOptions,
 }
@@ -199,7 +224,7 @@ impl ObjectPut<'_> {
     ) -> ObjectWrite {
         let Self { view, bucket, target, encryptor, .. } = *self;
         let ObjectOptions { headers, marks } = std::mem::take(&mut self.options);
-        let etag = to_hex(&summary.md5);
+        let etag = self.etag.map_or_else(|| to_hex(&summary.md5), str::to_owned);
         let checksum = encrypt_checksum(view, encryptor, &etag, summary.checksum.clone());
         let sse = encryptor.map(|encryptor| encryptor.stored);
         let content = content(Meta { size: summary.len, etag, headers, checksum, sse });
