@@ -6,7 +6,7 @@ use crate::{
     admin::{
         self, Client, Output, apply, block, layout, meta, repair, run_with_node_names, worker,
     },
-    bench, doctor,
+    backup, bench, doctor,
     failure::Failure,
     import, manual, metrics,
 };
@@ -68,6 +68,8 @@ pub enum Command {
     Encryption(admin::encryption::EncryptionArgs),
     Tls(admin::tls::TlsArgs),
     Apply(apply::ApplyArgs),
+    Backup(backup::BackupArgs),
+    Restore(import::RestoreArgs),
     Import(import::ImportArgs),
     JsonApi(admin::json_api::JsonApiArgs),
     Metrics(metrics::MetricsArgs),
@@ -104,6 +106,8 @@ pub fn run_command(
         Command::Encryption(args) => admin::encryption::run_encryption(&client()?, args),
         Command::Tls(args) => admin::tls::run_tls(&client()?, args),
         Command::Apply(args) => run_with_node_names(&client()?, apply::run_apply, &args),
+        Command::Backup(args) => backup::run_backup(client, args, as_json),
+        Command::Restore(args) => import::run_restore(client()?, args),
         Command::Import(args) => import::run_import(client()?, args),
         Command::JsonApi(args) => admin::json_api::run_json_api(&client()?, &args),
         Command::Metrics(args) => Ok(Output::text(metrics::run_metrics(&args))),

@@ -1,7 +1,11 @@
 //! The only place where `mews` prints. Names, keys and metadata come from users, and a terminal obeys the control characters
 //! in them.
 
-use std::io::{self, IsTerminal, Write};
+use std::{
+    cell::Cell,
+    io::{self, IsTerminal, Write},
+    time::{Duration, Instant},
+};
 
 /// Whether a terminal would act on a character, or reorder the text around it.
 pub fn is_control(c: char) -> bool {
@@ -76,6 +80,30 @@ pub fn print_question(text: &str) {
 pub fn replace_status_line(line: &str) {
     let line = escape(line);
     write_stderr(&if is_interactive() { format!("\r\x1b[K{line}") } else { format!("{line}\n") });
+}
+
+/// A line of progress that is written only now and then.
+pub struct StatusLine {
+    interval: Duration,
+    last_print: Cell<Instant>,
+}
+
+impl StatusLine {
+    pub fn new() -> Self {
+        let interval = Duration::from_millis(if is_interactive() { 250 } else { 10_000 });
+        Self { interval, last_print: Cell::new(Instant::now()) }
+    }
+
+    pub fn next_print(&self) -> Instant {
+        self.last_print.get() + self.interval
+    }
+
+    pub fn update(&self, format_line: impl FnOnce() -> String) {
+        if Instant::now() >= self.next_print() {
+            self.last_print.set(Instant::now());
+            replace_status_line(&format_line());
+        }
+    }
 }
 
 pub fn clear_status_line() {

@@ -38,7 +38,7 @@ pub fn parse_args(program: &str, words: Vec<String>) -> Result<TopLevel, EarlyEx
     let ordered = move_globals_first(&top, path.command, &words);
     let ordered: Vec<&str> = ordered.iter().map(String::as_str).collect();
     let asks_help = ordered.iter().any(|word| matches!(*word, "--help" | "help"));
-    let lacks_command = !path.command.commands.is_empty() && !path.names.is_empty();
+    let lacks_command = !takes_positionals(path.command) && !path.names.is_empty();
     if lacks_command && !asks_help {
         return Err(EarlyExit::from(list_subcommands(program, &path)));
     }
@@ -78,6 +78,11 @@ fn takes_value(flag: &FlagInfo<'_>) -> bool {
     matches!(flag.kind, FlagInfoKind::Option { .. })
 }
 
+/// Whether a word that is no subcommand may follow, as in `mews backup DIR`.
+fn takes_positionals(command: &CommandInfoWithArgs) -> bool {
+    command.commands.is_empty() || !command.positionals.is_empty()
+}
+
 /// Follows a command line through its subcommands.
 pub fn resolve_command<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> CommandPath<'a> {
     let mut path = CommandPath {
@@ -106,7 +111,7 @@ pub fn resolve_command<'a>(top: &'a CommandInfoWithArgs, words: &[String]) -> Co
                 path.names.push(found.name);
                 path.command = &found.command;
             }
-            None if path.command.commands.is_empty() => path.positionals += 1,
+            None if takes_positionals(path.command) => path.positionals += 1,
             None if word == "help" => return path,
             None => {
                 path.unknown_command = Some(word.clone());

@@ -10,7 +10,6 @@ use super::{
 use crate::page::Page;
 
 /// `mews backup list`.
-#[expect(dead_code, reason = "`mews backup` is not built yet")]
 pub fn run_list(client: &Client) -> Result<Output, Failure> {
     let show = |backups: Vec<BackupResp>| match backups[..] {
         [] => Page::new().line("No backup has reported a run. Make one with: mews backup DIR"),
@@ -20,7 +19,6 @@ pub fn run_list(client: &Client) -> Result<Output, Failure> {
 }
 
 /// `mews backup forget`.
-#[expect(dead_code, reason = "`mews backup` is not built yet")]
 pub fn run_forget(client: &Client, name: &str) -> Result<Output, Failure> {
     let json = client.send(Call::ForgetBackup, &[("name", name)], None)?;
     let line =

@@ -17,7 +17,8 @@ use super::{
 };
 use crate::{
     client::{
-        CONNECT_TIMEOUT, HttpClient, HttpResponse, ServerUrl, md5_base64, uri_encode, with_timeout,
+        CONNECT_TIMEOUT, HttpClient, HttpResponse, S3Store, ServerUrl, md5_base64, uri_encode,
+        with_timeout,
     },
     terminal,
 };
@@ -78,6 +79,11 @@ impl Client {
     /// The usual S3 endpoint beside this Admin API. It has the same scheme, so that objects are as protected as the token.
     pub fn default_s3_endpoint(&self) -> String {
         format!("{}://{}:{S3_PORT}", self.url().scheme, self.url().host)
+    }
+
+    /// The objects of the cluster, to which the token gives access.
+    pub fn open_store(&self) -> Result<S3Store, Failure> {
+        Ok(S3Store::resolve(&self.url().to_string(), "")?.with_admin_token(&self.token.value))
     }
 
     pub fn url(&self) -> &ServerUrl {
@@ -149,17 +155,22 @@ impl Client {
 
     /// Sends a request and returns the answer's document.
     pub fn send(&self, call: Call, query: &Query, body: Option<&Value>) -> Result<Value, Failure> {
-        let mut target = format!("/v2/{}", call.name());
-        for (at, (name, value)) in query.iter().enumerate() {
-            let separator = if at == 0 { "?" } else { "&" };
-            target.extend([separator, &uri_encode(name, false), "=", &uri_encode(value, false)]);
-        }
+        let target = build_target(call, query);
         let mut headers = Vec::from_iter(self.is_minimal.then_some(("prefer", "return=minimal")));
         headers.extend(body.map(|_| ("content-type", "application/json")));
         let body = body.map(Value::to_string).unwrap_or_default();
-        let HttpResponse { status, body, .. } =
-            self.exchange(call.method().name(), target, &headers, &body)?;
-        match serde_json::from_slice(&body) {
+        self.parse_response(&self.exchange(call.method().name(), target, &headers, &body)?)
+    }
+
+    /// A read-only call whose response the caller judges.
+    pub fn get_response(&self, call: Call, query: &Query) -> Result<HttpResponse, Failure> {
+        self.exchange(call.method().name(), build_target(call, query), &[], "")
+    }
+
+    /// The document of a success, or else the error.
+    pub fn parse_response(&self, response: &HttpResponse) -> Result<Value, Failure> {
+        let (status, body) = (response.status, &response.body);
+        match serde_json::from_slice(body) {
             _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
             Ok(document) => Err(self.server_error(status, &parse_answer(&document)?)),
@@ -231,6 +242,15 @@ impl Client {
         }));
         answer.map_err(|error| self.request_error(error))
     }
+}
+
+fn build_target(call: Call, query: &Query) -> String {
+    let mut target = format!("/v2/{}", call.name());
+    for (at, (name, value)) in query.iter().enumerate() {
+        let separator = if at == 0 { "?" } else { "&" };
+        target.extend([separator, &uri_encode(name, false), "=", &uri_encode(value, false)]);
+    }
+    target
 }
 
 #[cfg(test)]

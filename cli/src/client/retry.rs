@@ -59,7 +59,7 @@ impl S3Connection {
     ) -> Result<HttpResponse, String> {
         let mut attempts = 0;
         loop {
-            let (head, _) = bucket.sign(request)?;
+            let head = bucket.build_head(request)?;
             attempts += 1;
             let is_last = attempts == ATTEMPTS_MAX;
             match with_io_timeout(self.0.request(&head, request.body, true)).await {
@@ -80,7 +80,7 @@ impl S3Connection {
         bucket: &S3Bucket,
         request: &S3Request<'_>,
     ) -> io::Result<HttpResponse> {
-        let (head, _) = bucket.sign(request).map_err(io::Error::other)?;
+        let head = bucket.build_head(request).map_err(io::Error::other)?;
         with_io_timeout(self.0.open_response(&head)).await
     }
 
@@ -95,7 +95,7 @@ impl S3Connection {
         bucket: &S3Bucket,
         request: &S3Request<'_>,
     ) -> io::Result<()> {
-        let (head, _) = bucket.sign(request).map_err(io::Error::other)?;
+        let head = bucket.build_head(request).map_err(io::Error::other)?;
         with_io_timeout(self.0.begin_request(&head)).await
     }
 

@@ -32,6 +32,8 @@ pub struct S3Store {
     region: String,
     /// Belongs to a temporary key.
     session_token: Option<Bytes>,
+    /// Authorizes requests to the Admin API in place of a signature. Buckets are then named by their IDs.
+    admin_token: Option<String>,
 }
 
 impl S3Store {
@@ -42,7 +44,15 @@ impl S3Store {
         let server = ServerUrl::parse(&url).ok_or_else(|| Failure::Usage(invalid()))?;
         let endpoint = server.resolve().map_err(|e| Failure::Failed(format!("{url}: {e}")))?;
         let signer = RequestSigner::new("", "", region).into();
-        Ok(Self { url, endpoint, server, signer, region: region.to_owned(), session_token: None })
+        Ok(Self {
+            url,
+            endpoint,
+            server,
+            signer,
+            region: region.to_owned(),
+            session_token: None,
+            admin_token: None,
+        })
     }
 
     /// The same store with another key.
@@ -57,6 +67,11 @@ impl S3Store {
 
     pub fn with_session_token(self, token: Option<String>) -> Self {
         Self { session_token: token.map(Bytes::from), ..self }
+    }
+
+    /// The same address as an Admin API, whose path for backups serves the requests.
+    pub fn with_admin_token(self, token: &str) -> Self {
+        Self { admin_token: Some(token.to_owned()), ..self }
     }
 
     /// A bucket of the store. With an empty name, requests go to the store itself.
@@ -75,6 +90,10 @@ pub struct S3Bucket {
 impl S3Bucket {
     /// The encoded path and query of a request.
     pub fn build_target(&self, request: &S3Request<'_>) -> String {
+        if self.store.admin_token.is_some() {
+            let key = request.key.map(|key| format!("key={}&", uri_encode(key, false)));
+            return format!("/backup/{}?{}{}", self.name, key.unwrap_or_default(), request.query);
+        }
         let key_len = request.key.map_or(0, str::len);
         let mut target = String::with_capacity(self.name.len() + key_len + request.query.len() + 3);
         for segment in [self.name.as_str()].into_iter().chain(request.key) {
@@ -87,11 +106,24 @@ impl S3Bucket {
         target
     }
 
-    /// The signed head of a request, and the encoder for a body in `aws-chunked` encoding.
-    pub fn sign(&self, request: &S3Request<'_>) -> Result<(RequestHead, ChunkEncoder), String> {
+    /// The authorized head of a request whose body is sent as it is.
+    pub fn build_head(&self, request: &S3Request<'_>) -> Result<RequestHead, String> {
+        let Some(token) = &self.store.admin_token else { return Ok(self.sign(request)?.0) };
+        let mut head = self.build_bare_head(request);
+        head.headers.push(("authorization".to_owned(), format!("Bearer {token}").into()));
+        Ok(head)
+    }
+
+    fn build_bare_head(&self, request: &S3Request<'_>) -> RequestHead {
         let target = self.build_target(request);
         let mut head = self.store.server.build_head(request.method, target, request.content_length);
         head.headers.extend(request.headers.iter().cloned());
+        head
+    }
+
+    /// The signed head of a request, and the encoder for a body in `aws-chunked` encoding.
+    pub fn sign(&self, request: &S3Request<'_>) -> Result<(RequestHead, ChunkEncoder), String> {
+        let mut head = self.build_bare_head(request);
         let token = self.store.session_token.clone();
         head.headers.extend(token.map(|token| ("x-amz-security-token".to_owned(), token)));
         let signed = self.store.signer.borrow_mut().sign(&mut head, request.signing, wall_clock());
@@ -152,6 +184,12 @@ impl<'a> S3Request<'a> {
 
     pub fn headers<T: Into<String>>(self, headers: impl IntoIterator<Item = (T, T)>) -> Self {
         headers.into_iter().fold(self, |request, (name, value)| request.header(name, value))
+    }
+
+    /// Adds fields whose values need not be UTF-8.
+    pub fn raw_headers(mut self, headers: &[(String, Bytes)]) -> Self {
+        self.headers.extend_from_slice(headers);
+        self
     }
 
     /// Sets the body, which the signature covers.

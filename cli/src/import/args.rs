@@ -57,6 +57,16 @@ pub struct CommonArgs {
 }
 
 impl CommonArgs {
+    pub fn check_usage(&self) -> Result<(), Failure> {
+        if !(1..=1024).contains(&self.connections) {
+            return Err(Failure::usage("--connections must be from 1 to 1024"));
+        }
+        if self.verify && (self.diff || self.overwrite) {
+            return Err(Failure::usage("--verify cannot be used with --diff or --overwrite"));
+        }
+        Ok(())
+    }
+
     /// Whether `--exclude` matches the name of a bucket, or `BUCKET/KEY`.
     pub fn excludes(&self, path: &str) -> bool {
         self.exclude.iter().any(|pattern| glob::matches(pattern, path))

@@ -4,14 +4,16 @@ use super::{
     bucket_policy,
     inventory::{InventoryBucket, Notes},
     settings::{
-        ACCESS_BLOCK, ACL, KINDS, LIFECYCLE, OBJECT_LOCK, POLICY, Setting, SettingKind, VERSIONING,
-        WEBSITE, find_document,
+        ACCESS_BLOCK, ACL, LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting,
+        SettingKind, VERSIONING, WEBSITE, find_document, list_cluster_kinds,
     },
 };
 use crate::client::{S3Bucket, S3Connection, S3Request};
 
 /// Settings that give access or delete objects. It matters if only the cluster has them.
 const RISKY_KINDS: [SettingKind; 4] = [LIFECYCLE, POLICY, ACL, WEBSITE];
+
+const BLOCKS_ACLS: &str = "<BlockPublicAcls>true";
 
 const VERSIONING_ENABLED: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -22,6 +24,7 @@ pub struct TargetFeatures {
     pub keeps_versions: bool,
     pub has_object_lock: bool,
     pub has_default_retention: bool,
+    pub refuses_acls: bool,
     /// Whether a `Deny` of the source is not in force. Then the bucket gets no further access.
     pub lacks_denial: bool,
 }
@@ -33,8 +36,8 @@ pub struct SettingsPlan {
     pub writes: Vec<(SettingKind, Option<String>)>,
     pub notes: Notes,
     pub features: TargetFeatures,
-    /// The document that suspends versioning. Older versions can only be copied before that.
-    suspension: Option<String>,
+    /// The writes that wait for the objects. For example, older versions cannot be copied while versioning is suspended.
+    deferred: Vec<(SettingKind, String)>,
 }
 
 /// Compares the settings. `has_objects` tells whether a new setting could publish or delete objects of the cluster.
@@ -45,8 +48,9 @@ pub fn plan_settings(
     overwrites: bool,
 ) -> SettingsPlan {
     let mut plan = SettingsPlan::default();
-    for kind in KINDS {
-        let (wanted, present) = (source.find_setting(kind), find_document(existing, kind));
+    for kind in list_cluster_kinds() {
+        let present = find_document(existing, kind);
+        let wanted = if source.is_partial { present } else { source.find_setting(kind) };
         let is_equal = match (wanted, present) {
             (Some(one), Some(other)) if kind == POLICY => bucket_policy::is_equal(one, other),
             (None, _) if !RISKY_KINDS.contains(&kind) => true,
@@ -59,7 +63,14 @@ pub fn plan_settings(
                 Some(present) => bucket_policy::is_generated(present),
                 None => wanted.is_some_and(bucket_policy::is_only_for_keys),
             };
-        let is_safe = is_ours || (present.is_none() && !has_objects);
+        // Versioning and object lock cannot be removed, so nobody has decided against them since a backup.
+        let is_safe = match (source.is_from_files(), source.is_unfinished) {
+            (false, _) => is_ours || (present.is_none() && !has_objects),
+            (true, true) => present.is_none() || matches!(kind, VERSIONING | ACCESS_BLOCK),
+            (true, false) => {
+                present.is_none() && !has_objects && matches!(kind, VERSIONING | OBJECT_LOCK)
+            }
+        };
         let opens_bucket = plan.features.lacks_denial && matches!(kind, ACL | WEBSITE);
         let mut result = present;
         if !is_equal && (is_safe || overwrites) && !opens_bucket {
@@ -72,7 +83,15 @@ pub fn plan_settings(
                 note.push_str(". Until then, no key gets further permissions");
             }
             plan.notes.omit(note);
+        } else if source.is_from_files() && wanted.is_none() && present.is_some() {
+            plan.notes.hint(format!("{}: only in the cluster, not removed", kind.0));
         }
+        let is_deferred = source.is_from_files() && plan.defer_for_restore(kind);
+        let refuses_acls =
+            |it: &str| it.contains(BLOCKS_ACLS) || it.contains(">BucketOwnerEnforced<");
+        plan.features.refuses_acls |= matches!(kind, ACCESS_BLOCK | OWNERSHIP)
+            && !is_deferred
+            && result.is_some_and(refuses_acls);
         if kind == VERSIONING {
             plan.plan_versioning(result);
         } else if kind == OBJECT_LOCK {
@@ -90,9 +109,36 @@ impl SettingsPlan {
         if let (false, Some((VERSIONING, document))) =
             (self.features.keeps_versions, self.writes.last_mut())
         {
-            self.suspension = document.replace(VERSIONING_ENABLED.to_owned());
+            let suspension = document.replace(VERSIONING_ENABLED.to_owned());
+            self.deferred.extend(suspension.map(|document| (VERSIONING, document)));
             self.features.keeps_versions = true;
         }
+    }
+
+    /// Restored objects cause no events, and may have public ACLs that are older than the block of new ones.
+    fn defer_for_restore(&mut self, kind: SettingKind) -> bool {
+        let last = self.writes.last_mut().filter(|(last, _)| *last == kind);
+        let Some((_, Some(write))) = last else { return false };
+        let document = write.clone();
+        if kind == NOTIFICATIONS {
+            self.writes.pop();
+        } else if kind == ACCESS_BLOCK && document.contains(BLOCKS_ACLS) {
+            *write = document.replace(BLOCKS_ACLS, "<BlockPublicAcls>false");
+        } else {
+            return false;
+        }
+        self.deferred.push((kind, document));
+        true
+    }
+
+    /// The names of the settings that change.
+    pub fn list_changes(&self) -> Vec<String> {
+        let describe = |((name, _), document): &(SettingKind, Option<String>)| match document {
+            Some(_) => (*name).to_owned(),
+            None => format!("no {name}"),
+        };
+        let later = self.deferred.iter().filter(|(kind, _)| *kind == NOTIFICATIONS);
+        self.writes.iter().map(describe).chain(later.map(|(kind, _)| kind.0.to_owned())).collect()
     }
 
     /// Writes the settings, and notes those that the cluster refuses. Fails if the bucket must not get objects.
@@ -125,9 +171,11 @@ impl SettingsPlan {
 
     /// Writes what had to wait for the objects.
     pub fn finish_settings(&self, target: &S3Bucket) -> Result<(), String> {
-        let Some(document) = &self.suspension else { return Ok(()) };
-        write_setting(&mut S3Connection::new(&target.store), target, VERSIONING, Some(document))
-            .map_err(|reason| format!("cannot suspend versioning: {reason}"))
+        let mut connection = S3Connection::new(&target.store);
+        self.deferred.iter().try_for_each(|(kind, document)| {
+            write_setting(&mut connection, target, *kind, Some(document))
+                .map_err(|reason| format!("{}: refused by the cluster: {reason}", kind.0))
+        })
     }
 }
 
@@ -184,7 +232,9 @@ mod tests {
         let suspended = "<Status>Suspended</Status>";
         let plan = plan_for(&[(VERSIONING, suspended)], &[], true);
         assert_eq!(plan.writes, [(VERSIONING, Some(VERSIONING_ENABLED.to_owned()))]);
-        assert!(plan.features.keeps_versions && plan.suspension.as_deref() == Some(suspended));
+        assert!(
+            plan.features.keeps_versions && plan.deferred == [(VERSIONING, suspended.to_owned())]
+        );
         let again = plan_for(&[(VERSIONING, suspended)], &[(VERSIONING, suspended)], true);
         assert!(again.writes.is_empty() && !again.features.keeps_versions);
     }

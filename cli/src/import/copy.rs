@@ -90,7 +90,7 @@ impl BucketWalk<'_> {
     ) -> Result<(), String> {
         let BucketPair { name, source, target, lists_versions, .. } = self.pair;
         let mut keys = keys.map(Vec::into_iter);
-        let mut comparison = Comparison::new(source, target.as_ref(), *lists_versions);
+        let mut comparison = Comparison::new(source, target.as_ref(), *lists_versions)?;
         loop {
             let next = match &mut keys {
                 Some(keys) => keys.next(),
@@ -141,7 +141,10 @@ impl BucketWalk<'_> {
 
     fn remember_key(&self, listed: KeyPair, state: &WalkState) {
         let mut pending = state.pending.borrow_mut();
-        let left = self.cache_space.get().checked_sub(listed.source.len() + listed.target.len());
+        // A version from a folder comes with all its metadata.
+        let weight = if self.pair.source.as_store().is_some() { 1 } else { 10 };
+        let size = weight * listed.source.len() + listed.target.len();
+        let left = self.cache_space.get().checked_sub(size);
         match (&mut *pending, left) {
             (Some(pending), Some(left)) => {
                 self.cache_space.set(left);
@@ -152,7 +155,7 @@ impl BucketWalk<'_> {
     }
 
     async fn probe_stores(&self) -> Result<(), String> {
-        for bucket in [&self.pair.source].into_iter().chain(&self.pair.target) {
+        for bucket in self.pair.source.as_store().into_iter().chain(&self.pair.target) {
             let request = S3Request::bucket("GET").query("list-type=2&max-keys=1");
             let response = S3Connection::new(&bucket.store).send(bucket, &request).await?;
             response.require_success().map_err(|it| format!("{}: {it}", bucket.store.url))?;

@@ -9,6 +9,7 @@ use super::{
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey, KeyStatement},
     s3::Credentials,
     settings::{self, CORS, KINDS, LIFECYCLE, WEBSITE},
+    source::ObjectSource,
 };
 use crate::{
     admin::{
@@ -75,7 +76,8 @@ fn is_garage(info: &Value) -> bool {
 fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), String> {
     let is_garage = is_garage(info);
     let kinds = if is_garage { &[CORS, LIFECYCLE, WEBSITE][..] } else { &KINDS };
-    if let Some(access) = bucket.access.clone().filter(|_| bucket.has_owner_access) {
+    let access = bucket.access.as_ref().and_then(ObjectSource::as_store).cloned();
+    if let Some(access) = access.filter(|_| bucket.has_owner_access) {
         settings::read_from_source(bucket, &access, kinds)?;
     } else {
         bucket.unknown_settings.extend(kinds.iter().filter(|kind| **kind != WEBSITE));
@@ -176,7 +178,8 @@ impl AdminResponses {
         };
         bucket.replace_setting(WEBSITE, settings::website_from_config(&info["websiteConfig"]));
         if let Some((access, is_owner)) = self.find_access(&bucket, store) {
-            (bucket.access, bucket.has_owner_access) = (Some(access), is_owner);
+            (bucket.access, bucket.has_owner_access) =
+                (Some(ObjectSource::Store(access)), is_owner);
         }
         bucket
     }

@@ -37,9 +37,13 @@ pub fn plan_history(source: &[VersionInfo], target: &[VersionInfo]) -> HistoryPl
     // Times alone cannot tell: an upload has the time of its beginning, so a new object may look older than our copy.
     let is_foreign = |(own, other): (&VersionInfo, &VersionInfo)| {
         let lacks_only_encryption = own.has_data_of(other) && !own.is_copied_by(other);
-        other.origin.is_none()
-            && own.listed.modified <= other.listed.modified
-            && !lacks_only_encryption
+        // A restore exists to undo deletions, and cannot tell what an import has copied since.
+        let counts = if own.listed.file.is_some() {
+            !other.listed.is_marker
+        } else {
+            other.origin.is_none()
+        };
+        counts && own.listed.modified <= other.listed.modified && !lacks_only_encryption
     };
     HistoryPlan {
         first_missing: matched.len(),

@@ -4,8 +4,10 @@ use std::fmt;
 
 use serde_json::Value;
 
-use super::settings::{Setting, SettingKind};
-use crate::client::S3Bucket;
+use super::{
+    settings::{Setting, SettingKind},
+    source::ObjectSource,
+};
 
 /// The remarks of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub struct Inventory {
     pub buckets: Vec<InventoryBucket>,
     /// Whether it has all keys, permissions and quotas. The S3 API alone does not show them.
     pub is_complete: bool,
+    /// Whether it is a past state. It then changes no access that the cluster has given or revoked since.
+    pub is_restore: bool,
     pub notes: Notes,
 }
 
@@ -103,6 +107,8 @@ pub struct ObjectFeatures {
     /// Whether a HEAD may omit retention and legal hold.
     pub hides_locks: bool,
     pub has_acls: bool,
+    /// Whether copies get no retention and no legal hold.
+    pub drops_locks: bool,
 }
 
 #[derive(Clone, Default)]
@@ -124,9 +130,13 @@ pub struct InventoryBucket {
     pub features: ObjectFeatures,
     pub objects: Option<u64>,
     /// How to read its objects.
-    pub access: Option<S3Bucket>,
+    pub access: Option<ObjectSource>,
     /// Whether the key of `access` may read the settings.
     pub has_owner_access: bool,
+    /// Whether an existing bucket only gets its objects.
+    pub is_partial: bool,
+    /// Whether this restore creates it, or an interrupted one has.
+    pub is_unfinished: bool,
     pub notes: Notes,
 }
 
@@ -152,6 +162,10 @@ impl InventoryBucket {
         } else {
             self.aliases.clone()
         }
+    }
+
+    pub fn is_from_files(&self) -> bool {
+        matches!(self.access, Some(ObjectSource::Files(_)))
     }
 
     /// Whether a key has permissions for it, or is in its policy.

@@ -1,12 +1,19 @@
 //! Lists the objects of two buckets, and pairs them by key.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    rc::Rc,
+};
 
 use mews_base::{date, time::Timestamp};
 use mews_domain::digest;
 use percent_encoding::percent_decode_str;
 
-use super::xml::Element;
+use super::{
+    files::{FileKeys, SourceFile},
+    source::ObjectSource,
+    xml::Element,
+};
 use crate::client::{HttpResponse, S3Bucket, S3Connection, S3Request, uri_encode};
 
 const PAGE_SIZE: usize = 1000;
@@ -21,6 +28,8 @@ pub struct ListedVersion {
     /// Without quotes.
     pub etag: String,
     pub modified: Timestamp,
+    /// Only if the source is a folder.
+    pub file: Option<Rc<SourceFile>>,
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +75,7 @@ fn parse_page(text: &str, lists_versions: bool) -> Result<ListPage, String> {
             size: text("Size").parse().unwrap_or_default(),
             etag: text("ETag").trim_matches('"').to_owned(),
             modified: date::parse_iso8601(text("LastModified").as_bytes()).unwrap_or_default(),
+            file: None,
         };
         let key = decode(line.find_text("Key").ok_or("an object has no key")?);
         entries.push(ListEntry { key, is_latest: text("IsLatest") == "true", version });
@@ -130,16 +140,23 @@ impl Listing {
         }
     }
 
+    fn with_prefix(mut self, prefix: &str) -> Self {
+        if !prefix.is_empty() {
+            self.base_query += &format!("&prefix={}", uri_encode(prefix, false));
+        }
+        self
+    }
+
     /// The versions of one key, the oldest first.
     pub async fn look_up(
-        mut self,
+        self,
         connection: &mut S3Connection,
         key: &str,
     ) -> Result<Vec<ListedVersion>, String> {
-        self.base_query += &format!("&prefix={}", uri_encode(key, false));
+        let mut listing = self.with_prefix(key);
         // The key itself is the first one with this prefix, unless the store lists out of order.
         for _ in 0..PAGE_SIZE {
-            match self.next_key(connection).await? {
+            match listing.next_key(connection).await? {
                 Some((found, versions)) if found == key => return Ok(versions),
                 Some(_) => {}
                 None => break,
@@ -201,12 +218,17 @@ pub struct KeyPair {
     pub target: Vec<ListedVersion>,
 }
 
+enum SourceKeys<'a> {
+    Store(Box<(Listing, S3Connection)>),
+    Files(FileKeys<'a>),
+}
+
 /// Walks through two buckets.
 ///
 /// The source may list out of order: SeaweedFS has `a/b` before `a-b`. Such a key comes twice: first without versions of
 /// the source, then with them.
-pub struct Comparison {
-    source: (Listing, S3Connection),
+pub struct Comparison<'a> {
+    source: SourceKeys<'a>,
     target: Option<(Listing, S3Connection)>,
     next_source: Option<(String, Vec<ListedVersion>)>,
     next_target: Option<(String, Vec<ListedVersion>)>,
@@ -214,17 +236,31 @@ pub struct Comparison {
     passed_key: String,
 }
 
-impl Comparison {
+impl<'a> Comparison<'a> {
     /// Without a target, all objects are new.
-    pub fn new(source: &S3Bucket, target: Option<&S3Bucket>, lists_versions: bool) -> Self {
-        let open = |it: &S3Bucket| (Listing::new(it, lists_versions), S3Connection::new(&it.store));
-        let (source, target) = (open(source), target.map(open));
-        Self { source, target, next_source: None, next_target: None, passed_key: String::new() }
+    pub fn new(
+        source: &'a ObjectSource,
+        target: Option<&S3Bucket>,
+        lists_versions: bool,
+    ) -> Result<Self, String> {
+        let open = |it: &S3Bucket| {
+            let listing = Listing::new(it, lists_versions).with_prefix(source.prefix());
+            (listing, S3Connection::new(&it.store))
+        };
+        let source = match source {
+            ObjectSource::Store(bucket) => SourceKeys::Store(open(bucket).into()),
+            ObjectSource::Files(bucket) => SourceKeys::Files(bucket.list_keys()?),
+        };
+        let target = target.map(open);
+        Ok(Self { source, target, next_source: None, next_target: None, passed_key: String::new() })
     }
 
     pub async fn next_pair(&mut self) -> Result<Option<KeyPair>, String> {
         if self.next_source.is_none() {
-            self.next_source = self.source.0.next_key(&mut self.source.1).await?;
+            self.next_source = match &mut self.source {
+                SourceKeys::Store(store) => store.0.next_key(&mut store.1).await?,
+                SourceKeys::Files(keys) => keys.next().transpose()?,
+            };
         }
         if let (None, Some((listing, connection))) = (&self.next_target, &mut self.target) {
             self.next_target = listing.next_key(connection).await?;
@@ -272,7 +308,8 @@ mod tests {
         source: &S3Bucket,
         target: Option<&S3Bucket>,
     ) -> Result<Vec<String>, String> {
-        let (mut comparison, mut lines) = (Comparison::new(source, target, false), Vec::new());
+        let source = ObjectSource::Store(source.clone());
+        let (mut comparison, mut lines) = (Comparison::new(&source, target, false)?, Vec::new());
         while let Some(pair) = smol::block_on(comparison.next_pair())? {
             lines.push(format!("{} {}{}", pair.key, pair.source.len(), pair.target.len()));
         }

@@ -14,6 +14,7 @@ use super::{
     policy::{Sender, SourcePolicy, translate_policies},
     s3::{self, Credentials},
     settings::{self, ACL, KINDS, POLICY},
+    source::ObjectSource,
     zip,
 };
 use crate::{
@@ -69,7 +70,7 @@ fn read_bucket(store: &S3Store, name: &str) -> Result<InventoryBucket, String> {
     settings::read_from_source(&mut bucket, &access, &kinds)?;
     // MinIO always sends the number of tags.
     bucket.features.hides_tags = false;
-    (bucket.access, bucket.has_owner_access) = (Some(access), true);
+    (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access)), true);
     bucket.ignore_public_acls();
     convert_bucket_policy(&mut bucket);
     Ok(bucket)

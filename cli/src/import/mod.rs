@@ -1,4 +1,5 @@
-//! `mews import`: moves keys, buckets and objects from another store into the cluster.
+//! `mews import`: moves keys, buckets and objects from another store into the cluster. `mews restore` does the same from
+//! a folder.
 //!
 //! **Invariant:** after exit code 0, each object is as at the source, and nobody may do more than there. Each difference
 //! that remains is an *omission* ([`inventory::Notes`]): the preview names it, and the exit code is 1.
@@ -8,6 +9,7 @@ mod attributes;
 mod bucket_policy;
 mod configure;
 mod copy;
+mod files;
 mod garage;
 mod glob;
 mod history;
@@ -16,15 +18,19 @@ mod listing;
 mod minio;
 mod object;
 mod parts;
+mod plain_folder;
 mod plan;
 mod policy;
 mod progress;
 mod report;
+mod restore;
 mod s3;
 mod settings;
+mod source;
 mod sync;
 mod tally;
 mod temporary_key;
+mod unfinished;
 mod version;
 mod xml;
 mod zip;
@@ -35,18 +41,27 @@ pub use args::ImportArgs;
 use args::{CommonArgs, Source};
 use configure::{SettingsPlan, TargetFeatures, plan_settings};
 use copy::{BucketDiff, BucketWalk, CACHED_VERSIONS_MAX};
+pub use glob::matches as matches_pattern;
 use inventory::{Inventory, InventoryBucket};
 use listing::KeyPair;
 use mews_admin_api::call::Call;
 use plan::{Destination, ImportPlan};
 use progress::Progress;
 use report::{ImportSummary, Preview};
+pub use restore::{RestoreArgs, run_restore};
 use settings::{ENCRYPTION, Setting, VERSIONING};
+use source::ObjectSource;
 use sync::{BucketPair, SyncMode};
 use temporary_key::TemporaryKey;
+pub use version::select_version;
 
 use crate::{
-    admin::{Client, Output, change::ChangeApplier, confirm::require_confirmation, value::as_list},
+    admin::{
+        Client, Output,
+        change::{Change, ChangeApplier},
+        confirm::require_confirmation,
+        value::as_list,
+    },
     client::{DEFAULT_REGION, S3Bucket, S3Store},
     failure::Failure,
 };
@@ -54,37 +69,34 @@ use crate::{
 /// `mews import`.
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
     let common = args.source.common();
-    if !(1..=1024).contains(&common.connections) {
-        return Err(Failure::usage("--connections must be from 1 to 1024"));
-    }
-    if common.verify && (common.diff || common.overwrite) {
-        return Err(Failure::usage("--verify cannot be used with --diff or --overwrite"));
-    }
+    common.check_usage()?;
     let endpoint = common.endpoint.clone().unwrap_or_else(|| client.default_s3_endpoint());
     // Each bucket gets its own key.
     let cluster = S3Store::resolve(&endpoint, DEFAULT_REGION)?;
-    let mut source = match args.source {
+    let source = match args.source {
         Source::Garage(args) => garage::read_source(args)?,
         Source::Minio(args) => minio::read_source(args)?,
         Source::S3(args) => s3::read_source(args)?,
     };
     let target = garage::fetch_responses(&client)?.to_inventory(&cluster);
+    transfer_inventory(&client, cluster, (source, target), common)
+}
+
+/// Previews, confirms and performs the changes that give `target`, the cluster, what `source` has.
+fn transfer_inventory(
+    client: &Client,
+    cluster: S3Store,
+    (mut source, target): (Inventory, Inventory),
+    common: CommonArgs,
+) -> Result<Output, Failure> {
     select_buckets(&mut source, &target, &common);
-    let can_encrypt = has_encryption_key(&client);
+    let can_encrypt = has_encryption_key(client);
     for bucket in &mut source.buckets {
         note_obstacles(bucket, can_encrypt);
     }
     let plan = plan::plan_import(&mut source, &target, common.overwrite);
-    let mut import = ImportRun {
-        client: &client,
-        cluster,
-        source,
-        target,
-        plan,
-        common,
-        can_encrypt,
-        key: None,
-    };
+    let mut import =
+        ImportRun { client, cluster, source, target, plan, common, can_encrypt, key: None };
     let output = import.run_steps();
     let deleted = import.key.map(TemporaryKey::delete).transpose();
     output.and_then(|output| deleted.map(|_| output))
@@ -168,8 +180,11 @@ impl ImportRun<'_> {
         Ok(preview.summarize_import(&summary))
     }
 
-    /// Gives the temporary key access to the bucket of the cluster with this ID.
+    /// Opens the bucket of the cluster with this ID. A restore uses the token, and an import its temporary key.
     fn open_target(&mut self, at: usize, id: &str) -> Result<S3Bucket, Failure> {
+        if self.source.is_restore {
+            return Ok(self.cluster.bucket(id));
+        }
         let source = &self.source.buckets[at];
         let aliases = self.find_target_bucket(at).map_or(&source.aliases, |it| &it.aliases);
         let is_valid = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
@@ -202,10 +217,12 @@ impl ImportRun<'_> {
         Some(BucketPair {
             name: bucket.name(),
             source: bucket.access.clone()?,
+            cluster: self.cluster.clone(),
             target,
             lists_versions: bucket.find_setting(VERSIONING).is_some(),
             source_features,
             target_features,
+            is_unfinished: bucket.is_unfinished,
             can_encrypt: self.can_encrypt,
         })
     }
@@ -220,18 +237,19 @@ impl ImportRun<'_> {
         if self.plan.destinations[at] == Destination::Nowhere {
             return Ok(None);
         }
-        let may_create_key = self.common.verify || (self.common.yes && !self.common.diff);
+        let is_restore = self.source.is_restore;
+        let may_open = is_restore || self.common.verify || (self.common.yes && !self.common.diff);
         let (target, existing) = match self.find_target_bucket(at).cloned() {
             None => (None, Some(Vec::new())),
             Some(bucket) => {
-                let target = match may_create_key {
+                let target = match may_open {
                     true => Some(self.open_target(at, &bucket.id)?),
-                    false => bucket.access,
+                    false => bucket.access.as_ref().and_then(ObjectSource::as_store).cloned(),
                 };
                 // Otherwise, the import reads them with its own key, and reports a failure of that.
-                let readable =
-                    target.as_ref().filter(|_| may_create_key || bucket.has_owner_access);
-                let existing = readable.and_then(|it| settings::read_from_cluster(it).ok());
+                let readable = target.as_ref().filter(|_| may_open || bucket.has_owner_access);
+                let existing =
+                    readable.and_then(|it| settings::read_from_cluster(it, is_restore).ok());
                 (target, existing)
             }
         };
@@ -269,7 +287,17 @@ impl ImportRun<'_> {
         };
         let mut applier = ChangeApplier::new(self.client);
         applier.bucket_ids.extend(names.iter().enumerate().filter_map(find_id));
-        applier.apply_each(self.plan.changes.iter().filter(|it| it.find_opened_bucket().is_none()));
+        // A bucket may have been larger than its quota.
+        let is_restore = self.source.is_restore;
+        let is_last = |change: &&Change| is_restore && matches!(change, Change::Quotas { .. });
+        let is_first = |change: &&Change| change.find_opened_bucket().is_none() && !is_last(change);
+        let marks_buckets = self.source.buckets.iter().any(|bucket| bucket.is_unfinished);
+        for change in self.plan.changes.iter().filter(is_first) {
+            match marks_buckets {
+                true => applier.apply_each(unfinished::mark_creation(change).iter()),
+                false => applier.apply_each([change].into_iter()),
+            }
+        }
         let mut configured = Vec::new();
         for ((at, name), survey) in names.iter().enumerate().zip(surveys) {
             let (Some(id), Some(survey)) = (applier.bucket_ids.get(name), survey) else { continue };
@@ -291,17 +319,25 @@ impl ImportRun<'_> {
                 Err(reason) => summary.record_failure(format!("bucket {name}: {reason}")),
             }
         }
-        applier.failures.into_iter().for_each(|failure| summary.record_failure(failure));
+        let mut finished = Vec::new();
         for (at, target, settings, pending) in configured {
             let diff = self.copy_objects(at, &target, &settings, pending, progress);
             summary.add_tally(&names[at], diff.tally);
             if diff.is_aborted {
                 break;
             }
-            if let Err(reason) = settings.finish_settings(&target) {
-                summary.record_failure(format!("bucket {}: {reason}", names[at]));
+            match settings.finish_settings(&target) {
+                Ok(()) => finished.push((at, target.name)),
+                Err(reason) => summary.record_failure(format!("bucket {}: {reason}", names[at])),
             }
         }
+        applier.apply_each(self.plan.changes.iter().filter(is_last));
+        for (at, id) in finished.iter().filter(|(at, _)| self.source.buckets[*at].is_unfinished) {
+            if let Err(failure) = unfinished::remove_mark(self.client, &names[*at], id) {
+                summary.record_failure(format!("bucket {}: {failure}", names[*at]));
+            }
+        }
+        applier.failures.into_iter().for_each(|failure| summary.record_failure(failure));
         summary
     }
 
@@ -311,7 +347,8 @@ impl ImportRun<'_> {
         id: &str,
     ) -> Result<(S3Bucket, SettingsPlan), String> {
         let target = self.open_target(at, id).map_err(|failure| failure.to_string())?;
-        let mut plan = self.plan_settings(at, &settings::read_from_cluster(&target)?);
+        let existing = settings::read_from_cluster(&target, self.source.is_restore)?;
+        let mut plan = self.plan_settings(at, &existing);
         plan.write_settings(&target)?;
         Ok((target, plan))
     }

@@ -3,14 +3,16 @@
 use std::{fmt, io};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use mews_base::{checksum::Algorithm, time::Timestamp};
 use mews_domain::digest::Hasher;
-use mews_s3::object::meta::IMPORT_HEADER;
+use mews_s3::object::meta::{IMPORT_HEADER, RESTORED_ETAG_HEADER};
 
 use super::{
     attributes::{AttributeUpdate, Retention},
     parts,
     progress::Progress,
+    source::{Piece, SourceReader},
     sync::BucketPair,
     version::{ENCRYPTION_HEADER, VersionInfo, format_origin, select_version},
 };
@@ -35,12 +37,14 @@ pub enum CopyError {
     /// The same for the cluster.
     TargetChanged,
     Permanent(String),
+    /// The file with its content is damaged or unreadable.
+    BadFile(String),
 }
 
 impl fmt::Display for CopyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Transient(reason) | Self::Permanent(reason) => reason,
+            Self::Transient(reason) | Self::Permanent(reason) | Self::BadFile(reason) => reason,
             Self::SourceChanged => "it changes during each copy",
             Self::TargetChanged => "written in the cluster meanwhile, not replaced",
         })
@@ -66,9 +70,16 @@ impl CopyError {
         if response.is_transient() { Self::Transient(reason) } else { Self::Permanent(reason) }
     }
 
-    pub fn etag_mismatch() -> Self {
+    pub fn etag_mismatch(version: &VersionInfo) -> Self {
+        if version.is_backed_up() {
+            return Self::damaged_backup();
+        }
         let reason = "its content does not match its ETag. If the ETags of this store are no MD5 sums, add --ignore-etags";
         Self::Permanent(reason.to_owned())
+    }
+
+    pub fn damaged_backup() -> Self {
+        Self::BadFile("its file in the backup is damaged. See `mews backup verify`".to_owned())
     }
 }
 
@@ -79,7 +90,7 @@ pub struct CopyTask<'a> {
     pub version: &'a VersionInfo,
     pub target: &'a S3Bucket,
     /// The header fields of the copy.
-    pub headers: &'a [(String, String)],
+    pub headers: &'a [(String, Bytes)],
     /// The entity tag of the current object in the cluster.
     pub replaces: Option<&'a str>,
 }
@@ -113,8 +124,10 @@ impl StoredCopy {
 /// The connections that copy one object at a time.
 pub struct Copier<'a> {
     pub pair: &'a BucketPair,
-    pub source: S3Connection,
+    pub source: SourceReader<'a>,
     pub target: S3Connection,
+    /// Reads copies for a verification.
+    copy_reader: Option<SourceReader<'a>>,
     progress: &'a Progress,
     /// The bytes of the current object that were added to `progress`.
     pub counted_bytes: u64,
@@ -122,15 +135,7 @@ pub struct Copier<'a> {
     pub ignores_etags: bool,
 }
 
-/// A read of this version, which fails if its content has changed.
-pub fn build_read<'a>(key: &'a str, version: &VersionInfo, parameters: &str) -> S3Request<'a> {
-    let query = select_version(parameters, version.listed.id.as_deref());
-    let etag = Some(&version.listed.etag).filter(|etag| !etag.is_empty());
-    let condition = etag.map(|etag| ("if-match".to_owned(), format!("\"{etag}\"")));
-    S3Request::object("GET", key).query(query).headers(condition)
-}
-
-/// The length of the body that follows a response to [`build_read`].
+/// The length of the body that follows the response to a read.
 pub fn check_read(response: &HttpResponse) -> Result<u64, CopyError> {
     match (response.status, response.content_length()) {
         (200 | 206, Some(len)) => Ok(len),
@@ -142,10 +147,8 @@ pub fn check_read(response: &HttpResponse) -> Result<u64, CopyError> {
 
 impl<'a> Copier<'a> {
     pub fn new(pair: &'a BucketPair, progress: &'a Progress, ignores_etags: bool) -> Self {
-        let source = S3Connection::new(&pair.source.store);
-        // Connections are opened with their first request, and nothing is sent to a missing target.
-        let target = S3Connection::new(&pair.target.as_ref().unwrap_or(&pair.source).store);
-        Self { pair, source, target, progress, counted_bytes: 0, ignores_etags }
+        let (source, target) = (SourceReader::new(&pair.source), S3Connection::new(&pair.cluster));
+        Self { pair, source, target, copy_reader: None, progress, counted_bytes: 0, ignores_etags }
     }
 
     fn require_target(&self) -> Result<&'a S3Bucket, CopyError> {
@@ -162,17 +165,25 @@ impl<'a> Copier<'a> {
     ) -> Result<Option<String>, CopyError> {
         let mut attributes = version.attributes.clone();
         // The default would lock a copy whose source is not locked, from today on, and perhaps irrevocably.
-        let evades_default =
-            self.pair.target_features.has_default_retention && attributes.retention.is_none();
+        let evades_default = self.pair.target_features.has_default_retention
+            && attributes.retention.is_none()
+            && !version.is_plain_file();
         if evades_default {
             let until = Timestamp(wall_clock().0.saturating_add(PLACEHOLDER_RETENTION_MS));
             attributes.retention = Some(Retention { is_compliance: false, until });
         }
         let mut headers = attributes.to_headers();
-        headers.extend(version.headers.clone());
         if version.encryption.is_some() {
             headers.push((ENCRYPTION_HEADER.to_owned(), "AES256".to_owned()));
         }
+        // A restored object has exactly its former fields, so it is not marked as a copy.
+        let stored = version.listed.file.as_ref().filter(|file| file.is_backed_up);
+        if stored.is_none() {
+            headers.extend(version.headers.clone());
+            headers.push((IMPORT_HEADER.to_owned(), format_origin(key, &version.listed.etag)));
+        }
+        let mut headers: Vec<_> = headers.into_iter().map(|(name, it)| (name, it.into())).collect();
+        headers.extend(stored.into_iter().flat_map(|file| file.list_stored_headers()));
         let task =
             CopyTask { key, version, target: self.require_target()?, headers: &headers, replaces };
         let etag = if version.listed.is_marker {
@@ -205,7 +216,11 @@ impl<'a> Copier<'a> {
     async fn copy_with_retries(&mut self, task: CopyTask<'_>) -> Result<StoredCopy, CopyError> {
         let size = task.version.listed.size;
         self.counted_bytes = 0;
-        if size > PUT_MAX || (size > 0 && task.version.listed.etag.contains('-')) {
+        let has_parts = match &task.version.listed.file {
+            Some(file) => !file.entry.parts.is_empty(),
+            None => size > 0 && task.version.listed.etag.contains('-'),
+        };
+        if size > PUT_MAX || has_parts {
             // Each part has its own attempts.
             return parts::copy_in_parts(self, task).await.inspect_err(|_| self.rewind_progress(0));
         }
@@ -221,32 +236,39 @@ impl<'a> Copier<'a> {
 
     async fn copy_whole(&mut self, task: CopyTask<'_>) -> Result<StoredCopy, CopyError> {
         let CopyTask { key, version, .. } = task;
-        let get = build_read(key, version, "").header("x-amz-checksum-mode", "ENABLED");
-        let source_head = self.source.open_response(&self.pair.source, &get).await?;
+        // A lock needs a checksum, which the file of an ordinary folder does not have.
+        let mut digest = None;
+        if version.is_plain_file() && self.pair.target_features.has_default_retention {
+            digest = Some(STANDARD.encode(hash_content(&mut self.source, key, version).await?));
+        }
+        let source_head = self.source.open_piece(key, version, Piece::Whole).await?;
         let len = check_read(&source_head)?;
         if len != version.listed.size || source_head.etag() != version.listed.etag {
             return Err(CopyError::SourceChanged);
         }
         let is_md5 = !self.ignores_etags && !version.has_opaque_etag();
         let sum = hex::decode(&version.listed.etag).ok().filter(|sum| sum.len() == 16 && is_md5);
+        let restored = (version.is_backed_up() && sum.is_none()).then_some(&version.listed.etag);
         let put = S3Request::object("PUT", key)
-            .headers(task.headers.iter().cloned())
+            .headers(restored.map(|etag| (RESTORED_ETAG_HEADER, etag.as_str())))
+            .headers(digest.as_deref().map(|digest| (Algorithm::Sha256.header_name(), digest)))
+            .raw_headers(task.headers)
             .headers(checksum_headers(&source_head))
             // The cluster verifies the content before it stores it.
             .headers(sum.as_ref().map(|sum| ("content-md5".to_owned(), STANDARD.encode(sum))))
-            .headers([task.origin_header(), task.write_condition()]);
+            .headers([task.write_condition()]);
         let (response, sent) = self.stream_body(task.target, put, len, sum.is_none()).await?;
         match (response.status, response.code().as_str()) {
             (200, _) => {}
             (404 | 409 | 412, _) => return self.resolve_conflict(task).await,
-            (400, "BadDigest" | "InvalidDigest") => return Err(CopyError::etag_mismatch()),
+            (400, "BadDigest" | "InvalidDigest") => return Err(CopyError::etag_mismatch(version)),
             _ => return Err(CopyError::from_response("cannot store it", &response)),
         }
         if sent.is_some_and(|sent| sent != response.etag()) {
             let reason = "it was damaged on its way. Delete the copy, and repeat the command";
             return Err(CopyError::Permanent(reason.to_owned()));
         }
-        Ok(StoredCopy::new(response.etag(), &response))
+        Ok(StoredCopy::new(restored.cloned().unwrap_or_else(|| response.etag()), &response))
     }
 
     /// Decides about an object that the cluster did not have at the comparison. It may be our own copy, whose
@@ -306,11 +328,11 @@ impl<'a> Copier<'a> {
         source: &VersionInfo,
         copy: &VersionInfo,
     ) -> Result<bool, CopyError> {
-        let target = self.require_target()?;
-        let reads = [source, copy].map(|version| build_read(key, version, ""));
+        let bucket = self.require_target()?;
+        let reader = self.copy_reader.get_or_insert_with(|| SourceReader::for_store(bucket));
         let (one, other) = smol::future::zip(
-            hash_content(&mut self.source, &self.pair.source, &reads[0]),
-            hash_content(&mut self.target, target, &reads[1]),
+            hash_content(&mut self.source, key, source),
+            hash_content(reader, key, copy),
         )
         .await;
         self.progress.add_bytes(source.listed.size);
@@ -320,17 +342,17 @@ impl<'a> Copier<'a> {
 }
 
 async fn hash_content(
-    connection: &mut S3Connection,
-    bucket: &S3Bucket,
-    request: &S3Request<'_>,
-) -> Result<String, CopyError> {
+    reader: &mut SourceReader<'_>,
+    key: &str,
+    version: &VersionInfo,
+) -> Result<Vec<u8>, CopyError> {
     let read = async || {
-        check_read(&connection.open_response(bucket, request).await?)?;
+        check_read(&reader.open_piece(key, version, Piece::Whole).await?)?;
         let mut hasher = Hasher::new(Algorithm::Sha256);
-        while let Some(piece) = connection.read_chunk().await? {
+        while let Some(piece) = reader.read_chunk().await? {
             hasher.update(piece);
         }
-        Ok(hex::encode(hasher.finish().value))
+        Ok(hasher.finish().value)
     };
     retry_transient(read).await
 }

@@ -3,8 +3,8 @@
 use mews_domain::digest;
 
 use super::{
-    object::{Copier, CopyError, CopyTask, StoredCopy, build_read, check_read, retry_transient},
-    version::select_version,
+    object::{Copier, CopyError, CopyTask, StoredCopy, check_read, retry_transient},
+    source::Piece,
     xml::escape_xml,
 };
 use crate::client::{S3Request, uri_encode};
@@ -52,16 +52,13 @@ impl PartLayout {
         }
     }
 
-    /// The request for a part, and its length if that is known. The numbers begin with 1.
-    fn select_part<'a>(self, task: CopyTask<'a>, number: u64) -> (S3Request<'a>, Option<u64>) {
+    /// The numbers begin with 1.
+    fn select_part(self, number: u64) -> Piece {
         match self {
-            Self::SourceParts(_) => {
-                (build_read(task.key, task.version, &format!("partNumber={number}")), None)
-            }
+            Self::SourceParts(_) => Piece::Part(number),
             Self::Ranges { total, size } => {
-                let (start, end) = ((number - 1) * size, (number * size).min(total));
-                let range = format!("bytes={start}-{}", end - 1);
-                (build_read(task.key, task.version, "").header("range", range), Some(end - start))
+                let start = (number - 1) * size;
+                Piece::Range { start, len: size.min(total - start) }
             }
         }
     }
@@ -72,11 +69,11 @@ pub async fn copy_in_parts(
     task: CopyTask<'_>,
 ) -> Result<StoredCopy, CopyError> {
     let listed = &task.version.listed;
-    let query = select_version("partNumber=1", listed.id.as_deref());
-    let head = S3Request::object("HEAD", task.key).query(query);
-    let first = copier.source.send(&copier.pair.source, &head).await?;
-    let first_len = first.content_length().filter(|_| first.is_success());
-    let mut layout = PartLayout::new(listed.size, &listed.etag, first_len);
+    let first_len = copier.source.measure_first_part(task.key, listed).await?;
+    let mut layout = match listed.file.as_ref().map(|file| file.entry.parts.len() as u64) {
+        Some(count @ 1..) => PartLayout::SourceParts(count),
+        Some(0) | None => PartLayout::new(listed.size, &listed.etag, first_len),
+    };
     loop {
         if let Some(copy) = copy_with_layout(copier, task, layout).await? {
             return Ok(copy);
@@ -95,8 +92,9 @@ async fn copy_with_layout(
     task: CopyTask<'_>,
     layout: PartLayout,
 ) -> Result<Option<StoredCopy>, CopyError> {
-    let headers = task.headers.iter().cloned().chain([task.origin_header()]);
-    let begin = S3Request::object("POST", task.key).query("uploads=").headers(headers);
+    let checksum = task.version.listed.file.iter().flat_map(|file| file.list_checksum_headers());
+    let begin = S3Request::object("POST", task.key).query("uploads=");
+    let begin = begin.raw_headers(task.headers).headers(checksum);
     let response = copier.target.send(task.target, &begin).await?;
     let id = response.element("UploadId").filter(|_| response.is_success());
     let id = id.ok_or_else(|| CopyError::from_response("cannot store it", &response))?;
@@ -138,9 +136,9 @@ impl Upload<'_> {
         // The ETag of encrypted parts may be made of the sums of their ciphertext.
         let must_match = matches!(self.layout, PartLayout::SourceParts(_))
             && !copier.ignores_etags
-            && version.encryption.is_none();
+            && (version.encryption.is_none() || version.is_backed_up());
         if must_match && digest::multipart_etag(&sums) != version.listed.etag {
-            return Err(CopyError::etag_mismatch());
+            return Err(CopyError::etag_mismatch(version));
         }
         self.complete(copier, &etags).await.map(Some)
     }
@@ -151,13 +149,16 @@ impl Upload<'_> {
         copier: &mut Copier<'_>,
         number: u64,
     ) -> Result<Option<String>, CopyError> {
-        let (get, expected_len) = self.layout.select_part(self.task, number);
-        let response = copier.source.open_response(&copier.pair.source, &get).await?;
+        let (CopyTask { key, version, .. }, piece) = (self.task, self.layout.select_part(number));
+        let expected_len = if let Piece::Range { len, .. } = piece { Some(len) } else { None };
+        let response = copier.source.open_piece(key, version, piece).await?;
         if expected_len.is_none() && matches!(response.status, 400 | 404 | 416) {
             return Ok(None);
         }
         let len = check_read(&response)?;
-        if len == 0 || expected_len.is_some_and(|expected| expected != len) {
+        if (len == 0 && !version.is_backed_up())
+            || expected_len.is_some_and(|expected| expected != len)
+        {
             return Ok(None);
         }
         let query = format!("partNumber={number}&{}", self.query);

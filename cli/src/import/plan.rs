@@ -6,6 +6,7 @@ use mews_domain as domain;
 use super::{
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey, Notes},
     temporary_key::TEMPORARY_KEY_NAME,
+    unfinished::build_mark,
 };
 use crate::{
     admin::change::{Change, Dialect, KeyAccess},
@@ -30,19 +31,31 @@ pub struct ImportPlan {
     /// For each bucket of the source.
     pub destinations: Vec<Destination>,
     overwrites: bool,
+    is_restore: bool,
 }
 
 /// Plans the import of `source` into the cluster, which has `target`. It completes the policies of the source's buckets,
 /// which depend on the keys that can be imported.
 pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool) -> ImportPlan {
-    let mut plan = ImportPlan { notes: source.notes.clone(), overwrites, ..ImportPlan::default() };
+    let mut plan = ImportPlan {
+        notes: source.notes.clone(),
+        overwrites,
+        is_restore: source.is_restore,
+        ..ImportPlan::default()
+    };
     let usable = source.keys.iter().filter(|key| plan.plan_key(key, target, source.is_complete));
     let usable: Vec<&str> = usable.map(|key| key.id.as_str()).collect();
     for bucket in &mut source.buckets {
-        bucket.finish_policy(&usable);
+        if !source.is_restore {
+            bucket.finish_policy(&usable);
+        }
         plan.notes.append(format_args!("bucket {}", bucket.name()), &bucket.notes);
         let position = find_target_bucket(bucket, target);
         let existing = position.map(|at| &target.buckets[at]);
+        if let Some(position) = position.filter(|_| bucket.is_partial) {
+            plan.destinations.push(Destination::Existing(position));
+            continue;
+        }
         if !plan.plan_names(bucket, existing, target, &usable) {
             plan.destinations.push(Destination::Nowhere);
             continue;
@@ -51,8 +64,12 @@ pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool)
         if source.is_complete {
             plan.plan_limits(bucket, existing);
         }
-        if let Some(existing) = existing.filter(|_| source.is_complete) {
-            plan.plan_revocations(bucket, existing, &source.keys, target);
+        match existing {
+            Some(existing) if source.is_restore => plan.note_added_access(bucket, existing),
+            Some(existing) if source.is_complete => {
+                plan.plan_revocations(bucket, existing, &source.keys, target);
+            }
+            Some(_) | None => {}
         }
         for grant in bucket.grants.iter().filter(|grant| usable.contains(&grant.key.as_str())) {
             let granted = existing.and_then(|existing| existing.find_grant(&grant.key));
@@ -62,9 +79,13 @@ pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool)
                     || grant.prefixes.is_empty()
                     || subtract_grant(old, Some(grant)).is_empty()
             };
+            let may_be_revoked = source.is_restore
+                && !bucket.is_unfinished
+                && target.keys.iter().any(|key| key.id == grant.key);
             for (permissions, prefix) in subtract_grant(grant, granted.filter(is_kept)) {
                 let (bucket, key) = (bucket.name(), grant.key.clone());
-                plan.changes.push(Change::Allow(KeyAccess { bucket, key, permissions, prefix }));
+                let change = Change::Allow(KeyAccess { bucket, key, permissions, prefix });
+                if may_be_revoked { plan.plan_overwrite(change) } else { plan.changes.push(change) }
             }
         }
     }
@@ -87,8 +108,9 @@ fn subtract_grant(grant: &Grant, other: Option<&Grant>) -> Vec<([bool; 3], Optio
 }
 
 /// The bucket with the same name.
-fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Option<usize> {
-    let shared = bucket.aliases.iter().find_map(|alias| {
+pub fn find_target_bucket(bucket: &InventoryBucket, target: &Inventory) -> Option<usize> {
+    let mark = bucket.is_from_files().then(|| build_mark(&bucket.name()));
+    let shared = bucket.aliases.iter().chain(&mark).find_map(|alias| {
         target.buckets.iter().position(|existing| existing.aliases.contains(alias))
     });
     let own = || {
@@ -153,6 +175,9 @@ impl ImportPlan {
             Some(_) => {}
         }
         match (key.creates_buckets, existing.is_some_and(|existing| existing.creates_buckets)) {
+            (true, false) if self.is_restore && existing.is_some() => {
+                self.plan_overwrite(Change::CreateBucket { key: id, allow: true });
+            }
             (true, false) => self.changes.push(Change::CreateBucket { key: id, allow: true }),
             (false, true) => self.plan_overwrite(Change::CreateBucket { key: id, allow: false }),
             (true, true) | (false, false) => {}
@@ -207,7 +232,20 @@ impl ImportPlan {
                 .then_some(Change::Public { bucket, prefixes }),
         ];
         for change in changes.into_iter().flatten() {
-            if existing.is_some() { self.plan_overwrite(change) } else { self.changes.push(change) }
+            let is_in_use = existing.is_some() && !source.is_unfinished;
+            if is_in_use { self.plan_overwrite(change) } else { self.changes.push(change) }
+        }
+    }
+
+    /// A restore revokes nothing: the keys of a new cluster are in no backup.
+    fn note_added_access(&mut self, source: &InventoryBucket, existing: &InventoryBucket) {
+        for grant in &existing.grants {
+            if !subtract_grant(grant, source.find_grant(&grant.key)).is_empty() {
+                let (bucket, key) = (source.name(), &grant.key);
+                self.notes.hint(format!(
+                    "bucket {bucket}: key {key} has more access than in the backup. See `mews bucket deny`"
+                ));
+            }
         }
     }
 

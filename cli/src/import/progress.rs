@@ -8,10 +8,7 @@ use std::{
 use mews_cluster::placement::explain::BinarySize;
 use smol::Timer;
 
-use crate::{admin::value::format_duration, terminal};
-
-/// How often to rewrite the line of a terminal, and how often to write a line elsewhere.
-const PRINT_INTERVALS: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+use crate::{admin::value::format_duration, terminal::StatusLine};
 
 /// A small object takes about as long as this number of bytes of a large one.
 const OBJECT_COST_BYTES: u64 = 256 << 10;
@@ -25,14 +22,14 @@ pub struct Progress {
     total: Option<(u64, u64)>,
     /// The beginning of the line.
     label: &'static str,
-    last_print: Cell<Instant>,
+    status: StatusLine,
 }
 
 impl Progress {
     pub fn new(label: &'static str, total: Option<(u64, u64)>) -> Self {
         let (bytes, objects, failed) = (Cell::new(0), Cell::new(0), Cell::new(0));
         let begun = Instant::now();
-        Self { begun, bytes, objects, failed, total, label, last_print: Cell::new(begun) }
+        Self { begun, bytes, objects, failed, total, label, status: StatusLine::new() }
     }
 
     /// Counts bytes on their way.
@@ -82,13 +79,10 @@ impl Progress {
 
     /// Writes to stderr, for as long as it is polled.
     pub async fn show(&self) {
-        let is_terminal = terminal::is_interactive();
         loop {
-            let interval = if is_terminal { PRINT_INTERVALS.0 } else { PRINT_INTERVALS.1 };
-            Timer::at(self.last_print.get() + interval).await;
-            self.last_print.set(Instant::now());
-            let line = self.format_line(self.begun.elapsed());
-            terminal::replace_status_line(&format!("{}{line}", self.label));
+            Timer::at(self.status.next_print()).await;
+            self.status
+                .update(|| format!("{}{}", self.label, self.format_line(self.begun.elapsed())));
         }
     }
 }

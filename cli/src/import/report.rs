@@ -33,6 +33,8 @@ pub struct Preview {
     has_work: bool,
     /// The number of objects that are equal in both stores, and of those that only the cluster has.
     same_and_added: (u64, u64),
+    /// `import` or `restore`.
+    verb: &'static str,
 }
 
 impl Preview {
@@ -49,6 +51,7 @@ impl Preview {
             objects: Some((0, 0)),
             has_work: !plan.changes.is_empty(),
             same_and_added: (0, 0),
+            verb: if source.is_restore { "restore" } else { "import" },
         };
         let mut buckets = Vec::new();
         for (bucket, survey) in source.buckets.iter().zip(surveys) {
@@ -92,12 +95,7 @@ impl Preview {
     fn add_bucket(&mut self, name: &str, survey: &BucketSurvey) {
         match &survey.settings {
             Some(plan) => {
-                let describe = |((kind, _), document): &((&str, _), Option<String>)| match document
-                {
-                    Some(_) => (*kind).to_owned(),
-                    None => format!("no {kind}"),
-                };
-                let kinds: Vec<_> = plan.writes.iter().map(describe).collect();
+                let kinds = plan.list_changes();
                 if !kinds.is_empty() {
                     self.add_work(name, kinds.join(", "));
                 }
@@ -143,10 +141,11 @@ impl Preview {
 
     /// The output of `--diff`.
     pub fn into_diff_output(self) -> Output {
+        let verb = self.verb;
         let last = match (self.has_work, self.notes.omissions.is_empty()) {
-            (true, _) => "Nothing was changed. Run without --diff to import this.",
-            (false, true) => "Nothing to import.",
-            (false, false) => "Nothing to import, but the lines with ! stay different.",
+            (true, _) => format!("Nothing was changed. Run without --diff to {verb} this."),
+            (false, true) => format!("Nothing to {verb}."),
+            (false, false) => format!("Nothing to {verb}, but the lines with ! stay different."),
         };
         let differs = self.has_work || !self.notes.omissions.is_empty();
         let page = append_notes(self.page, &self.notes).line(last);
@@ -179,7 +178,7 @@ impl Preview {
         };
         let (keys, buckets) =
             (format_plural(self.keys, "key"), format_plural(self.buckets, "new bucket"));
-        format!("this imports {keys}, {buckets} and {objects} into {cluster}")
+        format!("this {}s {keys}, {buckets} and {objects} into {cluster}", self.verb)
     }
 
     /// The output of the import. It does not repeat the notes of the preview.

@@ -4,6 +4,7 @@ use super::{
     args::S3,
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey},
     settings::{self, KINDS},
+    source::ObjectSource,
     xml::Element,
 };
 use crate::{
@@ -114,7 +115,7 @@ pub fn read_source(args: S3) -> Result<Inventory, Failure> {
             bucket.close_public_access();
         }
         bucket.remove_partly_public_website();
-        (bucket.access, bucket.has_owner_access) = (Some(access), true);
+        (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access)), true);
         inventory.buckets.push(bucket);
     }
     if args.import_key {

@@ -27,11 +27,12 @@ pub const CORS: SettingKind = ("CORS rules", "cors");
 pub const LIFECYCLE: SettingKind = ("lifecycle rules", "lifecycle");
 const TAGS: SettingKind = ("tags", "tagging");
 pub const ENCRYPTION: SettingKind = ("default encryption", "encryption");
-const OWNERSHIP: SettingKind = ("ownership controls", "ownershipControls");
+pub const OWNERSHIP: SettingKind = ("ownership controls", "ownershipControls");
 pub const POLICY: SettingKind = ("policy", "policy");
 pub const ACL: SettingKind = ("ACL", "acl");
 pub const ACCESS_BLOCK: SettingKind = ("public access block", "publicAccessBlock");
 pub const WEBSITE: SettingKind = ("website", "website");
+pub const NOTIFICATIONS: SettingKind = ("event notifications", "notification");
 
 /// In the order in which they can be set: object lock needs versioning, and a public access block may refuse the policy
 /// and the ACL that are older than it.
@@ -50,11 +51,13 @@ pub const KINDS: [SettingKind; 11] = [
 ];
 
 /// Settings that refer to other services of the source.
-const FOREIGN_KINDS: [SettingKind; 3] = [
-    ("event notifications", "notification"),
-    ("replication", "replication"),
-    ("access logging", "logging"),
-];
+const FOREIGN_KINDS: [SettingKind; 3] =
+    [NOTIFICATIONS, ("replication", "replication"), ("access logging", "logging")];
+
+/// The settings that a bucket of the cluster can have.
+pub fn list_cluster_kinds() -> impl Iterator<Item = SettingKind> {
+    KINDS.into_iter().chain([NOTIFICATIONS])
+}
 
 pub fn find_document(settings: &[Setting], kind: SettingKind) -> Option<&str> {
     settings.iter().find(|setting| setting.kind == kind).map(|setting| setting.document.as_str())
@@ -104,11 +107,14 @@ async fn fetch_setting(
     })
 }
 
-/// Reads the settings of a bucket of the cluster.
-pub fn read_from_cluster(access: &S3Bucket) -> Result<Vec<Setting>, String> {
+/// Reads the settings of a bucket of the cluster. `is_exact` keeps them as they are, for a comparison with a backup.
+pub fn read_from_cluster(access: &S3Bucket, is_exact: bool) -> Result<Vec<Setting>, String> {
     let (mut connection, mut settings) = (S3Connection::new(&access.store), Vec::new());
-    for kind in KINDS {
+    for kind in list_cluster_kinds().filter(|kind| is_exact || *kind != NOTIFICATIONS) {
         match smol::block_on(fetch_setting(&mut connection, access, kind))? {
+            FetchedSetting::Set(document) if is_exact && kind != ACL => {
+                settings.push(Setting { kind, document });
+            }
             FetchedSetting::Set(document) => {
                 let document = convert_setting(kind, &document, &mut Notes::default())?;
                 settings.extend(document.map(|document| Setting { kind, document }));

@@ -9,10 +9,11 @@ use super::{
     inventory::ObjectFeatures,
     listing::{KeyPair, ListedVersion, Listing},
     object::{Copier, CopyError},
+    source::ObjectSource,
     tally::Tally,
     version::{Inspection, Inspector, VersionInfo},
 };
-use crate::client::S3Bucket;
+use crate::client::{S3Bucket, S3Store};
 
 /// The clocks of two stores may differ, and some stores round times to seconds.
 const CLOCK_SLACK_MS: u64 = 2000;
@@ -33,14 +34,24 @@ pub enum SyncMode {
 pub struct BucketPair {
     /// The display name.
     pub name: String,
-    pub source: S3Bucket,
+    pub source: ObjectSource,
+    pub cluster: S3Store,
     /// `None` in the preview for a bucket without objects.
     pub target: Option<S3Bucket>,
     pub lists_versions: bool,
     pub source_features: ObjectFeatures,
     pub target_features: TargetFeatures,
+    /// Whether all versions in the cluster may stem from an interrupted restore.
+    pub is_unfinished: bool,
     /// Whether the cluster has a key for SSE-S3.
     pub can_encrypt: bool,
+}
+
+/// Whether the cluster's current version was undeleted or written after the backup, although it may equal an older one there.
+fn is_revived((own, other): (&VersionInfo, &VersionInfo)) -> bool {
+    own.is_backed_up()
+        && !other.listed.is_marker
+        && (own.listed.is_marker || own.listed.modified < other.listed.modified)
 }
 
 /// Works on one key at a time.
@@ -71,7 +82,8 @@ impl KeySyncer<'_> {
             return Ok(());
         }
         // Such a key comes again.
-        if listed.source.is_empty() && !self.look_up_source(&listed.key).await?.is_empty() {
+        let may_be_unordered = listed.source.is_empty() && self.pair.source.as_store().is_some();
+        if may_be_unordered && !self.look_up_source(&listed.key).await?.is_empty() {
             return Ok(());
         }
         let mut listed = listed.clone();
@@ -99,8 +111,7 @@ impl KeySyncer<'_> {
     }
 
     async fn look_up_source(&mut self, key: &str) -> Result<Vec<ListedVersion>, String> {
-        let lookup = Listing::new(&self.pair.source, self.pair.lists_versions);
-        lookup.look_up(&mut self.copier.source, key).await
+        self.copier.source.look_up_key(key, self.pair.lists_versions).await
     }
 
     async fn try_sync(&mut self, listed: &KeyPair) -> Result<(), CopyError> {
@@ -121,8 +132,16 @@ impl KeySyncer<'_> {
         for (from, to) in &plan.matched {
             self.sync_copy(key, &source[*from], &target[*to]).await?;
         }
+        if plan.first_missing < source.len() && !self.pair.is_unfinished {
+            plan.is_newer_in_target |= source.last().zip(target.last()).is_some_and(is_revived);
+        }
         if plan.is_newer_in_target && !self.options.overwrite {
-            self.record_finding(|tally| tally.newer.add(key));
+            match source.last().zip(target.last()) {
+                Some((own, other)) if own.is_backed_up() && own.is_copied_by(other) => {
+                    self.omit_object("without older versions; --overwrite appends them all", key);
+                }
+                Some(_) | None => self.record_finding(|tally| tally.newer.add(key)),
+            }
             return Ok(());
         }
         if plan.is_newer_in_target && plan.first_missing < source.len() {
@@ -131,10 +150,23 @@ impl KeySyncer<'_> {
         self.count_extra_versions(key, &plan, &target, source.len());
         let current = target.last().filter(|it| !it.listed.is_marker);
         let mut replaced = current.map(|it| it.listed.etag.clone());
-        for version in &source[plan.first_missing..] {
+        let count = source.len();
+        for (number, version) in (1..).zip(&mut source).skip(plan.first_missing) {
+            if self.pair.target_features.refuses_acls && version.attributes.acl.take().is_some() {
+                self.omit_object("without its ACL, which the bucket's settings refuse", key);
+            }
             if self.mode == SyncMode::Copy {
-                replaced = self.copier.copy_version(key, version, replaced.as_deref()).await?;
-                if replaced.as_ref().is_some_and(|etag| *etag != version.listed.etag) {
+                replaced = match self.copier.copy_version(key, version, replaced.as_deref()).await {
+                    // The later versions matter more.
+                    Err(error @ CopyError::BadFile(_)) if number < count => {
+                        let text = format!("{}/{key}: an older version: {error}", self.pair.name);
+                        self.record_finding(|tally| tally.record_failure(text));
+                        continue;
+                    }
+                    copied => copied?,
+                };
+                let is_new = |etag: &String| *etag != version.listed.etag;
+                if !version.is_plain_file() && replaced.as_ref().is_some_and(is_new) {
                     self.record_finding(|tally| tally.new_etags.add(key));
                 }
             }
@@ -157,7 +189,7 @@ impl KeySyncer<'_> {
         let is_replaced =
             |at: usize| !stays && plan.first_missing < source_len && at + 1 == target.len();
         for at in plan.extra.iter().copied().filter(|at| !is_replaced(*at)) {
-            let is_copy = target[at].origin.is_some();
+            let is_copy = target[at].origin.is_some() && self.pair.source.as_store().is_some();
             self.record_finding(|it| {
                 if is_copy { &mut it.orphaned } else { &mut it.added }.add(key)
             });
@@ -171,15 +203,14 @@ impl KeySyncer<'_> {
     ) -> Result<Option<Vec<VersionInfo>>, CopyError> {
         let (pair, key, mut versions) = (self.pair, &listed.key, Vec::new());
         for (number, version) in (1..).zip(&listed.source) {
-            let (connection, features) = (&mut self.copier.source, pair.source_features);
-            let mut inspector = Inspector { connection, bucket: &pair.source, features, key };
-            let reason = match inspector.inspect_version(version).await? {
+            let inspected = self.copier.source.inspect_version(key, version, pair.source_features);
+            let reason = match inspected.await? {
                 Inspection::Found(info) if info.encryption.is_some() && !pair.can_encrypt => {
                     "encrypted, but the cluster has no encryption_key".to_owned()
                 }
                 Inspection::Found(info) => match info.find_obstacle() {
-                    Some(reason) => reason,
-                    None => {
+                    Some(reason) if !info.is_backed_up() => reason,
+                    Some(_) | None => {
                         versions.push(self.remove_unsupported_lock(*info));
                         continue;
                     }
@@ -213,8 +244,8 @@ impl KeySyncer<'_> {
     async fn inspect_target(&mut self, listed: &KeyPair) -> Result<Vec<VersionInfo>, CopyError> {
         let (mut versions, key) = (Vec::new(), &listed.key);
         let Some(bucket) = &self.pair.target else { return Ok(versions) };
-        let features =
-            ObjectFeatures { has_acls: self.pair.source_features.has_acls, ..Default::default() };
+        let has_acls = self.pair.source_features.has_acls && !listed.source.is_empty();
+        let features = ObjectFeatures { has_acls, ..Default::default() };
         let mut inspector =
             Inspector { connection: &mut self.copier.target, bucket, features, key };
         for version in &listed.target {
@@ -238,11 +269,16 @@ impl KeySyncer<'_> {
         copy: &VersionInfo,
     ) -> Result<(), CopyError> {
         let is_comparable = self.pair.source_features.has_attributes && !source.lacks_attributes;
+        let overwrites = self.options.overwrite || self.pair.is_unfinished;
         let (updates, is_different) = match is_comparable {
-            true => source.attributes.plan_updates(&copy.attributes, self.options.overwrite),
+            true => source.attributes.plan_updates(&copy.attributes, overwrites),
             false => (Vec::new(), false),
         };
-        if is_different {
+        if source.is_backed_up() && !overwrites && source.attributes != copy.attributes {
+            // The cluster's are the later ones.
+            self.omit_object("with other tags, locks or ACL in the cluster; see --overwrite", key);
+            return Ok(());
+        } else if is_different {
             let reason = "with more tags or locks in the cluster, or another ACL; see --overwrite";
             self.omit_object(reason, key);
         }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::client::{HttpResponse, S3Bucket, S3Connection, S3Request, uri_encode, wall_clock};
 
-const USER_PREFIX: &str = "x-amz-meta-";
+pub const USER_PREFIX: &str = "x-amz-meta-";
 pub const ENCRYPTION_HEADER: &str = "x-amz-server-side-encryption";
 
 /// Header fields that the copy keeps, besides user metadata.
@@ -75,6 +75,15 @@ impl VersionInfo {
     /// The fields as Mews returns them.
     fn encode_headers(&self) -> impl Iterator<Item = (&String, Vec<u8>)> {
         self.headers.iter().map(|(name, value)| (name, encode_rfc2047(value.as_bytes())))
+    }
+
+    pub fn is_backed_up(&self) -> bool {
+        self.listed.file.as_ref().is_some_and(|file| file.is_backed_up)
+    }
+
+    /// Whether it is a file of an ordinary folder.
+    pub fn is_plain_file(&self) -> bool {
+        self.listed.file.is_some() && !self.is_backed_up()
     }
 
     /// Whether its ETag says nothing about its content.
@@ -232,7 +241,7 @@ impl Inspector<'_> {
     }
 }
 
-fn parse_head(info: &mut VersionInfo, head: &HttpResponse, key: &str) {
+pub fn parse_head(info: &mut VersionInfo, head: &HttpResponse, key: &str) {
     let modified = head.header("last-modified").and_then(|it| date::parse_http(it.as_bytes()));
     (info.listed.etag, info.listed.modified) = (head.etag(), modified.unwrap_or(Timestamp(0)));
     let origin = head.header(IMPORT_HEADER).and_then(|it| it.strip_prefix(&format_origin(key, "")));

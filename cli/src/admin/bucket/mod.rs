@@ -131,11 +131,7 @@ pub(super) fn create_bucket(
 }
 
 /// Names a global alias, or the local alias of a key.
-pub(super) fn build_alias_request(
-    bucket_id: &str,
-    alias: &str,
-    key_id: Option<String>,
-) -> AliasRequest {
+pub fn build_alias_request(bucket_id: &str, alias: &str, key_id: Option<String>) -> AliasRequest {
     let alias = Some(alias.to_owned());
     let (global_alias, local_alias) = if key_id.is_some() { (None, alias) } else { (alias, None) };
     AliasRequest {

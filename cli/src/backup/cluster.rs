@@ -1,0 +1,299 @@
+//! Reads buckets and objects from a running cluster, through its Admin API.
+
+use std::{
+    io::Write,
+    sync::atomic::{AtomicU32, Ordering},
+};
+
+use mews_admin_api::{
+    api::{self, BucketRecord, ObjectRecord},
+    call::Call,
+};
+use mews_backup::{KeyListing, KeyRecord, ObjectReader, ReadError, Source};
+use serde::de::DeserializeOwned;
+
+use crate::{
+    admin::{Client, LIST_PAGE_SIZE, value::parse_answer},
+    client::{ATTEMPTS_MAX, HttpResponse, S3Bucket, S3Connection, S3Request, back_off},
+    failure::Failure,
+    import::{matches_pattern, select_version},
+};
+
+/// So many objects in a row that fail after all retries mean that the cluster fails, not they.
+const FAILURES_IN_A_ROW_MAX: u32 = 16;
+
+/// A read-only call, repeated while the cluster restarts or is busy. `None` if its subject does not exist.
+fn fetch_patiently<T: DeserializeOwned>(
+    client: &Client,
+    call: Call,
+    query: &[(&str, &str)],
+) -> Result<Option<T>, Failure> {
+    let mut response = client.get_response(call, query);
+    for attempts in 0..ATTEMPTS_MAX - 1 {
+        if response.as_ref().is_ok_and(|response| !response.is_transient()) {
+            break;
+        }
+        smol::block_on(back_off(attempts));
+        response = client.get_response(call, query);
+    }
+    let response = response?;
+    if response.status == 404 {
+        return Ok(None);
+    }
+    // Pages of objects are too large for the detour through a tree of values.
+    match serde_json::from_slice(&response.body) {
+        Ok(answer) if response.is_success() => Ok(Some(answer)),
+        Ok(_) | Err(_) => parse_answer(&client.parse_response(&response)?).map(Some),
+    }
+}
+
+/// All pages as one.
+pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, Failure> {
+    let mut all: api::ListBucketRecordsResponse = client.fetch(Call::ListBucketRecords, &[])?;
+    while let Some(after) = all.next.take() {
+        let page: api::ListBucketRecordsResponse =
+            client.fetch(Call::ListBucketRecords, &[("after", &after)])?;
+        all.buckets.extend(page.buckets);
+        all.next = page.next;
+    }
+    Ok(all)
+}
+
+pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
+    let listed: Vec<api::ListKeysResponseItem> =
+        parse_answer(&client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?)?;
+    let mut keys = Vec::new();
+    for api::ListKeysResponseItem { id, .. } in listed {
+        let query = [("id", &*id), ("showSecretKey", "true")];
+        let found = fetch_patiently::<api::GetKeyInfoResponse>(client, Call::GetKeyInfo, &query)?;
+        let Some(key) = found else { continue };
+        let hidden = || Failure::Failed(format!("the token may not read the secret of key {id}"));
+        keys.push(KeyRecord {
+            secret_access_key: key.secret_access_key.ok_or_else(hidden)?,
+            access_key_id: key.access_key_id,
+            name: key.name,
+            create_bucket: key.permissions.create_bucket,
+            expiration: key.expiration,
+        });
+    }
+    Ok(keys)
+}
+
+pub struct ClusterSource<'a> {
+    client: &'a Client,
+    /// Patterns of `BUCKET/KEY`.
+    exclude: &'a [String],
+    failures_in_a_row: AtomicU32,
+}
+
+impl<'a> ClusterSource<'a> {
+    pub fn new(client: &'a Client, exclude: &'a [String]) -> Self {
+        Self { client, exclude, failures_in_a_row: AtomicU32::new(0) }
+    }
+
+    /// Whether a pattern matches a name of the bucket, followed by `rest`.
+    pub fn is_excluded(&self, bucket: &BucketRecord, rest: &str) -> bool {
+        let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases);
+        let local = local.filter(|_| bucket.global_aliases.is_empty());
+        let mut names = bucket.global_aliases.iter().chain(local).chain([&bucket.id]);
+        !self.exclude.is_empty()
+            && names.any(|name| {
+                self.exclude
+                    .iter()
+                    .any(|pattern| matches_pattern(pattern, &format!("{name}{rest}")))
+            })
+    }
+}
+
+impl Source for ClusterSource<'_> {
+    fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a> {
+        let mut pages = VersionPages::new(self.client, bucket, "");
+        let keys = std::iter::from_fn(move || pages.read_key().transpose());
+        let is_excluded = |versions: &Vec<ObjectRecord>| {
+            !self.exclude.is_empty() && self.is_excluded(bucket, &format!("/{}", versions[0].key))
+        };
+        Box::new(keys.filter(move |listed| !listed.as_ref().is_ok_and(is_excluded)))
+    }
+
+    fn open_reader(&self) -> Box<dyn ObjectReader + '_> {
+        Box::new(ClusterReader { source: self, open: None })
+    }
+}
+
+/// The versions of the keys with a prefix.
+struct VersionPages<'a> {
+    client: &'a Client,
+    bucket: &'a BucketRecord,
+    prefix: &'a str,
+    page: std::iter::Peekable<std::vec::IntoIter<ObjectRecord>>,
+    /// The parameter of the next page: empty for the first one, and `None` after the last one.
+    after: Option<String>,
+}
+
+impl<'a> VersionPages<'a> {
+    fn new(client: &'a Client, bucket: &'a BucketRecord, prefix: &'a str) -> Self {
+        let page = Vec::new().into_iter().peekable();
+        Self { client, bucket, prefix, page, after: Some(String::new()) }
+    }
+
+    /// The versions of the next key, the oldest first.
+    fn read_key(&mut self) -> Result<Option<Vec<ObjectRecord>>, String> {
+        let mut versions: Vec<ObjectRecord> = Vec::new();
+        loop {
+            while self.page.peek().is_none() && self.after.is_some() {
+                self.fetch_page()?;
+            }
+            let key = versions.first().map(|first| &first.key);
+            let Some(next) = self.page.next_if(|next| key.is_none_or(|key| *key == next.key))
+            else {
+                versions.reverse();
+                return Ok((!versions.is_empty()).then_some(versions));
+            };
+            versions.push(next);
+        }
+    }
+
+    fn fetch_page(&mut self) -> Result<(), String> {
+        let after = self.after.take().unwrap_or_default();
+        let query = [("bucketId", &*self.bucket.id), ("prefix", self.prefix), ("after", &after)];
+        let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+        let page = fetch_patiently(self.client, Call::ListObjectRecords, &query);
+        let page: api::ListObjectRecordsResponse =
+            page.map_err(|failure| failure.to_string())?.ok_or("it was deleted during the run")?;
+        (self.page, self.after) = (page.versions.into_iter().peekable(), page.next);
+        Ok(())
+    }
+}
+
+struct ClusterReader<'a> {
+    source: &'a ClusterSource<'a>,
+    /// Opened for the first object. A reader serves one bucket.
+    open: Option<(S3Bucket, S3Connection)>,
+}
+
+/// Why one request has not delivered the rest of an object.
+enum Interruption {
+    Final(ReadError),
+    /// The error if further attempts fail, too.
+    Transient(ReadError),
+}
+
+impl ClusterReader<'_> {
+    /// Writes the bytes from `offset` on, and advances that.
+    async fn read_rest(
+        (bucket, connection): &mut (S3Bucket, S3Connection),
+        version: &ObjectRecord,
+        offset: &mut u64,
+        into: &mut dyn Write,
+    ) -> Result<(), Interruption> {
+        let range = (*offset > 0).then(|| ("range".to_owned(), format!("bytes={offset}-")));
+        let request = S3Request::object("GET", &version.key)
+            .query(select_version("", Some(version.version_id.as_deref().unwrap_or("null"))))
+            .header("if-match", format!("\"{}\"", version.etag))
+            .headers(range);
+        let head = connection.open_response(bucket, &request).await.map_err(|error| {
+            Interruption::Transient(ReadError::Unreachable(format!(
+                "{}: {error}",
+                bucket.store.url
+            )))
+        })?;
+        check_response(&head)?;
+        let cut = |error| {
+            Interruption::Transient(ReadError::Failed(format!(
+                "cannot read it to its end: {error}"
+            )))
+        };
+        while let Some(piece) = connection.read_chunk().await.map_err(cut)? {
+            let written = into.write_all(piece);
+            written
+                .map_err(|error| Interruption::Final(ReadError::Unreachable(error.to_string())))?;
+            *offset += piece.len() as u64;
+        }
+        Ok(())
+    }
+}
+
+fn check_response(head: &HttpResponse) -> Result<(), Interruption> {
+    let reason = || format!("cannot read it: {}", head.error_text());
+    Err(match head.status {
+        200 | 206 => return Ok(()),
+        // 405: the null version has become a delete marker. 400: or one with SSE-C.
+        400 | 404 | 405 | 412 => Interruption::Final(ReadError::Changed),
+        401 | 403 => Interruption::Final(ReadError::Unreachable(head.error_text())),
+        _ if head.is_transient() => Interruption::Transient(ReadError::Failed(reason())),
+        _ => Interruption::Final(ReadError::Failed(reason())),
+    })
+}
+
+impl ObjectReader for ClusterReader<'_> {
+    fn look_up_key(
+        &mut self,
+        bucket: &BucketRecord,
+        key: &str,
+    ) -> Result<Vec<ObjectRecord>, String> {
+        let first = VersionPages::new(self.source.client, bucket, key).read_key()?;
+        Ok(first.filter(|versions| versions[0].key == key).unwrap_or_default())
+    }
+
+    fn list_parts(
+        &mut self,
+        bucket: &BucketRecord,
+        version: &ObjectRecord,
+    ) -> Result<Vec<u64>, ReadError> {
+        let id = version.version_id.as_deref().unwrap_or("null");
+        let query = [("bucketId", &*bucket.id), ("key", &version.key), ("versionId", id)];
+        let parts: Option<api::ListObjectPartsResponse> =
+            fetch_patiently(self.source.client, Call::ListObjectParts, &query).map_err(
+                |failure| self.source.count_failure(format!("cannot list its parts: {failure}")),
+            )?;
+        parts.filter(|it| it.etag == version.etag).map(|it| it.sizes).ok_or(ReadError::Changed)
+    }
+
+    fn read_content(
+        &mut self,
+        bucket: &BucketRecord,
+        version: &ObjectRecord,
+        into: &mut dyn Write,
+    ) -> Result<(), ReadError> {
+        let open = match &mut self.open {
+            Some(open) => open,
+            None => {
+                let store = self.source.client.open_store();
+                let store = store.map_err(|failure| ReadError::Unreachable(failure.to_string()))?;
+                self.open.insert((store.bucket(&bucket.id), S3Connection::new(&store)))
+            }
+        };
+        let (mut offset, mut attempts) = (0, 0);
+        while offset < version.size {
+            let before = offset;
+            let error = match smol::block_on(Self::read_rest(open, version, &mut offset, into)) {
+                Ok(()) => break,
+                Err(Interruption::Final(error)) => return Err(error),
+                Err(Interruption::Transient(error)) => error,
+            };
+            attempts = if offset > before { 1 } else { attempts + 1 };
+            match (attempts, error) {
+                // The server has closed an idle or slow connection.
+                (1, _) => {}
+                (ATTEMPTS_MAX, ReadError::Failed(reason)) => {
+                    return Err(self.source.count_failure(reason));
+                }
+                (ATTEMPTS_MAX, error) => return Err(error),
+                _ => smol::block_on(back_off(attempts - 1)),
+            }
+        }
+        self.source.failures_in_a_row.store(0, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+impl ClusterSource<'_> {
+    fn count_failure(&self, reason: String) -> ReadError {
+        if self.failures_in_a_row.fetch_add(1, Ordering::Relaxed) + 1 < FAILURES_IN_A_ROW_MAX {
+            return ReadError::Failed(reason);
+        }
+        ReadError::Unreachable(format!(
+            "gave up after {FAILURES_IN_A_ROW_MAX} unreadable objects in a row ({reason}). See `mews status` and `mews lost`"
+        ))
+    }
+}

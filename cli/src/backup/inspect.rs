@@ -1,0 +1,98 @@
+//! The commands that only read a backup: `mews backup verify` and `mews backup runs`.
+
+use std::path::Path;
+
+use mews_backup::{Folder, RunRecord, VerifyReport, verify_backup};
+use mews_cluster::placement::explain::BinarySize;
+use serde_json::{Value, json};
+
+use super::append_findings;
+use crate::{
+    admin::{
+        Output,
+        value::{format_count, format_time},
+    },
+    failure::Failure,
+    page::Page,
+    terminal::{self, StatusLine},
+};
+
+pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
+    let folder = Folder::open_for_reading(dir).map_err(Failure::Failed)?;
+    let (status, format_read) = (StatusLine::new(), |report: &VerifyReport| {
+        format!("{}, {}", format_count(report.files, "file", "files"), BinarySize(report.bytes))
+    });
+    let verified = verify_backup(&folder, &mut |report| {
+        status.update(|| format!("read {}", format_read(report)))
+    });
+    terminal::clear_status_line();
+    let report = verified.map_err(Failure::Failed)?;
+    let VerifyReport { files, bytes, damage, omissions } = &report;
+    let json = json!({
+        "files": files,
+        "bytes": bytes,
+        "damaged": damage.count,
+        "damage": damage.texts,
+        "omitted": omissions.count,
+        "omissions": omissions.texts,
+    });
+    let failure = match (damage.count, omissions.count) {
+        (0, 0) => None,
+        (0, _) => Some(
+            "the backup is intact, but incomplete; see the lines with an exclamation mark"
+                .to_owned(),
+        ),
+        _ => Some(format!(
+            "the backup is damaged. Check its disk. To copy the versions again that the store still has, run: mews backup {} --repair",
+            mews_base::shell::quote(&dir.to_string_lossy())
+        )),
+    };
+    let result = if failure.is_none() { " The backup is intact." } else { "" };
+    let page = append_findings(append_findings(Page::new(), damage), omissions);
+    let page = page.line(format!("Read {}.{result}", format_read(&report)));
+    Ok(Output::with_page(json, page).with_failure(failure))
+}
+
+pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
+    let folder = Folder::open_for_reading(dir).map_err(Failure::Failed)?;
+    let (mut rows, mut json, mut damage) = (Vec::new(), Vec::new(), Vec::new());
+    for number in folder.list_runs().map_err(Failure::Failed)? {
+        let RunRecord { started, finished, omissions, buckets, .. } = match folder.read_run(number)
+        {
+            Ok(run) => run,
+            Err(reason) => {
+                damage.push(reason);
+                continue;
+            }
+        };
+        let objects: Option<u64> = buckets.iter().map(|state| state.objects).sum();
+        let bytes = objects.map(|_| buckets.iter().map(|state| state.bytes).sum::<u64>());
+        let result = match (&finished, omissions) {
+            (None, _) => "interrupted",
+            (Some(_), 0) => "complete",
+            (Some(_), _) => "incomplete",
+        };
+        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        rows.push([
+            number.to_string(),
+            format_time(&started),
+            buckets.len().to_string(),
+            or_dash(objects.map(|count| count.to_string())),
+            or_dash(bytes.map(|bytes| BinarySize(bytes).to_string())),
+            result.to_owned(),
+        ]);
+        let names: Vec<_> = buckets.into_iter().map(|state| state.folder).collect();
+        json.push(json!({
+            "run": number,
+            "started": started,
+            "finished": finished,
+            "buckets": names,
+            "objects": objects,
+            "bytes": bytes,
+            "result": result,
+        }));
+    }
+    let page = Page::new().table(["run", "started", "buckets", "objects", "size", "result"], rows);
+    let failure = (!damage.is_empty()).then(|| damage.join("\n"));
+    Ok(Output::with_page(Value::Array(json), page).with_failure(failure))
+}

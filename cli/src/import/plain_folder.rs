@@ -1,0 +1,126 @@
+//! Lists the files of an ordinary folder as objects.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::UNIX_EPOCH,
+};
+
+use mews_admin_api::api::{HeaderRecord, ObjectRecord};
+use mews_backup::{Entry, Folder};
+use mews_base::{date, time::Timestamp};
+
+use super::files::SourceFile;
+
+/// The types without which browsers do not show a file, by extension.
+const CONTENT_TYPES: [(&[&str], &str); 23] = [
+    (&["avif"], "image/avif"),
+    (&["css"], "text/css"),
+    (&["csv"], "text/csv"),
+    (&["gif"], "image/gif"),
+    (&["heic"], "image/heic"),
+    (&["htm", "html"], "text/html"),
+    (&["ico"], "image/vnd.microsoft.icon"),
+    (&["jpeg", "jpg"], "image/jpeg"),
+    (&["js", "mjs"], "text/javascript"),
+    (&["json"], "application/json"),
+    (&["mov"], "video/quicktime"),
+    (&["mp3"], "audio/mpeg"),
+    (&["mp4"], "video/mp4"),
+    (&["ogg"], "audio/ogg"),
+    (&["pdf"], "application/pdf"),
+    (&["png"], "image/png"),
+    (&["svg"], "image/svg+xml"),
+    (&["txt"], "text/plain"),
+    (&["wasm"], "application/wasm"),
+    (&["webm"], "video/webm"),
+    (&["webp"], "image/webp"),
+    (&["woff2"], "font/woff2"),
+    (&["xml"], "application/xml"),
+];
+
+/// The files in the order of their keys. An empty folder is a key that ends with a slash.
+pub fn list_files<'a>(
+    dir: &Path,
+    prefix: &'a str,
+) -> Result<impl Iterator<Item = SourceFile> + use<'a>, String> {
+    let listed = list_children(dir, "", prefix);
+    // The next key is the last element.
+    let mut pending = listed.map_err(|error| format!("cannot list {}: {error}", dir.display()))?;
+    Ok(std::iter::from_fn(move || {
+        loop {
+            let (key, path) = pending.pop()?;
+            if !key.ends_with('/') {
+                return Some(describe_file(path, key));
+            }
+            // Its hidden folder may have secrets.
+            if Folder::is_backup(&path) {
+                return Some(build_unreadable(
+                    key,
+                    "a backup; restore it by its own path".to_owned(),
+                ));
+            }
+            match list_children(&path, &key, prefix) {
+                Ok(children)
+                    if children.is_empty() && is_empty_folder(&path) && key.starts_with(prefix) =>
+                {
+                    return Some(describe_file(path, key));
+                }
+                Ok(children) => pending.extend(children),
+                Err(error) => {
+                    return Some(build_unreadable(key, format!("cannot list it: {error}")));
+                }
+            }
+        }
+    }))
+}
+
+fn is_empty_folder(path: &Path) -> bool {
+    fs::read_dir(path).is_ok_and(|mut children| children.next().is_none())
+}
+
+/// The keys and paths that have the prefix or lead to it, in descending order.
+fn list_children(dir: &Path, parent: &str, prefix: &str) -> io::Result<Vec<(String, PathBuf)>> {
+    let mut children = Vec::new();
+    for child in fs::read_dir(dir)? {
+        let child = child?;
+        let slash = if child.file_type()?.is_dir() { "/" } else { "" };
+        let key = format!("{parent}{}{slash}", child.file_name().to_string_lossy());
+        if key.starts_with(prefix) || (!slash.is_empty() && prefix.starts_with(&key)) {
+            children.push((key, child.path()));
+        }
+    }
+    children.sort_unstable_by(|one, other| other.cmp(one));
+    Ok(children)
+}
+
+fn build_unreadable(key: String, reason: String) -> SourceFile {
+    let object = ObjectRecord { key, ..ObjectRecord::default() };
+    let entry = Entry { object, missing: Some(reason), ..Entry::default() };
+    SourceFile { entry, path: None, is_backed_up: false }
+}
+
+pub fn describe_file(path: PathBuf, key: String) -> SourceFile {
+    let found = match fs::symlink_metadata(&path) {
+        Err(error) => Err(error.to_string()),
+        Ok(_) if !path.ends_with(&key) => Err("its name is not UTF-8".to_owned()),
+        Ok(found) if found.is_symlink() => Err("a symbolic link".to_owned()),
+        Ok(found) if !found.is_file() && !found.is_dir() => Err("no regular file".to_owned()),
+        Ok(found) => Ok(found),
+    };
+    let found = match found {
+        Ok(found) => found,
+        Err(reason) => return build_unreadable(key, reason),
+    };
+    let since = found.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let modified = date::to_iso8601(Timestamp(0).after(since.unwrap_or_default()));
+    let extension = key.rsplit_once('.').map(|(_, it)| it.to_ascii_lowercase()).unwrap_or_default();
+    let known = CONTENT_TYPES.iter().find(|(extensions, _)| extensions.contains(&&*extension));
+    let to_header =
+        |(_, kind): &(_, &str)| ("content-type".to_owned(), HeaderRecord::Text((*kind).to_owned()));
+    let (size, headers) = (if found.is_file() { found.len() } else { 0 }, known.map(to_header));
+    let headers = headers.into_iter().collect();
+    let object = ObjectRecord { key, modified, size, headers, ..ObjectRecord::default() };
+    let entry = Entry { object, ..Entry::default() };
+    SourceFile { entry, path: found.is_file().then_some(path), is_backed_up: false }
+}

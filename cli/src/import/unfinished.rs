@@ -1,0 +1,39 @@
+//! Marks the buckets that a restore has created and not finished, with an alias.
+//!
+//! Without it, the restore after an interrupted one could not tell its own work from changes of the cluster's users.
+
+use mews_admin_api::call::Call;
+use mews_domain::digest;
+
+use crate::{
+    admin::{Client, bucket::build_alias_request, change::Change},
+    failure::Failure,
+};
+
+const MARK_PREFIX: &str = "unfinished-restore-";
+
+/// The alias for the bucket with this display name.
+pub fn build_mark(bucket: &str) -> String {
+    format!("{MARK_PREFIX}{}", &digest::sha256_hex(bucket.as_bytes())[..16])
+}
+
+pub fn is_mark(alias: &str) -> bool {
+    alias.starts_with(MARK_PREFIX)
+}
+
+/// Creates a bucket by its mark, so that it never exists without it.
+pub fn mark_creation(change: &Change) -> Vec<Change> {
+    let Change::MakeBucket { bucket, alias, key } = change.clone() else {
+        return vec![change.clone()];
+    };
+    let mark = build_mark(&bucket);
+    vec![
+        Change::MakeBucket { bucket: bucket.clone(), alias: mark, key: None },
+        Change::Alias { bucket, alias, key },
+    ]
+}
+
+pub fn remove_mark(client: &Client, bucket: &str, id: &str) -> Result<(), Failure> {
+    let request = build_alias_request(id, &build_mark(bucket), None);
+    client.post(Call::RemoveBucketAlias, &request).map(drop)
+}
