@@ -17,6 +17,7 @@ macro_rules! test_both_daemons {
 }
 
 mod admin;
+mod backup;
 mod clients;
 mod cluster;
 mod commands;

@@ -69,7 +69,7 @@ impl BucketAccess<'_> {
         let now = date::to_amz(Timestamp(
             u64::try_from(since.as_millis()).expect("before the year 9999"),
         ));
-        let (key, query) = key.split_once('?').unwrap_or((key, ""));
+        let (key, query) = key.rsplit_once('?').unwrap_or((key, ""));
         let path = format!("/{}/{}", self.bucket, utf8_percent_encode(key, PATH_ESCAPES));
         let scope = format!("{}/mews/s3/aws4_request", &now[..8]);
         let credential = format!("{}/{scope}", self.id);

@@ -92,10 +92,11 @@ fn read_files(folder: &str) -> Vec<String> {
         .collect()
 }
 
-/// Each command with a help text begins a list of arguments in this module.
+/// Each command with a help text begins a list of arguments in this module, or in [`backup`](crate::backup).
 #[test]
 fn every_command_has_a_test() {
-    let tests: String = read_files("src/commands").concat().split_whitespace().collect();
+    let files = [read_files("src/commands"), read_files("src/backup")].concat();
+    let tests: String = files.concat().split_whitespace().collect();
     for help in read_files("../cli/help").iter().filter(|help| !help.contains("\nCommands:\n")) {
         let usage = help.lines().next().expect("a usage");
         let words = usage.trim_start_matches("Usage: mews ").split(' ');

@@ -1,0 +1,80 @@
+//! Backups on real file systems in images. These tests need root, loop devices and FUSE.
+
+use std::{
+    fs::{self, File},
+    path::PathBuf,
+    process::Command,
+};
+
+use super::{Site, random::check_seed};
+use crate::daemon::BUCKET;
+
+/// Unmounted when dropped.
+struct MountedImage {
+    point: PathBuf,
+    _dir: tempfile::TempDir,
+}
+
+fn run_program(command: &mut Command) {
+    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
+
+impl MountedImage {
+    fn create(mkfs: &str, kind: &str, mib: u64) -> Self {
+        let dir = tempfile::tempdir().expect("a folder");
+        let (image, point) = (dir.path().join("image"), dir.path().join("disk"));
+        File::create(&image).and_then(|file| file.set_len(mib << 20)).expect("an image");
+        fs::create_dir(&point).expect("a mount point");
+        run_program(Command::new(mkfs).arg(&image));
+        run_program(Command::new("mount").args(["-o", "loop", "-t", kind]).args([&image, &point]));
+        Self { point, _dir: dir }
+    }
+
+    fn create_exfat(mib: u64) -> Self {
+        Self::create("mkfs.exfat", "exfat-fuse", mib)
+    }
+}
+
+impl Drop for MountedImage {
+    fn drop(&mut self) {
+        // A panic here would hide that of the test.
+        let _unmounted = Command::new("umount").arg("--lazy").arg(&self.point).status();
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn random_store_is_restored_exactly_from_exfat() {
+    check_seed(4, &MountedImage::create_exfat(256).point);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn secrets_are_not_stored_where_all_users_can_read_them() {
+    let (site, disk) = (Site::start(), MountedImage::create_exfat(16));
+    site.expect(&["backup", disk.point.to_str().unwrap(), "--keys"], 1, "umask=077");
+    assert!(!disk.point.join(".mews/runs/000001.keys.json").exists());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn full_disk_damages_no_earlier_run_and_a_shorter_keep_makes_room() {
+    for disk in [MountedImage::create_exfat(32), MountedImage::create("mkfs.ext4", "ext4", 40)] {
+        let (site, backup) = (Site::start(), disk.point.to_str().unwrap());
+        let write_objects = |byte| {
+            (0..16).for_each(|at| site.bucket(BUCKET).put(&format!("{at}/file"), &[byte; 1 << 20]))
+        };
+        write_objects(1);
+        site.run_ok(&["backup", backup]);
+        write_objects(2);
+        for _ in 0..2 {
+            site.expect(&["backup", backup], 1, "is full. Earlier runs are intact");
+        }
+        let target = Site::start();
+        target.expect(&["restore", backup, "--at", "1", "--yes"], 0, "Copied 16 objects");
+        assert_eq!(target.bucket(BUCKET).get("0/file").as_bytes(), [1; 1 << 20]);
+        site.run_ok(&["backup", backup, "--keep", "0"]);
+        site.run_ok(&["backup", "verify", backup]);
+    }
+}
