@@ -155,6 +155,15 @@ def follow_tutorial(folder, programs):
         assert_restored(home)
         parents.start(serve)
         assert_three_copies(home)
+
+        home.run("mkdir -p /mnt/usb")
+        home.run(page.take("mews backup"), expect="The backup is complete")
+        home.run(page.take("mews restore"), expect="30000 cat.jpg")
+        backup = Page("backup.md")
+        home.run(backup.take("backup verify"), expect="The backup is intact")
+        home.run(backup.take("token create"))
+        home.run(backup.take("--to photos-test"), expect="Copied 1 object")
+        backup.assert_all_taken()
     page.assert_all_taken()
 
 

@@ -126,7 +126,7 @@ class Machine:
 
         text = re.sub(r"(\[::\]|[\w.]+):(390[0-3])\b", replace_address, text)
         text = re.sub(rf"(mews (?:layout|node) [a-z-]+)((?: (?:{'|'.join(machines)})\b)+)", replace_nodes, text)
-        return re.sub(r"(?<![\w/])/(etc|var/lib)/mews", rf"{self.folder}/\1/mews", text)
+        return re.sub(r"(?<![\w/])/(etc/mews|var/lib/mews|mnt/usb)", rf"{self.folder}/\1", text)
 
     def attempt(self, commands):
         script = f". ./.exports\n{self.translate(commands)}\nexport -p > .exports"
