@@ -135,16 +135,28 @@ impl Backup<'_> {
         }
     }
 
+    /// A cluster has no reports until its last node is upgraded, and needs backups most then.
+    fn fetch_reports(&self, may_begin: bool) -> Result<Vec<api::BackupResp>, Failure> {
+        match self.client.fetch(Call::ListBackups, &[]) {
+            // The report after the run fails likewise, with a warning.
+            Err(_) if may_begin || Folder::is_backup(self.dir) => Ok(Vec::new()),
+            result => result.map_err(|failure| {
+                failure.map_reason(|reason| format!("cannot ask whether this folder had a backup: {reason}. If its disk is mounted, add --new"))
+            }),
+        }
+    }
+
     /// Only the first run obeys `--new` and `--adopt`.
     fn run_and_report(&self, is_first: bool) -> Result<RunReport, Failure> {
         let store = cluster::fetch_buckets(&self.client)?;
-        let known: Vec<api::BackupResp> = self.client.fetch(Call::ListBackups, &[])?;
+        let may_begin = is_first && self.args.new;
+        let known = self.fetch_reports(may_begin)?;
         let is_here = |it: &api::BackupResp| {
             it.name
                 .strip_prefix(&self.name)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(SELECTION_SEPARATOR))
         };
-        let must_exist = known.iter().any(is_here) && !(is_first && self.args.new);
+        let must_exist = known.iter().any(is_here) && !may_begin;
         let name = self.build_report_name();
         let earlier = known.into_iter().find(|backup| backup.name == name);
         let result = self.run_once(store, must_exist, is_first && self.args.adopt);

@@ -227,11 +227,9 @@ impl KeyFetcher<'_> {
         let parts =
             if has_parts { self.reader.list_parts(self.bucket, object)? } else { Vec::new() };
         let root = self.root;
-        let to_error = |error: io::Error| match error.kind() {
-            ErrorKind::FileTooLarge => {
-                ReadError::Failed("too large for this file system".to_owned())
-            }
-            _ => ReadError::Unreachable(root.describe_error("write", staged, &error)),
+        let to_error = |error: io::Error| match error.kind() == ErrorKind::FileTooLarge {
+            true => ReadError::Failed("too large for this file system".to_owned()),
+            false => ReadError::Unreachable(root.describe_error("write", staged, &error)),
         };
         let file = File::create(root.join(staged)).map_err(to_error)?;
         let facts = ContentFacts { parts, crc64nvme: None };

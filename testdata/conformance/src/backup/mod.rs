@@ -417,6 +417,22 @@ fn repeated_backup_is_shown_and_missed_once_it_has_ended() {
 }
 
 #[test]
+fn backup_of_format_1_is_restored_and_continued() {
+    let site = Site::start();
+    let (sample, backup) =
+        (concat!(env!("CARGO_MANIFEST_DIR"), "/../backup-format-1"), site.path("backup"));
+    assert!(Command::new("cp").args(["-r", sample, &backup]).status().unwrap().success());
+    site.expect(&["backup", "verify", &backup], 0, "Read 3 files");
+    site.expect(&["restore", &backup, "--bucket", "photos", "--yes"], 0, "Copied 4 objects");
+    site.run_ok(&["bucket", "allow", "photos", "--key", crate::daemon::ACCESS_KEY, "--read"]);
+    assert_eq!(
+        ["2026/cat.txt", "gone"].map(|key| site.bucket("photos").get(key)),
+        ["newer", "404"]
+    );
+    assert_eq!(site.json(&["backup", &backup, "--adopt"])["copiedBytes"], 0);
+}
+
+#[test]
 fn rate_limits_the_transfer() {
     let site = Site::start();
     site.bucket(BUCKET).put("a", &[0; 500_000]);
