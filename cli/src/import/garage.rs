@@ -179,7 +179,7 @@ impl AdminResponses {
         bucket.replace_setting(WEBSITE, settings::website_from_config(&info["websiteConfig"]));
         if let Some((access, is_owner)) = self.find_access(&bucket, store) {
             (bucket.access, bucket.has_owner_access) =
-                (Some(ObjectSource::Store(access)), is_owner);
+                (Some(ObjectSource::Store(access.into())), is_owner);
         }
         bucket
     }

@@ -308,7 +308,7 @@ mod tests {
         source: &S3Bucket,
         target: Option<&S3Bucket>,
     ) -> Result<Vec<String>, String> {
-        let source = ObjectSource::Store(source.clone());
+        let source = ObjectSource::Store(source.clone().into());
         let (mut comparison, mut lines) = (Comparison::new(&source, target, false)?, Vec::new());
         while let Some(pair) = smol::block_on(comparison.next_pair())? {
             lines.push(format!("{} {}{}", pair.key, pair.source.len(), pair.target.len()));

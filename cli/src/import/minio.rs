@@ -70,7 +70,7 @@ fn read_bucket(store: &S3Store, name: &str) -> Result<InventoryBucket, String> {
     settings::read_from_source(&mut bucket, &access, &kinds)?;
     // MinIO always sends the number of tags.
     bucket.features.hides_tags = false;
-    (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access)), true);
+    (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);
     bucket.ignore_public_acls();
     convert_bucket_policy(&mut bucket);
     Ok(bucket)

@@ -115,7 +115,7 @@ pub fn read_source(args: S3) -> Result<Inventory, Failure> {
             bucket.close_public_access();
         }
         bucket.remove_partly_public_website();
-        (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access)), true);
+        (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);
         inventory.buckets.push(bucket);
     }
     if args.import_key {

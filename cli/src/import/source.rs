@@ -13,7 +13,7 @@ use crate::client::{HttpResponse, S3Bucket, S3Connection, S3Request};
 
 #[derive(Clone)]
 pub enum ObjectSource {
-    Store(S3Bucket),
+    Store(Box<S3Bucket>),
     Files(Rc<FileBucket>),
 }
 

@@ -103,10 +103,10 @@ fn write_photos(dir: &str) {
         ["2026/été 12:30.jpg", "2026/100%.JPG", "2026.txt", ".hidden", "a/b/c"].iter().enumerate()
     {
         let path = PathBuf::from(dir).join(name);
-        fs::create_dir_all(path.parent().unwrap()).unwrap();
-        fs::write(path, name.repeat(at * at * 10_000)).unwrap();
+        fs::create_dir_all(path.parent().expect("a parent")).expect("a folder");
+        fs::write(path, name.repeat(at * at * 10_000)).expect("a file");
     }
-    fs::create_dir(PathBuf::from(dir).join("empty")).unwrap();
+    fs::create_dir(PathBuf::from(dir).join("empty")).expect("a folder");
 }
 
 fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(binary: &Path) {
@@ -131,7 +131,7 @@ fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(
     );
     let runs = site.json(&["backup", "runs", &backup]);
     site.expect(
-        &["restore", &backup, "--at", runs[1]["started"].as_str().unwrap(), "--yes"],
+        &["restore", &backup, "--at", runs[1]["started"].as_str().expect("a time"), "--yes"],
         0,
         "as of run 2",
     );
