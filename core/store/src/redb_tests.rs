@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use ::redb::ReadableTable;
 use mews_base::{
     id::BucketId,
     time::{Stamp, Timestamp},
@@ -20,7 +21,7 @@ use mews_base::{
 
 use super::*;
 use crate::{
-    Answer, FORMAT_KEY, Guard, Op, Read,
+    Answer, FORMAT_KEY, Guard, Op, Read, Snapshot,
     read::answer_read,
     table::{
         encode, key,
