@@ -291,3 +291,16 @@ fn a_copy_queues_a_block_to_be_fetched_where_its_file_is_missing() {
     assert_eq!(cluster.hosts[1].store.rows(Table::Fetch).count(), 1);
     assert_eq!(cluster.hosts[2].store.rows(Table::Fetch).count(), 0);
 }
+
+#[test]
+fn copy_compresses_the_block_files_that_it_restores() {
+    let mut cluster = Cluster::replicated(3);
+    put_object(&mut cluster, 0, "k", vec![7; 1000]);
+    let block = cluster.hosts[2].blocks().pop_first().expect("a block");
+    let path = cluster.hosts[2].block_path(block).expect("a file");
+    assert!(path.ends_with(".zst"), "{path}");
+    cluster.hosts[..2].iter_mut().for_each(|host| host.lose_blocks());
+    let copy = Req::put("/bucket/copy", "").header("x-amz-copy-source", "/bucket/k");
+    assert_eq!(cluster.send(0, copy).outcome(), "200");
+    assert!(cluster.hosts.iter().all(|host| host.block_path(block).as_ref() == Some(&path)));
+}

@@ -322,7 +322,9 @@ async fn add_reference(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(
 
 async fn store_again(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(), PeerError> {
     let block = quorum::load_block(dest.cx, dest.view, entry.block, entry.len).await?;
-    store_block(dest, block, entry).await
+    // A load decompresses the block.
+    let encode = |plain| encode_block(plain, dest.view.config.compression);
+    store_block(dest, block.plain_bytes().map_or(block, encode), entry).await
 }
 
 async fn store_block(
