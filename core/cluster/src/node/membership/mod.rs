@@ -37,7 +37,7 @@ use super::{
     effects::Effects,
     gossip::{HistoryDigest, Known, NodeInfo},
     links::{Link, LinkId, Links},
-    peers::{PeerState, canonicalize_address},
+    peers::{DialBackoff, PeerState, canonicalize_address},
 };
 use crate::effect::EffectId;
 use mews_base::{
@@ -232,6 +232,8 @@ impl Membership {
             has_news |= peer.hostname.is_some();
         }
         if has_new_address && had_no_address {
+            // The first address is the one that has worked last.
+            peer.address_index = 0;
             // Behind NAT, this peer may be the only way back into the cluster after a restart.
             self.save_by(now.mono);
         } else if has_news {
@@ -359,7 +361,10 @@ impl Membership {
                 (None, None, None, None);
             (entry.side, entry.own_duplicates) = (PeerSide::Unknown, Vec::new());
         }
-        if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
+        if !is_up && relay.is_some() {
+            // The relay may have ended, and the direct path may have recovered since the last attempt.
+            (entry.backoff, entry.address_index) = (DialBackoff::default(), 0);
+        } else if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
             let (lifetime, seed) = (now.mono.since(since), &mut self.seed);
             entry.backoff.record_disconnect(lifetime, now.mono, seed);
             for bootstrap in

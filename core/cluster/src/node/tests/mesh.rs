@@ -4,7 +4,7 @@ use mews_base::id::NodeId;
 
 use super::net::{LATENCY, Net, host_id};
 use crate::{
-    node::{Contact, SavedState},
+    node::{Contact, SavedState, links::Link},
     placement::layout::Role,
 };
 
@@ -328,6 +328,40 @@ fn a_restart_right_after_a_peer_joins_keeps_its_address() {
     (0..2).for_each(|host| net.stop(host));
     net.start(1);
     assert!(!net.node(1).membership.peers[&host_id(2)].addresses.is_empty());
+}
+
+#[test]
+fn a_restart_dials_the_address_that_has_worked_first() {
+    let mut net = Net::running(2);
+    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1]));
+    let outdated = Contact { id: Some(host_id(0)), address: "outdated:1".to_owned() };
+    net.with_node(1, |node, now| node.connect(now, outdated));
+    net.run_for(SECOND * 10);
+    net.stop(1);
+    // Now the other node rarely dials.
+    net.run_for(SECOND * 300);
+    net.machines[1].bootstrap.clear();
+    net.start(1);
+    net.run_until(SECOND / 10, |net| net.is_mesh(&[0, 1]));
+}
+
+#[test]
+fn the_end_of_a_relayed_connection_causes_a_direct_attempt_at_once() {
+    let mut net = Net::running(2);
+    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1]));
+    net.set_cut(0, 1, true);
+    net.run_for(SECOND * 300);
+    let relayed = net.with_node(1, |node, now| {
+        let links = &mut node.membership.links;
+        let (id, mut link) =
+            (links.allocate_id(), Link::new(host_id(0), 1, true, "relay:1".to_owned(), now.mono));
+        link.relay = Some(host_id(2));
+        links.insert(id, link);
+        id
+    });
+    net.set_cut(0, 1, false);
+    net.with_node(1, |node, now| node.handle_link_down(now, relayed, "hung up"));
+    net.run_until(SECOND / 10, |net| net.is_mesh(&[0, 1]));
 }
 
 #[test]
