@@ -135,6 +135,19 @@ fn set_only_disk(node: &mut NodeStatus, state: DiskState) {
 }
 
 #[test]
+fn a_node_that_cannot_store_blocks_is_not_said_to_fetch_them() {
+    for state in DiskState::ALL.into_iter().filter(|state| *state != DiskState::Ok) {
+        let mut status = three_nodes();
+        set_only_disk(&mut status.nodes[0], state);
+        status.nodes[0].missing = lacking(7);
+        let obstacle = if state.is_faulty() { "has no working data disk" } else { "has no space" };
+        let advice = join_advice(&status);
+        let expected = format!("attic lacks 7 blocks (about 7.0 MiB), and {obstacle}");
+        assert!(advice.contains(&expected) && !advice.contains("fetching"), "{advice}");
+    }
+}
+
+#[test]
 fn all_views_show_the_same_state_of_a_disk() {
     for state in DiskState::ALL.into_iter().filter(|state| *state != DiskState::Ok) {
         let (mut status, name) = (three_nodes(), state.name());

@@ -30,7 +30,7 @@ codes! {
     UNREADABLE_OBJECTS = "unreadable-objects" Critical "Listed objects or versions cannot be read.";
 
     // Copies.
-    MISSING_BLOCKS = "missing-blocks" Error "A node is fetching blocks that it lacks.";
+    MISSING_BLOCKS = "missing-blocks" Error "A node lacks blocks. It fetches them if a data disk has space.";
     FAILED_BLOCKS = "failed-blocks" Error "A node could not fetch some blocks.";
     MISSED_WRITES = "missed-writes" Warning "Writes have not reached a node.";
     WRITES_IN_ONE_ZONE = "writes-in-one-zone" Warning "Recent writes exist in one zone only.";

@@ -154,9 +154,25 @@ impl CheckedNode<'_> {
         self.node.up && self.is_storage && !self.is_former_holder
     }
 
+    /// Why the node can store no block.
+    fn find_fetch_obstacle(&self) -> Option<&'static str> {
+        let mut disks = self.node.disks.iter().filter(|disk| !disk.is_metadata).peekable();
+        if disks.peek().is_some() && disks.all(|disk| disk.state.is_faulty()) {
+            Some("has no working data disk")
+        } else {
+            self.node.disk.is_some_and(|space| space.is_full()).then_some("has no space for them")
+        }
+    }
+
     fn find_missing_blocks(&self) -> Option<Problem> {
         let missing = self.node.missing.filter(|it| it.queued > 0 && self.is_fetching())?;
         let (name, blocks, size) = (&self.name, missing.blocks(), BinarySize(missing.bytes));
+        if let Some(obstacle) = self.find_fetch_obstacle() {
+            let seen = format!("{name} lacks {blocks} blocks (about {size}), and {obstacle}.");
+            let advice =
+                "Keep the other nodes running. It fetches the blocks once it can store them.";
+            return Some(code::MISSING_BLOCKS.report(Subject::Node, seen, advice));
+        }
         let seconds = self.node.network.fetch_seconds.filter(|seconds| *seconds > 0);
         let estimate = seconds.map(|seconds| {
             let rate = rate::format_rounded(missing.bytes / seconds);
