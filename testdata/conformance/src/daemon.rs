@@ -155,6 +155,13 @@ impl Daemon {
         read_output(&self.output)
     }
 
+    /// Drops the output before this text, after the daemon has restarted itself.
+    pub fn forget_output_until(&self, text: &str) {
+        let mut output = self.output.lock().unwrap_or_else(PoisonError::into_inner);
+        let end = output.find(text).expect("the daemon has printed it");
+        output.drain(..end);
+    }
+
     /// Kills the daemon, as a power failure would, and restarts it with the same directory.
     pub fn kill_and_restart(&mut self) {
         self.kill();

@@ -26,6 +26,8 @@ test_both_daemons! {
     objects_and_secrets_survive_a_restart,
     second_daemon_in_the_same_directory_is_refused,
     shutdown_completes_requests_in_flight,
+    #[cfg(target_os = "linux")]
+    a_stop_whose_last_checkpoint_fails_exits_with_1,
     start_error_names_the_port_in_use,
     quickstart_refuses_a_foreign_directory,
     another_secret_for_a_known_key_is_refused,
@@ -208,6 +210,22 @@ fn start_daemon(mut command: Command) -> (KillOnDrop, String) {
 fn stop_daemon(mut child: KillOnDrop) {
     kill_process(Pid::from_child(&child.0), Signal::TERM).expect("the child is ours");
     assert!(child.0.wait().expect("the child can be waited for").success());
+}
+
+#[cfg(target_os = "linux")]
+fn a_stop_whose_last_checkpoint_fails_exits_with_1(binary: &Path) {
+    use rustix::process::{Resource, Rlimit, prlimit};
+    // Writes beyond the limit of a file's size then fail, instead of ending the process.
+    let shell = ["-c", "trap '' XFSZ && exec \"$0\" \"$@\"", &binary.display().to_string()];
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let args = [shell.map(str::to_owned).to_vec(), crate::daemon::quickstart_args(dir.path())];
+    let mut daemon = Daemon::launch(Path::new("sh"), dir.into(), args.concat());
+    assert_eq!(signed::put(&daemon, "journaled", b"kept").status, 200);
+    let pid = Pid::from_raw(daemon.process_id().cast_signed());
+    prlimit(pid, Resource::Fsize, Rlimit { current: Some(0), maximum: Some(0) }).expect("a limit");
+    assert_eq!(daemon.terminate().code(), Some(1), "{}", daemon.output());
+    daemon.start_again();
+    assert_eq!(signed::get(&daemon, "journaled").body, b"kept");
 }
 
 fn a_connection_beyond_the_limit_gets_503(binary: &Path) {

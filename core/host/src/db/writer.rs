@@ -91,11 +91,7 @@ impl Writer {
         if self.ballast.is_waiting() {
             return Err(PeerError::MetadataFull);
         }
-        self.reserve.admit(&batch).or_else(|_| {
-            // Another program may have taken the reserve since the last check.
-            self.ballast.adjust();
-            self.reserve.admit(&batch)
-        })?;
+        self.ballast.retry_if_refused(|| self.reserve.admit(&batch))?;
         let (done, outcome) = oneshot::channel();
         let closed = PeerError::Store(StoreError::Closed);
         if self.queue.send((batch, CommitWaiter { done, block })).await.is_err() {

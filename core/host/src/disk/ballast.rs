@@ -26,17 +26,21 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Held while the folder changes, so that a thread finds the space that another one is freeing.
 static CHANGING: Mutex<()> = Mutex::new(());
 
+/// Measures the space and the free inodes of a directory.
+type ReadRoom = fn(&Path) -> io::Result<(Space, u64)>;
+
 /// Makes room for the writes of the database and its journal.
 #[derive(Debug)]
 pub struct Ballast {
     meta: PathBuf,
+    read_room: ReadRoom,
     may_wait: AtomicBool,
     is_waiting: AtomicBool,
 }
 
 impl Ballast {
     pub(crate) fn new(meta: &Path) -> Self {
-        Self { meta: meta.to_owned(), may_wait: false.into(), is_waiting: false.into() }
+        Self { meta: meta.to_owned(), read_room, may_wait: false.into(), is_waiting: false.into() }
     }
 
     /// Writes wait for space only while the node serves. A start or a stop fails instead.
@@ -49,7 +53,15 @@ impl Ballast {
     }
 
     pub(crate) fn adjust(&self) {
-        adjust_ballast(&self.meta);
+        adjust_ballast_by(&self.meta, self.read_room);
+    }
+
+    /// Asks the reserve again after a refusal, because another program may have taken it since the last check.
+    pub(crate) fn retry_if_refused<E>(&self, admit: impl Fn() -> Result<(), E>) -> Result<(), E> {
+        admit().or_else(|_| {
+            self.adjust();
+            admit()
+        })
     }
 
     /// Repeats a write that finds the disk full: without the ballast, and then until there is space. Not for syncs: a second
@@ -100,16 +112,20 @@ fn free_ballast(dir: &Path) -> io::Result<()> {
 
 /// Frees the ballast if the disk is full, and restores it once there is plenty of room.
 pub(crate) fn adjust_ballast(meta: &Path) {
-    if let Err(error) = try_adjust_ballast(meta) {
+    adjust_ballast_by(meta, read_room);
+}
+
+fn adjust_ballast_by(meta: &Path, read_room: ReadRoom) {
+    let _changing = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+    let adjust = |(space, inodes)| adjust_ballast_to(&meta.join(plan::BALLAST_DIR), space, inodes);
+    if let Err(error) = read_room(meta).and_then(adjust) {
         log::debug!("cannot adjust the ballast in {}: {error}", meta.display());
     }
 }
 
-fn try_adjust_ballast(meta: &Path) -> io::Result<()> {
-    let _changing = CHANGING.lock().unwrap_or_else(PoisonError::into_inner);
+fn read_room(meta: &Path) -> io::Result<(Space, u64)> {
     let (space, stat) = disk::read_space(meta)?;
-    let inodes = if stat.f_files == 0 { u64::MAX } else { stat.f_favail };
-    adjust_ballast_to(&meta.join(plan::BALLAST_DIR), space, inodes)
+    Ok((space, if stat.f_files == 0 { u64::MAX } else { stat.f_favail }))
 }
 
 fn adjust_ballast_to(dir: &Path, space: Space, inodes: u64) -> io::Result<()> {
@@ -146,6 +162,19 @@ mod tests {
         ballast.allow_waiting(true);
         ballast.retry_while_full(|| write(!ballast.is_waiting())).unwrap();
         assert!(!ballast.is_waiting());
+    }
+
+    #[test]
+    fn a_refused_deletion_is_retried_without_the_ballast() {
+        let meta = tempfile::tempdir().unwrap();
+        let dir = meta.path().join(plan::BALLAST_DIR);
+        fs::create_dir(&dir).unwrap();
+        let admit = || if dir.exists() { Err("full") } else { Ok(()) };
+        let ballast = |read_room: ReadRoom| Ballast { read_room, ..Ballast::new(meta.path()) };
+        let in_reserve = ballast(|_| Ok((Space { total: 64 << 20, available: 5 << 20 }, 1000)));
+        assert_eq!(in_reserve.retry_if_refused(admit), Err("full"), "uploads do not get it");
+        let filled = ballast(|_| Ok((Space { total: 64 << 20, available: 0 }, 1000)));
+        assert_eq!(filled.retry_if_refused(admit), Ok(()));
     }
 
     #[test]

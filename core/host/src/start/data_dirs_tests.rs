@@ -1,6 +1,6 @@
 //! Tests of starts with missing, dead and new data disks.
 
-use std::fs;
+use std::{fs, process::Command};
 
 use mews_core::{
     block::{files::DataDir, status::DiskState},
@@ -85,6 +85,27 @@ fn blocks_and_snapshots_avoid_disks_that_are_left_out() {
         SnapshotCommand::Take { id: SnapshotId { at: Timestamp(2), is_daily: true }, rest: 0 };
     node.snapshots.perform(&node.db, take).expect_err("its disk has gone since the start");
     assert!(!fs::exists(path("good")).unwrap());
+}
+
+/// Opening a named pipe blocks, like a read of a hung disk.
+#[test]
+#[ignore = "waits 30 s for the disk"]
+fn start_leaves_out_a_disk_that_hangs() {
+    let home = TestHome::new("hung");
+    let mut setup = home.setup();
+    let path = |name| home.0.join(name).display().to_string();
+    let dir = |name| DataDir { path: path(name), capacity: 1, read_only: false };
+    setup.data_dirs = ["hung", "good"].map(dir).to_vec();
+    open_node(&setup).unwrap();
+    keep_two_copies(&home);
+    let owner = home.0.join("hung").join(plan::OWNER_FILE);
+    fs::remove_file(&owner).unwrap();
+    assert!(Command::new("mkfifo").arg(&owner).status().unwrap().success());
+    let (_, node) = open_node(&setup).unwrap();
+    assert_eq!(list_missing(&node), [true, false]);
+    let (disk, _) = node.files.list_disks().remove(0);
+    assert!(disk.seen.as_ref().is_some_and(|it| it.contains("has not answered")), "{disk:?}");
+    store_a_block(&node);
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod growth;
 mod homes;
 mod load;
 mod net;
+mod rebuild;
 mod restarts;
 mod upgrade;
 
