@@ -46,6 +46,8 @@ pub struct View {
     pub ring: Ring,
     /// All other nodes, and their state.
     pub peers: BTreeMap<NodeId, Peer>,
+    /// The nodes that have just failed a commit, or are slow to answer one. This one may be among them.
+    pub late_nodes: BTreeSet<NodeId>,
     /// The own database lacks rows that it should have, for example after a disk was replaced. Until it has fetched
     /// them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
@@ -82,6 +84,7 @@ impl View {
             cluster: Some(ClusterId::default()),
             ring,
             peers,
+            late_nodes: BTreeSet::new(),
             recovering: false,
             complete_version: 1,
             is_left_out: false,
@@ -148,6 +151,11 @@ impl View {
     /// Whether this is the own node, or a connected one.
     pub fn is_up(&self, node: NodeId) -> bool {
         node == self.node || self.peers.get(&node).is_some_and(|peer| peer.up)
+    }
+
+    /// Whether a node is down, or among the [late ones](Self::late_nodes).
+    pub fn is_late(&self, node: NodeId) -> bool {
+        !self.is_up(node) || self.late_nodes.contains(&node)
     }
 
     /// This node, and the others that [hold rows back](Peer::holds_rows_back).

@@ -97,6 +97,25 @@ impl<R: Runtime> Host<R> {
         origin: Origin,
         abandoned: impl Future<Output = ()>,
     ) -> Completion {
+        let is_watched = matches!(effect, PeerEffect::Commit(_)) && !origin.background;
+        if is_watched {
+            self.with_node_now(|node, now| node.record_commit_start(now, at));
+        }
+        let completion = self.route_effect(at, effect, origin, abandoned).await;
+        if is_watched {
+            let has_failed = completion.failure().is_some();
+            self.with_node_now(|node, now| node.record_commit_end(now, at, has_failed));
+        }
+        completion
+    }
+
+    async fn route_effect(
+        self: &Arc<Self>,
+        at: NodeId,
+        effect: PeerEffect,
+        origin: Origin,
+        abandoned: impl Future<Output = ()>,
+    ) -> Completion {
         if at != self.id {
             let call = rpc::build_call(at, effect, origin);
             // Jobs bypass the cache: they must learn whether the other node has the block.

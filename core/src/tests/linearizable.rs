@@ -4,7 +4,7 @@
 use super::{get_object, put_object, schedules::SeededRandom};
 use crate::testing::{
     Req,
-    cluster::{Cluster, Session, build_layout},
+    cluster::{Cluster, Session, build_layout, node_id},
 };
 
 /// The text of the object, if it exists.
@@ -145,6 +145,20 @@ fn run_in_random_order(
 
 #[test]
 fn concurrent_requests_are_linearizable() {
+    check_random_orders(|_, _| {});
+}
+
+/// Nodes may disagree on that, so both kinds of writes meet.
+#[test]
+fn concurrent_requests_are_linearizable_if_a_replica_seems_late() {
+    check_random_orders(|cluster, chance| {
+        for host in &mut cluster.hosts {
+            host.view_mut().late_nodes.extend((chance.below(3) > 0).then(|| node_id(2)));
+        }
+    });
+}
+
+fn check_random_orders(prepare: impl Fn(&mut Cluster, &mut SeededRandom)) {
     use ClientOp::{Create, Delete, DeleteMany, Get, Put, Replace};
     let free = |kind| PlannedRequest { kind, after: None };
     let after = |kind, after| PlannedRequest { kind, after: Some(after) };
@@ -166,6 +180,7 @@ fn concurrent_requests_are_linearizable() {
         put_object(&mut cluster, 0, "k", "old");
         cluster.elapse(std::time::Duration::from_secs(1));
         cluster.skew.iter_mut().for_each(|skew| *skew = [0, 1, 60_000][chance.below(3)]);
+        prepare(&mut cluster, &mut chance);
         let mut history = run_in_random_order(&mut cluster, requests, &mut chance);
         unknown += history.iter().filter(|seen| seen.ended.is_none()).count();
         for at in 0..3 {

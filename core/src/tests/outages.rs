@@ -255,3 +255,41 @@ fn data_of_incomplete_put_is_dropped() {
         assert_eq!(host.count(Table::Queue), 2, "to drop the data, and to forget that");
     }
 }
+
+/// The first node knows that this one is late. Calls to it time out.
+fn silence_node(cluster: &mut Cluster, late: usize) {
+    cluster.hosts[0].view_mut().late_nodes.insert(node_id(late));
+    cluster.set_network(move |call| match call.to == late {
+        true => Delivery::Lost,
+        false => Delivery::Answered,
+    });
+}
+
+#[test]
+fn requests_do_not_ask_a_late_replica_first() {
+    for late in [1, 2] {
+        let mut cluster = Cluster::replicated(3);
+        super::slow_lines::slow_down_lines(&mut cluster);
+        silence_node(&mut cluster, late);
+        let mut put = cluster.begin(0, Req::put("/bucket/k", test_bytes(8000)));
+        put.run(&mut cluster);
+        assert_eq!(put.running.reply.outcome(), "200");
+        assert!(put.latency() < Duration::from_millis(500), "{:?}", put.latency());
+        assert_eq!(cluster.send_timed(0, Req::new("HEAD", "/bucket/k")), ("200".to_owned(), 1));
+    }
+}
+
+/// The second node has missed the block, so it refuses a reference to it.
+#[test]
+fn copy_stores_a_block_again_instead_of_waiting_for_a_late_replica() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.set_down(&[1]);
+    put_object(&mut cluster, 0, "k", test_bytes(1000));
+    silence_node(&mut cluster, 2);
+    let request = Req::put("/bucket/copy", "").header("x-amz-copy-source", "bucket/k");
+    let mut copy = cluster.begin(0, request);
+    copy.run(&mut cluster);
+    assert_eq!(copy.running.reply.outcome(), "200");
+    assert!(copy.latency() < Duration::from_millis(500), "{:?}", copy.latency());
+    assert_eq!(cluster.hosts[1].blocks().len(), 1);
+}

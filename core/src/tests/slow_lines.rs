@@ -21,7 +21,7 @@ fn cluster_with_slow_lines() -> Cluster {
     cluster
 }
 
-fn slow_down_lines(cluster: &mut Cluster) {
+pub(super) fn slow_down_lines(cluster: &mut Cluster) {
     for peer in cluster.hosts.iter_mut().flat_map(|host| host.view_mut().peers.values_mut()) {
         peer.slow_rates = SlowRates { incoming: Some(625_000), outgoing: Some(625_000) };
     }

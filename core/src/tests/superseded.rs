@@ -7,9 +7,9 @@ use crate::{
     store::{Table, Writer},
     testing::{
         Req,
-        cluster::{Cluster, Delivery, Session, build_layout},
+        cluster::{Cluster, Delivery, Session, build_layout, node_id},
     },
-    view::View,
+    view::{Consistency, View},
 };
 
 #[test]
@@ -96,6 +96,53 @@ fn write_with_undecided_order_returns_503_instead_of_repeating() {
     for at in [0, 1] {
         assert_eq!(get_object(&mut cluster, at, "k"), Ok(b"new".to_vec()));
     }
+}
+
+/// The first node has a later row, and only the third one could tell whether a reader has seen the write.
+#[test]
+fn write_beside_a_down_or_late_replica_is_decided_without_it() {
+    let gone = || Err("404 NoSuchKey".to_owned());
+    let writes = [
+        (Req::put("/bucket/k", "new"), Ok(b"new".to_vec())),
+        (Req::new("DELETE", "/bucket/k"), gone()),
+        (delete_many("k"), gone()),
+    ];
+    let hints: [fn(&mut View); 2] = [
+        |view| view.peers.get_mut(&node_id(2)).expect("a peer").up = false,
+        |view| view.late_nodes.extend([node_id(2)]),
+    ];
+    for (write, last) in writes {
+        for hint in hints {
+            let mut cluster = with_unacknowledged_write();
+            cluster.set_network(|call| match call.to {
+                2 => Delivery::Lost,
+                _ => Delivery::Answered,
+            });
+            hint(cluster.hosts[1].view_mut());
+            let (outcome, round_trips) = cluster.send_timed(1, write.clone());
+            assert!(outcome.starts_with('2') && round_trips == 2, "{outcome}, {round_trips}");
+            cluster.set_down(&[]);
+            for at in 0..3 {
+                assert_eq!(get_object(&mut cluster, at, "k"), last);
+            }
+        }
+    }
+}
+
+/// The writer lacks the latest row, and its reads would ask only itself.
+#[test]
+fn write_beside_a_late_replica_keeps_its_order_without_read_quorums() {
+    let layout = build_layout(1, 3, |_| vec![0, 1, 2]);
+    let mut cluster = Cluster::new(3, &layout);
+    cluster.mode = Consistency::Degraded;
+    cluster.set_layouts(&[&layout], 1);
+    cluster.skew[1] = 600_000;
+    cluster.set_down(&[0]);
+    put_object(&mut cluster, 1, "k", "ahead");
+    cluster.set_down(&[2]);
+    cluster.hosts[0].view_mut().late_nodes.insert(node_id(2));
+    put_object(&mut cluster, 0, "k", "last");
+    assert_eq!(get_object(&mut cluster, 1, "k"), Ok(b"last".to_vec()));
 }
 
 /// Three replicas and three gateways.

@@ -2,6 +2,7 @@
 //! run, and gives both their randomness. It waits for nothing and moves no data; the [`Task`]s that it starts do.
 
 mod certificates;
+mod commits;
 mod condition;
 mod connections;
 pub mod control;
@@ -57,6 +58,7 @@ use crate::{
     view::{PeerClock, View},
 };
 use certificates::Certificates;
+use commits::CommitWatch;
 use disks::Disks;
 use effects::Effects;
 use gossip::NodeInfo;
@@ -177,6 +179,7 @@ pub struct Node {
     schedule: Schedule,
     pacer: Pacer,
     uplink: Uplink,
+    commits: CommitWatch,
     service: Arc<dyn Service>,
     lookups: LookupLimiter,
     metrics_history: MetricsHistory,
@@ -239,6 +242,7 @@ impl Node {
             schedule,
             pacer: Pacer::new(now.mono),
             uplink: Uplink::default(),
+            commits: CommitWatch::default(),
             service,
             lookups: LookupLimiter::default(),
             metrics_history: MetricsHistory::new(now.mono),
@@ -411,6 +415,7 @@ impl Node {
     pub fn admit(&mut self, api: Api, now: Now, head: RequestHead) -> Task {
         self.membership.progress.has_writes = true;
         self.requests += 1;
+        self.publish_late_nodes(now);
         let refusal = if api == Api::Admin { None } else { self.find_refusal(now) };
         let (view, seed) = (Arc::clone(&self.view), self.seed.child());
         let task = self.service.create_request_task(api, view, seed, head, refusal);

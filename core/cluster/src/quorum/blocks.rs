@@ -16,7 +16,7 @@ use super::{
     get_local,
     hedged::{PendingCalls, ReadPlan, hedged_read, max_rtt, order_for_read},
     slow_lines,
-    write::{write_to_sets, write_until_decided},
+    write::{write_or_give_up, write_to_sets},
 };
 use crate::{
     effect::PeerError,
@@ -82,7 +82,9 @@ pub async fn write_references(
     let checks: Vec<(NodeId, Wait<_>)> = checks.collect();
     let mut applied = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    let outcome = write_until_decided(&sets, &[], call, |_| true, &mut applied).await?;
+    // If one replica lacks a block and another is late, storing the block again is faster than waiting.
+    let late: Vec<NodeId> = view.late_nodes.iter().copied().collect();
+    let outcome = write_or_give_up(&sets, &[], call, |_| true, &late, &mut applied).await?;
     if let Outcome::Refused { .. } = outcome {
         return Ok((outcome, Vec::new()));
     }

@@ -26,12 +26,12 @@ const HEDGE_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The assumed round trip to a node without a measurement.
 const ASSUMED_RTT: Duration = Duration::from_millis(50);
 
-/// `nodes` in the order in which to ask them: this one, then connected ones, nearest first, then the others. A node
-/// that is still recovering does not ask itself.
+/// `nodes` in the order in which to ask them: this one, then connected ones, nearest first, then late ones, then the
+/// others. A node that is still recovering does not ask itself.
 pub(super) fn order_for_read(view: &View, nodes: &[NodeId]) -> Vec<NodeId> {
     let mut order: Vec<NodeId> =
         nodes.iter().copied().filter(|node| *node != view.node || !view.recovering).collect();
-    order.sort_by_key(|node| (*node != view.node, !view.is_up(*node)));
+    order.sort_by_key(|node| (*node != view.node, !view.is_up(*node), view.is_late(*node)));
     order
 }
 

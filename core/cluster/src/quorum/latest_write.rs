@@ -11,9 +11,15 @@ use mews_base::{
     id::{NodeId, Position},
     time::Stamp,
 };
-use mews_store::{Applied, Batch, Op, Outcome, Refusable};
+use mews_store::{
+    Applied, Batch, Op, Outcome, Read, Refusable, Table,
+    table::{self, object::ObjectRow},
+};
 
-use super::write::{PendingCommit, write_until_decided};
+use super::{
+    read::read_and_repair,
+    write::{PendingCommit, write_until_decided},
+};
 use crate::{
     effect::PeerError,
     task::Cx,
@@ -38,6 +44,46 @@ impl Refusable for LatestWrite {
     fn refused_index(&self) -> Option<usize> {
         if let Self::Refused { guard } = self { Some(*guard) } else { None }
     }
+}
+
+/// Whether a replica of `position` is down or late. If the others disagree, [`write_as_latest`] would wait for it, and
+/// might stay undecided. The writer then uses [`read_stamps`] instead. This is only a hint: both ways are always correct.
+pub fn has_late_replica(view: &View, position: Position) -> bool {
+    let is_late = |node: &NodeId| view.is_late(*node);
+    view.ring.write_sets(position).iter().any(|set| set.nodes.iter().any(is_late))
+}
+
+/// The stamps of these object rows; 0 for an absent one. A row with a later stamp needs only one [`write()`](super::write()).
+///
+/// A write quorum has each row that stood before this read, so the read finds it or a later one. Any row that supersedes the
+/// new one is therefore concurrent, and may count as the later write. No client sees these rows, so they need no repair.
+///
+/// # Errors
+/// [`PeerError`] if too few replicas answer, or a row does not decode.
+pub async fn read_stamps(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    row_keys: Vec<Vec<u8>>,
+) -> Result<Vec<Stamp>, PeerError> {
+    let read = Read::Get(row_keys.into_iter().map(|key| (Table::Object, key)).collect());
+    let needed = count_overlap(view.ring.replicas(position));
+    let answer = read_and_repair(cx, view, position, read, needed, &[]).await?;
+    let decode_stamp = |value: Option<Vec<u8>>| match value {
+        Some(value) => Ok(table::decode::<ObjectRow>(Table::Object, &value)?.stamp()),
+        None => Ok(Stamp(0)),
+    };
+    answer
+        .expect("no guards, so none is refused")
+        .into_values()
+        .into_iter()
+        .map(decode_stamp)
+        .collect()
+}
+
+/// The replicas that must have no later row. Writes keep their order even if reads need no quorum.
+fn count_overlap(set: Replicas<'_>) -> usize {
+    set.sync_quorum().min(set.write_quorum())
 }
 
 /// Writes an object row, and the rows that belong to it, for a writer that writes again if its row is not the latest.
@@ -130,8 +176,7 @@ fn decide_outcome(
                 Some(None) => {}
             }
         }
-        let overlap = set.sync_quorum().min(set.write_quorum());
-        stands &= merged >= set.write_quorum() && last >= overlap;
+        stands &= merged >= set.write_quorum() && last >= count_overlap(*set);
         barred &= never >= set.write_quorum();
         all &= merged == set.nodes.len() && last == 0;
     }

@@ -34,7 +34,9 @@ pub use full_copy::{
     FULL_COPY_PAGE, get_confirmed, get_local, read_holder, read_local, scan_confirmed,
     write_full_copy_at, write_full_copy_everywhere, write_full_copy_to_majority,
 };
-pub use latest_write::{LatestWrite, write_as_latest, write_each_as_latest};
+pub use latest_write::{
+    LatestWrite, has_late_replica, read_stamps, write_as_latest, write_each_as_latest,
+};
 pub use list::{list_among, list_bucket};
 pub use read::{read, read_from_write_quorum, read_guarded};
 pub use repair::build_object_ops;

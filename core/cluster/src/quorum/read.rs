@@ -78,7 +78,7 @@ pub fn read_guarded(
     read_and_repair(cx, view, position, read, need, guards)
 }
 
-async fn read_and_repair(
+pub(super) async fn read_and_repair(
     cx: Cx,
     view: &View,
     position: Position,

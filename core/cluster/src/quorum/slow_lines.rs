@@ -83,6 +83,7 @@ pub(super) fn list_slow_holders(view: &View, block: &Payload) -> Vec<(NodeId, u6
         slow.rotate_left(usize::try_from(first).unwrap_or(0));
         slow.sort_by_key(|(_, rate)| Reverse((*rate).min(best / 3)));
     }
+    slow.sort_by_key(|(node, _)| view.is_late(*node));
     slow
 }
 

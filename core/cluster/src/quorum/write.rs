@@ -42,11 +42,23 @@ pub(super) async fn write_to_sets(
 
 /// [`write_to_sets`], but then waits until the answers make the outcome clear (`is_decided`), or all nodes have answered.
 /// `answers` collects those of the nodes that have applied the batch.
-pub(super) async fn write_until_decided(
+pub(super) fn write_until_decided(
     sets: &[Replicas<'_>],
     extra_nodes: &[NodeId],
     call: impl Fn(NodeId) -> PendingCommit,
     is_decided: impl Fn(&[(NodeId, Applied)]) -> bool,
+    answers: &mut Vec<(NodeId, Applied)>,
+) -> impl Future<Output = Result<Outcome, PeerError>> {
+    write_or_give_up(sets, extra_nodes, call, is_decided, &[], answers)
+}
+
+/// [`write_until_decided`], but a refusal counts as soon as only `late_nodes` could still overrule it.
+pub(super) async fn write_or_give_up(
+    sets: &[Replicas<'_>],
+    extra_nodes: &[NodeId],
+    call: impl Fn(NodeId) -> PendingCommit,
+    is_decided: impl Fn(&[(NodeId, Applied)]) -> bool,
+    late_nodes: &[NodeId],
     answers: &mut Vec<(NodeId, Applied)>,
 ) -> Result<Outcome, PeerError> {
     let mut pending = PendingCalls::new();
@@ -58,7 +70,8 @@ pub(super) async fn write_until_decided(
     let (mut refused, mut failure) = (None, None);
     while !tallies.iter().all(SetTally::is_reached) || !(is_decided(answers) || pending.is_empty())
     {
-        if tallies.iter().any(SetTally::is_lost) {
+        let gives_up = refused.is_some() && pending.keys().all(|node| late_nodes.contains(node));
+        if gives_up || tallies.iter().any(SetTally::is_lost) {
             return match refused {
                 Some(guard) => Ok(Outcome::Refused { guard }),
                 None => Err(failure.unwrap_or(PeerError::Unreachable)),

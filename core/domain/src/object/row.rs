@@ -219,7 +219,11 @@ pub async fn write_after(
         return write_single_replica(cx, view, target, write, body).await;
     }
     if owns_data(&write.content) {
-        Box::pin(write_replicated_with_data(cx, view, target, write, body, seen)).await
+        Box::pin(write_replicated_once(cx, view, target, write, body, seen)).await
+    } else if quorum::has_late_replica(view, target.position) {
+        let stamps = quorum::read_stamps(cx, view, target.position, vec![target.row_key.clone()]);
+        let seen = Box::pin(stamps).await?.pop();
+        Box::pin(write_replicated_once(cx, view, target, write, None, seen)).await
     } else {
         Box::pin(write_replicated_until_latest(cx, view, target, write)).await
     }
@@ -324,8 +328,8 @@ async fn write_single_replica(
 /// Among several replicas, a row that owns data is committed only once. One replica may apply it while another finds it
 /// superseded, and data is garbage once any replica has superseded its row. The version is later than the latest one on
 /// a quorum, so it comes after every version acknowledged before the request. A version that still supersedes it is
-/// concurrent, and may count as the later one.
-async fn write_replicated_with_data(
+/// concurrent, and may count as the later one. Other rows are written in this way while a replica is late.
+async fn write_replicated_once(
     cx: Cx,
     view: &View,
     target: &Target,

@@ -25,7 +25,7 @@ use mews_domain::{
     version::promote_newest_version,
 };
 use mews_store::{
-    Batch, Op, Read, Table,
+    Batch, Outcome, Read, Table,
     table::{
         self,
         object::{Content, ObjectRow, VersionSlot},
@@ -406,6 +406,9 @@ async fn delete_one(
     Ok(delete::marker_version(target, version).map(|marker| Some(marker.to_string())))
 }
 
+/// An object with the key of its row.
+type KeyedTarget<'a> = (&'a Vec<u8>, &'a Target);
+
 /// Keys of object rows, and the versions of the delete markers there.
 type NewMarkers<'a> = Vec<(&'a Vec<u8>, VersionId)>;
 
@@ -425,6 +428,14 @@ async fn delete_group<'a>(
         // A read first would cost a second round trip, and a tombstone costs little.
         targets.iter().collect()
     };
+    if !live.is_empty()
+        && !quorum::has_single_replica(view, position)
+        && quorum::has_late_replica(view, position)
+    {
+        let mut markers = Box::pin(delete_once(cx, view, position, &live)).await?;
+        markers.retain(|_| is_versioned);
+        return Ok((Vec::new(), markers));
+    }
     let mut live: Vec<_> = live.into_iter().map(|each| (each, None)).collect();
     let mut seen = Stamp(0);
     let (mut uncertain, mut markers) = (Vec::new(), Vec::new());
@@ -437,13 +448,7 @@ async fn delete_group<'a>(
             .iter()
             .map(|(each, tried)| (*each, WriteAttempt::next(cx, *tried, seen)))
             .collect();
-        let ops = attempts.iter().flat_map(|((_, target), attempt)| {
-            attempt.ops(target, &attempt.row(target, Content::Deleted), None)
-        });
-        let ops: Vec<Op> = ops.collect();
-        let guards = attempts.first().and_then(|((_, target), _)| target.rules_guard());
-        let batch =
-            Batch { guards: guards.into_iter().collect(), ..Batch::new(cx.now().wall, ops) };
+        let batch = build_deletions(cx, &attempts);
         let mut superseded = Vec::new();
         let outcomes = quorum::write_each_as_latest(cx, view, position, batch).await?;
         for ((each, attempt), last) in attempts.into_iter().zip(outcomes) {
@@ -477,12 +482,38 @@ async fn delete_group<'a>(
     Ok((uncertain.into_iter().map(|(row_key, _)| row_key).collect(), markers))
 }
 
+/// Reads the stamps of these objects, and deletes them with one write. Returns the new versions.
+async fn delete_once<'a>(
+    cx: Cx,
+    view: &View,
+    position: Position,
+    live: &[KeyedTarget<'a>],
+) -> Result<NewMarkers<'a>, S3Error> {
+    let row_keys: Vec<Vec<u8>> = live.iter().map(|(row_key, _)| (*row_key).clone()).collect();
+    let stamps = quorum::read_stamps(cx, view, position, row_keys).await?;
+    let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, None, seen));
+    let attempts: Vec<_> = live.iter().copied().zip(attempts).collect();
+    let outcome = quorum::write(cx, view, position, build_deletions(cx, &attempts)).await?;
+    if let (Outcome::Refused { .. }, Some((_, target))) = (outcome, live.first()) {
+        return Err(row::outdated_rules_error(cx, view, target).await.into());
+    }
+    Ok(attempts.into_iter().map(|((row_key, _), attempt)| (row_key, attempt.version)).collect())
+}
+
+fn build_deletions(cx: Cx, attempts: &[(KeyedTarget<'_>, WriteAttempt)]) -> Batch {
+    let ops = attempts.iter().flat_map(|((_, target), attempt)| {
+        attempt.ops(target, &attempt.row(target, Content::Deleted), None)
+    });
+    let guards = attempts.first().and_then(|((_, target), _)| target.rules_guard());
+    Batch { guards: guards.into_iter().collect(), ..Batch::new(cx.now().wall, ops.collect()) }
+}
+
 async fn find_existing<'a>(
     cx: Cx,
     view: &View,
     position: Position,
     targets: &'a BTreeMap<Vec<u8>, Target>,
-) -> Result<Vec<(&'a Vec<u8>, &'a Target)>, S3Error> {
+) -> Result<Vec<KeyedTarget<'a>>, S3Error> {
     let keys = targets.keys().map(|row_key| (Table::Object, row_key.clone())).collect();
     let values = quorum::read(cx, view, position, Read::Get(keys)).await?.into_values();
     let (mut live, mut deleted) = (Vec::with_capacity(values.len()), Vec::new());

@@ -187,7 +187,7 @@ impl Host {
             }
             (Caller::Task(task, id), Some(expect)) => {
                 let completion = rpc::to_completion(expect, result);
-                self.report_peer_failure(world, peer, &completion);
+                self.report_call_end(world, peer, &completion);
                 self.handle_event(world, HostEvent::Complete(task, id, completion));
             }
             (Caller::Task(..), None) => unreachable!("an effect of a task expects something"),
@@ -207,6 +207,10 @@ impl Host {
         let forged = Origin { layout: u64::MAX, ..origin };
         let origin =
             if self.options.fault == Some(PlantedFault::ForgedLayout) { forged } else { origin };
+        if matches!(effect, PeerEffect::Commit(_)) && !origin.background {
+            let now = self.now(world);
+            self.process().node.record_commit_start(now, to);
+        }
         let call = rpc::build_call(to, effect, origin);
         let (host, caller) = (self.number, Caller::Task(task, id));
         match self.process().node.link_to(call.to) {
@@ -226,16 +230,19 @@ impl Host {
             }
             None => {
                 let failed = rpc::to_completion(call.expected, Err(PeerError::Unreachable));
-                self.report_peer_failure(world, call.to, &failed);
+                self.report_call_end(world, call.to, &failed);
                 self.schedule_soon(world, HostEvent::Complete(task, id, failed));
             }
         }
     }
 
-    /// Reports a peer's failure to the node.
-    fn report_peer_failure(&mut self, world: &mut World, peer: NodeId, completion: &Completion) {
+    /// Reports the end of a commit, and any failure of a peer, to the node.
+    fn report_call_end(&mut self, world: &mut World, peer: NodeId, completion: &Completion) {
         let now = self.now(world);
         let Some(process) = &mut self.process else { return };
+        if let Completion::Committed(outcome) = completion {
+            process.node.record_commit_end(now, peer, outcome.is_err());
+        }
         if let Some(error) = find_peer_error(completion) {
             process.node.record_peer_failure(now, peer, error);
             if matches!(completion, Completion::Committed(_)) {
