@@ -16,10 +16,12 @@ fn main() -> ExitCode {
 
 fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError> {
     let count = if bounds.is_memory_scarce {
-        use_single_malloc_arena();
+        // Further arenas would take as much memory as everything else together.
+        limit_malloc_arenas(1);
         // More workers would mostly wait for each other at the arena.
         bounds.worker_threads.div_ceil(2)
     } else {
+        limit_malloc_arenas(bounds.count_malloc_arenas());
         bounds.worker_threads
     };
     let workers = Workers::start(count).map_err(system_error)?;
@@ -27,16 +29,18 @@ fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError
     workers.block_on(daemon::run(runtime, setup, bounds))
 }
 
-/// Lets all threads allocate from one arena. Otherwise each keeps freed blocks of its own, which takes as much memory
-/// as everything else together.
+/// See [`ResourceLimits::count_malloc_arenas`]. An operator's `MALLOC_ARENA_MAX` takes precedence.
 #[cfg(target_env = "gnu")]
-fn use_single_malloc_arena() {
+fn limit_malloc_arenas(count: usize) {
+    let count = count.try_into().unwrap_or(libc::c_int::MAX);
     // SAFETY: no other thread runs yet.
-    if unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) } == 0 {
+    if std::env::var_os("MALLOC_ARENA_MAX").is_none()
+        && unsafe { libc::mallopt(libc::M_ARENA_MAX, count) } == 0
+    {
         log::warn!("cannot limit the arenas of the allocator: the daemon will use more memory");
     }
 }
 
-/// Other C libraries have one arena.
+/// Other C libraries have no such setting.
 #[cfg(not(target_env = "gnu"))]
-fn use_single_malloc_arena() {}
+fn limit_malloc_arenas(_count: usize) {}

@@ -15,6 +15,7 @@ fn main() -> ExitCode {
 }
 
 fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError> {
+    limit_malloc_arenas(bounds.count_malloc_arenas());
     let runtime = Builder::new_multi_thread()
         .worker_threads(bounds.worker_threads)
         .max_blocking_threads(bounds.count_pool_threads(setup.data_dirs.len()))
@@ -26,3 +27,19 @@ fn run_daemon(setup: &Setup, bounds: &ResourceLimits) -> Result<(), StartupError
     runtime.shutdown_timeout(Duration::from_secs(1));
     result
 }
+
+/// See [`ResourceLimits::count_malloc_arenas`]. An operator's `MALLOC_ARENA_MAX` takes precedence.
+#[cfg(target_env = "gnu")]
+fn limit_malloc_arenas(count: usize) {
+    let count = count.try_into().unwrap_or(libc::c_int::MAX);
+    // SAFETY: no other thread runs yet.
+    if std::env::var_os("MALLOC_ARENA_MAX").is_none()
+        && unsafe { libc::mallopt(libc::M_ARENA_MAX, count) } == 0
+    {
+        log::warn!("cannot limit the arenas of the allocator: the daemon will use more memory");
+    }
+}
+
+/// Other C libraries have no such setting.
+#[cfg(not(target_env = "gnu"))]
+fn limit_malloc_arenas(_count: usize) {}

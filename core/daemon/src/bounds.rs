@@ -29,6 +29,12 @@ impl ResourceLimits {
     pub fn count_pool_threads(&self, data_dirs: usize) -> usize {
         self.blocking_threads * (3 + 2 * data_dirs)
     }
+
+    /// The arenas of glibc's allocator. Each keeps freed blocks of its own, and by default the pool's threads fill eight for
+    /// each core. Only about one thread for each core allocates at a time.
+    pub fn count_malloc_arenas(&self) -> usize {
+        2 * self.worker_threads
+    }
 }
 
 /// Open files besides connections: the database, the lock, listeners, standard streams, those of the runtime, and the
