@@ -207,7 +207,7 @@ impl Host {
         let forged = Origin { layout: u64::MAX, ..origin };
         let origin =
             if self.options.fault == Some(PlantedFault::ForgedLayout) { forged } else { origin };
-        if matches!(effect, PeerEffect::Commit(_)) && !origin.background {
+        if matches!(effect, PeerEffect::Commit(_)) && !origin.background && self.watches_commits() {
             let now = self.now(world);
             self.process().node.record_commit_start(now, to);
         }
@@ -236,11 +236,17 @@ impl Host {
         }
     }
 
+    /// Beside a late replica, writes are never repeated, and reading a replaced row does no harm.
+    fn watches_commits(&self) -> bool {
+        self.options.fault != Some(PlantedFault::ReplacedRowRead)
+    }
+
     /// Reports the end of a commit, and any failure of a peer, to the node.
     fn report_call_end(&mut self, world: &mut World, peer: NodeId, completion: &Completion) {
         let now = self.now(world);
+        let is_watched = self.watches_commits();
         let Some(process) = &mut self.process else { return };
-        if let Completion::Committed(outcome) = completion {
+        if let (true, Completion::Committed(outcome)) = (is_watched, completion) {
             process.node.record_commit_end(now, peer, outcome.is_err());
         }
         if let Some(error) = find_peer_error(completion) {
