@@ -14,8 +14,8 @@ use mews_core::{
         CounterRow, Decode,
         access::{
             AccessKeyRow, AliasRow, BucketRow, CorsMethod, CorsRule, EncryptionOptions, KeyRewrite,
-            Lww, Permissions, Protocol, PublicRead, Quotas, RedirectAll, RoutingRule, SettingRow,
-            Versioning, Website,
+            KeyRotation, Lww, Permissions, Protocol, PublicRead, Quotas, RedirectAll, RoutingRule,
+            SettingRow, Versioning, Website,
         },
         block::{BlockCountRow, BlockErrorRow, BlockListRow, BlockRefRow, FetchRow},
         decode, encode,
@@ -478,6 +478,9 @@ fn check_access_rows(samples: &mut EncodingSamples) {
         ..key
     };
     check_row(samples, Table::AccessKey, "access_key.local", &key);
+    let previous = Some(("sekrit".to_owned(), Timestamp(1_750_000_000_000)));
+    let rotation = lww(Some(KeyRotation { secret: "new".to_owned(), previous }));
+    check_row(samples, Table::AccessKey, "access_key.rotated", &AccessKeyRow { rotation, ..key });
     let token = AdminTokenRow {
         created: Timestamp(1_700_000_000_000),
         hash: [0x66; 32],

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{GetKeyInfoResponse, ImportKeyRequest, KeyFlags, ListKeysResponseItem, UpdateKeyRequest},
+    api::{
+        GetKeyInfoResponse, ImportKeyRequest, KeyFlags, ListKeysResponseItem, RotateKeyRequest,
+        UpdateKeyRequest,
+    },
     call::Call,
 };
 use mews_base::shell;
@@ -41,6 +44,7 @@ enum KeyCommand {
     Import(KeyImport),
     Rename(KeyRename),
     Set(KeySet),
+    Rotate(KeyRotate),
     Delete(KeyDelete),
     Allow(KeyAllow),
     Deny(KeyDeny),
@@ -128,6 +132,26 @@ struct KeySet {
     never_expires: bool,
 }
 
+/// Replace the secret of a key, and print the new one. Its ID and permissions stay.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "rotate",
+    example = "  {command_name} backup --overlap 7d",
+    note = "Console sessions and presigned links end with the secret that has signed them. After a theft, use no overlap."
+)]
+struct KeyRotate {
+    /// key ID, a unique prefix of it, or the full name
+    #[argh(positional)]
+    key: String,
+    /// how long the old secret stays valid: 12h, 30d (default: it ends at once)
+    #[argh(option, arg_name = "duration", from_str_fn(parse_duration))]
+    overlap: Option<Duration>,
+    /// print shell exports (AWS_ACCESS_KEY_ID, ...)
+    #[argh(switch)]
+    env: bool,
+}
+
 /// Delete a key. Its ID cannot be reused.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "delete")]
@@ -201,6 +225,14 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
                 let expiry = format_expiry(&key.expiration, key.expired);
                 Page::new().line(format!("{} expires: {expiry}.", format_id_and_name(&key)))
             })
+        }
+        KeyCommand::Rotate(args) => {
+            let all = find::list_keys(client)?;
+            let id = &find::by_full_name(find::KEYS, &all, &args.key)?.id;
+            let body =
+                RotateKeyRequest { overlap_secs: args.overlap.unwrap_or_default().as_secs() };
+            let json = client.post_with_query(Call::RotateKey, &[("id", id)], &body)?;
+            Output::parse(json, if args.env { show_shell_exports } else { show_rotated_key })
         }
         KeyCommand::Delete(args) => {
             let all = find::list_keys(client)?;
@@ -287,13 +319,26 @@ fn format_grant_hint(key: &GetKeyInfoResponse) -> String {
 }
 
 fn show_created_key(key: GetKeyInfoResponse) -> Page {
+    show_credentials(&key).line(format_grant_hint(&key))
+}
+
+fn show_rotated_key(key: GetKeyInfoResponse) -> Page {
+    let end = match &key.previous_secret_expiration {
+        Some(at) => format!("end at {}", format_time(at)),
+        None => "have ended".to_owned(),
+    };
+    show_credentials(&key)
+        .line(format!("The old secret, its sessions and its links {end}. Update the clients."))
+}
+
+fn show_credentials(key: &GetKeyInfoResponse) -> Page {
     let rows = vec![
         labelled_row("access key", &key.access_key_id),
         labelled_row("secret key", or_dash(key.secret_access_key.as_ref())),
         labelled_row("name", &key.name),
         labelled_row("expires", format_expiry(&key.expiration, key.expired)),
     ];
-    Page::new().pairs(rows).blank_line().line(format_grant_hint(&key))
+    Page::new().pairs(rows).blank_line()
 }
 
 fn show_shell_exports(key: GetKeyInfoResponse) -> Page {
@@ -318,6 +363,8 @@ fn show_key(key: GetKeyInfoResponse) -> Page {
     let mut rows =
         vec![labelled_row("access key", &key.access_key_id), labelled_row("name", &key.name)];
     rows.extend(key.secret_access_key.as_ref().map(|secret| labelled_row("secret key", secret)));
+    let overlap_end = key.previous_secret_expiration.as_deref().map(format_time);
+    rows.extend(overlap_end.map(|end| labelled_row("old secret ends", end)));
     rows.push(labelled_row("created", format_time(&key.created)));
     rows.push(labelled_row("expires", format_expiry(&key.expiration, key.expired)));
     rows.push(labelled_row(

@@ -147,7 +147,8 @@ fn find_token_id(client: &Client, wanted: &str) -> Result<String, Failure> {
 }
 
 /// Calls that grant more access than their names suggest.
-const BROAD_CALLS: [(&str, &str); 3] = [
+const BROAD_CALLS: [(&str, &str); 4] = [
+    ("RotateKey", "can get a secret for any access key"),
     ("GetKeyInfo", "can read all secret keys; GetKeyInfoWithoutSecret cannot"),
     ("CreateAdminToken", "can get any other scope"),
     ("UpdateAdminToken", "can get any other scope"),

@@ -203,6 +203,8 @@ calls! {
     ImportKey(ImportKeyRequest) -> GetKeyInfoResponse: "Access key", Post;
     /// Update the name, expiry and permissions of an access key.
     UpdateKey(UpdateKeyRequest) -> GetKeyInfoResponse: "Access key", Post ("id");
+    /// Replace the secret of an access key, and return the new one. Not in Garage.
+    RotateKey(Option<RotateKeyRequest>) -> GetKeyInfoResponse: "Access key", Post ("id");
     /// Delete an access key.
     DeleteKey() -> Nothing: "Access key", Post ("id");
     /// List the buckets.
@@ -261,6 +263,7 @@ impl Call {
             Self::ListKeptObjects
             | Self::RestoreKeptObjects
             | Self::DiscardKeptObjects
+            | Self::RotateKey
             | Self::PreviewPurgeBlocks
             | Self::ClearDiskErrors
             | Self::ListHeldObjects

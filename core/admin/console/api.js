@@ -87,7 +87,8 @@ export async function describeKey({ signal } = {}) {
     return JSON.parse((await sendRequest("GET", "", {}, { type: "text", signal })).response);
   } catch (error) {
     if (error.status !== 403 || error.isSignedOut) throw error;
-    const reason = ["AccessDenied", "InvalidAccessKeyId"].includes(error.code) ? "the access key has expired or was deleted." : error.message;
+    const reason = ["AccessDenied", "InvalidAccessKeyId"].includes(error.code) ? "the access key has expired or was deleted."
+      : error.code === "SignatureDoesNotMatch" ? "the access key has a new secret." : error.message;
     throw new ApiError(403, "SignedOut", `The session has ended: ${reason}`);
   }
 }

@@ -1,5 +1,7 @@
 //! Access keys.
 
+use std::time::Duration;
+
 use mews_admin_api::{
     api::{self, ImportKeyRequest, KeyFlags, UpdateKeyRequest},
     call::Call,
@@ -25,6 +27,8 @@ pub(super) const LIST_MAX: usize = 10_000;
 
 /// Maximum entries per page of ListKeysInfo and ListBucketsInfo.
 pub(super) const INFO_LIST_MAX: usize = 1000;
+
+const OVERLAP_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
 fn parse_settings(update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
     let expiration = row::parse_expiration(update.expiration, update.never_expires)?;
@@ -107,7 +111,10 @@ async fn build_info(
     };
     Ok(api::GetKeyInfoResponse {
         access_key_id: id.to_owned(),
-        secret_access_key: secret.then(|| key.secret.clone()),
+        secret_access_key: secret.then(|| key.current_secret().to_owned()),
+        previous_secret_expiration: key
+            .previous_secret(cx.now().wall)
+            .map(|(_, expires)| date::to_iso8601(*expires)),
         name: key.name.value.clone(),
         created: date::to_iso8601(key.created),
         expiration: key.expiration.value.map(date::to_iso8601),
@@ -148,6 +155,22 @@ pub(super) async fn update(
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
     let key = key::update(cx, view, id, &parse_settings(update)?).await?;
     build_info(cx, view, id, &key, false).await
+}
+
+pub(super) async fn rotate(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    request: Option<api::RotateKeyRequest>,
+) -> Result<api::GetKeyInfoResponse, AdminError> {
+    let overlap = Duration::from_secs(request.unwrap_or_default().overlap_secs);
+    if overlap > OVERLAP_MAX {
+        return Err(AdminError::invalid("the overlap is longer than a year; choose a shorter one"));
+    }
+    let overlap_end = (!overlap.is_zero()).then(|| cx.now().wall.after(overlap));
+    let secret = KeyPair::from_random(cx.random()).secret;
+    let key = key::rotate_secret(cx, view, id, &secret, overlap_end).await?;
+    build_info(cx, view, id, &key, true).await
 }
 
 pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {

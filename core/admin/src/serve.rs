@@ -300,6 +300,7 @@ async fn dispatch_call(
         Call::CreateKey => json!(key::create(cx, view, parse_body(body)?).await?),
         Call::ImportKey => json!(key::import(cx, view, parse_body(body)?).await?),
         Call::UpdateKey => json!(key::update(cx, view, id()?, parse_body(body)?).await?),
+        Call::RotateKey => json!(key::rotate(cx, view, id()?, parse_body(body)?).await?),
         Call::DeleteKey => json!(key::delete(cx, view, id()?).await?),
         Call::ListBuckets => json!(bucket::list(cx, view, query.page(key::LIST_MAX)?).await?),
         Call::ListBucketsInfo => {

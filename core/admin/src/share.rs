@@ -67,7 +67,8 @@ pub(super) async fn create_link(
         canonical::uri_encode(&mut target, version.as_bytes(), false);
     }
     let now = cx.now().wall;
-    let mut signer = RequestSigner::new(&request.access_key_id, &key.secret, &view.config.region);
+    let mut signer =
+        RequestSigner::new(&request.access_key_id, key.current_secret(), &view.config.region);
     let target = signer.presign("GET", host, &target, expires, now)?;
     let until = now.after(expires);
     // The link expires with its access key at the latest.

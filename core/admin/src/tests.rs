@@ -14,6 +14,7 @@ mod permissions;
 mod problems;
 mod public;
 mod records;
+mod revocation;
 mod uploads;
 mod websites;
 

@@ -231,6 +231,16 @@ async fn find_key(
     let row: AccessKeyRow = table::decode(Table::AccessKey, &bytes)?;
     if row.deleted {
         Err(QuickstartError::KeyDeleted(key.id.clone()))
+    } else if row.rotation.value.is_some() {
+        // A container restarts with the secret of its first start.
+        let current = KeyPair { id: key.id.clone(), secret: row.current_secret().to_owned() };
+        if current.secret != key.secret {
+            log::warn!(
+                "the access key {0} was rotated, so the given secret is outdated; see `mews key info {0} --show-secret`",
+                key.id
+            );
+        }
+        Ok(FoundKey::Live(current, Box::new(row)))
     } else if row.secret != key.secret {
         Err(QuickstartError::OtherSecret(key.id.clone()))
     } else {
@@ -262,7 +272,7 @@ async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, 
         }
         if !row.deleted {
             let id = String::from_utf8_lossy(&id).into_owned();
-            let key = KeyPair { id, secret: row.secret.clone() };
+            let key = KeyPair { id, secret: row.current_secret().to_owned() };
             return Ok(FoundKey::Live(key, Box::new(row)));
         }
         found = FoundKey::Deleted;

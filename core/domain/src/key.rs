@@ -8,7 +8,7 @@ use mews_store::{
     Batch, Guard, Op, Table,
     table::{
         self,
-        access::{AccessKeyRow, BucketRow, Permissions, PrefixPermissions},
+        access::{AccessKeyRow, BucketRow, KeyRotation, Permissions, PrefixPermissions},
     },
 };
 
@@ -144,6 +144,26 @@ pub async fn update(
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
         settings.apply(key, now);
+        Ok(())
+    };
+    edit_row(cx, view, id, change).await
+}
+
+/// Replaces the secret. The present one stays valid until `overlap_end`, and all earlier ones end now.
+pub async fn rotate_secret(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    secret: &str,
+    overlap_end: Option<Timestamp>,
+) -> Result<AccessKeyRow, Error> {
+    let change = |key: &mut AccessKeyRow| {
+        // The edit repeats until it changes nothing.
+        if key.current_secret() != secret {
+            let previous = overlap_end.map(|end| (key.current_secret().to_owned(), end));
+            let rotation = KeyRotation { secret: secret.to_owned(), previous };
+            key.rotation.set(Some(rotation), cx.now().wall);
+        }
         Ok(())
     };
     edit_row(cx, view, id, change).await

@@ -45,6 +45,9 @@ pub struct ListKeysResponseItem {
 pub struct GetKeyInfoResponse {
     pub access_key_id: String,
     pub secret_access_key: Option<String>,
+    /// When the secret before the last rotation ends. Absent once it has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_secret_expiration: Option<String>,
     pub name: String,
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub created: String,
@@ -71,4 +74,12 @@ pub struct KeyInfoBucketResponse {
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct KeyFlags {
     pub create_bucket: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
+pub struct RotateKeyRequest {
+    /// How long the present secret stays valid, at most a year. By default, it ends at once.
+    pub overlap_secs: u64,
 }

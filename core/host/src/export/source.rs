@@ -62,7 +62,7 @@ impl<'a> ExportSource<'a> {
     pub(super) fn describe_keys(&self) -> Vec<KeyRecord> {
         let describe = |(id, row): (&String, &AccessKeyRow)| KeyRecord {
             access_key_id: id.clone(),
-            secret_access_key: row.secret.clone(),
+            secret_access_key: row.current_secret().to_owned(),
             name: row.name.value.clone(),
             create_bucket: row.create_bucket.value,
             expiration: row.expiration.value.map(date::to_iso8601),

@@ -153,7 +153,10 @@ fn authenticate_request(
         let message = "The AWS Access Key Id you provided does not exist in our records.";
         S3Error::new(Code::InvalidAccessKeyId, message).detail("AWSAccessKeyId", claim.key_id())
     })?;
-    let verified = claim.verify(&key.secret, request)?;
+    let verified = claim.verify(key.current_secret(), request).or_else(|error| {
+        let (previous, _) = key.previous_secret(cx.now().wall).ok_or(error)?;
+        claim.verify(previous, request)
+    })?;
     if let Some(form) = &request.form {
         form.check_policy()?;
     }

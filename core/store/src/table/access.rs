@@ -369,9 +369,11 @@ pub struct AccessKeyRow {
     /// When it was created; the earlier wins.
     #[serde(rename = "c")]
     pub created: Timestamp,
-    /// The secret for signatures. Never changed; a new secret is a new key.
+    /// The first secret. Never changed; signatures use [`Self::current_secret`].
     #[serde(rename = "s")]
     pub secret: String,
+    #[serde(rename = "r", default, skip_serializing_if = "Lww::is_unset")]
+    pub rotation: Lww<Option<KeyRotation>>,
     /// A name for users.
     #[serde(rename = "n")]
     pub name: Lww<String>,
@@ -394,9 +396,28 @@ pub struct AccessKeyRow {
     pub aliases: BTreeMap<String, Lww<Option<BucketId>>>,
 }
 
+/// The latest replacement of an access key's secret.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct KeyRotation {
+    #[serde(rename = "s")]
+    pub secret: String,
+    /// The replaced secret and its expiry. `None` without an overlap, so that no wrong clock revives it.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<(String, Timestamp)>,
+}
+
 pub type PrefixPermissions = BTreeMap<String, Permissions>;
 
 impl AccessKeyRow {
+    pub fn current_secret(&self) -> &str {
+        self.rotation.value.as_ref().map_or(&self.secret, |rotation| &rotation.secret)
+    }
+
+    /// The replaced secret and its expiry, while the overlap lasts.
+    pub fn previous_secret(&self, now: Timestamp) -> Option<&(String, Timestamp)> {
+        self.rotation.value.as_ref()?.previous.as_ref().filter(|(_, expires)| now < *expires)
+    }
+
     pub fn prefix_permissions(&self, bucket: BucketId) -> PrefixPermissions {
         self.prefixes.get(&bucket).map(|granted| granted.value.clone()).unwrap_or_default()
     }

@@ -230,6 +230,7 @@ impl Row for AccessKeyRow {
             created: self.created.min(other.created),
             // Never changed, so equal.
             secret: self.secret.max(other.secret),
+            rotation: self.rotation.merge(other.rotation),
             name: self.name.merge(other.name),
             deleted: self.deleted || other.deleted,
             create_bucket: self.create_bucket.merge(other.create_bucket),

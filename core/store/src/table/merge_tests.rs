@@ -313,7 +313,15 @@ fn any_access_key() -> impl Strategy<Value = AccessKeyRow> {
         permissions.prop_map(|[read, write, owner]| Permissions { read, write, owner });
     let key = (
         0..3_u64,
-        "[st]",
+        (
+            "[st]",
+            any_lww(option::of(
+                "[uv]".prop_map(|secret| crate::table::access::KeyRotation {
+                    secret,
+                    previous: None,
+                }),
+            )),
+        ),
         any_lww("[ab]".prop_map(String::from)),
         any::<bool>(),
         any_lww(any::<bool>()),
@@ -325,7 +333,7 @@ fn any_access_key() -> impl Strategy<Value = AccessKeyRow> {
     key.prop_map(
         |(
             created,
-            secret,
+            (secret, rotation),
             name,
             deleted,
             create_bucket,
@@ -337,6 +345,7 @@ fn any_access_key() -> impl Strategy<Value = AccessKeyRow> {
             AccessKeyRow {
                 created: Timestamp(created),
                 secret,
+                rotation,
                 name,
                 deleted,
                 create_bucket,
