@@ -7,16 +7,22 @@ use std::{
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{ListCertificatesResponseItem, RenewCertificateRequest, RenewCertificateResponse},
+    api::{
+        ListCertificatesResponseItem, RenewCertificateRequest, RenewCertificateResponse,
+        ReplaceCertificateKeysResponse,
+    },
     call::Call,
 };
 use serde_json::json;
 
 use super::{
     Client, Failure, Output,
+    confirm::confirm_or_warn,
     value::{format_duration, format_time, or_dash, parse_answer},
 };
 use crate::{page::Page, terminal};
+
+const WAITING_MESSAGE: &str = "Waiting for the authority. Ctrl-C does not stop the renewal.";
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,11 +58,18 @@ struct TlsList {}
 
 /// Order a new certificate now, and wait for it. Let's Encrypt issues five a week for one domain.
 #[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "renew", example = "  {command_name} s3.example.org")]
+#[argh(
+    subcommand,
+    name = "renew",
+    example = "  {command_name} s3.example.org\n  {command_name} --new-keys"
+)]
 struct TlsRenew {
     /// domain of the certificate
     #[argh(positional)]
-    domain: String,
+    domain: Option<String>,
+    /// after a theft: replace the account, and revoke and replace the certificates of all domains
+    #[argh(switch)]
+    new_keys: bool,
 }
 
 /// `mews tls`.
@@ -65,7 +78,11 @@ pub fn run_tls(client: &Client, args: TlsArgs) -> Result<Output, Failure> {
         TlsCommand::List(_) => {
             Output::parse(client.get(Call::ListCertificates, &[])?, show_certificates)
         }
-        TlsCommand::Renew(args) => renew_certificate(client, &args.domain),
+        TlsCommand::Renew(args) => match (args.domain, args.new_keys) {
+            (Some(domain), false) => renew_certificate(client, &domain),
+            (None, true) => replace_keys(client),
+            _ => Err(Failure::usage("expected either a domain, or --new-keys for all domains")),
+        },
     }
 }
 
@@ -95,16 +112,50 @@ fn renew_certificate(client: &Client, domain: &str) -> Result<Output, Failure> {
         &client
             .post(Call::RenewCertificate, &RenewCertificateRequest { domain: domain.to_owned() })?,
     )?;
-    terminal::print_message("Waiting for the authority. Ctrl-C does not stop the renewal.");
-    let began = Instant::now();
+    terminal::print_message(WAITING_MESSAGE);
+    let item = wait_for_renewal(client, &request)?;
+    Ok(Output::with_line(json!(item), format_renewal(&item)))
+}
+
+fn format_renewal(item: &ListCertificatesResponseItem) -> String {
+    let expires = or_dash(item.expiration.as_deref().map(format_time));
+    format!("{} has a new certificate. It expires {expires}.", item.domain)
+}
+
+fn replace_keys(client: &Client) -> Result<Output, Failure> {
+    confirm_or_warn(
+        "this revokes all certificates; clients may refuse a domain until it has its new one",
+    )?;
+    let json = client.send(Call::ReplaceCertificateKeys, &[], None)?;
+    let answer: ReplaceCertificateKeysResponse = parse_answer(&json)?;
+    terminal::print_message(&format!("The new account is {}.", terminal::escape(&answer.account)));
+    for refusal in &answer.refusals {
+        terminal::print_warning(&format!("cannot revoke {}", terminal::escape(refusal)));
+    }
+    terminal::print_message(WAITING_MESSAGE);
+    let mut page = Page::new();
+    for renewal in &answer.renewals {
+        page = page.line(format_renewal(&wait_for_renewal(client, renewal)?));
+    }
+    if !answer.refusals.is_empty() {
+        return Err(Failure::failed(
+            "all keys are new, but the old ones above may still work; ask the authority to revoke them",
+        ));
+    }
+    Ok(Output::with_page(json, page.line("The old account and its certificates are revoked.")))
+}
+
+fn wait_for_renewal(
+    client: &Client,
+    request: &RenewCertificateResponse,
+) -> Result<ListCertificatesResponseItem, Failure> {
+    let (began, domain) = (Instant::now(), &request.domain);
     while began.elapsed() < RENEWAL_TIMEOUT {
         thread::sleep(POLL_INTERVAL);
         let all: Vec<ListCertificatesResponseItem> = client.fetch(Call::ListCertificates, &[])?;
-        let Some(item) = all.into_iter().find(|item| item.domain == request.domain) else { break };
-        if is_renewed(&item, &request)? {
-            let expires = or_dash(item.expiration.as_deref().map(format_time));
-            let text = format!("{} has a new certificate. It expires {expires}.", item.domain);
-            return Ok(Output::with_line(json!(item), text));
+        let Some(item) = all.into_iter().find(|item| item.domain == *domain) else { break };
+        if is_renewed(&item, request)? {
+            return Ok(item);
         }
     }
     Err(Failure::failed(format!("{domain} has no new certificate yet; see `mews tls list`")))

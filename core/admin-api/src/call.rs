@@ -137,6 +137,8 @@ calls! {
     ListCertificates() -> Vec<ListCertificatesResponseItem>: "Cluster", Get;
     /// Order a new TLS certificate by ACME, in the background. Not in Garage.
     RenewCertificate(RenewCertificateRequest) -> RenewCertificateResponse: "Cluster", Post;
+    /// Replace the ACME account, revoke all its TLS certificates, and order new ones. Not in Garage.
+    ReplaceCertificateKeys() -> ReplaceCertificateKeysResponse: "Cluster", Post;
     /// List the admin tokens.
     ListAdminTokens() -> Vec<GetAdminTokenInfoResponse>: "Admin API token", Get;
     /// Get an admin token.
@@ -264,6 +266,7 @@ impl Call {
             | Self::RestoreKeptObjects
             | Self::DiscardKeptObjects
             | Self::RotateKey
+            | Self::ReplaceCertificateKeys
             | Self::PreviewPurgeBlocks
             | Self::ClearDiskErrors
             | Self::ListHeldObjects

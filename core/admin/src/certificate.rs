@@ -1,4 +1,4 @@
-//! `ListCertificates` and `RenewCertificate`: the TLS certificates that the cluster gets by ACME.
+//! Calls about the TLS certificates that the cluster gets by ACME.
 
 use std::time::Duration;
 
@@ -7,8 +7,9 @@ use mews_base::{date, span, time::Timestamp};
 use mews_cluster::{task::Cx, view::View};
 use mews_domain::site;
 use mews_job::certificates::{
+    OrderError,
     inventory::{DomainState, Inventory},
-    renewal,
+    renewal, revocation,
 };
 
 use crate::error::AdminError;
@@ -103,4 +104,34 @@ pub(super) async fn renew(
     }
     let replaced = renewal::request_renewal(cx, view, &name).await?;
     Ok(api::RenewCertificateResponse { domain: name, replaces: replaced.map(|found| found.id) })
+}
+
+/// Revokes before it orders, because a renewal discards the old key, which signs the revocation.
+pub(super) async fn replace_keys(
+    cx: Cx,
+    view: &View,
+) -> Result<api::ReplaceCertificateKeysResponse, AdminError> {
+    let inventory = read_inventory(cx, view).await?;
+    let unfinished = |error: OrderError| {
+        let message = format!("cannot replace all keys: {error}; repeat the command");
+        AdminError { status: 503, code: "ServiceUnavailable", message }
+    };
+    let (account, refusal) =
+        revocation::replace_account(cx, view, inventory.authority).await.map_err(unfinished)?;
+    let mut refusals = Vec::from_iter(refusal.map(|error| format!("the account: {error}")));
+    let mut renewals = Vec::new();
+    for name in inventory.domains.keys() {
+        let revoked = revocation::revoke_certificate(cx, view, inventory.authority, name).await;
+        refusals.extend(revoked.map_err(unfinished)?.map(|error| format!("{name}: {error}")));
+        // The job deletes a due certificate that no bucket needs.
+        if let Some(old) = renewal::request_renewal(cx, view, name).await?
+            && is_served(cx, view, &inventory, name).await?
+        {
+            renewals.push(api::RenewCertificateResponse {
+                domain: name.clone(),
+                replaces: Some(old.id),
+            });
+        }
+    }
+    Ok(api::ReplaceCertificateKeysResponse { account, renewals, refusals })
 }

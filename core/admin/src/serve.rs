@@ -286,6 +286,7 @@ async fn dispatch_call(
         }
         Call::ListCertificates => json!(certificate::list(cx, view).await?),
         Call::RenewCertificate => json!(certificate::renew(cx, view, parse_body(body)?).await?),
+        Call::ReplaceCertificateKeys => json!(certificate::replace_keys(cx, view).await?),
         Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),
         Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
         Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),

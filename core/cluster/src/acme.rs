@@ -184,6 +184,10 @@ pub enum AcmeCommand {
     },
     /// Lets the authority check the domain, and fetches the certificate → [`AcmeReport::Issued`].
     Finish { directory: String, account: Account, order: Order },
+    /// Ends an account and its authorizations for good → [`AcmeReport::Done`].
+    Deactivate { directory: String, account: Account },
+    /// Revokes a certificate because its key is compromised → [`AcmeReport::Done`].
+    Revoke { directory: String, certificate: Certificate },
     /// Asks when to renew a certificate → [`AcmeReport::RenewalInfo`].
     RenewalInfo { directory: String, chain: String },
 }
@@ -191,6 +195,7 @@ pub enum AcmeCommand {
 /// The answer to an [`AcmeCommand`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AcmeReport {
+    Done,
     Registered(Account),
     /// The challenge must be answered before the next step.
     Ordered(Order, Option<Challenge>),

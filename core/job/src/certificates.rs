@@ -7,6 +7,7 @@
 
 pub mod inventory;
 pub mod renewal;
+pub mod revocation;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -430,7 +431,7 @@ async fn wait_for_peer_order(cx: Cx, view: &View, name: &str) -> Result<(), Peer
 
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-enum OrderError {
+pub enum OrderError {
     Peer(#[from] PeerError),
     Acme(#[from] AcmeError),
 }
@@ -477,6 +478,14 @@ async fn place_order(
     Ok(certificate)
 }
 
+async fn register_account(cx: Cx, authority: &Authority) -> Result<Account, AcmeError> {
+    let report = cx.acme(AcmeCommand::Register { authority: authority.clone() }).await?;
+    let AcmeReport::Registered(created) = report else {
+        panic!("asked for an account, the host answered {report:?}")
+    };
+    Ok(created)
+}
+
 async fn load_or_create_account(
     cx: Cx,
     view: &View,
@@ -488,10 +497,7 @@ async fn load_or_create_account(
     if let Some(account) = parse_row(&row)? {
         return Ok(account);
     }
-    let report = cx.acme(AcmeCommand::Register { authority: authority.clone() }).await?;
-    let AcmeReport::Registered(created) = report else {
-        panic!("asked for an account, the host answered {report:?}")
-    };
+    let created = register_account(cx, authority).await?;
     // Another node may have created one at the same time.
     let row = edit_setting(cx, view, &row_key, |row| {
         if row.document.value.is_none() {

@@ -26,7 +26,9 @@ pub struct TestAuthority {
     /// The answer about all certificates, and the number of questions.
     pub renewal_info: Option<RenewalInfo>,
     pub renewal_checks: usize,
-    /// The error of all further orders.
+    /// The URLs of deactivated accounts, and the chains of revoked certificates.
+    pub revoked: Vec<String>,
+    /// The error of all further orders and revocations.
     pub order_error: Option<AcmeError>,
     /// Domains for whose certificates clients wait.
     pub wanted_domains: Vec<String>,
@@ -78,6 +80,11 @@ impl Host {
                     valid,
                     issuance: None,
                 }))
+            }
+            AcmeCommand::Deactivate { account: Account { url: ended, .. }, .. }
+            | AcmeCommand::Revoke { certificate: Certificate { chain: ended, .. }, .. } => {
+                authority.revoked.push(ended);
+                authority.order_error.clone().map_or(Ok(AcmeReport::Done), Err)
             }
             AcmeCommand::RenewalInfo { .. } => {
                 authority.renewal_checks += 1;

@@ -26,3 +26,14 @@ pub struct RenewCertificateResponse {
     /// The ID of the present certificate. `ListCertificates` shows another one after the renewal.
     pub replaces: Option<String>,
 }
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ReplaceCertificateKeysResponse {
+    /// The URL of the new account.
+    pub account: String,
+    /// The orders, which run in the background.
+    pub renewals: Vec<RenewCertificateResponse>,
+    /// The old keys that the authority has not revoked, each with its reason.
+    pub refusals: Vec<String>,
+}

@@ -64,7 +64,7 @@ fn refused_error(reason: impl ToString) -> AcmeError {
     AcmeError::new(AcmeErrorKind::Refused, reason.to_string())
 }
 
-/// Performs one ACME step: registration, order, finalization, or a check of the renewal time.
+/// Performs one ACME step: a registration, an order or a revocation, for example.
 pub async fn perform_command<R: Runtime>(
     runtime: &R,
     command: AcmeCommand,
@@ -93,10 +93,37 @@ async fn run_step<R: Runtime>(runtime: &R, command: AcmeCommand) -> Result<AcmeR
             let mut session = AcmeSession::open(runtime, &directory, &account).await?;
             Box::pin(session.finish_order(&order)).await.map(AcmeReport::Issued)
         }
+        AcmeCommand::Deactivate { directory, account } => {
+            let mut session = AcmeSession::open(runtime, &directory, &account).await?;
+            session.post(&account.url, Some(&json!({ "status": "deactivated" }))).await?;
+            Ok(AcmeReport::Done)
+        }
+        AcmeCommand::Revoke { directory, certificate } => {
+            revoke_certificate(runtime, &directory, &certificate).await.map(|()| AcmeReport::Done)
+        }
         AcmeCommand::RenewalInfo { directory, chain } => {
             fetch_renewal_info(runtime, &directory, &chain).await.map(AcmeReport::RenewalInfo)
         }
     }
+}
+
+/// Signs with the certificate's own key (RFC 8555 async fn load_connector7.6). That proves the compromise, and needs no account.
+async fn revoke_certificate<R: Runtime>(
+    runtime: &R,
+    directory: &str,
+    certificate: &Certificate,
+) -> Result<(), AcmeError> {
+    /// RFC 5280 async fn load_connector5.3.1.
+    const KEY_COMPROMISE: u8 = 1;
+    let key = KeyPair::from_pem(&certificate.key).map_err(refused_error)?;
+    let signer = Account { url: String::new(), key: STANDARD.encode(key.serialize_der()) };
+    let (parsed, _) =
+        parse_certified_key(&certificate.chain, &certificate.key).map_err(refused_error)?;
+    let leaf = URL_SAFE_NO_PAD.encode(parsed.end_entity_cert().map_err(refused_error)?);
+    let mut session = AcmeSession::open(runtime, directory, &signer).await?;
+    let url = require_text(&session.directory["revokeCert"], "revokeCert")?;
+    let payload = json!({ "certificate": leaf, "reason": KEY_COMPROMISE });
+    session.post(&url, Some(&payload)).await.map(drop)
 }
 
 async fn load_connector<R: Runtime>(runtime: &R) -> Result<TlsConnector, AcmeError> {
@@ -290,6 +317,9 @@ impl<R: Runtime> AcmeSession<R> {
                 return Ok(response);
             }
             let error = serde_json::from_slice::<Value>(response.body()).unwrap_or(Value::Null);
+            if error["type"] == "urn:ietf:params:acme:error:alreadyRevoked" {
+                return Ok(response);
+            }
             if error["type"] != "urn:ietf:params:acme:error:badNonce" {
                 return Err(parse_problem(&response));
             }

@@ -59,6 +59,27 @@ fn a_certificate_is_renewed_after_two_thirds_of_its_life() {
 }
 
 #[test]
+fn stolen_keys_are_revoked_and_replaced() {
+    let mut host = acme_host();
+    host.run(Job::Certificates);
+    let first = stored_chain(&host, DOMAIN).expect("a certificate");
+    let replace = |host: &mut Host, error: Option<AcmeErrorKind>| {
+        host.authority.order_error = error.map(|kind| AcmeError::new(kind, "no"));
+        host.authority.revoked.clear();
+        host.admin("ReplaceCertificateKeys", &Value::Null)
+    };
+    assert_eq!(replace(&mut host, Some(AcmeErrorKind::Unavailable)).status, 503);
+    assert_eq!(replace(&mut host, None).ok()["refusals"], json!([]));
+    assert_eq!(host.authority.revoked, ["account/1", &first], "an outage loses no old key");
+    host.run(Job::Certificates);
+    assert_ne!(stored_chain(&host, DOMAIN), Some(first));
+    let answer = replace(&mut host, Some(AcmeErrorKind::Refused)).ok();
+    assert_eq!(host.authority.revoked[0], "account/3");
+    assert_eq!(answer["refusals"], json!(["the account: no", "s3.example.org: no"]));
+    assert_eq!(answer["renewals"][0]["domain"], DOMAIN);
+}
+
+#[test]
 fn failed_orders_back_off_and_are_reported() {
     let mut host = acme_host();
     let error = AcmeError::new(AcmeErrorKind::Refused, "no such host");
