@@ -132,8 +132,8 @@ pub(super) async fn verify_token(
     let keys = vec![(Table::AdminToken, id.as_bytes().to_vec())];
     let own = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
     let checked = check_token_row(own.as_deref(), &is_proven, name, now);
-    // This node's copy may be outdated: it may lack a new token, or, without a role, a deletion.
-    let is_trusted = checked.is_ok() && view.has_role();
+    // This node's copy may be outdated: it may lack a new token, or a deletion.
+    let is_trusted = checked.is_ok() && view.has_role() && !view.may_lack_revocations();
     if is_trusted || quorum::has_single_full_copy(view) || view.ring.version() == 0 {
         return checked;
     }

@@ -215,7 +215,7 @@ pub(super) async fn create(
         expires: Lww { at, value: parsed.expires.flatten() },
         scope: Lww { at, value: parsed.scope.unwrap_or(Scope::All) },
     };
-    write_token(cx, view, &id, &row).await?;
+    write_token(cx, view, &id, &row, true).await?;
     Ok(api::CreateAdminTokenResponse { info: describe_token(&id, &row, now), secret_token: token })
 }
 
@@ -231,7 +231,7 @@ pub(super) async fn update(
     parsed.name.into_iter().for_each(|name| row.name.set(name, now));
     parsed.expires.into_iter().for_each(|expires| row.expires.set(expires, now));
     parsed.scope.into_iter().for_each(|scope| row.scope.set(scope, now));
-    write_token(cx, view, id, &row).await?;
+    write_token(cx, view, id, &row, false).await?;
     Ok(describe_token(id, &row, now))
 }
 
@@ -242,7 +242,7 @@ pub(super) async fn delete(
 ) -> Result<api::Nothing, AdminError> {
     let id = query.require("id")?;
     let row = AdminTokenRow { deleted: true, ..read_token(cx, view, id).await? };
-    write_token(cx, view, id, &row).await?;
+    write_token(cx, view, id, &row, false).await?;
     Ok(api::Nothing)
 }
 
@@ -254,10 +254,21 @@ fn check_in_cluster(view: &View) -> Result<(), AdminError> {
     Err(AdminError::invalid("this node belongs to no cluster; apply a layout first"))
 }
 
-async fn write_token(cx: Cx, view: &View, id: &str, row: &AdminTokenRow) -> Result<(), AdminError> {
+async fn write_token(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    row: &AdminTokenRow,
+    is_new: bool,
+) -> Result<(), AdminError> {
     check_in_cluster(view)?;
     let batch = Batch::new(cx.now().wall, vec![Op::merge(id, row)]);
-    Ok(quorum::write_full_copy_to_majority(cx, view, batch).await.map(Outcome::assert_applied)?)
+    // A node asks a quorum about an unknown token, but trusts a known one.
+    let outcome = match is_new {
+        true => quorum::write_full_copy_to_majority(cx, view, batch).await,
+        false => quorum::write_full_copy_everywhere(cx, view, batch).await,
+    };
+    Ok(outcome.map(Outcome::assert_applied)?)
 }
 
 #[cfg(test)]

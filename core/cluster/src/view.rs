@@ -51,6 +51,8 @@ pub struct View {
     /// The own database lacks rows that it should have, for example after a disk was replaced. Until it has fetched
     /// them, an absent row proves nothing, and reads go to other nodes.
     pub recovering: bool,
+    /// Set for requests of clients only.
+    pub access_rows: AccessRows,
     /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
     pub complete_version: u64,
     /// A recovery has called this node lost, and it has had no role since.
@@ -86,6 +88,7 @@ impl View {
             peers,
             late_nodes: BTreeSet::new(),
             recovering: false,
+            access_rows: AccessRows::Current,
             complete_version: 1,
             is_left_out: false,
             keeps_copies: false,
@@ -119,6 +122,11 @@ impl View {
     /// Whether this node has a role in a layout in force. Only then is it told at once of a deleted key or token.
     pub fn has_role(&self) -> bool {
         self.ring.members().contains(&self.node)
+    }
+
+    /// Whether a permission in the own rows needs the confirmation of a quorum.
+    pub fn may_lack_revocations(&self) -> bool {
+        self.access_rows == AccessRows::Unconfirmed
     }
 
     /// Whether a process has surely ended, because its node has started another one.
@@ -179,6 +187,16 @@ impl View {
         let complete = self.complete_version >= version || !counted_on;
         self.ring.version() > 0 && !self.recovering && complete
     }
+}
+
+/// Whether this node's own copy of keys, tokens and buckets may allow a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccessRows {
+    Current,
+    /// It may lack a revocation, so a quorum decides.
+    Unconfirmed,
+    /// It decides, because no quorum is connected. So the request reads nothing from nodes that connect later.
+    CutOff,
 }
 
 /// Another node, as this one sees it.

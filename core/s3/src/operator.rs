@@ -61,8 +61,8 @@ pub fn handle_request(
         request::check_duplicates(&request)?;
         let (name, key) = (bucket.to_string(), temporary_key(bucket, grant.permissions));
         let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
-        if found.is_none() {
-            // It may be too new for this node's copy.
+        if found.is_none() || view.may_lack_revocations() {
+            // The bucket or its policy may be too new for this node's copy.
             found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Quorum).await?;
         }
         let owner = (&request, access::OWNER_HEADER);

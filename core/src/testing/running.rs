@@ -349,7 +349,7 @@ impl Host {
             Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
             Command::View => Report::View(Arc::clone(&self.view)),
             Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,
-            Command::Start(_) => Report::Done,
+            Command::Start(_) | Command::FullCopiesSynced => Report::Done,
             // A host has no `Node`, so this is the status of a new single node with its ID.
             Command::Status => {
                 let (config, seed) = (crate::view::Config::default(), self.seed.child());

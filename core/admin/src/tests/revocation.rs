@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mews_cluster::view::AccessRows;
 use mews_core::testing::{KEY_ID, Req, cluster::Cluster};
 use serde_json::{Value, json};
 
@@ -48,4 +49,78 @@ fn share_link_ends_with_its_rotated_secret() {
         rotate_key(cluster, 0);
         assert_eq!(cluster.send(2, open()).status, 403);
     }
+}
+
+/// Makes a change that node 2 misses.
+fn change_during_cut<T>(cluster: &mut Cluster, change: impl FnOnce(&mut Cluster) -> T) -> T {
+    cluster.set_down(&[2]);
+    let result = change(cluster);
+    cluster.set_down(&[]);
+    cluster.hosts[2].view_mut().access_rows = AccessRows::Unconfirmed;
+    result
+}
+
+#[test]
+fn returning_node_honours_a_rotation_and_a_deletion_of_a_key() {
+    let cluster = &mut Cluster::replicated(3);
+    let secret = change_during_cut(cluster, |cluster| rotate_key(cluster, 0));
+    assert_eq!(list_with_secret(cluster, &secret), 200);
+    change_during_cut(cluster, |it| {
+        it.admin(0, &format!("DeleteKey?id={KEY_ID}"), &Value::Null).ok()
+    });
+    assert_eq!(list_with_secret(cluster, &secret), 403);
+}
+
+#[test]
+fn returning_node_serves_no_bucket_that_was_made_private() {
+    let website = "<WebsiteConfiguration><IndexDocument><Suffix>k</Suffix></IndexDocument></WebsiteConfiguration>";
+    let policy = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}}"#;
+    for (target, document, refusal) in
+        [("/bucket?website", website, 404), ("/bucket?policy", policy, 403)]
+    {
+        let cluster = &mut Cluster::replicated(3);
+        let read = |cluster: &mut Cluster| match document == website {
+            true => cluster.send_web(2, Req::get("/k").host("bucket").anonymous()).status,
+            false => cluster.send(2, Req::get("/bucket/k").anonymous()).status,
+        };
+        cluster.send(0, Req::put("/bucket/k", "x"));
+        cluster.send(0, Req::put(target, document));
+        assert_eq!(read(cluster), 200, "{target}");
+        change_during_cut(cluster, |cluster| cluster.send(0, Req::new("DELETE", target)));
+        assert_eq!(read(cluster), refusal, "{target}");
+    }
+}
+
+#[test]
+fn request_of_a_cut_off_node_reads_nothing_over_a_new_connection() {
+    let cluster = &mut Cluster::replicated(3);
+    let view = cluster.hosts[2].view_mut();
+    view.access_rows = AccessRows::CutOff;
+    view.peers.clear();
+    for target in ["/bucket/k", "/bucket", "/bucket?versions", "/bucket?uploads"] {
+        assert_eq!(cluster.send(2, Req::get(target)).status, 503, "{target}");
+    }
+}
+
+/// Returns the ID and the token.
+fn create_token(cluster: &mut Cluster, creator: &str, body: &Value) -> (String, String) {
+    let token = cluster.admin_as(creator, "CreateAdminToken", body).ok();
+    (to_text(&token["id"]), to_text(&token["secretToken"]))
+}
+
+fn delete_token(cluster: &mut Cluster, id: &str) {
+    cluster.admin(0, &format!("DeleteAdminToken?id={id}"), &Value::Null).ok();
+}
+
+fn list_with_token(cluster: &mut Cluster, token: &str) -> u16 {
+    cluster.object_request(2, "GET /v2/ListKeys", token, b"").status
+}
+
+#[test]
+fn returning_node_refuses_a_deleted_token() {
+    let cluster = &mut Cluster::replicated(3);
+    let (id, token) = create_token(cluster, "token", &json!({}));
+    assert_eq!(list_with_token(cluster, &token), 200);
+    change_during_cut(cluster, |cluster| delete_token(cluster, &id));
+    assert_eq!(list_with_token(cluster, &token), 403);
 }

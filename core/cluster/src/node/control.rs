@@ -81,6 +81,8 @@ pub enum Command {
     Start(Job),
     /// Tell the other members that they lack rows of this node → [`Report::Done`].
     AskPeersToSync,
+    /// The running sync has compared the full-copy tables with a quorum → [`Report::Done`].
+    FullCopiesSynced,
     /// Return how long a job has to rest now → [`Report::Rest`].
     Rest(RestQuery),
     /// Return whether an upload may send its next block over a slow line → [`Report::Admission`].
@@ -310,6 +312,7 @@ impl Node {
                     self.membership.record_missed_write(member, 0);
                 }
             }
+            Command::FullCopiesSynced => self.membership.full_copy_sync.record_success(),
             Command::Start(job) => self.schedule.make_due(now.mono, job),
         }
         Ok(Report::Done)

@@ -50,6 +50,9 @@ impl Node {
             if job == Job::Sync && std::mem::take(&mut self.membership.needs_sync) {
                 self.catch_up = CatchUpState::NeedsSync;
             }
+            if job == Job::Sync {
+                self.membership.full_copy_sync.record_start();
+            }
             self.catch_up = self.catch_up.after_start(job);
             let (task, slot) =
                 self.service.create_job_task(job, Arc::clone(&self.view), self.seed.child());

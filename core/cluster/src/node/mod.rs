@@ -25,6 +25,7 @@ mod problems;
 mod publish;
 mod ready;
 pub mod rebuild;
+mod revocations;
 mod schedule;
 mod service;
 mod setup;
@@ -417,7 +418,7 @@ impl Node {
         self.requests += 1;
         self.publish_late_nodes(now);
         let refusal = if api == Api::Admin { None } else { self.find_refusal(now) };
-        let (view, seed) = (Arc::clone(&self.view), self.seed.child());
+        let (view, seed) = (self.build_request_view(), self.seed.child());
         let task = self.service.create_request_task(api, view, seed, head, refusal);
         let origin = self.layouts.begin_task(false);
         self.prepare_task(task.with_request_id(), origin)
@@ -533,6 +534,7 @@ impl Node {
             self.publish_view(now);
         }
         self.report_lag();
+        self.watch_full_copy_quorum();
         self.schedule.allow_deletion(self.has_synced && !self.layouts.is_recovering());
     }
 

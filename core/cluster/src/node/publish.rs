@@ -63,6 +63,15 @@ impl Node {
         self.layouts.is_recovering() || (others && lacks)
     }
 
+    /// The view with the facts that concern only a client's request.
+    pub(super) fn build_request_view(&self) -> Arc<View> {
+        let access_rows = self.assess_access_rows();
+        if access_rows == self.view.access_rows {
+            return Arc::clone(&self.view);
+        }
+        Arc::new(View { access_rows, ..View::clone(&self.view) })
+    }
+
     pub(super) fn publish_view(&mut self, now: Now) {
         let me = self.view.node;
         let members = self.layouts.summary().members.iter().filter(|id| **id != me);

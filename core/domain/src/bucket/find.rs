@@ -246,7 +246,8 @@ pub async fn find_or_confirm(
     is_usable: impl Fn(&ResolvedBucket) -> bool,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     let found = find_by_name(cx, view, key, name, RowSource::Local).await?;
-    if found.as_ref().is_some_and(is_usable) || quorum::has_single_full_copy(view) {
+    let is_trusted = found.as_ref().is_some_and(is_usable) && !view.may_lack_revocations();
+    if is_trusted || quorum::has_single_full_copy(view) {
         return Ok(found);
     }
     find_by_name(cx, view, key, name, RowSource::Quorum).await

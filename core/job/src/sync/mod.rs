@@ -28,7 +28,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    node::pace::WorkKind,
+    node::{control::Command, pace::WorkKind},
     task::Cx,
     view::{Replicas, View},
 };
@@ -164,6 +164,11 @@ impl SyncRun<'_> {
             if *peer != self.view.node {
                 self.pull_from_peer(*peer, &ranges, &mut responders).await?;
             }
+        }
+        let own = (!self.view.recovering).then_some(self.view.node);
+        let compared: Vec<NodeId> = responders.complete.iter().copied().chain(own).collect();
+        if ring.full_copy().count_among(&compared) >= ring.full_copy().sync_quorum() {
+            self.cx.control(Command::FullCopiesSynced).detach();
         }
         Ok(assess_coverage(self.view, &ring.full_copy_write_sets(), &responders))
     }

@@ -1,6 +1,7 @@
 //! Finds the access key and the bucket of a request, and verifies its signature.
 //!
-//! This node's copy of their rows may lag behind. It is enough to allow a request, but a refusal needs a quorum.
+//! This node's copy of their rows may lag behind. A refusal needs a quorum. So does a permission, while this node may have
+//! missed a revocation.
 
 use mews_cluster::{
     effect::PeerError,
@@ -76,11 +77,20 @@ impl Resolver {
         call: &S3Call,
         verdict: &Result<(), S3Error>,
     ) -> Result<bool, S3Error> {
+        let is_unconfirmed = self.reading == Reading::Local && call.view.may_lack_revocations();
         let refusal = match verdict {
             _ if quorum::has_single_full_copy(&call.view) => return Ok(true),
             // The body can be read only once, so confirm the permissions before the operation runs.
             Ok(()) if call.awaits_document() => auth::unsigned_error(),
             Err(error) if may_be_stale_refusal(error.code) => error.clone(),
+            // The secret may be newer than this node's copy.
+            Err(error) if is_unconfirmed && error.code == Code::SignatureDoesNotMatch => {
+                error.clone()
+            }
+            _ if is_unconfirmed => {
+                self.reading = Reading::Quorum;
+                return Ok(false);
+            }
             Ok(()) | Err(_) => return Ok(true),
         };
         // Boxed to keep this rarely needed future out of every request's task.
@@ -99,7 +109,9 @@ impl Resolver {
         let key = self.claim.as_ref().map(|claim| claim.key_id().to_owned());
         let may_have_changed = match (self.reading, key, refusal.code) {
             (Reading::Local, key, code) => {
-                if key.is_none() || code == Code::InvalidAccessKeyId {
+                if key.is_none()
+                    || matches!(code, Code::InvalidAccessKeyId | Code::SignatureDoesNotMatch)
+                {
                     check_lookup_limit(cx, key, refusal).await?;
                 }
                 return Ok(Some(Reading::Quorum));

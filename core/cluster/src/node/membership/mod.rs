@@ -38,6 +38,7 @@ use super::{
     gossip::{HistoryDigest, Known, NodeInfo},
     links::{Link, LinkId, Links},
     peers::{DialBackoff, PeerState, canonicalize_address},
+    revocations::FullCopySync,
 };
 use crate::effect::EffectId;
 use mews_base::{
@@ -146,6 +147,7 @@ pub(super) struct Membership {
     pub(super) progress: ProgressCounter,
     /// This node may lack rows that others have: it was disconnected from one of them, or a peer says so.
     pub(super) needs_sync: bool,
+    pub(super) full_copy_sync: FullCopySync,
     /// When the next refused connection may be logged.
     next_warning_at: Instant,
     seed: Seed,
@@ -182,6 +184,7 @@ impl Membership {
             save_at: None,
             progress: ProgressCounter::default(),
             needs_sync: false,
+            full_copy_sync: FullCopySync::Needed,
             next_warning_at: now.mono,
             seed,
         };
