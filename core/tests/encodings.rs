@@ -485,6 +485,7 @@ fn check_access_rows(samples: &mut EncodingSamples) {
         created: Timestamp(1_700_000_000_000),
         hash: [0x66; 32],
         deleted: false,
+        parent: None,
         name: lww("dashboard".to_owned()),
         expires: lww(Some(Timestamp(1_800_000_000_000))),
         scope: lww(token::Scope::Calls(
@@ -492,6 +493,13 @@ fn check_access_rows(samples: &mut EncodingSamples) {
         )),
     };
     check_row(samples, Table::AdminToken, "admin_token", &token);
+    for (name, parent) in [
+        ("admin_token.session", token::TokenParent::Stored("0a".repeat(12))),
+        ("admin_token.config-session", token::TokenParent::Configured([0x77; 32])),
+    ] {
+        let session = AdminTokenRow { parent: Some(parent), ..token.clone() };
+        check_row(samples, Table::AdminToken, name, &session);
+    }
     let token =
         AdminTokenRow { deleted: true, expires: lww(None), scope: lww(token::Scope::All), ..token };
     check_row(samples, Table::AdminToken, "admin_token.deleted", &token);

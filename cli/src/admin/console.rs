@@ -44,9 +44,19 @@ pub fn run_console(client: &Client) -> Result<Output, Failure> {
         name: Some(LINK_TOKEN_NAME.to_owned()),
         expiration: expire::to_expiration(Some(LINK_LIFETIME), false)?,
         never_expires: None,
+        session: true,
         scope: Some(vec!["*".to_owned()]),
     };
-    let token: api::CreateAdminTokenResponse = match client.post(Call::CreateAdminToken, &request) {
+    let answer = match client.post(Call::CreateAdminToken, &request) {
+        // Some nodes run a release without sessions.
+        Err(Failure::Failed(reason))
+            if reason.contains("unknown field") || reason.contains("this feature needs") =>
+        {
+            client.post(Call::CreateAdminToken, &api::TokenChange { session: false, ..request })
+        }
+        answer => answer,
+    };
+    let token: api::CreateAdminTokenResponse = match answer {
         // The admin token itself stays out of the link, because browsers keep a history.
         Err(Failure::Failed(reason)) if reason.ends_with("(503)") => {
             return sign_in_by_hand(": without a quorum, the cluster cannot store a link");

@@ -123,6 +123,7 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
                 name: Some(args.name),
                 expiration: expire::to_expiration(args.expires_in, false)?,
                 never_expires: None,
+                session: false,
                 scope: Some(parse_scope(&args.scope)?),
             };
             Output::parse(client.post(Call::CreateAdminToken, &body)?, show_created_token)
@@ -172,9 +173,11 @@ fn build_update(args: &TokenSet) -> Result<TokenChange, Failure> {
         name: args.name.clone(),
         expiration: expire::to_expiration(args.expires_in, args.never_expires)?,
         never_expires: args.never_expires.then_some(true),
+        session: false,
         scope: args.scope.as_deref().map(parse_scope).transpose()?,
     };
-    if let TokenChange { name: None, expiration: None, never_expires: None, scope: None } = body {
+    if let TokenChange { name: None, expiration: None, never_expires: None, scope: None, .. } = body
+    {
         let reason = "nothing to change; add --name, --scope, --expires-in or --never-expires";
         return Err(Failure::Usage(reason.to_owned()));
     }
@@ -195,7 +198,8 @@ const COLUMNS: [&str; 5] = ["token", "name", "created", "expires", "scope"];
 fn list_cells(token: GetAdminTokenInfoResponse) -> [String; 5] {
     let created = format_time(&token.created.unwrap_or_default());
     let expiry = format_expiry(&token.expiration, token.expired);
-    [or_dash(token.id), token.name, created, expiry, token.scope.join(", ")]
+    let parent = token.parent.map(|parent| format!(" (ends with {parent})")).unwrap_or_default();
+    [or_dash(token.id), token.name + &parent, created, expiry, token.scope.join(", ")]
 }
 
 fn show_created_token(token: CreateAdminTokenResponse) -> Page {

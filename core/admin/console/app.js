@@ -21,22 +21,24 @@ const listPages = () => (keySession.get() ? { buckets: PAGES.buckets, files: PAG
 
 const isSignedIn = () => Boolean(token.get() || keySession.get());
 
-/** Exchanges a token for one that belongs to this tab and ends with the session. */
+/** Exchanges a token for one that belongs to this tab and ends with the session, or with the given token. */
 async function signIn(given) {
   const current = await get("GetCurrentAdminTokenInfo", {}, { as: given });
   const expiration = new Date(Date.now() + SESSION).toISOString();
-  const body = { name: "console", expiration, scope: current.scope };
+  const isLink = current.name === "console link";
+  // A link of an earlier release has no parent, so its deletion below would end the session.
+  const body = { name: "console", expiration, scope: current.scope, session: !isLink || Boolean(current.parent) };
   try {
     const { secretToken } = await post("CreateAdminToken", body, {}, { as: given });
     token.set(secretToken);
   } catch (error) {
-    // Before the first layout, no node can store a token. A token with a narrow scope may not create others.
+    // Before the first layout, and during an upgrade, no node can store a session. A token with a narrow scope may not create others.
     if (!(error instanceof ApiError) || error.status === 0) throw error;
     token.set(given);
     return;
   }
   // A link works once. If this fails, it ends after some minutes.
-  if (current.name === "console link") await post("DeleteAdminToken", undefined, { id: current.id }).catch(console.info);
+  if (isLink) await post("DeleteAdminToken", undefined, { id: current.id }).catch(console.info);
 }
 
 async function signOut() {

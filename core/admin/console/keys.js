@@ -126,7 +126,7 @@ async function createToken(context) {
 function tokens(context, all, own) {
   const remove = async (token) => {
     const submit = () => post("DeleteAdminToken", undefined, { id: token.id });
-    const text = "Programs with this token lose access at once.";
+    const text = "Programs and console sessions with this token lose access at once.";
     if (await confirm({ title: `Delete the token ${token.name}`, text, action: "Delete", submit })) {
       toast("Token deleted.");
       context.refresh();

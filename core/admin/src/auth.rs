@@ -45,6 +45,11 @@ impl Tokens {
         self.admin.is_some()
     }
 
+    /// Identifies the admin token in the row of a session.
+    pub(super) fn hash_admin(&self, salt: &[u8; 32]) -> Option<[u8; 32]> {
+        self.admin.map(|hash| hash_token(&[hash, *salt].concat()))
+    }
+
     pub fn has_metrics(&self) -> bool {
         self.metrics.is_some()
     }

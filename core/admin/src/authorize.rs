@@ -6,11 +6,12 @@
 use mews_admin_api::call::Call;
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{quorum, task::Cx, view::View};
+use mews_domain::bucket::find::RowSource;
 use mews_store::{
     Table,
     table::{
         self,
-        token::{AdminTokenRow, Scope},
+        token::{AdminTokenRow, Scope, TokenParent},
     },
 };
 
@@ -81,6 +82,21 @@ impl AdminPrincipal {
         }
     }
 
+    /// The parent of a new session with this hash. Sessions share one, so that a link can be deleted after its use.
+    pub(super) fn find_session_parent(
+        &self,
+        tokens: &Tokens,
+        hash: &[u8; 32],
+    ) -> Option<TokenParent> {
+        let configured = || tokens.hash_admin(hash).map(TokenParent::Configured);
+        let Self::StoredToken(id, row) = self else { return configured() };
+        match &row.parent {
+            None => Some(TokenParent::Stored(id.clone())),
+            Some(TokenParent::Stored(_)) => row.parent.clone(),
+            Some(TokenParent::Configured(_)) => configured(),
+        }
+    }
+
     /// Fails unless the token also permits `name`.
     pub(super) fn check_scope(&self, name: &str) -> Result<(), AdminError> {
         let missing = || AdminError::denied(format!("this token has no access to {name}"));
@@ -110,9 +126,10 @@ pub(super) async fn authorize_request(
         ));
     };
     let Some(id) = parse_token_id(token) else { return Err(invalid_token()) };
-    let row =
-        verify_token(cx, view, id, name, |row| constant_time_eq(&row.hash, &hash_token(token)))
-            .await?;
+    let row = verify_token(cx, view, tokens, id, name, |row| {
+        constant_time_eq(&row.hash, &hash_token(token))
+    })
+    .await?;
     Ok(AdminPrincipal::StoredToken(id.to_owned(), Box::new(row)))
 }
 
@@ -121,6 +138,7 @@ pub(super) async fn authorize_request(
 pub(super) async fn verify_token(
     cx: Cx,
     view: &View,
+    tokens: &Tokens,
     id: &str,
     name: &str,
     is_proven: impl Fn(&AdminTokenRow) -> bool,
@@ -129,16 +147,46 @@ pub(super) async fn verify_token(
         return Err(invalid_token());
     }
     let now = cx.now().wall;
-    let keys = vec![(Table::AdminToken, id.as_bytes().to_vec())];
-    let own = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
-    let checked = check_token_row(own.as_deref(), &is_proven, name, now);
+    let own = read_effective_row(cx, view, tokens, id, RowSource::Local).await?;
+    let checked = check_token_row(own, &is_proven, name, now);
     // This node's copy may be outdated: it may lack a new token, or a deletion.
     let is_trusted = checked.is_ok() && view.has_role() && !view.may_lack_revocations();
     if is_trusted || quorum::has_single_full_copy(view) || view.ring.version() == 0 {
         return checked;
     }
-    let others = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
-    check_token_row(others.as_deref(), &is_proven, name, now)
+    let confirmed = read_effective_row(cx, view, tokens, id, RowSource::Quorum).await?;
+    check_token_row(confirmed, &is_proven, name, now)
+}
+
+/// The row of a token. That of a session has the limits of its parent.
+async fn read_effective_row(
+    cx: Cx,
+    view: &View,
+    tokens: &Tokens,
+    id: &str,
+    source: RowSource,
+) -> Result<Option<AdminTokenRow>, AdminError> {
+    let Some(row) = read_row(cx, view, id, source).await? else { return Ok(None) };
+    Ok(match &row.parent {
+        None => Some(row),
+        Some(TokenParent::Configured(hash)) => {
+            (tokens.hash_admin(&row.hash) == Some(*hash)).then_some(row)
+        }
+        Some(TokenParent::Stored(id)) => {
+            let parent = read_row(cx, view, id, source).await?;
+            parent.map(|parent| row.limit_to(&parent))
+        }
+    })
+}
+
+async fn read_row(
+    cx: Cx,
+    view: &View,
+    id: &str,
+    source: RowSource,
+) -> Result<Option<AdminTokenRow>, AdminError> {
+    let value = source.get(cx, view, Table::AdminToken, id.into()).await?;
+    Ok(value.map(|value| table::decode(Table::AdminToken, &value)).transpose()?)
 }
 
 /// The id of a token: the text before the dot.
@@ -158,13 +206,11 @@ fn invalid_token() -> AdminError {
 
 /// The row of a token, if the request has proven that it knows it and the token covers `name` at this time.
 fn check_token_row(
-    value: Option<&[u8]>,
+    row: Option<AdminTokenRow>,
     is_proven: &impl Fn(&AdminTokenRow) -> bool,
     name: &str,
     now: Timestamp,
 ) -> Result<AdminTokenRow, AdminError> {
-    let row = value.map(|value| table::decode::<AdminTokenRow>(Table::AdminToken, value));
-    let row = row.transpose().map_err(|error| AdminError::internal(error.to_string()))?;
     let row = row.filter(|row| is_proven(row) && !row.deleted);
     let Some(row) = row else { return Err(invalid_token()) };
     if let Some(at) = row.expires.value.filter(|_| row.is_expired(now)) {
@@ -204,6 +250,7 @@ mod tests {
             created: Timestamp(1),
             hash: hash_token(format!("{ID}.secret").as_bytes()),
             deleted: false,
+            parent: None,
             name: Lww { at, value: String::new() },
             expires: Lww { at, value: expires.map(Timestamp) },
             scope: Lww { at, value: scope },
@@ -213,10 +260,10 @@ mod tests {
     #[test]
     fn token_permits_only_its_scope_until_it_expires() {
         let check = |row: &AdminTokenRow, secret: &str, name: &str| {
-            let (value, token) = (table::encode(row), format!("{ID}.{secret}"));
+            let token = format!("{ID}.{secret}");
             let is_proven =
                 |row: &AdminTokenRow| constant_time_eq(&row.hash, &hash_token(token.as_bytes()));
-            let checked = check_token_row(Some(&value), &is_proven, name, Timestamp(100));
+            let checked = check_token_row(Some(row.clone()), &is_proven, name, Timestamp(100));
             checked.map(drop).map_err(|error| (error.status, error.message))
         };
         let all = token_row(Scope::All, None);

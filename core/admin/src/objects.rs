@@ -122,7 +122,7 @@ async fn handle_request(
         }
         Some(ticket) if is_read(&request) => {
             let subject = TicketSubject::of(bucket, &request);
-            ticket::check(cx, view, &ticket, &subject).await.map_err(denied)?;
+            ticket::check(cx, view, tokens, &ticket, &subject).await.map_err(denied)?;
             Permissions { read: true, ..Permissions::default() }
         }
         Some(_) => return Err(S3Error::new(Code::AccessDenied, "A ticket only reads its object.")),

@@ -290,7 +290,9 @@ async fn dispatch_call(
         Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),
         Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
         Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),
-        Call::CreateAdminToken => json!(token::create(cx, view, parse_body(body)?).await?),
+        Call::CreateAdminToken => json!(
+            token::create(cx, view, request.tokens, &request.principal, parse_body(body)?).await?
+        ),
         Call::UpdateAdminToken => json!(token::update(cx, view, id()?, parse_body(body)?).await?),
         Call::DeleteAdminToken => json!(token::delete(cx, view, query).await?),
         Call::ListKeys => json!(key::list(cx, view, query.page(key::LIST_MAX)?).await?),

@@ -47,7 +47,7 @@ use serde_json::{Value, json};
 
 use crate::{
     auth::Tokens,
-    authorize::authorize_request,
+    authorize::{AdminPrincipal, authorize_request},
     cluster,
     json_body::parse_body,
     layout,
@@ -354,7 +354,7 @@ fn admin_token_works_on_all_nodes_until_deleted() {
     cluster.set_down(&[2]);
     let made = cluster.run_flow(0, |cx, view| async move {
         let scope = parse_body(br#"{"name": "t", "scope": ["ListKeys"]}"#)?;
-        token::create(cx, &view, scope).await
+        token::create(cx, &view, &Tokens::default(), &AdminPrincipal::ConfigToken, scope).await
     });
     let made = json!(made.expect("two of three are up"));
     let (id, secret) = (made["id"].clone(), made["secretToken"].clone());

@@ -15,6 +15,7 @@ use mews_s3::request::Request;
 use ring::hmac;
 
 use crate::{
+    auth::Tokens,
     authorize::{self, AdminPrincipal, READ_OBJECTS},
     error::AdminError,
     row,
@@ -78,6 +79,7 @@ pub(super) fn create(
 pub(super) async fn check(
     cx: Cx,
     view: &View,
+    tokens: &Tokens,
     ticket: &[u8],
     subject: &TicketSubject,
 ) -> Result<(), AdminError> {
@@ -100,6 +102,6 @@ pub(super) async fn check(
         hmac::verify(&key, &tag, hmac::sign(&key, expected.as_ref()).as_ref()).is_ok()
     };
     let by_token =
-        authorize::verify_token(cx, view, id, READ_OBJECTS, |row| signed(&row.hash)).await;
+        authorize::verify_token(cx, view, tokens, id, READ_OBJECTS, |row| signed(&row.hash)).await;
     by_token.map(|_| ())
 }

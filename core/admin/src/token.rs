@@ -4,7 +4,7 @@
 //! is stored. A client that may create or change tokens can get any scope. So a scope with either call grants full
 //! access, as in Garage.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mews_admin_api::{
@@ -12,18 +12,21 @@ use mews_admin_api::{
     call::Call,
 };
 use mews_base::{
-    date, spelling,
+    date,
+    level::Feature,
+    spelling,
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain::pager::{Pager, Paging};
+use mews_s3::error::S3Error;
 use mews_store::{
     Batch, Op, Outcome, Table,
     table::{
         self,
         access::Lww,
         key,
-        token::{AdminTokenRow, Scope},
+        token::{AdminTokenRow, Scope, TokenParent},
     },
 };
 
@@ -82,6 +85,10 @@ fn describe_token(id: &str, row: &AdminTokenRow, now: Timestamp) -> api::GetAdmi
         name: row.name.value.clone(),
         expiration: row.expires.value.map(date::to_iso8601),
         expired: row.is_expired(now),
+        parent: row.parent.clone().map(|parent| match parent {
+            TokenParent::Stored(id) => id,
+            TokenParent::Configured(_) => "admin_token".to_owned(),
+        }),
         scope: match &row.scope.value {
             Scope::All => vec!["*".to_owned()],
             Scope::Calls(names) => names.iter().cloned().collect(),
@@ -97,6 +104,7 @@ fn describe_config_token(key: &str, scope: &str) -> api::GetAdminTokenInfoRespon
         name: format!("{key} (from the configuration)"),
         expiration: None,
         expired: false,
+        parent: None,
         scope: vec![scope.to_owned()],
     }
 }
@@ -125,17 +133,23 @@ pub(super) async fn list(
 
 /// All tokens that were not deleted. These are few. Deleted ones are skipped page by page.
 async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, AdminError> {
-    let mut found = Vec::new();
+    let mut found = BTreeMap::new();
     let mut pager = Pager::local(cx, view, Table::AdminToken, key::ALL)
         .limit(PAGE_ROWS)
         .paging(Paging::UntilEmpty);
     while let Some((key, value)) = pager.next_row().await? {
         let row: AdminTokenRow = table::decode(Table::AdminToken, &value)?;
         if !row.deleted {
-            found.push((String::from_utf8_lossy(&key).into_owned(), row));
+            found.insert(String::from_utf8_lossy(&key).into_owned(), row);
         }
     }
-    Ok(found)
+    let effective = found.iter().filter_map(|(id, row)| match &row.parent {
+        Some(TokenParent::Stored(parent)) => {
+            Some((id.clone(), row.clone().limit_to(found.get(parent)?)))
+        }
+        Some(TokenParent::Configured(_)) | None => Some((id.clone(), row.clone())),
+    });
+    Ok(effective.collect())
 }
 
 pub(super) async fn get(
@@ -197,8 +211,14 @@ async fn read_token(cx: Cx, view: &View, id: &str) -> Result<AdminTokenRow, Admi
 pub(super) async fn create(
     cx: Cx,
     view: &View,
+    tokens: &Tokens,
+    creator: &AdminPrincipal,
     change: TokenChange,
 ) -> Result<api::CreateAdminTokenResponse, AdminError> {
+    let is_session = change.session;
+    if is_session {
+        view.check_level(Feature::TokenSessions.level()).map_err(S3Error::from)?;
+    }
     let parsed = parse_change(change)?;
     let now = cx.now().wall;
     if parsed.expires.flatten().is_some_and(|at| at <= now) {
@@ -206,10 +226,11 @@ pub(super) async fn create(
     }
     let id = hex::encode(cx.random::<12>());
     let token = format!("{id}.{}", URL_SAFE_NO_PAD.encode(cx.random::<32>()));
-    let at = Stamp::from_wall(now);
+    let (at, hash) = (Stamp::from_wall(now), hash_token(token.as_bytes()));
     let row = AdminTokenRow {
         created: now,
-        hash: hash_token(token.as_bytes()),
+        hash,
+        parent: creator.find_session_parent(tokens, &hash).filter(|_| is_session),
         deleted: false,
         name: Lww { at, value: parsed.name.unwrap_or_else(|| "Unnamed token".to_owned()) },
         expires: Lww { at, value: parsed.expires.flatten() },
@@ -225,6 +246,9 @@ pub(super) async fn update(
     id: &str,
     change: TokenChange,
 ) -> Result<api::GetAdminTokenInfoResponse, AdminError> {
+    if change.session {
+        return Err(AdminError::invalid("`session` applies only to a new token"));
+    }
     let parsed = parse_change(change)?;
     let mut row = read_token(cx, view, id).await?;
     let now = cx.now().wall;
@@ -311,6 +335,7 @@ mod tests {
             AdminTokenRow {
                 created: Timestamp(1),
                 hash: [0; 32],
+                parent: None,
                 deleted: false,
                 name: Lww { at, value: name.to_owned() },
                 expires: Lww { at, value: None },

@@ -42,6 +42,8 @@ pub enum Feature {
     TypedProblems,
     /// Gossip with the host names of absent peers, and about machines that share a node ID.
     MachineIdentity,
+    /// Admin tokens that end with another one.
+    TokenSessions,
     /// Gossip with the state of each disk.
     DiskStates,
 }
@@ -50,6 +52,7 @@ impl Feature {
     /// The lowest level of a cluster that may use it.
     pub fn level(self) -> Level {
         match self {
+            Self::TokenSessions => Level(4),
             Self::CompletionManifests
             | Self::EncryptedChecksums
             | Self::ClaimWriters

@@ -133,6 +133,9 @@ pub struct TokenChange {
     pub expiration: Option<String>,
     pub never_expires: Option<bool>,
     pub scope: Option<Vec<String>>,
+    /// For a new token: it ends with the token of this request, and never permits more. Not in Garage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub session: bool,
 }
 
 /// The body of CreateKey and UpdateKey.

@@ -6,6 +6,8 @@ use mews_cluster::view::AccessRows;
 use mews_core::testing::{KEY_ID, Req, cluster::Cluster};
 use serde_json::{Value, json};
 
+use crate::{auth::Tokens, authorize::authorize_request};
+
 fn to_text(value: &Value) -> String {
     value.as_str().expect("a text").to_owned()
 }
@@ -123,4 +125,41 @@ fn returning_node_refuses_a_deleted_token() {
     assert_eq!(list_with_token(cluster, &token), 200);
     change_during_cut(cluster, |cluster| delete_token(cluster, &id));
     assert_eq!(list_with_token(cluster, &token), 403);
+}
+
+#[test]
+fn session_has_the_scope_and_the_life_of_its_parent() {
+    for (call, body) in [
+        ("DeleteAdminToken", Value::Null),
+        ("UpdateAdminToken", json!({ "scope": ["Metrics"] })),
+        ("UpdateAdminToken", json!({ "expiration": "2020-01-01T00:00:00Z" })),
+    ] {
+        let cluster = &mut Cluster::replicated(3);
+        let (id, parent) = create_token(cluster, "token", &json!({}));
+        let (_, successor) = create_token(cluster, &parent, &json!({}));
+        let (link_id, link) = create_token(cluster, &parent, &json!({ "session": true }));
+        let (_, session) = create_token(cluster, &link, &json!({ "session": true }));
+        delete_token(cluster, &link_id);
+        assert_eq!(list_with_token(cluster, &session), 200);
+        cluster.admin(0, &format!("{call}?id={id}"), &body).ok();
+        assert_eq!(
+            [session, successor].map(|it| list_with_token(cluster, &it)),
+            [403, 200],
+            "{body}"
+        );
+    }
+}
+
+#[test]
+fn session_ends_when_the_configured_token_changes() {
+    let cluster = &mut Cluster::replicated(3);
+    let (_, link) = create_token(cluster, "token", &json!({ "session": true }));
+    let (_, session) = create_token(cluster, &link, &json!({ "session": true }));
+    for configured in ["token", "another"] {
+        let (tokens, header) = (Tokens::new(Some(configured), None), format!("Bearer {session}"));
+        let is_valid = cluster.run_flow(0, |cx, view| async move {
+            authorize_request(cx, &view, &tokens, Some(header.as_bytes()), "ListKeys").await.is_ok()
+        });
+        assert_eq!(is_valid, configured == "token");
+    }
 }

@@ -250,6 +250,7 @@ impl Row for AdminTokenRow {
             created: self.created.min(other.created),
             // Never changed, so equal.
             hash: self.hash.max(other.hash),
+            parent: self.parent.max(other.parent),
             deleted: self.deleted || other.deleted,
             name: self.name.merge(other.name),
             // Of two values set at the same time, the stricter.

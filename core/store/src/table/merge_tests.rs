@@ -373,6 +373,7 @@ fn any_admin_token() -> impl Strategy<Value = AdminTokenRow> {
         created: Timestamp(created),
         hash: [hash; 32],
         deleted,
+        parent: (hash > 0).then_some(token::TokenParent::Configured([hash; 32])),
         name,
         expires,
         scope,

@@ -29,9 +29,32 @@ pub struct AdminTokenRow {
     pub expires: Lww<Option<Timestamp>>,
     #[serde(rename = "s")]
     pub scope: Lww<Scope>,
+    /// Set for a session, which permits nothing that its parent does not. Never changed.
+    #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<TokenParent>,
+}
+
+/// The token from which a session derives. It is no session itself.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum TokenParent {
+    /// Its ID.
+    #[serde(rename = "s")]
+    Stored(String),
+    /// A salted hash of the admin token of a configuration.
+    #[serde(rename = "c")]
+    Configured(#[serde(with = "serde_bytes")] [u8; 32]),
 }
 
 impl AdminTokenRow {
+    /// The session with the limits of its parent. Not to be stored.
+    #[must_use]
+    pub fn limit_to(mut self, parent: &Self) -> Self {
+        self.deleted |= parent.deleted;
+        self.expires.value = self.expires.value.into_iter().chain(parent.expires.value).min();
+        self.scope.value = self.scope.value.intersect(parent.scope.value.clone());
+        self
+    }
+
     pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.value.is_some_and(|at| at <= now)
     }
