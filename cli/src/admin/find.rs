@@ -15,7 +15,7 @@ use super::{
     Client, Failure, LIST_PAGE_SIZE, Output,
     confirm::{confirm_or_warn, require_confirmation},
     format_node_errors,
-    value::parse_answer,
+    value::{as_list, parse_answer},
 };
 use crate::terminal;
 
@@ -109,11 +109,11 @@ pub fn by_confirmed_prefix<'a>(
 }
 
 pub fn bucket_id_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(by_confirmed_prefix(BUCKETS, &list_buckets(client)?, wanted)?.id.clone())
+    Ok(by_confirmed_prefix(BUCKETS, &search_buckets(client, wanted)?, wanted)?.id.clone())
 }
 
 pub fn key_id_for_grant(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(by_confirmed_prefix(KEYS, &list_keys(client)?, wanted)?.id.clone())
+    Ok(by_confirmed_prefix(KEYS, &search_keys(client, wanted)?, wanted)?.id.clone())
 }
 
 /// Deletes a key or a token with this call, after a confirmation.
@@ -180,6 +180,45 @@ impl NamedItem {
     }
 }
 
+/// The candidates for a name. A token that may not list them searches with `lookup`, or else needs the full ID.
+fn search_items(
+    client: &Client,
+    listed: Result<Vec<NamedItem>, Failure>,
+    lookup: Call,
+    wanted: &str,
+) -> Result<Vec<NamedItem>, Failure> {
+    let is_out_of_scope =
+        |failure: &Failure| failure.to_string().contains("token has no access to");
+    if !listed.as_ref().is_err_and(is_out_of_scope) {
+        return listed;
+    }
+    let found = match client.get(lookup, &[("search", wanted)]) {
+        Err(failure) if is_out_of_scope(&failure) => {
+            let wanted_text = terminal::escape(wanted);
+            terminal::print_warning(&format!(
+                "this token may not look up names, so {wanted_text} must be a full ID"
+            ));
+            return Ok(vec![NamedItem::new(wanted.to_owned(), None)]);
+        }
+        found => found?,
+    };
+    let id = parse_answer(found.get("accessKeyId").unwrap_or(&found["id"]))?;
+    let names = as_list(&found["globalAliases"]).iter().chain(found.get("name"));
+    Ok(vec![NamedItem { id, names: names.filter_map(Value::as_str).map(str::to_owned).collect() }])
+}
+
+pub fn search_keys(client: &Client, wanted: &str) -> Result<Vec<NamedItem>, Failure> {
+    search_items(client, list_keys(client), Call::GetKeyInfo, wanted)
+}
+
+pub fn search_buckets(client: &Client, wanted: &str) -> Result<Vec<NamedItem>, Failure> {
+    search_items(client, list_buckets(client), Call::GetBucketInfo, wanted)
+}
+
+pub fn search_tokens(client: &Client, wanted: &str) -> Result<Vec<NamedItem>, Failure> {
+    search_items(client, list_tokens(client), Call::GetAdminTokenInfo, wanted)
+}
+
 pub fn list_keys(client: &Client) -> Result<Vec<NamedItem>, Failure> {
     let keys: Vec<ListKeysResponseItem> =
         parse_answer(&client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?)?;
@@ -187,7 +226,7 @@ pub fn list_keys(client: &Client) -> Result<Vec<NamedItem>, Failure> {
 }
 
 pub fn key_id(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(by_prefix(KEYS, &list_keys(client)?, wanted)?.id.clone())
+    Ok(by_prefix(KEYS, &search_keys(client, wanted)?, wanted)?.id.clone())
 }
 
 /// All admin tokens, except those in configuration files.
@@ -211,7 +250,7 @@ pub fn list_buckets(client: &Client) -> Result<Vec<NamedItem>, Failure> {
 }
 
 pub fn bucket_id(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(by_prefix(BUCKETS, &list_buckets(client)?, wanted)?.id.clone())
+    Ok(by_prefix(BUCKETS, &search_buckets(client, wanted)?, wanted)?.id.clone())
 }
 
 pub fn fetch_status(client: &Client) -> Result<GetClusterStatusResponse, Failure> {

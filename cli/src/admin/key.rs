@@ -227,7 +227,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             })
         }
         KeyCommand::Rotate(args) => {
-            let all = find::list_keys(client)?;
+            let all = find::search_keys(client, &args.key)?;
             let id = &find::by_full_name(find::KEYS, &all, &args.key)?.id;
             let body =
                 RotateKeyRequest { overlap_secs: args.overlap.unwrap_or_default().as_secs() };
@@ -235,7 +235,7 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             Output::parse(json, if args.env { show_shell_exports } else { show_rotated_key })
         }
         KeyCommand::Delete(args) => {
-            let all = find::list_keys(client)?;
+            let all = find::search_keys(client, &args.key)?;
             let key = find::by_full_name(find::KEYS, &all, &args.key)?;
             find::delete_item(client, find::KEYS, Call::DeleteKey, key, args.yes)
         }

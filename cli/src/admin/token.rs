@@ -130,13 +130,13 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
         }
         TokenCommand::Set(args) => {
             let body = build_update(&args)?;
-            let all = find::list_tokens(client)?;
+            let all = find::search_tokens(client, &args.token)?;
             let id = find::by_confirmed_prefix(find::TOKENS, &all, &args.token)?.id.clone();
             let json = client.post_with_query(Call::UpdateAdminToken, &[("id", &id)], &body)?;
             Output::parse(json, show_token)
         }
         TokenCommand::Delete(args) => {
-            let all = find::list_tokens(client)?;
+            let all = find::search_tokens(client, &args.token)?;
             let token = find::by_full_name(find::TOKENS, &all, &args.token)?;
             find::delete_item(client, find::TOKENS, Call::DeleteAdminToken, token, args.yes)
         }
@@ -144,7 +144,7 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
 }
 
 fn find_token_id(client: &Client, wanted: &str) -> Result<String, Failure> {
-    Ok(find::by_prefix(find::TOKENS, &find::list_tokens(client)?, wanted)?.id.clone())
+    Ok(find::by_prefix(find::TOKENS, &find::search_tokens(client, wanted)?, wanted)?.id.clone())
 }
 
 /// Calls that grant more access than their names suggest.

@@ -43,10 +43,24 @@ const BACKUP_CALLS: [Call; 5] = [
     Call::ListBackups,
 ];
 
-/// Whether a scope permits `name`, by itself or as a part of [`BACKUP_SCOPE`].
+/// Not for scopes: the operations that either [`READ_OBJECTS`] or [`WRITE_OBJECTS`] permits.
+pub(super) const READ_OR_WRITE_OBJECTS: &str = "ReadObjects or WriteObjects";
+
+/// Whether a scope permits `name`, by itself or as a step of something that it names.
 fn is_in_scope(scope: &Scope, name: &str) -> bool {
+    let is_step = |calls: &[Call], of: &[&str]| {
+        calls.iter().any(|call| call.name() == name) && of.iter().any(|each| scope.covers(each))
+    };
     scope.covers(name)
-        || (scope.covers(BACKUP_SCOPE) && BACKUP_CALLS.iter().any(|call| call.name() == name))
+        || name == Call::GetCurrentAdminTokenInfo.name()
+        || (name == READ_OR_WRITE_OBJECTS
+            && (scope.covers(READ_OBJECTS) || scope.covers(WRITE_OBJECTS)))
+        || is_step(&BACKUP_CALLS, &[BACKUP_SCOPE])
+        || is_step(&[Call::CreateObjectTicket], &[READ_OBJECTS])
+        || is_step(
+            &[Call::ListCertificates],
+            &[Call::RenewCertificate.name(), Call::ReplaceCertificateKeys.name()],
+        )
 }
 
 /// The token that has authorized a request.

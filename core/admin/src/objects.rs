@@ -28,7 +28,9 @@ use percent_encoding::percent_decode;
 
 use crate::{
     auth::Tokens,
-    authorize::{BACKUP_SCOPE, READ_OBJECTS, WRITE_OBJECTS, authorize_request},
+    authorize::{
+        BACKUP_SCOPE, READ_OBJECTS, READ_OR_WRITE_OBJECTS, WRITE_OBJECTS, authorize_request,
+    },
     error::AdminError,
     key_session,
     ticket::{self, TicketSubject},
@@ -153,7 +155,8 @@ fn required_scope(path: ObjectPath, request: &Request) -> &'static str {
     }
     match op.needs() {
         Requirement::Signature | Requirement::CreateBucket | Requirement::Owner => op.name(),
-        Requirement::Any | Requirement::Read | Requirement::ReadOrWrite => READ_OBJECTS,
+        Requirement::Any | Requirement::ReadOrWrite => READ_OR_WRITE_OBJECTS,
+        Requirement::Read => READ_OBJECTS,
         Requirement::Write => WRITE_OBJECTS,
     }
 }

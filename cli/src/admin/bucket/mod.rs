@@ -143,7 +143,7 @@ pub fn build_alias_request(bucket_id: &str, alias: &str, key_id: Option<String>)
 }
 
 fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure> {
-    let all = find::list_buckets(client)?;
+    let all = find::search_buckets(client, &args.bucket)?;
     let bucket = find::by_full_name(find::BUCKETS, &all, &args.bucket)?;
     let shown = match &bucket.names[..] {
         [] => bucket.id.clone(),
@@ -382,8 +382,10 @@ fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Fa
     if args.bucket.is_empty() {
         return Err(Failure::Usage("missing bucket".to_owned()));
     }
-    let all = find::list_buckets(client)?;
-    let named = |wanted: &String| find::by_confirmed_prefix(find::BUCKETS, &all, wanted);
+    let named = |wanted: &String| {
+        find::by_confirmed_prefix(find::BUCKETS, &find::search_buckets(client, wanted)?, wanted)
+            .cloned()
+    };
     let buckets = args.bucket.iter().map(named).collect::<Result<Vec<_>, _>>()?;
     let (mut page, mut answers) = (Page::new(), Map::new());
     for bucket in buckets {

@@ -54,7 +54,9 @@ fn describe_change(bucket: &GetBucketInfoResponse, is_off: bool) -> Page {
 
 /// This deletes settings, so it needs the full name.
 fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure> {
-    let id = find::by_full_name(find::BUCKETS, &find::list_buckets(client)?, wanted)?.id.clone();
+    let id = find::by_full_name(find::BUCKETS, &find::search_buckets(client, wanted)?, wanted)?
+        .id
+        .clone();
     let before = fetch_bucket(client, &id)?;
     let change = UpdateBucketRequest { close_public_access: Some(true), ..Default::default() };
     let json = update_bucket(client, &id, &change)?;

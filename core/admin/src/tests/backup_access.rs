@@ -25,7 +25,7 @@ fn cluster_with_denying_policy() -> (Cluster, String) {
 }
 
 #[test]
-fn backup_scope_covers_exactly_five_calls() {
+fn backup_scope_covers_only_its_own_calls() {
     let mut cluster = Cluster::replicated(1);
     let token = create_token(&mut cluster, &json!({ "scope": ["Backup"] }));
     let calls = Call::ALL.iter().map(|call| call.name());
@@ -33,6 +33,7 @@ fn backup_scope_covers_exactly_five_calls() {
     assert_eq!(
         allowed.collect::<Vec<_>>(),
         [
+            "GetCurrentAdminTokenInfo",
             "ListBucketRecords",
             "ListObjectRecords",
             "ListObjectParts",

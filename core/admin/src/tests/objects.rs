@@ -122,3 +122,15 @@ fn share_link_needs_a_key_with_read_permission() {
     let url = link["url"].as_str().expect("a URL");
     assert!(url.starts_with("https://s3.example.org/photos%2Fa%2F..%2Fb?"), "{url}");
 }
+
+#[test]
+fn narrow_scopes_include_their_steps() {
+    let (mut cluster, id, reader) = cluster_with_token(json!(["ReadObjects"]));
+    cluster.admin_as(&reader, "GetCurrentAdminTokenInfo", &Value::Null).ok();
+    cluster.admin_as(&reader, "CreateObjectTicket", &json!({ "bucketId": id, "key": "a" })).ok();
+    let (mut cluster, id, writer) = cluster_with_token(json!(["WriteObjects"]));
+    for (query, status) in [("uploads", 200), ("versioning", 200), ("list-type=2", 403)] {
+        let reply = cluster.object_request(0, &format!("GET {id}?{query}"), &writer, b"");
+        assert_eq!(reply.status, status, "{query}");
+    }
+}

@@ -23,6 +23,12 @@ fn tokens_are_created_changed_and_deleted(binary: &Path) {
     // The token allows the calls in its scope, and no others.
     cli.expect(&["health", "--token", &secret], "healthy: ");
     cli.expect_err(&["node", "id", "--token", &secret], 1, "GetClusterStatus");
+    // A command needs no list to find its subject.
+    cli.run_ok(&["key", "import", "GKtablet", "a-long-secret", "--name", "tablet"]);
+    cli.run_ok(&["token", "set", "monitoring", "--scope", "GetKeyInfoWithoutSecret,RotateKey"]);
+    cli.expect(&["key", "rotate", "tablet", "--overlap", "1h", "--token", &secret], "end at 20");
+    cli.run_ok(&["token", "set", "monitoring", "--scope", "DeleteKey"]);
+    cli.expect(&["key", "delete", "GKtablet", "--yes", "--token", &secret], "Deleted");
     let scope =
         ["token", "set", "monitoring", "--scope", "GetClusterStatus,GetCurrentAdminTokenInfo"];
     cli.expect(&scope, "GetClusterStatus");
