@@ -174,6 +174,7 @@ impl Client {
             _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
             Ok(document) => Err(self.server_error(status, &parse_answer(&document)?)),
+Err(_) if status == 503 => Err(self.request_error("it has too many connections, or a proxy cannot reach it (503); try again")),
             Err(_) => Err(self.request_error(format!(
                 "the response ({status}) is not JSON. Check that this is the Admin API, not the S3 API"
             ))),

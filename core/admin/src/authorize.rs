@@ -4,7 +4,7 @@
 //! CreateAdminToken permits what its scope lists, until it expires. All other requests get 403, as in Garage.
 
 use mews_admin_api::call::Call;
-use mews_base::{date, time::Timestamp};
+use mews_base::{date, id::Tenant, time::Timestamp};
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain::bucket::find::RowSource;
 use mews_store::{
@@ -132,6 +132,10 @@ pub(super) async fn authorize_request(
         tokens.is_admin(authorization)
     };
     if configured {
+        // Metrics may be public.
+        if name != METRICS_SCOPE {
+            cx.set_tenant(Tenant::OPERATOR);
+        }
         return Ok(AdminPrincipal::ConfigToken);
     }
     let Some(token) = authorization.and_then(parse_bearer) else {
@@ -144,6 +148,7 @@ pub(super) async fn authorize_request(
         constant_time_eq(&row.hash, &hash_token(token))
     })
     .await?;
+    cx.set_tenant(Tenant::of(id));
     Ok(AdminPrincipal::StoredToken(id.to_owned(), Box::new(row)))
 }
 

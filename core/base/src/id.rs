@@ -99,6 +99,21 @@ impl Hash {
     }
 }
 
+/// An access key or an admin token, among which a node shares its capacity. The default stands for all anonymous clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Tenant(u64);
+
+impl Tenant {
+    /// The token of the configuration.
+    pub const OPERATOR: Self = Self(1);
+
+    /// FNV-1a. Only administrators choose IDs, so nobody aims at a collision.
+    pub fn of(id: &str) -> Self {
+        let add = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+        Self(id.bytes().fold(0xcbf2_9ce4_8422_2325, add))
+    }
+}
+
 impl VersionId {
     pub fn new(stamp: Stamp, random: [u8; 8]) -> Self {
         let mut id = [0; 16];

@@ -20,7 +20,7 @@ use std::{
 
 use bytes::Bytes;
 use mews_base::{
-    id::{Hash, NodeId, RequestId, VersionId},
+    id::{Hash, NodeId, RequestId, Tenant, VersionId},
     metrics::Metrics,
     seed::Seed,
     time::{Instant, Now, Stamp},
@@ -65,6 +65,7 @@ struct TaskContext {
     pending: BTreeMap<EffectId, PendingEffect>,
     timers: BTreeMap<(Instant, EffectId), Reason>,
     is_client_gone: bool,
+    tenant: Option<Tenant>,
     request: Option<RequestId>,
     /// Goes with the task's calls to other nodes.
     origin: Origin,
@@ -151,6 +152,15 @@ impl Cx {
     /// A new version id, later than the clock and than `seen`.
     pub fn new_version_after(self, seen: Stamp) -> VersionId {
         VersionId::new(Stamp::later_than(self.now().wall, seen), self.random())
+    }
+
+    /// Records the credential that the client has proven.
+    pub fn set_tenant(self, tenant: Tenant) {
+        with_context(|a| a.tenant = Some(tenant));
+    }
+
+    pub fn tenant(self) -> Tenant {
+        with_context(|a| a.tenant.unwrap_or_default())
     }
 
     /// Sets the request that the task serves. Its log lines name the request from now on.
@@ -369,6 +379,7 @@ impl Task {
                 pending: BTreeMap::new(),
                 timers: BTreeMap::new(),
                 is_client_gone: false,
+                tenant: None,
                 request: None,
                 origin: Origin::default(),
                 transferred: TransferredBytes::default(),
@@ -410,6 +421,11 @@ impl Task {
     /// The request that the task serves, once known.
     pub fn request_id(&self) -> Option<RequestId> {
         self.context().request
+    }
+
+    /// The client's credential, once it is proven.
+    pub fn tenant(&self) -> Option<Tenant> {
+        self.context().tenant
     }
 
     /// The task's kind, for logs.

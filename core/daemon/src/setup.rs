@@ -95,7 +95,7 @@ impl Setup {
         self.apis().chain(self.tls_apis()).any(|(each, _)| each == api)
     }
 
-    /// The maximum number of client connections of each port of an API. Further ones get a 503.
+    /// The maximum number of client connections of each port of an API.
     pub fn max_connections(&self, api: Api, bounds: &ResourceLimits) -> usize {
         // Anybody can visit websites. However many visitors there are, and however slowly they read, most connections
         // and requests in flight are reserved for clients with keys. A connection has at most one request in flight.

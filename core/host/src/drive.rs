@@ -71,6 +71,9 @@ pub(crate) async fn drive_task<R: Runtime>(
     loop {
         // A long response renews its origin.
         driver.origin = task.origin();
+        if let (Some(client), Some(tenant)) = (&mut driver.client, task.tenant()) {
+            client.mark_proven(tenant);
+        }
         while let Some((id, effect)) = task.poll_effect() {
             driver.perform(id, effect);
         }

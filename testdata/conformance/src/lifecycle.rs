@@ -32,7 +32,7 @@ test_both_daemons! {
     quickstart_refuses_a_foreign_directory,
     another_secret_for_a_known_key_is_refused,
     first_start_creates_an_access_key_that_survives_restarts,
-    a_connection_beyond_the_limit_gets_503,
+    a_full_port_makes_room_for_tenants_but_not_for_visitors,
     usage_errors_exit_with_2_and_help_with_0,
     systemd_is_notified_of_start_and_stop,
     quickstart_uses_or_refuses_each_variable,
@@ -228,8 +228,8 @@ fn a_stop_whose_last_checkpoint_fails_exits_with_1(binary: &Path) {
     assert_eq!(signed::get(&daemon, "journaled").body, b"kept");
 }
 
-fn a_connection_beyond_the_limit_gets_503(binary: &Path) {
-    // With this limit of descriptors, the daemon allows sixteen connections.
+fn a_full_port_makes_room_for_tenants_but_not_for_visitors(binary: &Path) {
+    // With this limit of descriptors, the daemon allows sixteen connections to the S3 API, and four to websites.
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new("sh");
     command.args(["-c", "ulimit -n 144 && exec \"$0\" \"$@\""]).arg(binary);
@@ -239,29 +239,35 @@ fn a_connection_beyond_the_limit_gets_503(binary: &Path) {
     let address = line.and_then(|line| line.trim().strip_prefix("http://"));
     let address = address.and_then(|address| address.parse().ok()).expect("an address");
     let request = build_list_request(&dir.path().join("data"), address);
-    // One after the other, because only half of the connections may be without a served request.
-    let mut open = Vec::new();
-    for _ in 0..16 {
-        let mut conn = RawConnection::connect(address);
-        assert!(conn.send(request.as_bytes()));
-        assert_eq!(conn.response(false, RESPONSE_TIMEOUT).expect("a response").status, 200);
-        open.push(conn);
-    }
-    let refused =
-        RawConnection::connect(address).response(false, RESPONSE_TIMEOUT).expect("a refusal");
+    // Retries, because a closed connection frees its place a moment later.
+    let hold_connection = |address, request: &str| {
+        let began = Instant::now();
+        loop {
+            let mut conn = RawConnection::connect(address);
+            conn.send(request.as_bytes());
+            if conn.response(false, RESPONSE_TIMEOUT).expect("a response").status == 200 {
+                return conn;
+            }
+            assert!(began.elapsed() < RESPONSE_TIMEOUT, "no place for {request}");
+            thread::sleep(Duration::from_millis(20));
+        }
+    };
+    let mut tenant: Vec<_> = (0..32).map(|_| hold_connection(address, &request)).collect();
+    hold_connection(address, "GET /minio/health/live HTTP/1.1\r\nhost: s3\r\n\r\n");
+    tenant[0].send(request.as_bytes());
+    assert_eq!(tenant[0].response(false, RESPONSE_TIMEOUT).expect("its share stays").status, 200);
+
+    let line = printed.lines().find(|line| line.trim().starts_with("websites")).expect("a line");
+    let port = line.rsplit(':').find_map(|text| text.split([' ', '/']).next()?.parse().ok());
+    let web = SocketAddr::new(address.ip(), port.expect("a port"));
+    let visit = || hold_connection(web, "OPTIONS / HTTP/1.1\r\nhost: web\r\n\r\n");
+    let mut visitors: Vec<_> = (0..4).map(|_| visit()).collect();
+    let refused = RawConnection::connect(web).response(false, RESPONSE_TIMEOUT).expect("a refusal");
     assert_eq!((refused.status, refused.complete), (503, true));
     assert!(String::from_utf8_lossy(&refused.body).contains("SlowDown"));
-    drop(open.pop());
-    let began = Instant::now();
-    while began.elapsed() < RESPONSE_TIMEOUT {
-        let mut conn = RawConnection::connect(address);
-        conn.send(request.as_bytes());
-        if conn.response(false, RESPONSE_TIMEOUT).expect("a response").status == 200 {
-            return stop_daemon(child);
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    panic!("the place of a closed connection is not given to another");
+    drop(visitors.pop());
+    visit();
+    stop_daemon(child);
 }
 
 /// A signed request that lists quickstart's bucket.

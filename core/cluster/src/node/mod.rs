@@ -153,8 +153,7 @@ pub enum NodeEvent {
 
 pub use mews_base::api::Api;
 
-/// The maximum number of connections to the Admin API; the next one gets 503. It serves operators and monitoring, which
-/// cause little load.
+/// The maximum number of connections to the Admin API. Tokens and the console's access keys share them.
 pub const ADMIN_CONNECTIONS_MAX: usize = 64;
 
 /// The response to a peer's request.

@@ -64,7 +64,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
     fn call(&self, request: Request<Incoming>) -> ResponseFuture<R> {
         self.idle.mark_busy();
         let (host, slot) = (Arc::clone(&self.host), Arc::clone(&self.slot));
-        let busy = BusyGuard { host, slot, idle: self.idle.clone() };
+        let busy = BusyGuard { host, _slot: slot, idle: self.idle.clone() };
         let (parts, body) = request.into_parts();
         let checked = self.check_head(&parts);
         let spare_headers = recycle_headers(parts.headers);
@@ -172,7 +172,7 @@ pub struct ResponseFuture<R: Runtime> {
 /// Held from a request's arrival until its response is written. Then the connection waits for the next request.
 struct BusyGuard<R: Runtime> {
     host: Arc<Host<R>>,
-    slot: Arc<ConnectionSlot>,
+    _slot: Arc<ConnectionSlot>,
     idle: IdleTracker,
 }
 
@@ -241,9 +241,6 @@ fn to_hyper_response<R: Runtime>(
 ) -> Response<OutgoingBody<R>> {
     let TaskResponse { head: ResponseHead { status, headers, len }, body, is_request_read } =
         answer;
-    if status < 400 {
-        busy.slot.unproven.mark_proven();
-    }
     let mut response = Response::new(OutgoingBody { body, remaining: len, _busy: busy });
     if let TaskResponseBody::Full(bytes) = &response.body().body {
         response.body_mut().remaining = bytes.len() as u64;

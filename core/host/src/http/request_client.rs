@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
-use mews_core::{effect::ResponseBody, http::ResponseHead, http::decode::BodyDecoder};
+use mews_core::{effect::ResponseBody, http::ResponseHead, http::decode::BodyDecoder, id::Tenant};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::{
@@ -52,6 +52,7 @@ pub struct RequestClient<R: Runtime> {
     pub(crate) body_reader: Option<Box<BodyReader<R>>>,
     /// Counts the connection as open until its requests have ended.
     slot: Arc<ConnectionSlot>,
+    has_tenant: bool,
 }
 
 impl<R: Runtime> RequestClient<R> {
@@ -69,27 +70,38 @@ impl<R: Runtime> RequestClient<R> {
             memory: ResponseMemory::new(memory),
             body_reader,
             slot,
+            has_tenant: false,
         }
     }
 
     /// Reads and drops the rest of the body after the request, if that is worthwhile.
     pub(crate) async fn drain(self) {
-        let Self { response_sender, stream, memory, body_reader, slot: _admission } = self;
+        let Self { response_sender, stream, memory, body_reader, slot: _admission, .. } = self;
         drop((response_sender, stream, memory));
         if let Some(body_reader) = body_reader {
             body_reader.drain().await;
         }
     }
 
+    /// Counts the connection for the sender of this request. Only the first call counts.
+    pub(crate) fn mark_proven(&mut self, tenant: Tenant) {
+        if !std::mem::replace(&mut self.has_tenant, true) {
+            self.slot.unproven.mark_proven(tenant);
+        }
+    }
+
     pub(crate) fn open_body(&mut self, decoder: Box<dyn BodyDecoder>) {
         // An upload may take long.
         if decoder.is_authenticated() {
-            self.slot.unproven.mark_proven();
+            self.mark_proven(Tenant::default());
         }
         self.body_reader.as_mut().expect("opened before it is read").set_decoder(decoder);
     }
 
     pub(crate) fn respond(&mut self, head: ResponseHead, body: ResponseBody) {
+        if head.status < 400 {
+            self.mark_proven(Tenant::default());
+        }
         let body = match body {
             ResponseBody::Empty => TaskResponseBody::Full(Bytes::new()),
             ResponseBody::Full(bytes) => TaskResponseBody::Full(bytes),

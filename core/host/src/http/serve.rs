@@ -69,10 +69,17 @@ impl<R: Runtime> Server<R> {
         mut stop: watch::Receiver<bool>,
         grace_period: Duration,
     ) -> usize {
+        let unproven_max = max_unproven(self.max_connections);
         let limits = ConnectionLimits {
             open: Arc::new(Semaphore::new(self.max_connections)),
             refusals: Arc::new(Semaphore::new(REFUSALS_MAX)),
-            unproven: UnprovenLimiter::new(max_unproven(self.max_connections)),
+            unproven: match self.api {
+                // All visitors are anonymous.
+                Api::Web => UnprovenLimiter::new(unproven_max),
+                Api::S3 | Api::Admin => {
+                    UnprovenLimiter::with_shares(unproven_max, self.max_connections)
+                }
+            },
         };
         let stopping = stop.clone();
         let stopped = async { drop(stop.wait_for(|stop| *stop).await) };
@@ -245,7 +252,7 @@ impl<R: Runtime> Server<R> {
         let result = match race(served, race(closing, stopping)).await {
             ConnectionEvent::End(result) => result,
             ConnectionEvent::Close => {
-                log::debug!("{peer}: closed an unused connection, because there are too many");
+                log::debug!("{peer}: closed a connection, because there are too many");
                 return;
             }
             ConnectionEvent::Stop if idle.is_idle() => {
@@ -259,7 +266,8 @@ impl<R: Runtime> Server<R> {
         if let Err(error) = result {
             log::debug!("{peer}: {error}");
         }
-        Box::pin(connection.into_parts().io.close_lingering()).await;
+        let parts = connection.into_parts();
+        race(Box::pin(parts.io.close_lingering()), close.notified()).await;
     }
 
     /// `None` if the handshake fails, if the connection is evicted for a newer one, or at a stop.

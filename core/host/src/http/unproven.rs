@@ -1,14 +1,8 @@
 //! [`UnprovenConnections`] connections, shared by the tasks that accept and serve them.
 
-use std::{
-    net::IpAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{net::IpAddr, sync::Arc};
 
-use mews_core::daemon::unproven::UnprovenConnections;
+use mews_core::{daemon::unproven::UnprovenConnections, id::Tenant};
 
 use crate::mutex::Mutex;
 
@@ -21,11 +15,16 @@ impl<C> UnprovenLimiter<C> {
         Self(Arc::new(Mutex::new(UnprovenConnections::new(max))))
     }
 
+    /// The same for a port with so many connections, which tenants share.
+    pub fn with_shares(max: usize, connections: usize) -> Self {
+        Self(Arc::new(Mutex::new(UnprovenConnections::new(max).with_shares(connections))))
+    }
+
     /// Admits a connection. Drop its entry once the connection has proven itself, or has ended. Also returns a
     /// connection to close, if there are too many.
     pub fn admit(&self, from: IpAddr, connection: C) -> (UnprovenEntry<C>, Option<C>) {
         let (id, closed) = self.0.lock().add(from, connection);
-        (UnprovenEntry { all: Arc::clone(&self.0), id, proven: AtomicBool::new(false) }, closed)
+        (UnprovenEntry { all: Arc::clone(&self.0), id }, closed)
     }
 }
 
@@ -33,22 +32,19 @@ impl<C> UnprovenLimiter<C> {
 pub struct UnprovenEntry<C> {
     all: Arc<Mutex<UnprovenConnections<C>>>,
     id: u64,
-    proven: AtomicBool,
 }
 
 impl<C> UnprovenEntry<C> {
-    /// Marks the connection as proven. Repeated calls cost nothing.
-    pub fn mark_proven(&self) {
-        if !self.proven.swap(true, Ordering::Relaxed) {
-            let connection = self.all.lock().remove(self.id);
-            // Dropped without the lock, because that may run arbitrary code.
-            drop(connection);
-        }
+    /// Marks the connection as proven, within the tenant's share. The first tenant keeps it.
+    pub fn mark_proven(&self, tenant: Tenant) {
+        self.all.lock().prove(self.id, tenant);
     }
 }
 
 impl<C> Drop for UnprovenEntry<C> {
     fn drop(&mut self) {
-        self.mark_proven();
+        let connection = self.all.lock().remove(self.id);
+        // Dropped without the lock, because that may run arbitrary code.
+        drop(connection);
     }
 }

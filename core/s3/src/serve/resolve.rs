@@ -3,6 +3,7 @@
 //! This node's copy of their rows may lag behind. A refusal needs a quorum. So does a permission, while this node may have
 //! missed a revocation.
 
+use mews_base::id::Tenant;
 use mews_cluster::{
     effect::PeerError,
     node::{
@@ -173,6 +174,7 @@ fn authenticate_request(
         form.check_policy()?;
     }
     access::check_expiration(&key, cx.now().wall)?;
+    cx.set_tenant(Tenant::of(claim.key_id()));
     Ok(Signer { id: claim.key_id().to_owned(), verified, key })
 }
 

@@ -3,21 +3,20 @@
 use std::{
     path::Path,
     thread,
-    time::{Duration, Instant},
+    time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use mews_core::node::ADMIN_CONNECTIONS_MAX;
+use mews_core::{node::ADMIN_CONNECTIONS_MAX, s3::sign::RequestSigner, time::Timestamp};
 
 use super::{WAIT_TIMEOUT, read_metric};
 use crate::{
-    daemon::Daemon,
-    signed,
-    wire::{RawConnection, Response},
+    daemon::{ACCESS_KEY, Daemon, SECRET_KEY},
+    wire::RawConnection,
 };
 
 test_both_daemons! {
     a_failed_rpc_handshake_is_counted,
-    an_admin_connection_beyond_the_limit_gets_503_and_is_counted,
+    one_tenant_cannot_take_all_admin_connections,
 }
 
 fn count_refused(daemon: &Daemon, api: &str, reason: &str) -> f64 {
@@ -38,19 +37,13 @@ fn a_failed_rpc_handshake_is_counted(binary: &Path) {
     assert_eq!(count_refused(daemon, "rpc", "limit"), 0.0);
 }
 
-/// Opens another connection to the Admin API and keeps it open. Returns the answer to a request, too.
-fn open_admin_connection(daemon: &Daemon) -> (RawConnection, Response) {
-    let mut conn = RawConnection::connect(daemon.admin());
-    conn.send(b"GET /health HTTP/1.1\r\nHost: admin\r\n\r\n");
-    let response = conn.response(false, WAIT_TIMEOUT).expect("an answer");
-    (conn, response)
-}
-
-/// A connection that is served, once the earlier ones are closed.
-fn wait_for_admin_slot(daemon: &Daemon) -> RawConnection {
+/// A connection that has been served, and stays open. 503 only says that earlier ones are still closing.
+fn hold_connection(daemon: &Daemon, request: &str) -> RawConnection {
     let began = Instant::now();
     loop {
-        let (conn, response) = open_admin_connection(daemon);
+        let mut conn = RawConnection::connect(daemon.admin());
+        conn.send(request.as_bytes());
+        let response = conn.response(false, WAIT_TIMEOUT).expect("an answer");
         if response.status == 200 {
             return conn;
         }
@@ -59,19 +52,20 @@ fn wait_for_admin_slot(daemon: &Daemon) -> RawConnection {
     }
 }
 
-fn an_admin_connection_beyond_the_limit_gets_503_and_is_counted(binary: &Path) {
+fn one_tenant_cannot_take_all_admin_connections(binary: &Path) {
     let daemon = &Daemon::start(binary);
-    let all: Vec<RawConnection> =
-        (0..ADMIN_CONNECTIONS_MAX).map(|_| wait_for_admin_slot(daemon)).collect();
-    for _ in 0..2 {
-        let (_, response) = open_admin_connection(daemon);
-        assert_eq!(response.status, 503);
-        let text = String::from_utf8_lossy(&response.body).into_owned();
-        assert!(text.contains("Too many connections"), "{text}");
-    }
-    assert_eq!(signed::put(daemon, "meanwhile", b"S3 has its own").status, 200);
-    drop(all);
-    drop(wait_for_admin_slot(daemon));
+    let now = Timestamp(UNIX_EPOCH.elapsed().expect("a clock").as_secs() * 1000);
+    let mut signer = RequestSigner::new(ACCESS_KEY, SECRET_KEY, "mews");
+    let target = signer.presign("GET", "console", "/", Duration::from_secs(600), now);
+    let signed = format!("GET /s3{} HTTP/1.1\r\nHost: admin\r\n\r\n", target.expect("a link"));
+    let fill_port = || -> Vec<_> {
+        (0..ADMIN_CONNECTIONS_MAX).map(|_| hold_connection(daemon, &signed)).collect()
+    };
+    let health = "GET /health HTTP/1.1\r\nHost: admin\r\n\r\n";
+    let (_before, mut monitor, _after) =
+        (fill_port(), hold_connection(daemon, health), fill_port());
+    monitor.send(health.as_bytes());
+    assert_eq!(monitor.response(false, WAIT_TIMEOUT).expect("it has its share").status, 200);
     assert!(count_refused(daemon, "admin", "limit") >= 2.0);
     assert_eq!(count_refused(daemon, "s3", "limit"), 0.0);
 }
