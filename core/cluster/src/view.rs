@@ -53,6 +53,8 @@ pub struct View {
     pub recovering: bool,
     /// Set for requests of clients only.
     pub access_rows: AccessRows,
+    /// So many requests are in flight that this one must fit into its tenant's share.
+    pub is_crowded: bool,
     /// The newest layout of which the own database has all rows, by its own record; 0 for a new one.
     pub complete_version: u64,
     /// A recovery has called this node lost, and it has had no role since.
@@ -89,6 +91,7 @@ impl View {
             late_nodes: BTreeSet::new(),
             recovering: false,
             access_rows: AccessRows::Current,
+            is_crowded: false,
             complete_version: 1,
             is_left_out: false,
             keeps_copies: false,

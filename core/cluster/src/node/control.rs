@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mews_base::{
-    id::{ClusterId, NodeId},
+    id::{ClusterId, NodeId, RequestId, Tenant},
     level::{Feature, LevelTooLow},
     time::Now,
 };
@@ -85,6 +85,8 @@ pub enum Command {
     FullCopiesSynced,
     /// Return how long a job has to rest now → [`Report::Rest`].
     Rest(RestQuery),
+    /// Return whether a request may run on a crowded node → [`Report::Admission`].
+    TakeShare(RequestId, Tenant),
     /// Return whether an upload may send its next block over a slow line → [`Report::Admission`].
     TakeTurn(UplinkTurn),
     /// That block has arrived, or has failed → [`Report::Done`].
@@ -205,6 +207,10 @@ impl Node {
             }
             Command::History => return Ok(Report::History(self.metrics_history.samples())),
             Command::Rest(query) => return Ok(Report::Rest(self.compute_rest(now, query))),
+            Command::TakeShare(request, tenant) => {
+                let admission = self.shares.admit_request(request, tenant, self.requests);
+                return Ok(Report::Admission(admission));
+            }
             Command::TakeTurn(turn) => {
                 return Ok(Report::Admission(self.uplink.take_turn(now.mono, turn)));
             }

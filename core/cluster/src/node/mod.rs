@@ -29,6 +29,7 @@ mod revocations;
 mod schedule;
 mod service;
 mod setup;
+mod shares;
 pub mod status;
 #[cfg(test)]
 mod tests;
@@ -179,6 +180,7 @@ pub struct Node {
     schedule: Schedule,
     pacer: Pacer,
     uplink: Uplink,
+    shares: shares::RequestShares,
     commits: CommitWatch,
     service: Arc<dyn Service>,
     lookups: LookupLimiter,
@@ -242,6 +244,7 @@ impl Node {
             schedule,
             pacer: Pacer::new(now.mono),
             uplink: Uplink::default(),
+            shares: shares::RequestShares::default(),
             commits: CommitWatch::default(),
             service,
             lookups: LookupLimiter::default(),
@@ -447,6 +450,7 @@ impl Node {
         self.requests = self.requests.checked_sub(1).expect("each request is released once");
         if let Some(request) = origin.request {
             self.uplink.forget_request(request);
+            self.shares.forget_request(request);
         }
         self.pacer.record_request(now.mono);
         self.end_task(now, origin);

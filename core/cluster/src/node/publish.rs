@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mews_base::{id::NodeId, time::Now};
 
-use super::{Node, peers::PeerState};
+use super::{Node, peers::PeerState, shares::UNSHARED_REQUESTS_MAX};
 use crate::{
     job::Job,
     view::{Peer, SlowRates, View},
@@ -66,10 +66,11 @@ impl Node {
     /// The view with the facts that concern only a client's request.
     pub(super) fn build_request_view(&self) -> Arc<View> {
         let access_rows = self.assess_access_rows();
-        if access_rows == self.view.access_rows {
+        let is_crowded = self.requests > UNSHARED_REQUESTS_MAX;
+        if access_rows == self.view.access_rows && !is_crowded {
             return Arc::clone(&self.view);
         }
-        Arc::new(View { access_rows, ..View::clone(&self.view) })
+        Arc::new(View { access_rows, is_crowded, ..View::clone(&self.view) })
     }
 
     pub(super) fn publish_view(&mut self, now: Now) {

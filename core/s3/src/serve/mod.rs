@@ -5,7 +5,15 @@ mod resolve;
 
 use std::{borrow::Cow, sync::Arc};
 
-use mews_cluster::{flow::BoxFuture, task::Cx, view::View};
+use mews_cluster::{
+    flow::BoxFuture,
+    node::{
+        control::{Command, Report},
+        uplink::Admission,
+    },
+    task::Cx,
+    view::View,
+};
 use mews_domain::{bucket::find::find_bucket_locally, request_log::RequestLog};
 use mews_http::RequestHead;
 use mews_store::table::{access::BucketRow, object::MutableAttrs};
@@ -103,7 +111,20 @@ async fn handle_request(
             break verdict?;
         }
     }
+    if call.view.is_crowded {
+        Box::pin(take_share(cx)).await?;
+    }
     run_call(cx, &call).await
+}
+
+async fn take_share(cx: Cx) -> Result<(), S3Error> {
+    match cx.control(Command::TakeShare(cx.request_id(), cx.tenant())).await {
+        Ok(Report::Admission(Admission::Now)) => Ok(()),
+        _ => Err(S3Error::new(
+            Code::SlowDown,
+            "You have too many requests in flight. Please reduce your request rate.",
+        )),
+    }
 }
 
 /// Returns the request with its unverified signature, if any. Reads no rows.
