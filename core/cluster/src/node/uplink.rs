@@ -3,11 +3,13 @@
 //! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about
 //! two seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and
 //! then, so that their clients see progress.
+//!
+//! That order holds within a tenant. Between tenants, the bytes are shared equally (start-time fair queueing).
 
 use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::{
-    id::RequestId,
+    id::{RequestId, Tenant},
     time::{Instant, Now},
 };
 
@@ -22,7 +24,8 @@ const BLOCKS_IN_FLIGHT: u64 = 3;
 /// kernel has sent a block or two.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
 
-/// A new upload is refused if one block of each waiting upload takes this many seconds. Any client times out by then.
+/// A new upload is refused if one block of each waiting upload of its tenant takes this many seconds.
+/// Any client times out by then.
 const WAITING_SECONDS_MAX: u64 = 300;
 
 /// The longest wait of a block for the limit of background traffic. Its request times out after a minute.
@@ -32,6 +35,7 @@ const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(45);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UplinkTurn {
     pub request: RequestId,
+    pub tenant: Tenant,
     /// The total size of the copies that cross slow lines.
     pub bytes: u64,
     /// The bytes of the body that are not read yet.
@@ -50,7 +54,16 @@ pub enum Admission {
 
 const ASK_AGAIN: Admission = Admission::After(Duration::from_millis(50));
 
+#[derive(Default)]
+struct TenantState {
+    /// The virtual time at which its last block ends.
+    busy_until: u64,
+    /// Whether its last turn went to an upload because that had waited. Those get every second turn at most.
+    was_last_overdue: bool,
+}
+
 struct UploadState {
+    tenant: Tenant,
     unread: u64,
     /// The bytes that wait for their turn, and those that are under way.
     waiting: u64,
@@ -62,25 +75,35 @@ struct UploadState {
 #[derive(Default)]
 pub struct Uplink {
     uploads: BTreeMap<RequestId, UploadState>,
-    /// Whether the last turn went to an upload because it had waited. Those get every second turn at most.
-    was_last_overdue: bool,
+    /// The tenants of these uploads.
+    tenants: BTreeMap<Tenant, TenantState>,
+    /// The bytes that a tenant would have sent if it had always been waiting.
+    virtual_time: u64,
     /// When the background blocks that were admitted so far are within the limit.
     background_free_at: Instant,
 }
 
 impl Uplink {
     pub fn take_turn(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
-        let UplinkTurn { request, bytes, unread, rate } = turn;
-        let waiting: u64 = self.uploads.values().map(|upload| upload.waiting).sum();
+        let UplinkTurn { request, tenant, bytes, unread, rate } = turn;
+        let of_tenant = self.uploads.values().filter(|upload| upload.tenant == tenant);
+        let waiting =
+            of_tenant.map(|upload| upload.waiting).sum::<u64>() * self.tenants.len() as u64;
         if !self.uploads.contains_key(&request) && waiting > rate * WAITING_SECONDS_MAX {
             return Admission::Refused;
         }
-        let new = UploadState { unread, waiting: 0, sending: 0, since: now };
+        self.tenants.entry(tenant).or_default();
+        let new = UploadState { tenant, unread, waiting: 0, sending: 0, since: now };
         let upload = self.uploads.entry(request).or_insert(new);
         (upload.unread, upload.waiting) = (unread, bytes);
         let rank = |upload: &UploadState| {
-            let is_overdue = !self.was_last_overdue && now >= upload.since.after(TURN_WAIT_MAX);
-            ((!is_overdue).then_some(upload.unread), upload.since)
+            let state = &self.tenants[&upload.tenant];
+            let is_overdue = !state.was_last_overdue && now >= upload.since.after(TURN_WAIT_MAX);
+            (
+                state.busy_until.max(self.virtual_time),
+                (!is_overdue).then_some(upload.unread),
+                upload.since,
+            )
         };
         let own = (rank(&self.uploads[&request]), request);
         let ahead = self.uploads.iter().map(|(id, upload)| {
@@ -91,8 +114,10 @@ impl Uplink {
         if ahead.sum::<u64>() + bytes > limit {
             return ASK_AGAIN;
         }
-        let ((unread_if_in_order, _), _) = own;
-        self.was_last_overdue = unread_if_in_order.is_none();
+        let ((start, unread_if_in_order, _), _) = own;
+        let was_last_overdue = unread_if_in_order.is_none();
+        self.tenants.insert(tenant, TenantState { busy_until: start + bytes, was_last_overdue });
+        self.virtual_time = start;
         let upload = self.uploads.get_mut(&request).expect("inserted above");
         (upload.waiting, upload.sending, upload.since) = (0, upload.sending + bytes, now);
         Admission::Now
@@ -105,7 +130,11 @@ impl Uplink {
     }
 
     pub fn forget_request(&mut self, request: RequestId) {
-        self.uploads.remove(&request);
+        if let Some(ended) = self.uploads.remove(&request)
+            && self.uploads.values().all(|upload| upload.tenant != ended.tenant)
+        {
+            self.tenants.remove(&ended.tenant);
+        }
     }
 
     /// Admits a block for another node's background job, within the operator's limit.

@@ -172,6 +172,7 @@ pub async fn take_uplink_turn(
     let bytes = (copies * block.stored_bytes().1.len()) as u64;
     let turn = UplinkTurn {
         request: cx.request_id(),
+        tenant: cx.tenant(),
         bytes,
         unread: cx.count_unread().unwrap_or(u64::MAX),
         rate,

@@ -15,6 +15,7 @@ fn after_seconds(seconds: u64) -> Instant {
 fn build_turn(upload: u8, blocks_unread: u64) -> UplinkTurn {
     UplinkTurn {
         request: RequestId([upload; 8]),
+        tenant: Tenant::default(),
         bytes: BLOCK,
         unread: blocks_unread * BLOCK,
         rate: RATE,
@@ -67,6 +68,21 @@ fn only_new_uploads_are_refused_once_five_minutes_of_blocks_wait() {
     let admitted = (1..=255).take_while(|upload| ask(*upload) == ASK_AGAIN).count() as u64;
     assert_eq!(admitted, (300 * RATE).div_ceil(BLOCK));
     assert_eq!([ask(255), ask(1)], [Admission::Refused, ASK_AGAIN]);
+    let other = UplinkTurn { tenant: Tenant::of("other"), ..build_turn(255, 9) };
+    assert_eq!(uplink.take_turn(Instant(0), other), ASK_AGAIN);
+}
+
+#[test]
+fn one_long_upload_gets_as_many_turns_as_eight_short_ones_of_another_tenant() {
+    let mut uplink = fill_uplink();
+    let mut turns: Vec<_> = (1..=8).map(|upload| build_turn(upload, 2)).collect();
+    turns.push(UplinkTurn { tenant: Tenant::of("other"), ..build_turn(9, 100) });
+    let mut winner = 0;
+    let won = (0..40).filter(|turn| {
+        winner = pass_turn(&mut uplink, 2 * turn, winner, &turns);
+        winner == 9
+    });
+    assert_eq!(won.count(), 20);
 }
 
 #[test]
