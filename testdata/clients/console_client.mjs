@@ -84,6 +84,22 @@ await page.keyboard.press("Enter");
 await page.getByText("All data can be read and written").waitFor();
 step("sign in");
 
+await page.evaluate(async () => {
+  const { drawMap } = await import("./map.js");
+  const zone = (name, isUp, state) => ({ name, nodes: [{ id: name, isUp, disks: [{ path: "/data", state }] }] });
+  const problems = [{ severity: "error", subject: { kind: "disk", node: "home" }, seen: "It is <b>missing</b>.", advice: "Mount it." }];
+  const zones = [zone("home", true, "missing"), zone("office", true, "ok"), zone("parents", false, "unknown")];
+  document.querySelector("main").prepend(drawMap(zones, { lines: [], relayed: [], problems, nameOf: String }));
+});
+equal(await page.locator(".map .bad[role=button]").count(), 4);
+await page.locator(".map .disk.bad").click();
+await dialog.getByText("It is <b>missing</b>.").waitFor();
+await close();
+await button("Line between home and parents: down").press("Enter");
+await dialog.getByText("check the routers").waitFor();
+await close();
+step("the map marks trouble, and gives the remedy");
+
 await open("Keys");
 await button("Create an access key").click();
 await page.getByLabel("Name", { exact: true }).fill("<b>tablet</b>");

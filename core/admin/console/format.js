@@ -191,3 +191,6 @@ export function findDiskTrouble({ disks, unwritableDirectories }) {
   if (disks.some(({ state }) => state === "full")) return { text: "disk full", kind: "warning" };
   return disks.some(countDiskErrors) ? { text: "disk errors", kind: "warning" } : null;
 }
+
+/** The colour of a disk, as a kind of badge. */
+export const rateDisk = (disk) => ({ ok: countDiskErrors(disk) ? "warning" : "good", full: "warning", unknown: "plain" })[disk.state] ?? "bad";

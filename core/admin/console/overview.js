@@ -1,8 +1,8 @@
 // The cluster at a glance: health, advice, nodes by zone, and how much is stored.
 
 import { get, getAll } from "./api.js";
-import { bytes, count, countDiskErrors, duration, findDiskTrouble, givenBytes, millis, nameNodes, number, shortId, time } from "./format.js";
-import { drawMap, formatRate } from "./map.js";
+import { bytes, count, countDiskErrors, duration, findDiskTrouble, givenBytes, millis, nameNodes, number, rateDisk, shortId, time } from "./format.js";
+import { drawMap, findProblems, formatRate } from "./map.js";
 import { badge, formatCommands, h, link, meter, section, table, tiles } from "./ui.js";
 
 async function load(options) {
@@ -56,10 +56,9 @@ export function nodeState(node) {
 
 function diskItem(disk) {
   const errors = countDiskErrors(disk);
-  const kind = { ok: errors ? "warning" : "good", full: "warning", unknown: "plain" }[disk.state] ?? "bad";
   return [
     h("dt", {}, disk.kind === "data" ? "Data" : "Metadata"),
-    h("dd", {}, h("code", {}, disk.path), " ", badge(errors ? `${disk.state}, ${count(errors, "error")}` : disk.state, kind),
+    h("dd", {}, h("code", {}, disk.path), " ", badge(errors ? `${disk.state}, ${count(errors, "error")}` : disk.state, rateDisk(disk)),
       disk.verifiedAt && h("div", { class: "hint" }, `verified ${time(disk.verifiedAt)}`)),
   ];
 }
@@ -113,6 +112,13 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
   const groups = Map.groupBy(nodes.toSorted((a, b) => nameOf(a.id).localeCompare(nameOf(b.id))), ({ role }) => role?.zone ?? null);
   const zones = Array.from(groups, ([name, nodes]) => ({ name, nodes })).sort((a, b) => (a.name === null) - (b.name === null) || (a.name > b.name ? 1 : -1));
   const placed = zones.filter(({ name }) => name !== null);
+  // A few nodes of a single zone get a box each.
+  const boxes = placed.length === 1 && placed[0].nodes.length <= 4 ? placed[0].nodes.map((each) => ({ name: nameOf(each.id), nodes: [each] })) : placed;
+  const mapped = findProblems(problems, placed.flatMap((zone) => zone.nodes));
+  // The map shows these, and their prose would push it off a phone's screen.
+  const folded = mapped.filter(({ severity }) => severity === "error");
+  const listed = problems.filter((problem) => !folded.includes(problem));
+  const hasMap = boxes.length > 1 || mapped.some(({ severity }) => severity !== "warning");
   const isCounted = health.storageNodesUp === health.storageNodes;
   const missing = !isCounted ? "unknown" : health.bytesMissing ? bytes(health.bytesMissing) : health.blocksMissing ? count(health.blocksMissing, "block") : "none";
   // Each warning is one of the problems, and a tile has the number of copies.
@@ -120,13 +126,14 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
   return [
     h("div", { class: `notice ${KINDS[health.status]}` },
       h("p", {}, badge(health.status, KINDS[health.status]), " ", health.message),
-      problems.length + notes.length > 0 && h("ul", { class: "advice" }, problems.map(problemItem), notes.map(({ text }) => h("li", {}, formatCommands(text)))),
+      listed.length + notes.length > 0 && h("ul", { class: "advice" }, listed.map(problemItem), notes.map(({ text }) => h("li", {}, formatCommands(text)))),
+      folded.length > 0 && h("details", {}, h("summary", {}, "The errors on the map, as text"), h("ul", { class: "advice" }, folded.map(problemItem))),
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
     h("div", { class: "summary" },
       h("div", { class: "figures" },
         tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", completeCopies < copies ? `${completeCopies} of ${copies} complete` : number(copies)], ["Missing copies", missing], ["Free for new data", [bytes(space.dataAvail), space.limitedBy && hint(`limited by ${space.limitedBy.text}`)]]),
         stored),
-      placed.length > 1 && drawMap(placed, { lines, relayed, nameOf })),
+      hasMap && drawMap(boxes, { lines, relayed, problems, nameOf })),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "Without a role" : `Zone ${name}`,
       h("div", { class: "cards" }, nodes.map((each) => nodeCard(each, node, nameOf)))))),
     backups.length > 0 && section("Backups", table(BACKUP_COLUMNS, backups)),
