@@ -261,15 +261,18 @@ export async function show(context) {
   const [bucket, reach] = await Promise.all([get("GetBucketInfo", { id: context.path[0] }, context), endpoints(context)]);
   const name = bucketName(bucket);
   context.setTitle(name);
+  const [retention, ...rules] = await ruleSettings(context, bucket);
+  const group = (title, kind, note, ...settings) => section(title, note && h("p", { class: "hint" }, note), h("div", { class: `settings ${kind}` }, settings));
   return [
     h("div", { class: "heading" },
       h("h1", {}, link("Buckets", "#/buckets"), " / ", name),
       link("Files", `#/files/${bucket.id}`, { class: "button" })),
     h("p", { class: "hint" }, `${count(bucket.objects, "object")}, ${bytes(bucket.bytes)}. Created ${time(bucket.created)}. ID `, h("code", {}, bucket.id)),
     keys(context, bucket),
-    section("Settings", h("div", { class: "settings" },
-      publicAccess(context, bucket), website(context, bucket, reach), versioning(context, bucket), await ruleSettings(context, bucket), quotas(context, bucket),
-      await lifecycle(context, bucket).catch((error) => setting("Lifecycle", error.message)), policy(context, bucket), cors(context, bucket), aliases(context, bucket), uploads(context, bucket),
-      emptySetting(context, bucket), remove(bucket))),
+    group("Settings", "", null, versioning(context, bucket), rules, quotas(context, bucket), cors(context, bucket), aliases(context, bucket)),
+    group("Access without a key", "apart warning", "These can open the bucket to everybody.",
+      publicAccess(context, bucket), website(context, bucket, reach), policy(context, bucket)),
+    group("Danger zone", "apart bad", "These delete data, or lock it for good.",
+      retention, await lifecycle(context, bucket).catch((error) => setting("Lifecycle", error.message)), uploads(context, bucket), emptySetting(context, bucket), remove(bucket)),
   ];
 }
