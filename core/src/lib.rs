@@ -91,7 +91,7 @@
 //!                         response = Some((head.status, body));
 //!                     }
 //!                     Effect::Waited(waits) => self.node.record_waits(self.now, &waits),
-//!                     Effect::Cancel(_) => {}
+//!                     Effect::Record(_) | Effect::Cancel(_) => {}
 //!                     other => unimplemented!("{}", other.name()),
 //!                 }
 //!             }
@@ -189,7 +189,9 @@
 
 pub use mews_admin as admin;
 pub use mews_admin_api as admin_api;
-pub use mews_cluster::{acme, effect, flow, node, placement, problem, quorum, rpc, task, view};
+pub use mews_cluster::{
+    acme, effect, flow, history, node, placement, problem, quorum, rpc, task, view,
+};
 pub use mews_daemon as daemon;
 pub use mews_domain as domain;
 pub use mews_http as http;

@@ -14,6 +14,7 @@ pub mod encryption;
 pub mod expire;
 mod find;
 mod held;
+pub mod history;
 pub mod json_api;
 pub mod kept;
 pub mod key;

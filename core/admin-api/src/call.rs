@@ -159,6 +159,10 @@ calls! {
     LaunchRepairOperation(RepairRequest) -> Nothing: "Node", Post ("node");
     /// Get the requests, errors and latencies of a node in each minute of the last day. Not in Garage.
     GetNodeHistory() -> LocalGetNodeHistoryResponse: "Node", Get ("node");
+    /// List the newest changes, deletions and slow requests of all nodes. Not in Garage.
+    ListHistory(Option<ListHistoryRequest>) -> ListHistoryResponse: "Cluster", Post;
+    /// List the newest changes, deletions and slow requests of a node. Not in Garage.
+    ListNodeHistory(Option<ListHistoryRequest>) -> ListHistoryResponse: "Node", Post ("node");
     /// List the background workers.
     ListWorkers(Option<WorkerFilter>) -> Vec<WorkerInfoResp>: "Worker", Post ("node");
     /// Get a background worker.
@@ -268,6 +272,8 @@ impl Call {
             | Self::RotateKey
             | Self::ReplaceCertificateKeys
             | Self::PreviewPurgeBlocks
+            | Self::ListHistory
+            | Self::ListNodeHistory
             | Self::ClearDiskErrors
             | Self::ListHeldObjects
             | Self::ReportBackup

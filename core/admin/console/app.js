@@ -12,6 +12,7 @@ const PAGES = {
   files: { parent: "buckets", load: () => import("./files.js") },
   keys: { title: "Keys", load: () => import("./keys.js") },
   layout: { title: "Layout", load: () => import("./layout.js") },
+  history: { title: "History", load: () => import("./history.js") },
   activity: { title: "Activity", load: () => import("./activity.js") },
   metrics: { title: "Metrics", load: () => import("./metrics.js") },
 };

@@ -41,6 +41,7 @@ files! {
     "files.js" SCRIPT,
     "format.js" SCRIPT,
     "grants.js" SCRIPT,
+    "history.js" SCRIPT,
     "icons.js" SCRIPT,
     "keys.js" SCRIPT,
     "layout.js" SCRIPT,

@@ -19,15 +19,15 @@ use mews_domain::backup::BackupReport;
 use mews_job::events;
 use mews_store::{Read, Table};
 
-use crate::{backup, error::AdminError};
+use crate::{backup, bucket_metrics, error::AdminError};
 
 pub(super) const PATH: &str = "/metrics";
 
 /// Effects that other nodes can perform. Each has metrics even before its first use.
 const RPC_ENDPOINTS: [&str; 6] = ["Read", "Commit", "StoreBlock", "LoadBlock", "Holds", "Ask"];
 
-/// The page for Prometheus. Its cost does not depend on the amount of stored data.
-pub(super) async fn get_page(cx: Cx, view: &View) -> Result<String, AdminError> {
+/// The page for Prometheus. Its cost does not depend on the number of objects. `is_private`: it needs a token.
+pub(super) async fn get_page(cx: Cx, view: &View, is_private: bool) -> Result<String, AdminError> {
     let (status, backups) = backup::read_status_with_backups(cx, view).await?;
     let counts = Read::Count(Table::ALL.to_vec());
     let rows = quorum::read_local(cx, view, counts).await?.into_counts();
@@ -36,7 +36,11 @@ pub(super) async fn get_page(cx: Cx, view: &View) -> Result<String, AdminError> 
         let (queue, state) = events::read_state(cx, view, name).await?;
         webhooks.push((&name[..], queue.waiting, queue.dropped + state.expired));
     }
-    Ok(format_page(view, &status, &rows, &webhooks, &backups))
+    // A damaged row must not hide the other metrics.
+    let buckets = bucket_metrics::format_samples(cx, view, is_private).await;
+    let buckets =
+        buckets.inspect_err(|error| log::warn!("cannot read the metrics of buckets: {error}"));
+    Ok(format_page(view, &status, &rows, &webhooks, &backups) + &buckets.unwrap_or_default())
 }
 
 /// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped events for each.
@@ -433,8 +437,9 @@ mod tests {
             .lines()
             .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next())
             .collect();
-        // A single node has no lines.
+        // A single node has no lines. Buckets have a test of their own.
         let all = family::ALL.iter().map(|family| family.name);
+        let all = all.filter(|name| !name.starts_with("mews_bucket_"));
         let all: Vec<_> = all.filter(|name| !name.starts_with("mews_line_")).collect();
         assert_eq!(described, all);
         for line in [

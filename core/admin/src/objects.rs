@@ -11,7 +11,7 @@
 
 use std::sync::Arc;
 
-use mews_base::id::BucketId;
+use mews_base::{api::Api, id::BucketId};
 use mews_cluster::{task::Cx, view::View};
 use mews_domain::request_log::RequestLog;
 use mews_http::{RequestHead, ResponseHead};
@@ -32,6 +32,7 @@ use crate::{
         BACKUP_SCOPE, READ_OBJECTS, READ_OR_WRITE_OBJECTS, WRITE_OBJECTS, authorize_request,
     },
     error::AdminError,
+    history::change::set_actor,
     key_session,
     ticket::{self, TicketSubject},
 };
@@ -79,7 +80,7 @@ pub(super) async fn serve(
     head: RequestHead,
     tokens: Arc<Tokens>,
 ) {
-    let visit = RequestLog::begin(cx, &head);
+    let visit = RequestLog::begin(cx, &view, &head);
     let response = match Box::pin(handle_request(cx, &view, path, head, &tokens)).await {
         Ok(response) => response,
         Err(error) => {
@@ -93,7 +94,7 @@ pub(super) async fn serve(
     let response = Response { head, ..response };
     let status = response.head.status;
     let is_aborted = send_response(cx, &view, &visit, response).await;
-    visit.end(cx, &view.metrics.admin, path.operation(), status, is_aborted);
+    visit.end(cx, &view, Api::Admin, path.operation(), status, is_aborted);
 }
 
 async fn handle_request(
@@ -133,6 +134,7 @@ async fn handle_request(
             let principal =
                 authorize_request(cx, view, tokens, authorization.as_deref(), scope).await;
             let principal = principal.map_err(denied)?;
+            set_actor(cx, &principal);
             let owner = principal.has_full_access();
             let read = is_backup || principal.covers(READ_OBJECTS);
             Permissions { read, write: principal.covers(WRITE_OBJECTS), owner }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::{
     block, cluster, disk, encryption, error::AdminError, history, json_body::parse_body, kept,
-    usage, warning, worker,
+    metrics_history, usage, warning, worker,
 };
 
 /// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
@@ -96,7 +96,8 @@ pub(super) async fn run_locally(
 ) -> Result<Value, AdminError> {
     Ok(match call {
         Call::GetNodeInfo => json!(get_node_info(view)),
-        Call::GetNodeHistory => json!(history::get_node_history(cx).await?),
+        Call::GetNodeHistory => json!(metrics_history::get_node_history(cx).await?),
+        Call::ListNodeHistory => json!(history::list_own_entries(cx, view, body).await?),
         Call::GetNodeStatistics => json!(usage::get_node_statistics(cx, view).await?),
         Call::LaunchRepairOperation => {
             json!(worker::launch_repair(cx, view, parse_body(body)?).await?)

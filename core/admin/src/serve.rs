@@ -7,7 +7,7 @@ use mews_admin_api::{
     OPENAPI_DOCUMENT, OPENAPI_PATH,
     call::{Call, Method},
 };
-use mews_base::{id::BucketId, metrics::page::CONTENT_TYPE, seed::Seed};
+use mews_base::{api::Api, id::BucketId, metrics::page::CONTENT_TYPE, seed::Seed};
 use mews_cluster::{
     effect::ResponseBody,
     task::{Cx, Task},
@@ -24,7 +24,12 @@ use crate::{
     authorize::{AdminPrincipal, METRICS_SCOPE, authorize_request},
     backup, browser, bucket, certificate, check_domain, cluster, console,
     error::AdminError,
-    fork, health, inspect,
+    fork, health,
+    history::{
+        self,
+        change::{PendingChange, set_actor},
+    },
+    inspect,
     json_body::{encode_answer, parse_body},
     key, layout, metrics, objects, per_node, permission,
     query::AdminQuery,
@@ -46,13 +51,13 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
     if let Some(path) = objects::ObjectPath::find(&view, &head) {
         return Box::pin(objects::serve(cx, view, path, head, tokens)).await;
     }
-    let visit = RequestLog::begin(cx, &head);
+    let visit = RequestLog::begin(cx, &view, &head);
     if let Some((response, content)) = console::serve_file(&head).filter(|_| view.config.console) {
         let (status, is_empty) = (response.status, head.method == "HEAD" || content.is_empty());
         let content = Bytes::from_static(content.as_bytes());
         let body = if is_empty { ResponseBody::Empty } else { ResponseBody::Full(content) };
         cx.respond(response.header("server", "Mews"), body);
-        return visit.end(cx, &view.metrics.admin, "Console", status, false);
+        return visit.end(cx, &view, Api::Admin, "Console", status, false);
     }
     let path = &visit.path;
     let operation = operation_name(&head.method, path);
@@ -86,7 +91,7 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
     let empty = head.method == "HEAD" || body.is_empty();
     let body = if empty { ResponseBody::Empty } else { ResponseBody::Full(Bytes::from(body)) };
     cx.respond(response, body);
-    visit.end(cx, &view.metrics.admin, operation, status, false);
+    visit.end(cx, &view, Api::Admin, operation, status, false);
 }
 
 /// The name of a request in metrics and logs.
@@ -154,7 +159,8 @@ async fn handle_request(
         ("GET" | "HEAD", metrics::PATH) => {
             browser::check_origin(head)?;
             authorize_request(cx, view, tokens, head.get("authorization"), METRICS_SCOPE).await?;
-            return metrics::get_page(cx, view).await.map(AdminBody::Metrics);
+            let is_private = !tokens.allows_metrics(None);
+            return metrics::get_page(cx, view, is_private).await.map(AdminBody::Metrics);
         }
         ("GET" | "HEAD", check_domain::PATH) => {
             browser::check_origin(head)?;
@@ -167,6 +173,7 @@ async fn handle_request(
     let call = route_call(&head.method, path)?;
     let principal =
         authorize_request(cx, view, tokens, head.get("authorization"), call.name()).await?;
+    set_actor(cx, &principal);
     view.check_level(call.level()).map_err(S3Error::from)?;
     let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {
@@ -184,14 +191,18 @@ async fn handle_request(
         let page = Box::pin(record_pages::list_objects(cx, view, &query)).await?;
         return encode_answer(&page).map(AdminBody::EncodedJson);
     }
+    let change = PendingChange::begin(cx, view, call, &query, &body).await;
     let answer = if call.is_per_node() {
-        json!(per_node::fan_out(cx, view, call, query.get("node"), &body).await?)
+        per_node::fan_out(cx, view, call, query.get("node"), &body).await.map(|all| json!(all))
     } else {
         let request =
             ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
-        Box::pin(dispatch_call(cx, view, call, &request)).await?
+        Box::pin(dispatch_call(cx, view, call, &request)).await
     };
-    Ok(AdminBody::Json(200, answer))
+    if let Some(change) = change {
+        change.record(cx, &answer);
+    }
+    Ok(AdminBody::Json(200, answer?))
 }
 
 /// For load balancers: whether to send requests to this node.
@@ -284,6 +295,7 @@ async fn dispatch_call(
         Call::ListLostObjects => {
             json!(crate::lost::list_objects(cx, view, parse_body(body)?).await?)
         }
+        Call::ListHistory => json!(history::list_entries(cx, view, body).await?),
         Call::ListCertificates => json!(certificate::list(cx, view).await?),
         Call::RenewCertificate => json!(certificate::renew(cx, view, parse_body(body)?).await?),
         Call::ReplaceCertificateKeys => json!(certificate::replace_keys(cx, view).await?),

@@ -4,6 +4,7 @@ mod backup_reports;
 mod buckets;
 mod connecting;
 mod deletion;
+mod history;
 mod inspection;
 mod key_sessions;
 mod keys;

@@ -86,10 +86,21 @@ byte_id!(
     shows 8
 );
 
+/// Appends bytes in upper-case hexadecimal, without an allocation of its own.
+pub fn push_hex(text: &mut String, bytes: &[u8]) {
+    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
+    for byte in bytes {
+        text.push(char::from(DIGITS[usize::from(byte >> 4)]));
+        text.push(char::from(DIGITS[usize::from(byte & 15)]));
+    }
+}
+
 impl RequestId {
     /// The form in responses and logs.
     pub fn to_text(self) -> String {
-        hex::encode_upper(self.0)
+        let mut text = String::with_capacity(2 * self.0.len());
+        push_hex(&mut text, &self.0);
+        text
     }
 }
 

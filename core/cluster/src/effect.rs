@@ -3,6 +3,8 @@
 //! Both are plain data. The host and the simulator perform the same effects, and neither knows what the core does next.
 //! The core never looks at the bytes of objects: they pass as [`Payload`]s.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use mews_base::{
     id::{Hash, NodeId},
@@ -22,6 +24,10 @@ use mews_store::{
 
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
+    history::{
+        Record,
+        search::{Filter, SearchResult},
+    },
     node::{
         control::{Command, CommandError, Report},
         pace::Waits,
@@ -47,6 +53,8 @@ pub enum Effect {
     /// How long the task has waited for others since its last report, for [`Node::record_waits`](crate::node::Node::record_waits).
     /// No completion.
     Waited(Waits),
+    /// Append an entry to the own node's [history](crate::history). No completion.
+    Record(Record),
     /// The task no longer waits for this effect. The host may abandon or complete it; the task ignores the completion.
     Cancel(EffectId),
 }
@@ -84,6 +92,8 @@ pub enum LocalEffect {
     Chore(BlockChore),
     /// Manage snapshots of the own node's metadata → [`Completion::Snapshots`].
     Snapshot(SnapshotCommand),
+    /// Search the own node's history → [`Completion::Searched`].
+    SearchHistory(Box<Filter>),
     /// Talk to the authority that signs TLS certificates → [`Completion::Acme`].
     Acme(Box<AcmeCommand>),
     /// Command the own node's state machine, by [`Node::control`](crate::node::Node::control) →
@@ -134,6 +144,7 @@ impl Effect {
             Self::At(_, effect) => effect.name(),
             Self::Local(LocalEffect::Chore(_)) => "Chore",
             Self::Local(LocalEffect::Snapshot(_)) => "Snapshot",
+            Self::Local(LocalEffect::SearchHistory(_)) => "SearchHistory",
             Self::Local(LocalEffect::Acme(_)) => "Acme",
             Self::Local(LocalEffect::Control(_)) => "Control",
             Self::Local(LocalEffect::Notify { .. }) => "Notify",
@@ -144,6 +155,7 @@ impl Effect {
             Self::Client(ClientEffect::Reserve { .. }) => "Reserve",
             Self::Client(ClientEffect::Send(_)) => "Send",
             Self::Waited(_) => "Waited",
+            Self::Record(_) => "Record",
             Self::Cancel(_) => "Cancel",
         }
     }
@@ -226,6 +238,7 @@ pub enum Completion {
     Chore(Result<ChoreReport, PeerError>),
     /// The snapshots of the operation's kind after it.
     Snapshots(Result<Vec<SnapshotId>, PeerError>),
+    Searched(Result<SearchResult, String>),
     Acme(Result<AcmeReport, AcmeError>),
     Control(Result<Report, CommandError>),
     /// JSON, of the answer or of the error.
@@ -256,6 +269,7 @@ impl Completion {
             | Self::Pulled(_)
             | Self::Collected(_)
             | Self::Reserved(_)
+            | Self::Searched(_)
             | Self::Sent(_) => None,
         }
     }
@@ -267,6 +281,8 @@ pub struct PulledChunk {
     pub chunk: Chunk,
     /// Set with the last chunk, once the body has ended as declared and every checksum and signature in it holds.
     pub end: Option<BodySummary>,
+    /// The time that the host has waited for memory and threads, and not for the client.
+    pub queued: Duration,
 }
 
 /// A piece of a request's body.

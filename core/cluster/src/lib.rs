@@ -8,6 +8,7 @@ pub mod acme;
 mod cbor;
 pub mod effect;
 pub mod flow;
+pub mod history;
 pub mod job;
 pub mod node;
 pub mod placement;

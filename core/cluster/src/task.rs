@@ -6,6 +6,7 @@
 //! The pending effects in the context are the task's visible state; [`Task::waiting_for`] shows them.
 
 mod meter;
+mod record;
 mod wait;
 
 use std::{
@@ -43,6 +44,7 @@ use crate::{
         ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
         PulledChunk, ResponseBody, SnapshotCommand, SnapshotId,
     },
+    history::{RequestFacts, WaitCause, WaitTimes},
     node::{
         control::{Command, CommandError, Report},
         pace::Operation,
@@ -53,6 +55,7 @@ use crate::{
 use meter::{TaskMeter, count_received_bytes};
 
 pub use meter::TransferredBytes;
+pub use record::list_log_fields;
 pub use wait::Wait;
 
 pub use mews_base::time::Reason;
@@ -73,6 +76,10 @@ struct TaskContext {
     /// The declared length of the request's body.
     body_len: Option<u64>,
     failed: bool,
+    facts: RequestFacts,
+    wait_times: WaitTimes,
+    /// Set for a slow request, until it is reported.
+    held_up_by: Option<WaitCause>,
 }
 
 impl TaskContext {
@@ -98,16 +105,6 @@ thread_local! {
 
 fn try_with_context<R>(f: impl FnOnce(&mut TaskContext) -> R) -> Option<R> {
     CONTEXT.with(|context| context.borrow_mut().as_deref_mut().map(f))
-}
-
-/// The id of the request that this thread is serving now, for the log.
-pub fn current_request() -> Option<String> {
-    // Code that logs while the context is borrowed, or while the thread ends, gets no id.
-    let request = CONTEXT.try_with(|context| {
-        let context = context.try_borrow().ok()?;
-        context.as_deref()?.request
-    });
-    request.ok().flatten().map(RequestId::to_text)
 }
 
 fn with_context<R>(f: impl FnOnce(&mut TaskContext) -> R) -> R {
@@ -385,6 +382,9 @@ impl Task {
                 transferred: TransferredBytes::default(),
                 body_len: None,
                 failed: false,
+                facts: RequestFacts::default(),
+                wait_times: WaitTimes::default(),
+                held_up_by: None,
             })),
         }
     }
@@ -441,6 +441,9 @@ impl Task {
     /// Delivers the answer to an effect. Ignores answers to cancelled effects. Then drain [`Task::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, completion: Completion) {
         let context = self.context.as_deref_mut().expect("not inside a step");
+        if let Some(meter) = &self.meter {
+            context.count_wait(meter.me, now.mono, id, &completion);
+        }
         if let Some(slot) = context.pending.get_mut(&id) {
             if let Some(meter) = &mut self.meter {
                 meter.record_completion(
@@ -459,6 +462,7 @@ impl Task {
     /// Notifies the task that time has passed. Spurious calls are harmless. Then drain [`Task::poll_effect`].
     pub fn handle_timeout(&mut self, now: Now) {
         if self.poll_timeout().is_some_and(|(at, _)| at <= now.mono) {
+            self.count_unanswered_wait(now);
             self.step(now);
             // The host would call this again at once, in an endless loop.
             debug_assert!(
@@ -473,7 +477,14 @@ impl Task {
     /// Notifies the task that its client has disconnected. Then drain [`Task::poll_effect`].
     pub fn handle_disconnect(&mut self, now: Now) {
         self.context_mut().is_client_gone = true;
+        self.count_unanswered_wait(now);
         self.step(now);
+    }
+
+    fn count_unanswered_wait(&mut self, now: Now) {
+        if let (Some(meter), Some(context)) = (&self.meter, &mut self.context) {
+            context.count_unanswered_wait(meter.me, now.mono);
+        }
     }
 
     /// The next effect to perform. Poll until `None` after `start` and after every `handle_*`.
@@ -496,6 +507,9 @@ impl Task {
         let meter = self.meter.as_mut()?;
         if std::mem::take(&mut context.failed) {
             meter.record_failure();
+        }
+        if let Some(cause) = context.held_up_by.take() {
+            meter.record_slowness(cause);
         }
         let waits = meter.take_report(context.now.mono, ended)?;
         Some((context.new_id(), Effect::Waited(waits)))

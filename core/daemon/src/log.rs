@@ -80,7 +80,7 @@ impl LogConfig {
     }
 
     /// Formats a line without its line end: UTC time, level, target, message and fields. Lines of a request contain its
-    /// ID. A message of several lines becomes one line, so that clients cannot forge log lines.
+    /// ID and its sender. A message of several lines becomes one line, so that clients cannot forge log lines.
     /// `suppressed` is the number of similar lines that were suppressed before it.
     pub fn format_line(&self, at: Timestamp, record: &Record<'_>, suppressed: u64) -> String {
         let mut fields = LogFields::default();
@@ -95,8 +95,8 @@ impl LogConfig {
         if suppressed > 0 {
             fields.0.insert("more_like_it".to_owned(), json!(suppressed));
         }
-        if let Some(request) = task::current_request() {
-            fields.0.insert("request".to_owned(), json!(request));
+        for (name, value) in task::list_log_fields() {
+            fields.0.insert(name.to_owned(), json!(value));
         }
         match self.format {
             LogFormat::Text => format_text(at, record, &fields),

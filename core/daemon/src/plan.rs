@@ -44,6 +44,8 @@ pub const TLS_KEY: &str = "tls-key.pem";
 pub const LAYOUT_FILE: &str = "cluster_layout";
 /// In the metadata directory: the peers, in the format of [`mews_cluster::node::StateFile::Peers`].
 pub const PEERS_FILE: &str = "peers";
+/// The files of the history, in the metadata directory.
+pub const HISTORY_DIR: &str = "history";
 
 /// In the metadata directory: a folder of files without contents. They keep space and inodes for the time when another
 /// program has filled the disk.

@@ -7,6 +7,7 @@
 pub mod backup;
 pub mod bucket;
 pub mod certificate;
+pub mod client;
 pub mod cors;
 pub mod data;
 pub mod digest;

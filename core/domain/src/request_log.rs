@@ -1,14 +1,52 @@
-//! A request to one of the APIs: its ID, its log lines and its metrics.
+//! A request to one of the APIs: its ID, its log lines, its metrics and its entries in the history.
 
-use mews_base::{metrics::ApiMetrics, time::Instant};
-use mews_cluster::task::Cx;
+use std::time::Duration;
+
+use mews_base::{api::Api, time::Instant};
+use mews_cluster::{
+    history::{self, Action, EntryKind},
+    task::Cx,
+    view::View,
+};
 use mews_http::RequestHead;
+
+use crate::client::format_client;
 
 /// The log target of the access log.
 pub const ACCESS_LOG: &str = "access";
 
 /// The log target of refused and failed requests. Logs one line per `kind` and minute, or all at the level `debug`.
 pub const REFUSED_LOG: &str = "refused";
+
+/// The log target of changes of buckets, and by the Admin API.
+const CHANGE_LOG: &str = "changes";
+
+/// Adds a change to the history and to the log.
+pub fn record_change(cx: Cx, action: Action<'_>) {
+    cx.record_action(action);
+    let describe = || {
+        let Action { operation, key, detail, failure, .. } = action;
+        let bucket = cx.with_facts(|facts| match facts.bucket_id {
+            Some(id) if facts.bucket.is_empty() => id.to_string(),
+            Some(_) | None => facts.bucket.clone(),
+        });
+        let key = if key.is_empty() { String::new() } else { format!("{key:?}") };
+        let parts = [operation, &bucket, &key, detail, failure].into_iter();
+        parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" ")
+    };
+    if action.kind == EntryKind::Change {
+        log::info!(target: CHANGE_LOG, "{}", describe());
+    } else {
+        log::debug!(target: ACCESS_LOG, "{}", describe());
+    }
+}
+
+fn record_slow_request(cx: Cx, operation: &str, status: u16, elapsed: Duration) {
+    let key = &cx.with_facts(|facts| String::from_utf8_lossy(&facts.key).into_owned());
+    let failure = &if status >= 400 { format!("status {status}") } else { String::new() };
+    let detail = &cx.report_slowness(elapsed);
+    cx.record_action(Action { kind: EntryKind::Slow, operation, key, detail, failure });
+}
 
 #[derive(Debug)]
 pub struct RequestLog {
@@ -25,8 +63,9 @@ pub struct RequestLog {
 }
 
 impl RequestLog {
-    /// Begins a request. From now on, all log lines of the task contain its ID.
-    pub fn begin(cx: Cx, head: &RequestHead) -> Self {
+    /// Begins a request. From now on, all log lines of the task contain its ID and its client.
+    pub fn begin(cx: Cx, view: &View, head: &RequestHead) -> Self {
+        cx.with_facts(|facts| facts.client = format_client(head, &view.config));
         Self {
             id: cx.request_id().to_text(),
             method: head.method.clone(),
@@ -48,13 +87,32 @@ impl RequestLog {
     pub fn end(
         self,
         cx: Cx,
-        api: &ApiMetrics,
+        view: &View,
+        api: Api,
         operation: &'static str,
         status: u16,
         is_aborted: bool,
     ) {
         let elapsed = cx.now().mono.since(self.began);
         let moved = cx.transferred();
+        let bucket = cx.with_facts(|facts| facts.bucket_id).map(|id| view.metrics.bucket(id));
+        if let Some(bucket) = bucket {
+            bucket.requests.increment();
+            bucket.received.add(moved.received);
+            bucket.sent.add(moved.sent);
+        }
+        // Calls of the Admin API may take long by design. A denied request may name a key that is not its sender's.
+        if history::is_slow(elapsed, moved.received + moved.sent)
+            && (api != Api::Admin || bucket.is_some())
+            && status != 403
+        {
+            record_slow_request(cx, operation, status, elapsed);
+        }
+        let api = match api {
+            Api::S3 => &view.metrics.s3,
+            Api::Web => &view.metrics.web,
+            Api::Admin => &view.metrics.admin,
+        };
         api.record_response(operation, status, elapsed);
         api.received.add(moved.received);
         api.sent.add(moved.sent);

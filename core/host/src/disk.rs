@@ -4,6 +4,7 @@ pub(crate) mod ballast;
 pub(crate) mod block_cache;
 pub(crate) mod block_writers;
 pub(crate) mod blocks;
+pub(crate) mod history;
 pub(crate) mod monitor;
 pub(crate) mod state_files;
 pub(crate) mod state_saver;

@@ -125,6 +125,7 @@ impl<R: Runtime> Driver<'_, R> {
                 self.start_effect(id, async move { (host.perform_local(effect).await, None) });
             }
             Effect::Client(effect) => self.perform_for_client(id, effect),
+            Effect::Record(record) => self.host.history.append_record(&record),
             Effect::Waited(waits) => {
                 self.host.with_node_now(|node, now| node.record_waits(now, &waits));
             }

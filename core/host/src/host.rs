@@ -26,7 +26,8 @@ use crate::{
     clock::Clock,
     db::{file::PageCacheMisses, rows, snapshots::Snapshots, writer::Writer},
     disk::{
-        block_cache::BlockCache, blocks::Blocks, state_saver::StateSaver, workers::run_with_permit,
+        block_cache::BlockCache, blocks::Blocks, history::HistoryFiles, state_saver::StateSaver,
+        workers::run_with_permit,
     },
     drive::drive_task,
     http::{request_client::RequestClient, webhook::Webhooks},
@@ -54,6 +55,7 @@ pub struct Host<R: Runtime> {
     /// The same for objects that are read from the disk. Separate, so that they do not wait for scans.
     pub lookup_permits: Arc<Semaphore>,
     pub snapshots: Arc<Snapshots>,
+    pub history: Arc<HistoryFiles>,
     /// The node's state machine. Locked for one step at a time, never across a wait.
     pub node: Mutex<Node>,
     /// Running jobs of the node.
@@ -160,6 +162,13 @@ impl<R: Runtime> Host<R> {
                 let (snapshots, db) = (Arc::clone(&self.snapshots), Arc::clone(&self.db));
                 let done = self.runtime.run_blocking(move || snapshots.perform(&db, command));
                 Completion::Snapshots(done.await.and_then(|done| done))
+            }
+            LocalEffect::SearchHistory(filter) => {
+                let history = Arc::clone(&self.history);
+                let search = move || history.search_entries(*filter);
+                let found =
+                    run_with_permit(&self.runtime, &self.history.search_permit, search).await;
+                Completion::Searched(found.unwrap_or_else(|error| Err(error.to_string())))
             }
             LocalEffect::Acme(command) => {
                 Completion::Acme(acme::perform_command(&self.runtime, *command).await)

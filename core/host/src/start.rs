@@ -38,7 +38,8 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 use crate::{
     db::writer::Writer,
     disk::{
-        block_cache::BlockCache, blocks::Blocks, monitor::DiskMonitor, state_saver::StateSaver,
+        block_cache::BlockCache, blocks::Blocks, history::HistoryFiles, monitor::DiskMonitor,
+        state_saver::StateSaver,
     },
     drive::drive_task,
     host::Host,
@@ -68,6 +69,7 @@ pub fn start_host<R: Runtime>(
         store_dir.open_node(setup, bounds, bound)?;
     let commits = Arc::default();
     let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits);
+    let history = HistoryFiles::start(&state.meta, Arc::clone(&reserve)).map_err(system_error)?;
     let ballast = Arc::clone(&store_dir.ballast);
     let (writer, ended) =
         Writer::start(Arc::clone(&db), reserve, ballast, commits).map_err(system_error)?;
@@ -98,6 +100,7 @@ pub fn start_host<R: Runtime>(
         scan_permits: Arc::new(Semaphore::new(bounds.scans)),
         lookup_permits: Arc::new(Semaphore::new(bounds.scans)),
         snapshots,
+        history,
         node: Mutex::new(node),
         wake_node: Notify::new(),
         stopping: AtomicBool::new(false),

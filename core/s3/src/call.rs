@@ -253,10 +253,15 @@ impl OwnerXml {
         call.signer.is_some().then(|| Self::of(call))
     }
 
+    /// An owner that is no access key.
+    pub(crate) fn of_bucket(call: &S3Call) -> Self {
+        Self { id: call.bucket().id.to_string(), display_name: String::new() }
+    }
+
     pub(crate) fn of(call: &S3Call) -> Self {
         let Some(signer) = &call.signer else {
             // Anonymous listings of a public bucket must not reveal access key IDs.
-            return Self { id: call.bucket().id.to_string(), display_name: String::new() };
+            return Self::of_bucket(call);
         };
         let owner = call.bucket.as_ref().and_then(|bucket| bucket.row.owner.clone());
         match owner.filter(|(id, _)| *id != signer.id) {

@@ -8,6 +8,7 @@ use mews_base::{id::Position, time::Timestamp};
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain::{
     bucket::find::ResolvedBucket,
+    client::resolve_client,
     data::Target,
     notification::{DELIVERY_RETENTION, EventContext},
 };
@@ -17,7 +18,6 @@ use mews_store::{
 };
 
 use crate::{
-    access::context::resolve_client,
     error::S3Error,
     request::{Operation, Request, Requirement},
 };
@@ -56,7 +56,7 @@ pub(super) fn build_cause(
     request: &Request,
     sender: Option<&str>,
 ) -> EventSource {
-    let address = resolve_client(request, &view.config).0.map(|address| address.to_string());
+    let address = resolve_client(&request.head, &view.config).0.map(|address| address.to_string());
     let (request, sender) = (cx.request_id().to_text(), sender.map(str::to_owned));
     EventSource { request, node: view.node, sender, address }
 }

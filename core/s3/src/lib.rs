@@ -19,6 +19,7 @@ mod dispatch;
 pub mod error;
 pub mod event;
 mod health;
+mod history;
 pub mod list;
 pub mod multipart;
 pub mod object;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mews_base::seed::Seed;
+use mews_base::{api::Api, seed::Seed};
 use mews_cluster::{node::RefusalReason, task::Task, view::View};
 use mews_http::RequestHead;
 
@@ -22,7 +22,7 @@ pub fn create_api_task(
         // A request of an ACME authority, or one for an object with such a key.
         None if challenge::find_token(&head, &view).is_some() => {
             Task::new("challenge", seed, |cx| async move {
-                let operation = (&view.metrics.s3, "AcmeChallenge");
+                let operation = (Api::S3, "AcmeChallenge");
                 if !challenge::try_respond(cx, &view, &head, operation).await {
                     Box::pin(serve::serve_request(cx, view, head)).await;
                 }
@@ -44,7 +44,7 @@ pub fn create_website_task(
     match refusal.map(refusal_error) {
         None if challenge::find_token(&head, &view).is_some() => {
             Task::new("challenge", seed, |cx| async move {
-                if !challenge::try_respond(cx, &view, &head, (&view.metrics.web, "GET")).await {
+                if !challenge::try_respond(cx, &view, &head, (Api::Web, "GET")).await {
                     Box::pin(web::serve::serve(cx, view, head)).await;
                 }
             })

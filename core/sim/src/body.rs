@@ -56,7 +56,7 @@ impl IncomingBody {
                         ChunkContent::Inline(bytes) => Chunk::Inline(bytes),
                         ChunkContent::Block(plain) => Chunk::Block(encode_block(plain, level)),
                     };
-                    return Ok(PulledChunk { chunk, end: cut.summary });
+                    return Ok(PulledChunk { chunk, end: cut.summary, queued: Default::default() });
                 }
             }
         }

@@ -53,7 +53,7 @@ impl BodyReader {
                             Chunk::Block(encoding::encode_block(bytes, level))
                         }
                     };
-                    return Ok(PulledChunk { chunk, end: cut.summary });
+                    return Ok(PulledChunk { chunk, end: cut.summary, queued: Default::default() });
                 }
             }
         }

@@ -69,6 +69,7 @@ pub struct Host {
     /// The snapshots of the database, oldest first.
     pub snapshots: Vec<crate::effect::SnapshotId>,
     pub webhook_events: Vec<String>,
+    pub history: Vec<crate::history::Record>,
     /// Both clocks; a millisecond passes with every effect.
     pub now: Now,
     /// The effects performed, a line each.
@@ -135,6 +136,7 @@ impl Host {
             snapshots: Vec::new(),
             webhook_events: Vec::new(),
             now: Now { mono: Instant(0), wall: START },
+            history: Vec::new(),
             trace: Vec::new(),
             faults: Faults::default(),
             authority: TestAuthority::default(),

@@ -9,6 +9,7 @@ use crate::{
         ClientEffect, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
         ResponseBody, SnapshotCommand,
     },
+    history::{Record, search::Search},
     http::ResponseHead,
     node::control::{Command, Report},
     rpc::Origin,
@@ -23,6 +24,8 @@ pub struct RunningTask {
     /// Effects that are no longer waited for.
     pub(super) cancelled: Vec<EffectId>,
     body_reader: BodyReader,
+    /// Entries for the host's history. They take no step, and are not in the trace.
+    records: Vec<Record>,
     /// The response so far.
     pub reply: Reply,
 }
@@ -63,7 +66,14 @@ impl RunningTask {
     pub(super) fn start(host: &Host, mut task: Task, body_reader: BodyReader) -> Self {
         task.start(host.now);
         let (queue, cancelled) = (VecDeque::new(), Vec::new());
-        let mut running = Self { task, queue, cancelled, body_reader, reply: Reply::default() };
+        let mut running = Self {
+            task,
+            queue,
+            cancelled,
+            body_reader,
+            records: Vec::new(),
+            reply: Reply::default(),
+        };
         running.collect_effects();
         running
     }
@@ -138,6 +148,8 @@ impl RunningTask {
             if let Effect::Cancel(cancelled) = effect {
                 self.queue.retain(|(each, _)| *each != cancelled);
                 self.cancelled.push(cancelled);
+            } else if let Effect::Record(record) = effect {
+                self.records.push(record);
             } else {
                 self.queue.push_back((id, EffectStep::Effect(Box::new(effect))));
             }
@@ -183,6 +195,7 @@ impl RunningTask {
             self.task.handle_event(host.now, id, completion);
         }
         self.collect_effects();
+        host.history.append(&mut self.records);
         None
     }
 
@@ -224,6 +237,15 @@ impl RunningTask {
                 let listed = host.snapshots.iter().filter(|id| id.is_daily == shot.is_daily());
                 Completion::Snapshots(Ok(listed.copied().collect()))
             }
+            Effect::Local(LocalEffect::SearchHistory(filter)) => {
+                let mut search = Search::new(*filter);
+                for Record { section, line } in &host.history {
+                    if search.needs_section(*section) {
+                        search.add_line(*section, false, line.as_bytes());
+                    }
+                }
+                Completion::Searched(Ok(search.finish()))
+            }
             Effect::Local(LocalEffect::Acme(command)) => {
                 Completion::Acme(host.handle_acme(*command))
             }
@@ -261,7 +283,7 @@ impl RunningTask {
                 Completion::Notified(answer)
             }
             Effect::Waited(_) => return StepResult::NoCompletion,
-            Effect::Cancel(_) => unreachable!("taken out when drained"),
+            Effect::Record(_) | Effect::Cancel(_) => unreachable!("taken out when drained"),
         };
         StepResult::Done(completion)
     }

@@ -8,6 +8,7 @@ mod bucket;
 mod certificate;
 mod cluster;
 mod disk;
+mod history;
 mod kept;
 mod key;
 mod layout;
@@ -21,8 +22,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    backup::*, bucket::*, certificate::*, cluster::*, disk::*, kept::*, key::*, layout::*,
-    lenient::read_answer, node::*, record::*, request::*,
+    backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*, key::*,
+    layout::*, lenient::read_answer, node::*, record::*, request::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

@@ -165,6 +165,12 @@ families! {
     PACE_REST = "mews_pace_rest_seconds" Gauge [] "Current pause of the background job that paused last.";
     PACE_RECENT = "mews_pace_wait_recent_seconds" Gauge ["operation"] "Smoothed recent time that requests waited for the database, the disk or another node (Remote). 0 before the first request.";
     PACE_USUAL = "mews_pace_wait_usual_seconds" Gauge ["operation"] "Usual time that requests wait. Background work slows down while the recent time is more than twice as long.";
+
+    BUCKET_BYTES = "mews_bucket_bytes" Gauge ["id", "name"] "Bytes of a bucket's objects and old versions, as far as this node has their metadata.";
+    BUCKET_OBJECTS = "mews_bucket_objects" Gauge ["id", "name"] "Objects of a bucket whose metadata this node has.";
+    BUCKET_REQUESTS = "mews_bucket_requests_total" Counter ["id", "name"] "Requests to a bucket: by the S3 API, its website, the console and backups.";
+    BUCKET_RECEIVED = "mews_bucket_received_bytes_total" Counter ["id", "name"] "Bytes received in request bodies for a bucket.";
+    BUCKET_SENT = "mews_bucket_sent_bytes_total" Counter ["id", "name"] "Bytes sent in response bodies for a bucket.";
 }
 
 /// All metrics as a table in Markdown, as printed by `mews metrics list`.

@@ -7,8 +7,8 @@
 //! of the simulator does not depend on them.
 //!
 //! The state of the cluster and of jobs, and the sizes of tables, are not counted here: the page reads them on request.
-//! Labels are names in the program (operations, statuses, tables) or nodes of the cluster, never names of buckets, keys
-//! or clients. This bounds the memory of all metrics to a few hundred KiB.
+//! Labels are names in the program (operations, statuses, tables), nodes of the cluster, or a bounded number of
+//! buckets. This bounds the memory of all metrics to a few hundred KiB.
 //!
 //! These are plain atomics, because the existing crates for metrics do not fit. They end the name of each counter with
 //! `_total`, which Garage does not, and keep labels in a hash table behind a lock, with a seed of its own.
@@ -19,7 +19,12 @@ pub mod value;
 
 use std::time::Duration;
 
-use crate::{api, error::PeerError, id::NodeId, table::Table};
+use crate::{
+    api,
+    error::PeerError,
+    id::{BucketId, NodeId},
+    table::Table,
+};
 use value::{Counter, Gauge, Histogram, Labelled, Seconds, Sizes};
 
 /// All metrics of a node.
@@ -29,6 +34,7 @@ pub struct Metrics {
     /// Websites, by method.
     pub web: ApiMetrics,
     pub admin: ApiMetrics,
+    pub buckets: Labelled<BucketId, BucketMetrics, BUCKETS_MAX>,
     pub blocks: BlockMetrics,
     /// Blocks fetched from other nodes.
     pub fetches: FetchMetrics,
@@ -50,6 +56,17 @@ pub struct Metrics {
     pub data_space: SpaceMetrics,
     /// Space in the metadata directory.
     pub metadata_space: SpaceMetrics,
+}
+
+/// The buckets with series of their own in a metric. Tenants may create any number.
+pub const BUCKETS_MAX: usize = 256;
+
+/// Requests to one bucket, by any API.
+#[derive(Debug, Default)]
+pub struct BucketMetrics {
+    pub requests: Counter,
+    pub received: Counter,
+    pub sent: Counter,
 }
 
 /// Requests to one API.
@@ -222,6 +239,10 @@ impl SpaceMetrics {
 }
 
 impl Metrics {
+    pub fn bucket(&self, id: BucketId) -> &BucketMetrics {
+        self.buckets.with_hashed_label(id, id.0[15])
+    }
+
     pub fn table(&self, table: Table) -> &TableMetrics {
         self.tables.with_label(table.name())
     }

@@ -161,8 +161,7 @@ impl<S: Scale> fmt::Debug for Histogram<S> {
     }
 }
 
-/// One `T` for each key. Keys are names in the program, so there are few. If there are more than `N`, the additional
-/// ones share one `T`.
+/// One `T` for each key. If there are more than `N`, the additional ones share one `T`.
 pub struct Labelled<K, T, const N: usize> {
     slots: [OnceLock<(K, Box<T>)>; N],
     overflow: OnceLock<Box<T>>,
@@ -177,7 +176,18 @@ impl<K, T, const N: usize> Default for Labelled<K, T, N> {
 impl<K: Copy + Ord, T: Default, const N: usize> Labelled<K, T, N> {
     /// The `T` of this key, created on first use.
     pub fn with_label(&self, key: K) -> &T {
-        for slot in &self.slots {
+        self.find_in_slots(&self.slots, key)
+    }
+
+    /// The same for many keys: it searches only the group of slots that the key's hash selects.
+    pub fn with_hashed_label(&self, key: K, hash: u8) -> &T {
+        const GROUP_LEN: usize = 32;
+        let first = usize::from(hash) % (N / GROUP_LEN) * GROUP_LEN;
+        self.find_in_slots(&self.slots[first..first + GROUP_LEN], key)
+    }
+
+    fn find_in_slots<'a>(&'a self, slots: &'a [OnceLock<(K, Box<T>)>], key: K) -> &'a T {
+        for slot in slots {
             let (slot_key, value) = slot.get_or_init(|| (key, Box::default()));
             if *slot_key == key {
                 return value;

@@ -36,6 +36,9 @@ impl Node {
     /// Records a request's waits and failure: see [`Effect::Waited`](crate::effect::Effect::Waited).
     pub fn record_waits(&mut self, now: Now, waits: &Waits) {
         self.pacer.record_waits(now.mono, waits);
+        if let Some(cause) = waits.held_up_by {
+            self.slowness.count_slow_request(cause);
+        }
         if waits.failed {
             let failed = &mut self.membership.info.condition.failed;
             *failed = failed.saturating_add(1);

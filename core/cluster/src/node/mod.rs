@@ -30,6 +30,7 @@ mod schedule;
 mod service;
 mod setup;
 mod shares;
+mod slowness;
 pub mod status;
 #[cfg(test)]
 mod tests;
@@ -73,6 +74,7 @@ use metrics_history::MetricsHistory;
 use pace::Pacer;
 use problems::Problems;
 use schedule::Schedule;
+use slowness::Slowness;
 use upgrade::Upgrade;
 use uplink::Uplink;
 
@@ -182,6 +184,7 @@ pub struct Node {
     uplink: Uplink,
     shares: shares::RequestShares,
     commits: CommitWatch,
+    slowness: Slowness,
     service: Arc<dyn Service>,
     lookups: LookupLimiter,
     metrics_history: MetricsHistory,
@@ -246,6 +249,7 @@ impl Node {
             uplink: Uplink::default(),
             shares: shares::RequestShares::default(),
             commits: CommitWatch::default(),
+            slowness: Slowness::default(),
             service,
             lookups: LookupLimiter::default(),
             metrics_history: MetricsHistory::new(now.mono),
@@ -429,6 +433,7 @@ impl Node {
     /// The reason for refusing a new client request, if any.
     fn find_refusal(&mut self, now: Now) -> Option<RefusalReason> {
         self.pacer.record_request(now.mono);
+        self.slowness.count_request();
         if self.requests > REQUESTS_MAX {
             Some(RefusalReason::Busy)
         } else if self.view.ring.version() == 0 {
@@ -490,6 +495,7 @@ impl Node {
         self.membership.handle_timeout(now, self.layouts.summary(), &mut self.effects);
         self.metrics_history.handle_timeout(now, &self.view.metrics);
         self.reconcile(now);
+        self.report_slowness_if_due(now);
         self.cancel_stale_jobs(now);
         self.start_sync_early(now);
         self.start_due_jobs(now);

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use mews_base::time::{Instant, Now};
 
-use crate::{effect::PeerEffect, node::Node, view::Pace};
+use crate::{effect::PeerEffect, history::WaitCause, node::Node, view::Pace};
 
 /// The longest rest between two steps. It guarantees a minimum rate of steps.
 pub const REST_MAX: Duration = Duration::from_secs(10);
@@ -103,6 +103,8 @@ pub struct Waits {
     sums: [WaitSum; 5],
     /// The client's request has failed, but not through the client's fault.
     pub failed: bool,
+    /// The main cause, if the client's request was slow.
+    pub held_up_by: Option<WaitCause>,
 }
 
 impl Waits {

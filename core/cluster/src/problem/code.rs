@@ -22,6 +22,7 @@ codes! {
     UNREACHABLE_BLOCKS = "unreachable-blocks" Critical "No reachable node is known to have all blocks of some data.";
     NODE_DOWN = "node-down" Error "A storage node is not connected.";
     FAILED_REQUESTS = "failed-requests" Error "Requests of clients have failed in the last minute.";
+    SLOW_REQUESTS = "slow-requests" Warning "One disk, line or other node holds up many requests of a node.";
 
     // Loss.
     DAMAGED_ROWS = "damaged-rows" Critical "A node has damaged records that no other node can replace.";

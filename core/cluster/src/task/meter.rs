@@ -6,6 +6,7 @@ use mews_base::{id::NodeId, metrics::Metrics, time::Instant};
 
 use crate::{
     effect::{Chunk, Completion, Effect},
+    history::WaitCause,
     node::pace::{LOAD_WINDOW, Operation, Waits},
 };
 
@@ -20,7 +21,7 @@ pub struct TransferredBytes {
 
 /// Records a task's waiting times.
 pub(super) struct TaskMeter {
-    me: NodeId,
+    pub me: NodeId,
     metrics: Arc<Metrics>,
     waits: Waits,
     /// When the waits were last reported.
@@ -34,6 +35,10 @@ impl TaskMeter {
 
     pub fn record_failure(&mut self) {
         self.waits.failed = true;
+    }
+
+    pub fn record_slowness(&mut self, cause: WaitCause) {
+        self.waits.held_up_by = Some(cause);
     }
 
     pub fn record_start(&self, effect: &Effect) {

@@ -160,3 +160,34 @@ fn request_task_reports_its_waits_every_second_and_at_its_end() {
     assert_eq!(collect_wait_reports(true, &[]), []);
     assert_eq!(collect_wait_reports(false, &[400, 600, 500]), []);
 }
+
+#[test]
+fn a_slow_request_blames_only_the_waits_that_held_it_up() {
+    let (needed, unneeded) = (NodeId([2; 32]), NodeId([3; 32]));
+    let task = Task::new("test", Seed::new([0; 32]), |cx| async move {
+        cx.pull_chunk(1, 1).await.expect("a chunk");
+        let [own, second, third] =
+            [NODE, needed, unneeded].map(|at| cx.read(at, Read::Get(Vec::new())));
+        own.await.expect("rows");
+        cx.sleep(Duration::from_secs(1), Reason("a hedge")).await;
+        either(second, third).await;
+        let expected = "2000 ms: node 0202020202020202 1690 ms, client 200 ms, queue 100 ms, metadata disk 10 ms";
+        assert_eq!(cx.report_slowness(Duration::from_secs(2)), expected);
+    });
+    let mut task = task.with_request_id().with_metrics(NODE, Arc::default());
+    let at = |millis: u64| at_nanos(millis * 1_000_000);
+    task.start(at(0));
+    let pulled = PulledChunk {
+        chunk: crate::effect::Chunk::None,
+        end: None,
+        queued: Duration::from_millis(100),
+    };
+    task.handle_event(at(300), EffectId(0), Completion::Pulled(Ok(pulled)));
+    task.handle_event(at(310), EffectId(1), empty_completion());
+    task.handle_timeout(at(1310));
+    task.handle_event(at(2000), EffectId(2), empty_completion());
+    let Some((_, Effect::Waited(waits))) = std::iter::from_fn(|| task.poll_effect()).last() else {
+        panic!("no report")
+    };
+    assert_eq!(waits.held_up_by, Some(WaitCause::Peer(needed)));
+}

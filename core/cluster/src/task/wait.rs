@@ -18,6 +18,7 @@ use super::{try_with_context, with_context};
 use crate::{
     acme::{AcmeError, AcmeReport},
     effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotId},
+    history::search::SearchResult,
     node::control::{CommandError, Report},
 };
 
@@ -54,6 +55,7 @@ completes!(
     Pulled => Result<PulledChunk, BodyError>,
     Collected => Result<Bytes, BodyError>,
     Reserved => bool,
+    Searched => Result<SearchResult, String>,
     Sent => Result<(), ClientGone>,
 );
 

@@ -1,6 +1,6 @@
 //! Cuts a request's body into pieces: from the HTTP server, through the core's chunker.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mews_core::{
@@ -32,21 +32,27 @@ impl<R: Runtime> BodyReader<R> {
     }
 
     pub(crate) async fn pull(&mut self, block: u32, inline: u32) -> Result<PulledChunk, BodyError> {
+        let (clock, mut queued) = (self.host.clock, Duration::ZERO);
         loop {
             match self.chunker.pull(block, inline)? {
                 ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
-                ChunkerStep::NeedMemory(bytes) => self.reserve_buffer(bytes).await,
+                ChunkerStep::NeedMemory(bytes) => {
+                    let began = clock.mono();
+                    self.reserve_buffer(bytes).await;
+                    queued += clock.mono().since(began);
+                }
                 ChunkerStep::Done(cut) => {
                     let chunk = match cut.content {
                         ChunkContent::None => Chunk::None,
                         ChunkContent::Inline(plain) => Chunk::Inline(plain),
                         ChunkContent::Block(plain) => {
-                            let permit = self.permit.take();
+                            let (permit, began) = (self.permit.take(), clock.mono());
                             let sealed = self.host.blocks.encode_block(plain, permit).await;
+                            queued += clock.mono().since(began);
                             Chunk::Block(sealed.map_err(|_| BodyError::Incomplete)?)
                         }
                     };
-                    return Ok(PulledChunk { chunk, end: cut.summary });
+                    return Ok(PulledChunk { chunk, end: cut.summary, queued });
                 }
             }
         }

@@ -115,6 +115,9 @@ pub async fn run<R: Runtime>(
         cut_off += serving.await.map_err(|_| StartupError::System { reason })?;
     }
     let ended = journal::end(&host.db, Path::new(&setup.metadata_dir));
+    if let Err(error) = host.history.write_backlogs() {
+        log::warn!("{error}. The newest entries of the history are lost");
+    }
     if restarts {
         let is_stopped = async {
             signalled.await;

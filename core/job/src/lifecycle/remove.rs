@@ -6,11 +6,18 @@ use mews_base::{
     id::{Position, VersionId},
     time::{Stamp, Timestamp},
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{
+    effect::PeerError,
+    history::{Action, ActorKind, EntryKind},
+    quorum,
+    task::Cx,
+    view::View,
+};
 use mews_domain::{
-    data::Version,
+    data::{Target, Version},
     lifecycle::ItemKind,
     object::lock,
+    request_log::record_change,
     version::{self, object_row_ops},
 };
 use mews_store::{
@@ -69,7 +76,31 @@ impl Remover<'_> {
         let ops = object_row_ops(&target.row_key, &tombstone, None)
             .chain(target.event_op(&tombstone))
             .collect();
-        self.write_guarded(target.position, ops).await
+        self.record_removal(&target, None, self.write_guarded(target.position, ops).await)
+    }
+
+    /// Adds a removal to the history, and passes its result on. A failed one may have taken effect.
+    fn record_removal(
+        self,
+        target: &Target,
+        version: Option<Version>,
+        removed: Result<bool, PeerError>,
+    ) -> Result<bool, PeerError> {
+        let Self { cx, bucket, .. } = self;
+        if removed != Ok(false) {
+            let name = bucket.row.global_aliases().next().unwrap_or_default().to_owned();
+            cx.set_actor(ActorKind::Lifecycle, "", ActorKind::Lifecycle.name());
+            cx.with_facts(|facts| (facts.bucket_id, facts.bucket) = (Some(bucket.id), name));
+            let action = Action {
+                kind: EntryKind::Deletion,
+                operation: "Expiration",
+                key: &String::from_utf8_lossy(target.key()),
+                detail: &version.map(|version| format!("version {version}")).unwrap_or_default(),
+                failure: if removed.is_ok() { "" } else { "ServiceUnavailable" },
+            };
+            record_change(cx, action);
+        }
+        removed
     }
 
     /// Deletes a noncurrent version, or a delete marker that is the only version.
@@ -99,15 +130,18 @@ impl Remover<'_> {
         let version = Version::of(&candidate.row);
         let at = cx.new_version_after(candidate.row.stamp());
         let event = target.removal_event_op(version, candidate.row.version, at);
+        let record = |removed| self.record_removal(&target, Some(version), removed);
         let removed = if bucket.row.lock.value.is_some() {
-            let removed = lock::delete_if_unlocked(cx, view, &target, version).await?;
+            let removed = record(lock::delete_if_unlocked(cx, view, &target, version).await)?;
             if removed {
                 self.write_guarded(position, event.into_iter().collect()).await?;
             }
             removed
         } else {
             let deletion = version::deletion_op(cx, view, &target, version, &candidate.row);
-            self.write_guarded(position, [deletion].into_iter().chain(event).collect()).await?
+            record(
+                self.write_guarded(position, [deletion].into_iter().chain(event).collect()).await,
+            )?
         };
         version::promote_newest_version(cx, view, position, &row_key).await?;
         Ok(removed)

@@ -1,10 +1,9 @@
 //! The values of condition keys for a request.
 
-use core::net::{IpAddr, SocketAddr};
-
 use mews_base::{date, time::Timestamp};
 use mews_cluster::view::Config;
 use mews_domain::{
+    client::resolve_client,
     data::Version,
     policy::{
         Budget,
@@ -73,11 +72,11 @@ impl RequestValues for PolicyContext<'_> {
         let one = |value: Option<String>| KeyValues::Known(value.into_iter().collect());
         let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
         match key {
-            ConditionKey::SourceIp => {
-                one(resolve_client(self.request, self.config).0.map(|address| address.to_string()))
-            }
+            ConditionKey::SourceIp => one(resolve_client(&self.request.head, self.config)
+                .0
+                .map(|address| address.to_string())),
             ConditionKey::SecureTransport => {
-                one(Some(resolve_client(self.request, self.config).1.to_string()))
+                one(Some(resolve_client(&self.request.head, self.config).1.to_string()))
             }
             ConditionKey::CurrentTime => one(Some(date::to_iso8601(self.now))),
             ConditionKey::EpochTime => one(Some((self.now.0 / 1000).to_string())),
@@ -102,7 +101,7 @@ impl RequestValues for PolicyContext<'_> {
                 one(self.find_signing_time().map(|at| self.now.0.saturating_sub(at.0).to_string()))
             }
             ConditionKey::TlsVersion => {
-                let (_, is_secure) = resolve_client(self.request, self.config);
+                let (_, is_secure) = resolve_client(&self.request.head, self.config);
                 one(is_secure.then(|| TLS_VERSION_MIN.to_string()))
             }
             ConditionKey::Lock(property) => self.find_lock_value(*property),
@@ -284,31 +283,4 @@ impl PolicyContext<'_> {
         // Tags that cannot be parsed are refused before anything is stored.
         Some(tagging::parse_header(self.request).unwrap_or_default())
     }
-}
-
-/// The client's address, and whether it uses TLS. A proxy that the configuration names says so in `X-Forwarded-For`
-/// and `X-Forwarded-Proto`.
-pub(crate) fn resolve_client(request: &Request, config: &Config) -> (Option<IpAddr>, bool) {
-    let Ok(peer) = request.head.peer.parse::<SocketAddr>() else { return (None, false) };
-    let proxies = config.trusted_proxies.as_deref().unwrap_or_default();
-    let is_proxy = |address: &IpAddr| proxies.iter().any(|network| network.contains(address));
-    let peer = peer.ip().to_canonical();
-    if !is_proxy(&peer) {
-        return (Some(peer), request.head.is_secure);
-    }
-    let head = &request.head;
-    let protocol = head.get_all("x-forwarded-proto").last().unwrap_or_default();
-    let is_secure = protocol.trim_ascii().eq_ignore_ascii_case(b"https");
-    let hops = head.get_all("x-forwarded-for").flat_map(|value| value.split(|b| *b == b','));
-    let hops: Vec<Option<IpAddr>> = hops.map(parse_forwarded_ip).collect();
-    // The client is the last address that is no trusted proxy. It can forge all earlier ones.
-    let client = hops.into_iter().rev().find(|hop| !hop.as_ref().is_some_and(is_proxy));
-    (client.unwrap_or(Some(peer)), is_secure)
-}
-
-/// Parses an address in `X-Forwarded-For`. Some proxies add the port.
-fn parse_forwarded_ip(hop: &[u8]) -> Option<IpAddr> {
-    let hop = std::str::from_utf8(hop.trim_ascii()).ok()?;
-    let address = hop.parse::<SocketAddr>().map(|address| address.ip());
-    address.or_else(|_| hop.parse()).ok().map(|address| address.to_canonical())
 }

@@ -98,7 +98,7 @@ async fn try_copy(
         Some(_) | None => {
             let (bytes, digests) = recode.convert_inline(stored, &range, options)?;
             let end = Some(build_summary(len, digests));
-            let all = PulledChunk { chunk: Chunk::Inline(bytes), end };
+            let all = PulledChunk { chunk: Chunk::Inline(bytes), end, queued: Default::default() };
             block_writer::store_body(cx, view, position, upload.part_ref(number), all, seen).await?
         }
     };

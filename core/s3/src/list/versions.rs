@@ -93,9 +93,13 @@ pub(crate) async fn list_object_versions(cx: Cx, call: &S3Call) -> Result<Respon
     let last = entries.last().filter(|_| is_truncated);
     let next_version = last.and_then(|entry| entry.version.as_ref());
     let owner = OwnerXml::of_listing(call);
+    // On AWS, a marker's owner has deleted the object. Markers do not store that, so any key would be a false accusation.
+    let marker_owner = owner.as_ref().map(|_| OwnerXml::of_bucket(call));
     let versions = entries.iter().filter_map(|entry| {
         let VersionEntry { key, version, is_latest } = entry;
-        Some(version_element(params.encode_key(key), version.as_ref()?, *is_latest, owner.as_ref()))
+        let row = version.as_ref()?;
+        let owner = if row.content.meta().is_some() { &owner } else { &marker_owner };
+        Some(version_element(params.encode_key(key), row, *is_latest, owner.as_ref()))
     });
     let prefixes = entries.iter().filter(|entry| entry.version.is_none());
     let document = VersionsXml {

@@ -37,7 +37,7 @@ use crate::{
     access::{AccessCheck, AccessGrant},
     call::{Response, S3Call},
     error::{Code, S3Error},
-    event,
+    event, history,
     object::{
         conditional_write::WriteCondition,
         delete,
@@ -130,9 +130,23 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
     let refusals = check_entries(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
     let is_moving = resharding::is_moving(cx, &call.view, call.bucket()).await?;
-    let individual = delete_individually(cx, call, &request.objects, &refusals, is_moving).await?;
     let accepted = request.objects.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
-    for (object, _) in accepted {
+    // A request that fails from here on may have deleted any of its keys.
+    let record_failure = |error: S3Error| {
+        for (object, _) in accepted.clone() {
+            history::record_deletion(
+                cx,
+                call,
+                &object.key,
+                object.version_id.as_deref(),
+                Some(&error),
+            );
+        }
+        error
+    };
+    let individual = delete_individually(cx, call, &request.objects, &refusals, is_moving).await;
+    let individual = individual.map_err(record_failure)?;
+    for (object, _) in accepted.clone() {
         let target = call.bucket().target(object.key.as_bytes());
         if is_moving || needs_own_request(&target, object) {
             continue;
@@ -182,12 +196,14 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
         && failed.len() == groups.iter().map(|(_, targets)| targets.len()).sum::<usize>()
         && let Some((_, error)) = failed.pop_last()
     {
-        return Err(error);
+        return Err(record_failure(error));
     }
-    if !is_moving && resharding::is_moving(cx, &call.view, call.bucket()).await? {
-        return Err(resharding::in_transit_error());
+    if !is_moving
+        && resharding::is_moving(cx, &call.view, call.bucket()).await.map_err(record_failure)?
+    {
+        return Err(record_failure(resharding::in_transit_error()));
     }
-    let result = build_result(call, request, refusals, (&individual, &markers, &failed));
+    let result = build_result(cx, call, request, refusals, (&individual, &markers, &failed));
     Ok(Response::xml(200, xml::to_xml("DeleteResult", &result)?))
 }
 
@@ -199,6 +215,7 @@ type EntryResults<'a> = (
 );
 
 fn build_result(
+    cx: Cx,
     call: &S3Call,
     request: DeleteRequest,
     refusals: Vec<Option<S3Error>>,
@@ -221,6 +238,7 @@ fn build_result(
         };
         let error = refusal.or(error);
         let DeleteEntry { key, version_id, .. } = object;
+        history::record_deletion(cx, call, &key, version_id.as_deref(), error.as_ref());
         match error {
             Some(S3Error { code, message, .. }) => {
                 result.errors.push(DeleteErrorXml { key, version_id, code: code.name(), message });

@@ -120,8 +120,8 @@ impl ObjectPut<'_> {
             None => {}
         }
         let (bytes, summary) = match pulled {
-            PulledChunk { chunk: Chunk::Inline(bytes), end: Some(summary) } => (bytes, summary),
-            PulledChunk { chunk: Chunk::None, end: Some(summary) } => (Bytes::new(), summary),
+            PulledChunk { chunk: Chunk::Inline(bytes), end: Some(summary), .. } => (bytes, summary),
+            PulledChunk { chunk: Chunk::None, end: Some(summary), .. } => (Bytes::new(), summary),
             // Boxed to keep the state of large uploads out of the tasks for small objects.
             first => {
                 return match condition.filter(|_| needs_consensus) {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use mews_base::api::Api;
 use mews_cluster::{effect::ResponseBody, task::Cx, view::View};
 use mews_domain::request_log::{self, RequestLog};
 use mews_http::RequestHead;
@@ -31,13 +32,13 @@ pub async fn send_response(
 
 /// Responds with an error, without reading the request.
 pub fn refuse_request(cx: Cx, view: &View, head: &RequestHead, error: &S3Error) {
-    let visit = RequestLog::begin(cx, head);
+    let visit = RequestLog::begin(cx, view, head);
     log_error(cx, error, &visit);
     let response = error_response(error, &visit, &host_id(view));
     let status = response.head.status;
     let streamed = start_response(cx, view, &visit.id, response);
     assert!(streamed.is_none(), "error documents are not streamed");
-    visit.end(cx, &view.metrics.s3, REFUSED_LABEL, status, false);
+    visit.end(cx, view, Api::S3, REFUSED_LABEL, status, false);
 }
 
 pub(super) fn host_id(view: &View) -> String {

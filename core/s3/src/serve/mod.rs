@@ -5,6 +5,7 @@ mod resolve;
 
 use std::{borrow::Cow, sync::Arc};
 
+use mews_base::api::Api;
 use mews_cluster::{
     flow::BoxFuture,
     node::{
@@ -25,7 +26,7 @@ use crate::{
     cors::{self, CorsRequest},
     dispatch::run_operation,
     error::{Code, S3Error},
-    event, health,
+    event, health, history,
     object::{attributes, get},
     post,
     request::{self, Operation, Request},
@@ -44,7 +45,7 @@ const HEALTH_LABEL: &str = "Health";
 
 /// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no body.
 pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
-    let visit = RequestLog::begin(cx, &head);
+    let visit = RequestLog::begin(cx, &view, &head);
     let mut context = RequestContext::new(&head);
     let response = match Box::pin(handle_request(cx, view.clone(), head, &mut context)).await {
         Ok(response) => response,
@@ -61,7 +62,7 @@ pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
     };
     let status = response.head.status;
     let is_aborted = send_response(cx, &view, &visit, response).await;
-    visit.end(cx, &view.metrics.s3, context.operation, status, is_aborted);
+    visit.end(cx, &view, Api::S3, context.operation, status, is_aborted);
 }
 
 /// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests
@@ -162,6 +163,7 @@ async fn parse_request(
 /// Authorises a request, and then checks its headers and parameters, in this order, as AWS does. Reads no body, and can
 /// be repeated.
 pub(crate) async fn authorize_call(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+    history::set_target(cx, call);
     let S3Call { view, request, signer, bucket, .. } = call;
     let key = signer.as_ref().map(|signer| (&*signer.id, &*signer.key));
     let (sender, found) = (key.map(|(id, _)| id), bucket.as_ref());
@@ -204,7 +206,9 @@ async fn authorize_object(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
 pub(crate) async fn run_call(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     assert_ne!(call.allowed, AccessGrant::Nothing, "only authorised calls run");
     call.view.check_level(call.request.op.level())?;
-    match run_operation(cx, call).await {
+    let result = run_operation(cx, call).await;
+    history::record_call(cx, call, &result);
+    match result {
         // The operation had to read the object again. A retry is authorised by its new state.
         Err(error) if error.code == Code::AccessDenied && call.object.is_some() => {
             Err(S3Error::new(Code::SlowDown, "The object has just changed. Please try again."))

@@ -6,6 +6,7 @@
 use mews_base::id::Tenant;
 use mews_cluster::{
     effect::PeerError,
+    history::ActorKind,
     node::{
         control::{Command, Report},
         lookups::LookupDecision,
@@ -166,6 +167,8 @@ fn authenticate_request(
         let message = "The AWS Access Key Id you provided does not exist in our records.";
         S3Error::new(Code::InvalidAccessKeyId, message).detail("AWSAccessKeyId", claim.key_id())
     })?;
+    // Not earlier: an unknown ID may be a secret in the wrong place.
+    cx.set_actor(ActorKind::Client, claim.key_id(), &key.name.value);
     let verified = claim.verify(key.current_secret(), request).or_else(|error| {
         let (previous, _) = key.previous_secret(cx.now().wall).ok_or(error)?;
         claim.verify(previous, request)

@@ -318,3 +318,15 @@ fn current_delete_marker_refuses_tags_and_changes() {
     }
     assert_eq!(host.send(Req::get("/bucket/never?tagging")).outcome(), "404 NoSuchKey");
 }
+
+#[test]
+fn the_owner_of_a_delete_marker_is_no_access_key() {
+    let mut host = Host::new();
+    let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    host.send(Req::put("/bucket?versioning", enabled).with_md5());
+    host.send(Req::put("/bucket/k", "x"));
+    host.send(Req::new("DELETE", "/bucket/k"));
+    let listed = host.send(Req::get("/bucket?versions"));
+    let is_lister = listed.elements("ID").into_iter().map(|id| id == mews_core::testing::KEY_ID);
+    assert!(is_lister.eq([false, true]), "{}", listed.text());
+}

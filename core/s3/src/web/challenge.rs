@@ -1,7 +1,7 @@
 //! Answers an ACME authority that checks a domain with the method `http-01`.
 
 use bytes::Bytes;
-use mews_base::metrics::ApiMetrics;
+use mews_base::api::Api;
 use mews_cluster::{acme::Method, effect::ResponseBody, quorum, task::Cx, view::View};
 use mews_domain::{
     certificate::{self, ACME_ORDER_KEY_PREFIX, OrderState},
@@ -24,7 +24,7 @@ pub async fn try_respond(
     cx: Cx,
     view: &View,
     head: &RequestHead,
-    (api, operation): (&ApiMetrics, &'static str),
+    (api, operation): (Api, &'static str),
 ) -> bool {
     let Some(token) = find_token(head, view) else { return false };
     let host = host::normalize_name(&String::from_utf8_lossy(head.get("host").unwrap_or_default()));
@@ -41,11 +41,11 @@ pub async fn try_respond(
     let Some(challenge) = challenge.filter(|challenge| challenge.token == token) else {
         return false;
     };
-    let visit = RequestLog::begin(cx, head).with_host(&host);
+    let visit = RequestLog::begin(cx, view, head).with_host(&host);
     let answer = Bytes::from(challenge.answer.clone());
     let response = ResponseHead::new(200, answer.len() as u64);
     let response = response.header("content-type", "application/octet-stream");
     cx.respond(response, ResponseBody::Full(answer));
-    visit.end(cx, api, operation, 200, false);
+    visit.end(cx, view, api, operation, 200, false);
     true
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mews_base::api::Api;
 use mews_cluster::{
     task::Cx,
     view::{Consistency, View},
@@ -28,7 +29,7 @@ const STALE_HEADER: &str = "x-mews-stale";
 
 /// Every path through it responds exactly once.
 pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
-    let (visit, method) = begin_request(cx, &head);
+    let (visit, method) = begin_request(cx, &view, &head);
     let may_be_stale =
         view.config.web.serve_stale && view.config.consistency == Consistency::Consistent;
     let retry_head = may_be_stale.then(|| head.clone());
@@ -55,7 +56,7 @@ async fn build_response(
 
 /// Responds with an error, without reading the request.
 pub async fn refuse_request(cx: Cx, view: Arc<View>, head: RequestHead, error: S3Error) {
-    let (visit, method) = begin_request(cx, &head);
+    let (visit, method) = begin_request(cx, &view, &head);
     let response = log_error_page(cx, &error, &visit);
     respond_and_log(cx, &view, visit, method, response).await;
 }
@@ -74,18 +75,18 @@ async fn respond_and_log(
 ) {
     let status = response.head.status;
     let is_aborted = send_response(cx, view, &visit, response).await;
-    visit.end(cx, &view.metrics.web, method, status, is_aborted);
+    visit.end(cx, view, Api::Web, method, status, is_aborted);
 }
 
 /// Also returns the method for the metrics.
-fn begin_request(cx: Cx, head: &RequestHead) -> (RequestLog, &'static str) {
+fn begin_request(cx: Cx, view: &View, head: &RequestHead) -> (RequestLog, &'static str) {
     let method = match head.method.as_str() {
         "GET" => "GET",
         "HEAD" => "HEAD",
         "OPTIONS" => "OPTIONS",
         _ => "other",
     };
-    (RequestLog::begin(cx, head).with_host(&request_host(head)), method)
+    (RequestLog::begin(cx, view, head).with_host(&request_host(head)), method)
 }
 
 /// The requested host. [`mews_http::check::check_head`] requires one, except from HTTP/1.0 clients.
@@ -112,6 +113,11 @@ async fn handle_request(
     }
     let host = request_host(&head);
     let site = Site::find(cx, view, &host).await?.ok_or_else(|| no_such_website(&host))?;
+    cx.with_facts(|facts| {
+        (facts.bucket_id, facts.bucket) = (Some(site.bucket.id), site.bucket.name.clone());
+        facts.key =
+            percent_encoding::percent_decode_str(visit.path.trim_start_matches('/')).collect();
+    });
     let fields =
         cors::response_headers(&site.bucket.row.cors.value, CorsRequest::parse(&head).as_ref());
     Ok(PageRequest::new(view, head, host, site).respond(cx, visit).await.headers(&fields))

@@ -292,6 +292,7 @@ fn find_peer_error(completion: &Completion) -> Option<&PeerError> {
         | Completion::Snapshots(_)
         | Completion::Acme(_)
         | Completion::Notified(_)
+        | Completion::Searched(_)
         | Completion::Pulled(_)
         | Completion::Collected(_)
         | Completion::Reserved(_)

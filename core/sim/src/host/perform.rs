@@ -98,6 +98,9 @@ impl Host {
                 self.drain_node(world);
                 Completion::Control(report)
             }
+            Effect::Local(LocalEffect::SearchHistory(_)) => {
+                Completion::Searched(Err("the simulator keeps no history".to_owned()))
+            }
             Effect::At(_, PeerEffect::Ask(_)) => Completion::Asked(Err(PeerError::Malformed)),
             Effect::Local(LocalEffect::Notify { document, .. }) => {
                 let answer = simulate_webhook(world, &document);
@@ -129,6 +132,7 @@ impl Host {
             }
             Effect::Client(ClientEffect::Open(_) | ClientEffect::Respond { .. })
             | Effect::Waited(_)
+            | Effect::Record(_)
             | Effect::Cancel(_) => {
                 unreachable!("these are not scheduled")
             }

@@ -302,6 +302,8 @@ impl Host {
                 };
                 running.response = Some(HttpResponse { head, body, complete });
             }
+            // No decision depends on the history.
+            Effect::Record(_) => {}
             Effect::Waited(waits) => {
                 let now = self.now(world);
                 self.process().node.record_waits(now, &waits);

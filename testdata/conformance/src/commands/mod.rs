@@ -3,6 +3,7 @@
 mod apply;
 mod buckets;
 mod cluster;
+mod history;
 mod keys;
 mod losses;
 mod path;

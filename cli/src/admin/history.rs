@@ -1,0 +1,105 @@
+//! `mews history`.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use argh::{ArgsInfo, FromArgs};
+use mews_admin_api::{api, call::Call};
+use mews_base::{date, span, time::Timestamp};
+
+use super::{
+    Client, Failure, Output,
+    value::{format_time, parse_answer},
+};
+use crate::page::Page;
+
+/// Show who has deleted or changed what, and why requests were slow.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "history",
+    example = "Find out who has deleted an object:\n  {command_name} --bucket photos --key 2026/cat.jpg --since 2d",
+    example = "Show where slow requests have spent their time:\n  {command_name} --kind slow --since 1h",
+    note = "Merges the entries of all nodes. The exit code is 1 if a node is missing."
+)]
+pub struct HistoryArgs {
+    /// name or full ID of a bucket, also of a deleted one
+    #[argh(option)]
+    bucket: Option<String>,
+    /// key of an object
+    #[argh(option)]
+    key: Option<String>,
+    /// beginning of the keys of objects
+    #[argh(option)]
+    prefix: Option<String>,
+    /// name or full ID of an access key or admin token, or `lifecycle`
+    #[argh(option)]
+    by: Option<String>,
+    /// change, deletion, object-setting or slow (default: all)
+    #[argh(option)]
+    kind: Option<String>,
+    /// earliest time: an age such as 2d, or 2026-01-31T12:00:00Z
+    #[argh(option, from_str_fn(parse_time))]
+    since: Option<String>,
+    /// latest time, in the same form
+    #[argh(option, from_str_fn(parse_time))]
+    until: Option<String>,
+    /// number of newest entries to show (default 100, at most 2000)
+    #[argh(option)]
+    limit: Option<u32>,
+}
+
+fn parse_time(text: &str) -> Result<String, String> {
+    let now = Timestamp(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let time =
+        date::parse_iso8601(text.as_bytes()).or(span::parse(text).map(|age| now.before(age)));
+    time.map(date::to_iso8601)
+        .ok_or_else(|| "invalid time; examples: 90min, 2d, 2026-01-31T12:00:00Z".to_owned())
+}
+
+/// `mews history`.
+pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure> {
+    let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, limit } = args;
+    let request = api::ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, limit };
+    let json = client.post(Call::ListHistory, &request)?;
+    let answer: api::ListHistoryResponse = parse_answer(&json)?;
+    // Lines instead of a table, which would shorten keys and details.
+    let page = Page::new().lines(answer.entries.iter().map(format_entry));
+    let page = match answer.entries.first() {
+        None => page.line("No entries match."),
+        Some(first) if answer.has_more => {
+            page.line(format!("For older entries, raise --limit, or add --until {}.", first.time))
+        }
+        Some(_) => page,
+    };
+    let failure = (!answer.missing_nodes.is_empty())
+        .then(|| "the history is incomplete; try again when all nodes are up".to_owned());
+    Ok(Output::with_page(json, answer.warnings.iter().fold(page, Page::warning))
+        .with_failure(failure))
+}
+
+/// Texts of users are quoted, so that no key passes for a sender.
+fn format_entry(entry: &api::HistoryEntry) -> String {
+    let target =
+        entry.bucket.as_ref().or(entry.bucket_id.as_ref()).map(|bucket| match &entry.key {
+            Some(key) => format!("{bucket} {key:?}"),
+            None => bucket.clone(),
+        });
+    let noun = if entry.actor_kind == "client" { "key" } else { "token" };
+    let actor = match (&entry.actor_id, &entry.actor_name) {
+        (Some(id), Some(name)) => Some(format!("by {noun} {name:?} ({id})")),
+        (Some(id), None) => Some(format!("by {noun} {id}")),
+        (None, Some(name)) => Some(format!("by {name}")),
+        (None, None) => entry.client.as_ref().map(|_| "unsigned".to_owned()),
+    };
+    let parts = [
+        Some(format_time(&entry.time)),
+        Some(entry.node_name.clone()),
+        Some(format!("{}{}", if entry.kind == "slow" { "slow " } else { "" }, entry.operation)),
+        target,
+        actor,
+        entry.client.as_ref().map(|client| format!("from {client}")),
+        entry.failure.as_ref().map(|failure| format!("failed ({failure})")),
+        entry.detail.clone(),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
+}

@@ -1,0 +1,77 @@
+//! The history of changes, deletions and slow requests.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ListHistoryRequest {
+    #[cfg_attr(test, schemars(extend("enum" = ["change", "deletion", "object-setting", "slow", null])))]
+    pub kind: Option<String>,
+    /// A name or a full ID, also of a deleted bucket.
+    pub bucket: Option<String>,
+    /// The key of an object.
+    pub key: Option<String>,
+    /// The beginning of keys.
+    pub prefix: Option<String>,
+    /// The name or the full ID of an access key or an admin token, or `lifecycle`.
+    pub actor: Option<String>,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub since: Option<String>,
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub until: Option<String>,
+    /// The most entries; by default 100.
+    #[cfg_attr(test, schemars(range(min = 1, max = ListHistoryRequest::LIMIT_MAX)))]
+    pub limit: Option<u32>,
+}
+
+impl ListHistoryRequest {
+    /// More than one DeleteObjects, whose entries have the same time.
+    pub const LIMIT_MAX: u32 = 2000;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ListHistoryResponse {
+    /// The newest matches, oldest first.
+    pub entries: Vec<HistoryEntry>,
+    /// Whether older entries match, too. Continue with the time of the first entry as `until`.
+    pub has_more: bool,
+    /// The nodes whose entries are missing, with the reason.
+    pub missing_nodes: BTreeMap<String, String>,
+    /// Sentences about entries that are dropped or damaged, and about the missing nodes.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct HistoryEntry {
+    #[cfg_attr(test, schemars(extend("format" = "date-time")))]
+    pub time: String,
+    /// The ID of the node that has served the request.
+    pub node: String,
+    pub node_name: String,
+    /// `change`, `deletion`, `object-setting` or `slow`.
+    pub kind: String,
+    /// Such as an S3 operation or a call of this API. `EntriesLost` stands for entries that the node could not write.
+    pub operation: String,
+    /// `client`, `admin`, `token` (an admin token with a limited scope) or `lifecycle`.
+    pub actor_kind: String,
+    /// The ID of the access key or admin token; `config` for the token of the configuration.
+    pub actor_id: Option<String>,
+    pub actor_name: Option<String>,
+    /// The client's IP address.
+    pub client: Option<String>,
+    pub request_id: Option<String>,
+    pub bucket_id: Option<String>,
+    pub bucket: Option<String>,
+    pub key: Option<String>,
+    /// The error of the request. Its change may have taken effect nevertheless.
+    pub failure: Option<String>,
+    /// For people: the version, the parameters, or where the time was spent.
+    pub detail: Option<String>,
+}

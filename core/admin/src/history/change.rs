@@ -1,0 +1,190 @@
+//! Records each change through the Admin API. A new call needs no code here.
+//!
+//! **Invariant:** a text is recorded only if its field is in [`SHOWN_FIELDS`]. So a new secret stays out by default.
+
+use mews_admin_api::call::{Call, Method};
+use mews_base::id::BucketId;
+use mews_cluster::{
+    history::{Action, ActorKind, EntryKind},
+    task::Cx,
+    view::View,
+};
+use mews_domain::request_log::record_change;
+use serde_json::Value;
+
+use crate::{
+    authorize::{AdminPrincipal, is_token_id},
+    bucket_metrics::read_names,
+    error::AdminError,
+    query::AdminQuery,
+};
+
+/// Fields and parameters whose texts are no secret in any call.
+const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes domain errorDocument expiration format globalAlias id indexDocument \
+    localAlias lostNodes members name node nodes path prefix prefixes primaryZone repairType scope scrub tags versionId versioning \
+    warning zone zoneRedundancy";
+
+/// Calls without any secret in their body.
+const SHOWN_CALLS: [Call; 4] =
+    [Call::ConnectClusterNodes, Call::PurgeBlocks, Call::ReplaceNode, Call::SetWorkerVariable];
+
+/// Names the token in the request's entries and log lines.
+pub(crate) fn set_actor(cx: Cx, principal: &AdminPrincipal) {
+    let kind = if principal.has_full_access() { ActorKind::Admin } else { ActorKind::Token };
+    match principal {
+        AdminPrincipal::ConfigToken => cx.set_actor(kind, "config", ""),
+        AdminPrincipal::StoredToken(id, row) => cx.set_actor(kind, id, &row.name.value),
+    }
+}
+
+fn is_change(call: Call, body: &Value) -> bool {
+    let only_reads = call.method() == Method::Get
+        || call == Call::CreateObjectTicket
+        || ["Get", "List", "Preview", "Test"].iter().any(|verb| call.name().starts_with(verb));
+    let has_dry_run = matches!(call, Call::RecoverClusterLayout | Call::ContinueClusterLayout);
+    !(only_reads || body["dryRun"] == true || (has_dry_run && body["version"].is_null()))
+}
+
+/// A call that is about to change something.
+pub(crate) struct PendingChange {
+    call: Call,
+    bucket_id: Option<BucketId>,
+    bucket: String,
+    key: String,
+    details: Vec<String>,
+}
+
+impl PendingChange {
+    /// Comes before the call, which may remove the bucket's name.
+    pub(crate) async fn begin(
+        cx: Cx,
+        view: &View,
+        call: Call,
+        query: &AdminQuery,
+        body: &[u8],
+    ) -> Option<Self> {
+        // The call itself refuses a malformed body.
+        let mut body: Value = serde_json::from_slice(body).unwrap_or_default();
+        if !is_change(call, &body) {
+            return None;
+        }
+        let mut take = |field| Some(body.get_mut(field)?.take().as_str()?.to_owned());
+        let (in_query, in_body) =
+            (query.get("id").filter(|_| is_about_bucket(call)), take("bucketId"));
+        let key = in_body.as_ref().and_then(|_| take("key")).unwrap_or_default();
+        let bucket_id = in_query.or(in_body.as_deref()).and_then(BucketId::from_hex);
+        let mut bucket = String::new();
+        if let Some(id) = bucket_id {
+            let names = read_names(cx, view, vec![id]).await;
+            let names = names
+                .inspect_err(|error| log::warn!("cannot read the name of bucket {id}: {error}"));
+            bucket = names.unwrap_or_default().remove(&id).unwrap_or_default();
+        }
+        let mut details = Vec::new();
+        for name in call.parameters().iter().filter(|name| **name != "id" || in_query.is_none()) {
+            describe_value(call, name, &query.get(name).into(), &mut details);
+        }
+        describe_value(call, "", &body, &mut details);
+        if call == Call::CreateBucket {
+            let name = body["globalAlias"].as_str().or(body["localAlias"]["alias"].as_str());
+            bucket = name.unwrap_or_default().to_owned();
+        }
+        Some(Self { call, bucket_id, bucket, key, details })
+    }
+
+    pub(crate) fn record(self, cx: Cx, result: &Result<Value, AdminError>) {
+        let Self { call, mut bucket_id, bucket, key, mut details } = self;
+        let (answer, failure) = match result {
+            Ok(answer) if answer["error"].as_object().is_some_and(|nodes| !nodes.is_empty()) => {
+                (answer, "FailedOnSomeNodes")
+            }
+            Ok(answer) => (answer, ""),
+            Err(error) if matches!(error.status, 500 | 503) => (&Value::Null, error.code),
+            // A refusal has changed nothing.
+            Err(_) => return,
+        };
+        if call == Call::CreateBucket {
+            bucket_id = answer["id"].as_str().and_then(BucketId::from_hex);
+        } else if call.name().starts_with("Create") {
+            for name in ["id", "accessKeyId"] {
+                describe_value(call, name, &answer[name], &mut details);
+            }
+        }
+        let (kind, operation, detail) = (EntryKind::Change, call.name(), &details.join(" "));
+        cx.with_facts(|facts| (facts.bucket_id, facts.bucket) = (bucket_id, bucket));
+        record_change(cx, Action { kind, operation, key: &key, detail, failure });
+        // The call is not part of the bucket's traffic.
+        cx.with_facts(|facts| facts.bucket_id = None);
+    }
+}
+
+fn is_about_bucket(call: Call) -> bool {
+    call.name().contains("Bucket")
+}
+
+/// More values do not fit into an entry.
+const DETAILS_MAX: usize = 200;
+
+/// Adds `path=value` for each value that is set.
+fn describe_value(call: Call, path: &str, value: &Value, details: &mut Vec<String>) {
+    let text = match value {
+        _ if details.len() >= DETAILS_MAX => return,
+        Value::Null => return,
+        Value::Array(items) => {
+            return items.iter().for_each(|item| describe_value(call, path, item, details));
+        }
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                let is_word =
+                    name.len() <= 32 && name.bytes().all(|byte| byte.is_ascii_alphabetic());
+                let path = format!("{path}.{}", if is_word { name } else { "?" });
+                describe_value(call, path.trim_start_matches('.'), value, details);
+            }
+            return;
+        }
+        Value::String(text) if !is_shown(call, path, text) => "(hidden)".to_owned(),
+        Value::String(_) | Value::Bool(_) | Value::Number(_) => value.to_string(),
+    };
+    details.push(if path.is_empty() { text } else { format!("{path}={text}") });
+}
+
+/// The length of the ID of a node. A longer text is probably an invitation.
+const ID_LEN_MAX: usize = 64;
+
+fn is_shown(call: Call, path: &str, text: &str) -> bool {
+    let is_listed = SHOWN_FIELDS.split(' ').any(|field| path.rsplit('.').next() == Some(field));
+    // People paste URLs and whole tokens where a name or an ID belongs.
+    let may_be_secret = text.contains("://")
+        || (path == "id" && text.len() > ID_LEN_MAX)
+        || text.split_once('.').is_some_and(|(id, _)| is_token_id(id));
+    (is_listed || SHOWN_CALLS.contains(&call)) && !may_be_secret
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn unknown_texts_urls_and_tokens_are_hidden() {
+        let body = json!({
+            "a": { "https://b": 1, "newSecret": ["s"], "on": true, "unset": null, "zone": "attic" },
+            "id": format!("{}.secret", "a".repeat(24)),
+            "name": "https://example.org/topic",
+        });
+        let mut details = Vec::new();
+        describe_value(Call::CreateKey, "", &body, &mut details);
+        let expected =
+            r#"a.?=1 a.newSecret=(hidden) a.on=true a.zone="attic" id=(hidden) name=(hidden)"#;
+        assert_eq!(details.join(" "), expected);
+    }
+
+    #[test]
+    fn reads_and_dry_runs_are_no_changes() {
+        for call in [Call::InspectObject, Call::ListHistory, Call::RecoverClusterLayout] {
+            assert!(!is_change(call, &Value::Null), "{call:?}");
+        }
+        assert!(is_change(Call::RecoverClusterLayout, &json!({ "version": 2 })));
+    }
+}

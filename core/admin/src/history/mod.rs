@@ -1,0 +1,152 @@
+//! Lists the [history](mews_cluster::history) of one node, or of all.
+
+pub(super) mod change;
+
+use std::collections::BTreeMap;
+
+use mews_admin_api::{
+    api::{self, ListHistoryRequest, ListHistoryResponse},
+    call::Call,
+    node_names::NodeNames,
+};
+use mews_base::{date, id::BucketId};
+use mews_cluster::{
+    flow::{Either, either},
+    history::{
+        EntryKind,
+        search::{Entry, Filter},
+    },
+    rpc::RPC_TIMEOUT,
+    task::{Cx, Reason},
+    view::View,
+};
+use mews_domain::bucket::find::find_bucket_locally;
+use serde_json::Value;
+
+use crate::{cluster, error::AdminError, json_body::parse_body, per_node};
+
+const DEFAULT_LIMIT: u32 = 100;
+
+fn parse_filter(body: &[u8]) -> Result<Filter, AdminError> {
+    let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, limit } =
+        parse_body::<Option<_>>(body)?.unwrap_or_default();
+    let parse_kind = |name: String| {
+        EntryKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
+            let known = EntryKind::ALL.map(EntryKind::name).join(", ");
+            AdminError::invalid(format!("unknown kind `{name}`; use one of: {known}"))
+        })
+    };
+    let parse_time = |text: String| {
+        let invalid =
+            || AdminError::invalid(format!("invalid time `{text}`; example: 2026-01-31T12:00:00Z"));
+        date::parse_iso8601(text.as_bytes()).ok_or_else(invalid)
+    };
+    let (limit, max) = (limit.unwrap_or(DEFAULT_LIMIT), ListHistoryRequest::LIMIT_MAX);
+    if !(1..=max).contains(&limit) {
+        return Err(AdminError::invalid(format!("`limit` must be from 1 to {max}")));
+    }
+    Ok(Filter {
+        kind: kind.map(parse_kind).transpose()?,
+        bucket_id: bucket.as_deref().and_then(BucketId::from_hex),
+        bucket,
+        key,
+        prefix,
+        actor,
+        since: since.map(parse_time).transpose()?,
+        until: until.map(parse_time).transpose()?,
+        limit: limit as usize,
+    })
+}
+
+/// ListNodeHistory. Needs no quorum.
+pub(super) async fn list_own_entries(
+    cx: Cx,
+    view: &View,
+    body: &[u8],
+) -> Result<ListHistoryResponse, AdminError> {
+    let (mut filter, node) = (parse_filter(body)?, view.node.to_string());
+    if let (Some(name), None) = (&filter.bucket, filter.bucket_id) {
+        filter.bucket_id = find_bucket_locally(cx, view, name).await?.map(|bucket| bucket.id);
+    }
+    let timeout = cx.sleep(RPC_TIMEOUT, Reason("the history's files"));
+    let Either::Left(found) = either(cx.search_history(filter), timeout).await else {
+        return Err(AdminError::unavailable("the metadata disk has not answered in time"));
+    };
+    let found = found.map_err(AdminError::internal)?;
+    let names = NodeNames::from_status(&cluster::read_status(cx).await?);
+    let name = names.get(&node);
+    let beginnings = found.beginnings.iter().map(|(section, at)| {
+        let (actor, kind, at) = (section.actor.name(), section.kind.name(), date::to_iso8601(*at));
+        format!("{name} keeps no {actor} entries of the kind {kind} from before {at}.")
+    });
+    let damage = (found.damaged_lines > 0)
+        .then(|| format!("{name} has damaged entries, probably from a power failure."));
+    Ok(ListHistoryResponse {
+        warnings: beginnings.chain(damage).collect(),
+        entries: found.entries.into_iter().map(|it| describe_entry(it, &node, &names)).collect(),
+        has_more: found.has_more,
+        missing_nodes: BTreeMap::new(),
+    })
+}
+
+fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEntry {
+    let known = |text: String| Some(text).filter(|text| !text.is_empty());
+    api::HistoryEntry {
+        time: date::to_iso8601(entry.at),
+        node: node.to_owned(),
+        node_name: names.get(node),
+        kind: entry.section.kind.name().to_owned(),
+        operation: entry.operation,
+        actor_kind: entry.section.actor.name().to_owned(),
+        actor_id: known(entry.actor_id),
+        actor_name: known(entry.actor_name),
+        client: known(entry.client),
+        request_id: known(entry.request),
+        bucket_id: entry.bucket_id.map(|id| id.to_string()),
+        bucket: known(entry.bucket),
+        key: known(entry.key),
+        failure: known(entry.failure),
+        detail: known(names.replace_ids(&entry.detail)),
+    }
+}
+
+/// ListHistory.
+pub(super) async fn list_entries(
+    cx: Cx,
+    view: &View,
+    body: &[u8],
+) -> Result<ListHistoryResponse, AdminError> {
+    let limit = parse_filter(body)?.limit;
+    let answers = per_node::fan_out(cx, view, Call::ListNodeHistory, Some("*"), body).await?;
+    let names = NodeNames::from_status(&cluster::read_status(cx).await?);
+    Ok(merge_answers(answers, limit, &names))
+}
+
+pub(super) fn merge_answers(
+    answers: api::PerNode<Value>,
+    limit: usize,
+    names: &NodeNames,
+) -> ListHistoryResponse {
+    let mut merged = ListHistoryResponse { missing_nodes: answers.error, ..Default::default() };
+    // Before the first entry of a shortened answer, the list would have holes.
+    let mut complete_since = None;
+    for (node, answer) in answers.success {
+        match serde_json::from_value::<ListHistoryResponse>(answer) {
+            Ok(answer) => {
+                let first = answer.entries.first().filter(|_| answer.has_more);
+                complete_since = complete_since.max(first.map(|entry| entry.time.clone()));
+                merged.entries.extend(answer.entries);
+                merged.warnings.extend(answer.warnings);
+            }
+            Err(error) => drop(merged.missing_nodes.insert(node, error.to_string())),
+        }
+    }
+    merged.entries.retain(|entry| Some(&entry.time) >= complete_since.as_ref());
+    merged.entries.sort_by(|a, b| a.time.cmp(&b.time));
+    merged.has_more = complete_since.is_some() || merged.entries.len() > limit;
+    merged.entries.drain(..merged.entries.len().saturating_sub(limit));
+    for (node, reason) in &merged.missing_nodes {
+        merged.warnings.push(format!("The entries of {} are missing: {reason}.", names.get(node)));
+    }
+    merged
+}

@@ -1,0 +1,181 @@
+//! The history, and the metrics of buckets.
+
+use std::time::Duration;
+
+use mews_admin_api::{api, node_names::NodeNames};
+use mews_base::{id::BucketId, metrics::BUCKETS_MAX};
+use mews_cluster::{effect::PeerError, job::Job};
+use mews_core::testing::{CommitFault, Host, Req};
+
+use super::*;
+
+/// These fields of each matching entry.
+fn list_fields(host: &mut Host, filter: Value, fields: &str) -> Vec<String> {
+    let answer = host.admin("ListHistory", &filter).ok();
+    let describe = |entry: &Value| {
+        fields.split(' ').filter_map(|field| entry[field].as_str()).collect::<Vec<_>>().join(" ")
+    };
+    answer["entries"].as_array().unwrap().iter().map(describe).collect()
+}
+
+fn delete_quietly(keys: &[&str]) -> Req {
+    let objects = keys.iter().map(|key| format!("<Object><Key>{key}</Key></Object>"));
+    let body =
+        format!("<Delete><Quiet>true</Quiet>{}</Delete>", objects.collect::<Vec<_>>().concat());
+    Req::new("POST", "/bucket?delete").body(body).with_md5()
+}
+
+#[test]
+fn deletions_name_the_access_key_and_the_real_client() {
+    let host = &mut Host::new();
+    host.view_mut().config.trusted_proxies = Some(vec!["10.0.0.1/32".parse().unwrap()]);
+    let forward = |req: Req, peer| req.peer(peer).header("x-forwarded-for", "192.0.2.7");
+    host.send(forward(delete_quietly(&["a", "b"]), "10.0.0.1:1"));
+    host.send(forward(Req::new("DELETE", "/bucket/c"), "10.0.0.2:1"));
+    host.send(Req::new("DELETE", "/bucket/d?versionId=null").peer("[::ffff:10.0.0.3]:1"));
+    host.send(Req::new("DELETE", "/bucket/refused").anonymous());
+    assert_eq!(
+        list_fields(host, json!({ "kind": "deletion" }), "key actorId client detail"),
+        [
+            "a MKtest 192.0.2.7",
+            "b MKtest 192.0.2.7",
+            "c MKtest 10.0.0.2",
+            "d MKtest 10.0.0.3 version null"
+        ]
+    );
+    assert_eq!(list_fields(host, json!({ "prefix": "b", "actor": "key MKtest" }), "key"), ["b"]);
+    assert!(list_fields(host, json!({ "bucket": "other" }), "key").is_empty());
+}
+
+#[test]
+fn a_failed_deletion_is_recorded_because_it_may_have_taken_effect() {
+    for req in [delete_quietly(&["a"]), Req::new("DELETE", "/bucket/a")] {
+        let host = &mut Host::new();
+        host.send(Req::put("/bucket/a", "x"));
+        host.faults.commit = Some((0, CommitFault::Applied(PeerError::TimedOut)));
+        assert_eq!(host.send(req).status, 503);
+        assert_eq!(list_fields(host, json!({ "key": "a" }), "failure"), ["ServiceUnavailable"]);
+    }
+}
+
+#[test]
+fn a_bucket_keeps_its_history_after_its_deletion() {
+    let host = &mut Host::new();
+    let rule =
+        "<Rule><Filter/><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>";
+    for req in [
+        Req::put_lifecycle(rule),
+        Req::get("/bucket?lifecycle"),
+        Req::put("/bucket/a", "x"),
+        Req::new("DELETE", "/bucket/a?tagging"),
+    ] {
+        assert!(host.send(req).status < 300);
+    }
+    host.elapse(Duration::from_secs(3 * 86_400));
+    host.run(Job::Lifecycle);
+    let id = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()["id"].take();
+    host.admin("AddBucketAlias", &json!({ "bucketId": id, "globalAlias": "second" })).ok();
+    assert_eq!(list_fields(host, json!({ "bucket": "second", "kind": "deletion" }), "key"), ["a"]);
+    host.admin(&format!("DeleteBucket?id={}", id.as_str().unwrap()), &Value::Null).ok();
+    assert_eq!(
+        list_fields(host, json!({ "bucket": "bucket" }), "actorKind kind operation key"),
+        [
+            "client change CreateBucket",
+            "client change PutBucketLifecycleConfiguration",
+            "client object-setting DeleteObjectTagging a",
+            "lifecycle deletion Expiration a",
+            "admin change AddBucketAlias",
+            "admin change DeleteBucket",
+        ]
+    );
+}
+
+#[test]
+fn changes_of_keys_and_tokens_are_recorded_without_secrets() {
+    let host = &mut Host::new();
+    let imported = json!({ "accessKeyId": "GK0123456789", "secretAccessKey": "ab".repeat(32) });
+    host.admin("ImportKey", &imported).ok();
+    assert_eq!(host.admin("DeleteKey?id=none", &Value::Null).status, 404);
+    let key = host.admin("CreateKey", &Value::Null).ok();
+    let token = host.admin("CreateAdminToken", &json!({ "name": "t", "scope": ["*"] })).ok();
+    assert_eq!(
+        list_fields(host, json!({ "actor": "config" }), "detail"),
+        [
+            r#"accessKeyId="GK0123456789" secretAccessKey=(hidden)"#.to_owned(),
+            format!("accessKeyId={}", key["accessKeyId"]),
+            format!(r#"name="t" scope="*" id={}"#, token["id"]),
+        ]
+    );
+}
+
+#[test]
+fn only_slow_uploads_are_recorded() {
+    let host = &mut Host::new();
+    host.send(Req::put("/bucket/fast", "x"));
+    let mut put = host.begin(Req::put("/bucket/slow", "x"));
+    put.run_until(host, "Commit");
+    host.elapse(Duration::from_secs(2));
+    while put.step(host) {}
+    assert_eq!(
+        list_fields(host, json!({ "kind": "slow" }), "operation bucket key actorId"),
+        ["PutObject bucket slow MKtest"]
+    );
+}
+
+#[test]
+fn a_merged_history_has_no_holes_and_names_missing_nodes() {
+    let answer = |times: [&str; 2], has_more| {
+        let entries =
+            times.map(|time| api::HistoryEntry { time: time.to_owned(), ..Default::default() });
+        json!(api::ListHistoryResponse { entries: entries.into(), has_more, ..Default::default() })
+    };
+    let names = NodeNames::from_status(&single_node().1);
+    for (is_shortened, limit, expected) in [(false, 4, "1234"), (false, 2, "34"), (true, 4, "234")]
+    {
+        let success = [
+            ("a".into(), answer(["1", "3"], false)),
+            ("b".into(), answer(["2", "4"], is_shortened)),
+        ];
+        let answers =
+            api::PerNode { success: success.into(), error: [("c".into(), "down".into())].into() };
+        let merged = crate::history::merge_answers(answers, limit, &names);
+        let times: String = merged.entries.iter().map(|entry| &*entry.time).collect();
+        assert_eq!((&*times, merged.has_more), (expected, expected.len() < 4));
+        assert_eq!(merged.warnings, ["The entries of c are missing: down."]);
+    }
+}
+
+#[test]
+fn bucket_metrics_are_bounded_and_hide_names_from_strangers() {
+    let host = &mut Host::new();
+    host.send(Req::put("/bucket/a", "12345"));
+    host.send(Req::get("/bucket/a").header("range", "bytes=0-2"));
+    for number in 0..1000_u32 {
+        let id = BucketId::from_slice(&mews_base::id::Hash::of(&number.to_be_bytes()).0[..16]);
+        host.view.metrics.bucket(id.unwrap()).requests.increment();
+    }
+    let mut scrape = |shows_names| {
+        let (view, page) = (Arc::clone(&host.view), Arc::new(std::sync::OnceLock::new()));
+        let slot = Arc::clone(&page);
+        let mut task = host.start_task(mews_cluster::task::Task::new(
+            "metrics",
+            Seed::new([0; 32]),
+            |cx| async move {
+                slot.set(
+                    crate::bucket_metrics::format_samples(cx, &view, shows_names).await.unwrap(),
+                )
+                .unwrap();
+            },
+        ));
+        while task.step(host) {}
+        page.get().unwrap().clone()
+    };
+    let page = scrape(true);
+    let values = page.lines().filter_map(|line| line.split_once("name=\"bucket\"} "));
+    assert!(values.map(|(_, value)| value).eq(["5", "1", "2", "5", "3"]), "{page}");
+    assert!(
+        page.contains(&format!("{{id=\"other\",name=\"\"}} {}\n", 1001 - BUCKETS_MAX)),
+        "{page}"
+    );
+    assert!(!scrape(false).contains("\"bucket\""));
+}

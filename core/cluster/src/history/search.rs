@@ -1,0 +1,155 @@
+//! Finds the newest matching entries, in bounded memory. The host feeds the lines.
+
+use std::collections::BTreeMap;
+
+use mews_base::{id::BucketId, time::Timestamp};
+
+use super::{EntryKind, GAP_OPERATION, Section, push_escaped};
+
+/// The lines of one result. Also as JSON with escapes, they fit into a message between nodes.
+const RESULT_BYTES_MAX: usize = 512 << 10;
+
+/// An entry must meet all conditions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Filter {
+    pub kind: Option<EntryKind>,
+    /// The name at the time of the entry.
+    pub bucket: Option<String>,
+    /// An alternative to `bucket`, which finds entries under other aliases.
+    pub bucket_id: Option<BucketId>,
+    pub key: Option<String>,
+    pub prefix: Option<String>,
+    /// An ID or a name.
+    pub actor: Option<String>,
+    pub since: Option<Timestamp>,
+    pub until: Option<Timestamp>,
+    pub limit: usize,
+}
+
+/// A decoded entry. Unknown texts are empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry<T = String> {
+    pub section: Section,
+    pub at: Timestamp,
+    pub request: T,
+    pub bucket_id: Option<BucketId>,
+    pub operation: T,
+    pub actor_id: T,
+    pub actor_name: T,
+    pub client: T,
+    pub bucket: T,
+    pub key: T,
+    pub failure: T,
+    pub detail: T,
+}
+
+fn parse_line<'a, T>(
+    section: Section,
+    line: &'a str,
+    decode: fn(&'a str) -> T,
+) -> Option<Entry<T>> {
+    let mut fields = line.split('\t');
+    let entry = Entry {
+        section,
+        at: Timestamp(fields.next()?.parse().ok()?),
+        request: decode(fields.next()?),
+        bucket_id: BucketId::from_hex(fields.next()?),
+        operation: decode(fields.next()?),
+        actor_id: decode(fields.next()?),
+        actor_name: decode(fields.next()?),
+        client: decode(fields.next()?),
+        bucket: decode(fields.next()?),
+        key: decode(fields.next()?),
+        failure: decode(fields.next()?),
+        detail: decode(fields.next()?),
+    };
+    fields.next().map(|_| entry)
+}
+
+fn unescape_field(field: &str) -> String {
+    let parts = field.split(r"\\").map(|part| part.replace(r"\t", "\t").replace(r"\n", "\n"));
+    parts.collect::<Vec<_>>().join(r"\")
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SearchResult {
+    /// Oldest first.
+    pub entries: Vec<Entry>,
+    /// Whether older entries match, too.
+    pub has_more: bool,
+    /// The time of the oldest entry of each section that may have dropped matching entries.
+    pub beginnings: BTreeMap<Section, Timestamp>,
+    pub damaged_lines: u64,
+}
+
+pub struct Search {
+    /// Its texts are escaped, so that lines need no decoding.
+    filter: Filter,
+    /// By time and line number.
+    found: BTreeMap<(Timestamp, u64), (Section, String)>,
+    found_bytes: usize,
+    /// The newest match that found no room.
+    omitted: Option<(Timestamp, u64)>,
+    lines: u64,
+    result: SearchResult,
+}
+
+impl Search {
+    pub fn new(mut filter: Filter) -> Self {
+        let Filter { bucket, key, prefix, actor, .. } = &mut filter;
+        for text in [bucket, key, prefix, actor].into_iter().flatten() {
+            let plain = std::mem::take(text);
+            push_escaped(text, &plain);
+        }
+        let (found, result) = Default::default();
+        Self { filter, found, found_bytes: 0, omitted: None, lines: 0, result }
+    }
+
+    pub fn needs_section(&self, section: Section) -> bool {
+        self.filter.kind.is_none_or(|kind| kind == section.kind)
+    }
+
+    /// Takes the lines of each needed section, oldest first. `is_rotated`: the section has filled a file.
+    pub fn add_line(&mut self, section: Section, is_rotated: bool, line: &[u8]) {
+        let line = std::str::from_utf8(line).unwrap_or_default();
+        let Some(entry) = parse_line(section, line, |field| field) else {
+            self.result.damaged_lines += 1;
+            return;
+        };
+        if is_rotated {
+            self.result.beginnings.entry(section).or_insert(entry.at);
+        }
+        self.lines += 1;
+        let place = (entry.at, self.lines);
+        if Some(place) < self.omitted || !self.matches_entry(&entry) {
+            return;
+        }
+        self.found.insert(place, (section, line.to_owned()));
+        self.found_bytes += line.len();
+        while (self.found.len() > self.filter.limit || self.found_bytes > RESULT_BYTES_MAX)
+            && let Some((place, (_, line))) = self.found.pop_first()
+        {
+            self.found_bytes -= line.len();
+            self.omitted = Some(place);
+        }
+    }
+
+    fn matches_entry(&self, entry: &Entry<&str>) -> bool {
+        let Filter { bucket, bucket_id, key, prefix, actor, since, until, .. } = &self.filter;
+        let has_id = bucket_id.is_some() && *bucket_id == entry.bucket_id;
+        let is_wanted = until.is_none_or(|until| entry.at <= until)
+            && bucket.as_ref().is_none_or(|name| has_id || name == entry.bucket)
+            && key.as_ref().is_none_or(|key| key == entry.key)
+            && prefix.as_ref().is_none_or(|prefix| entry.key.starts_with(prefix))
+            && actor.as_ref().is_none_or(|it| it == entry.actor_id || it == entry.actor_name);
+        // A gap may hide any earlier entry.
+        Some(entry.at) >= *since && (is_wanted || entry.operation == GAP_OPERATION)
+    }
+
+    pub fn finish(mut self) -> SearchResult {
+        self.result.beginnings.retain(|_, at| Some(*at) >= self.filter.since);
+        let decode = |(section, line): &(_, String)| parse_line(*section, line, unescape_field);
+        let entries = self.found.values().filter_map(decode).collect();
+        SearchResult { entries, has_more: self.omitted.is_some(), ..self.result }
+    }
+}
