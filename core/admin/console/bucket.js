@@ -272,7 +272,7 @@ export async function show(context) {
     group("Settings", "", null, versioning(context, bucket), rules, quotas(context, bucket), cors(context, bucket), aliases(context, bucket)),
     group("Access without a key", "apart warning", "These can open the bucket to everybody.",
       publicAccess(context, bucket), website(context, bucket, reach), policy(context, bucket)),
-    group("Danger zone", "apart bad", "These delete data, or lock it for good.",
+    group("Dangerous settings", "apart bad", "These delete data, or lock it for good.",
       retention, await lifecycle(context, bucket).catch((error) => setting("Lifecycle", error.message)), uploads(context, bucket), emptySetting(context, bucket), remove(bucket)),
   ];
 }

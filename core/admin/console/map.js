@@ -28,6 +28,8 @@ const isReachable = ({ nodes }) => nodes.some(({ isUp }) => isUp);
 
 function describeZone({ nodes }, { problems, nameOf }) {
   const [remedies, down] = [findProblems(problems, nodes), nodes.filter(({ isUp }) => !isUp)];
+  // A disk is usually the cause of the other problems.
+  remedies.sort((a, b) => (b.subject.kind === "disk") - (a.subject.kind === "disk"));
   const troubles = nodes.flatMap(({ diskTrouble }) => diskTrouble ?? []);
   const disk = troubles.find(({ kind }) => kind === "bad") ?? troubles[0];
   const isBad = down.length > 0 || disk?.kind === "bad" || remedies.some(({ severity }) => severity !== "warning");

@@ -86,6 +86,9 @@ function problemItem({ code, severity, since, seen, advice }) {
     formatCommands(`${seen} ${advice}`), " ", h("span", { class: "hint" }, `${code}, since ${time(since)}`));
 }
 
+const adviceList = (problems, notes) =>
+  problems.length + notes.length > 0 && h("ul", { class: "advice" }, problems.map(problemItem), notes.map(({ text }) => h("li", {}, formatCommands(text))));
+
 const LINE_COLUMNS = [
   { label: "From", cell: ({ from }) => from },
   { label: "To", cell: ({ to }) => to },
@@ -115,10 +118,10 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
   // A few nodes of a single zone get a box each.
   const boxes = placed.length === 1 && placed[0].nodes.length <= 4 ? placed[0].nodes.map((each) => ({ name: nameOf(each.id), nodes: [each] })) : placed;
   const mapped = findProblems(problems, placed.flatMap((zone) => zone.nodes));
-  // The map shows these, and their prose would push it off a phone's screen.
-  const folded = mapped.filter(({ severity }) => severity === "error");
+  const hasTrouble = mapped.some(({ severity }) => severity !== "warning");
+  // The map shows these. Their prose and the notes would push it off a phone's screen.
+  const folded = mapped.filter(({ severity }) => hasTrouble && severity !== "critical");
   const listed = problems.filter((problem) => !folded.includes(problem));
-  const hasMap = boxes.length > 1 || mapped.some(({ severity }) => severity !== "warning");
   const isCounted = health.storageNodesUp === health.storageNodes;
   const missing = !isCounted ? "unknown" : health.bytesMissing ? bytes(health.bytesMissing) : health.blocksMissing ? count(health.blocksMissing, "block") : "none";
   // Each warning is one of the problems, and a tile has the number of copies.
@@ -126,14 +129,14 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
   return [
     h("div", { class: `notice ${KINDS[health.status]}` },
       h("p", {}, badge(health.status, KINDS[health.status]), " ", health.message),
-      listed.length + notes.length > 0 && h("ul", { class: "advice" }, listed.map(problemItem), notes.map(({ text }) => h("li", {}, formatCommands(text)))),
-      folded.length > 0 && h("details", {}, h("summary", {}, "The errors on the map, as text"), h("ul", { class: "advice" }, folded.map(problemItem))),
+      adviceList(listed, folded.length > 0 ? [] : notes),
+      folded.length > 0 && h("details", {}, h("summary", {}, "Details"), adviceList(folded, notes)),
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
     h("div", { class: "summary" },
       h("div", { class: "figures" },
         tiles(["Storage nodes", `${health.storageNodesUp} of ${health.storageNodes} up`], ["Copies", completeCopies < copies ? `${completeCopies} of ${copies} complete` : number(copies)], ["Missing copies", missing], ["Free for new data", [bytes(space.dataAvail), space.limitedBy && hint(`limited by ${space.limitedBy.text}`)]]),
         stored),
-      hasMap && drawMap(boxes, { lines, relayed, problems, nameOf })),
+      (boxes.length > 1 || hasTrouble) && drawMap(boxes, { lines, relayed, problems, nameOf })),
     h("div", { class: "zones" }, zones.map(({ name, nodes }) => section(name === null ? "Without a role" : `Zone ${name}`,
       h("div", { class: "cards" }, nodes.map((each) => nodeCard(each, node, nameOf)))))),
     backups.length > 0 && section("Backups", table(BACKUP_COLUMNS, backups)),
