@@ -58,6 +58,7 @@ enum ConnectionState {
 
 struct Session {
     peer: NodeId,
+    preferred_secret: Option<[u8; 32]>,
     version: u8,
     encrypt: RecordCipher,
     decrypt: RecordCipher,
@@ -389,6 +390,11 @@ impl Connection {
     /// The peer's id, once it is authenticated.
     pub fn peer(&self) -> Option<NodeId> {
         self.session().map(|session| session.peer)
+    }
+
+    /// The [preferred secret](Identity::preferred_secrets) that the peer has proven to know, if any.
+    pub fn proven_secret(&self) -> Option<[u8; 32]> {
+        self.session()?.preferred_secret
     }
 
     /// The negotiated protocol version and cipher.

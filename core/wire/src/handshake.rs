@@ -8,7 +8,7 @@ use super::{
     cipher::RecordCipher,
     frame::Hello,
     limits::{HANDSHAKE_MAX, LENGTH_FIELD_LEN},
-    noise::Handshake,
+    noise::{Handshake, name_secret},
     preamble::{PREAMBLE_LEN, Preamble},
 };
 
@@ -27,11 +27,13 @@ struct HandshakeProgress {
     version: u8,
     /// Whether the next message has the peer's key and hello: the second for the dialer, the third for the acceptor.
     expects_last_message: bool,
+    preferred_secret: Option<[u8; 32]>,
 }
 
 pub(super) struct HandshakeResult {
     pub peer: NodeId,
     pub hello: Hello,
+    pub preferred_secret: Option<[u8; 32]>,
     pub version: u8,
     pub encrypt: RecordCipher,
     pub decrypt: RecordCipher,
@@ -73,8 +75,15 @@ impl Handshaker {
         if progress.expects_last_message {
             return self.finish(progress, &message, output).map(Some);
         }
-        progress.handshake.read(&message, &mut [0; HANDSHAKE_MAX])?;
-        progress.handshake.write(&Hello::ours().encode(), output);
+        let (mut payload, mut hello) = ([0; HANDSHAKE_MAX], Hello::ours().encode());
+        let name = progress.handshake.read(&message, &mut payload)?;
+        let mut secrets = self.identity.preferred_secrets.iter();
+        if let Some(secret) = secrets.find(|secret| name_secret(secret) == name) {
+            progress.handshake.set_secret(secret);
+            progress.preferred_secret = Some(*secret);
+            hello.extend_from_slice(name);
+        }
+        progress.handshake.write(&hello, output);
         progress.expects_last_message = true;
         self.progress = Some(progress);
         self.handle_input(input, output)
@@ -92,9 +101,15 @@ impl Handshaker {
         let (identity, seed) = (&self.identity, self.seed.clone());
         let mut handshake = Handshake::new(identity, seed, cipher, &prologue, self.is_dialer);
         if self.is_dialer {
-            handshake.write(&[], output);
+            let offer = identity.preferred_secrets.first().map(name_secret);
+            handshake.write(&offer.unwrap_or_default(), output);
         }
-        Ok(HandshakeProgress { handshake, version, expects_last_message: self.is_dialer })
+        Ok(HandshakeProgress {
+            handshake,
+            version,
+            expects_last_message: self.is_dialer,
+            preferred_secret: None,
+        })
     }
 
     fn finish(
@@ -103,11 +118,16 @@ impl Handshaker {
         message: &[u8],
         output: &mut BytesMut,
     ) -> Result<HandshakeResult, WireError> {
-        let HandshakeProgress { mut handshake, version, .. } = progress;
+        let HandshakeProgress { mut handshake, version, mut preferred_secret, .. } = progress;
         let mut payload = [0; HANDSHAKE_MAX];
         // The secret is mixed into the third message: only a peer that knows it can make that message.
         let error = if self.is_dialer { WireError::Handshake } else { WireError::Secret };
         let hello = handshake.read(message, &mut payload).map_err(|_| error)?;
+        let offer = self.identity.preferred_secrets.first().filter(|_| self.is_dialer);
+        if let Some(secret) = offer.filter(|secret| hello.ends_with(&name_secret(secret))) {
+            handshake.set_secret(secret);
+            preferred_secret = Some(*secret);
+        }
         let hello = Hello::decode(hello)?;
         let peer = handshake.peer().ok_or(WireError::Handshake)?;
         if peer == self.identity.id {
@@ -120,7 +140,7 @@ impl Handshaker {
             handshake.write(&Hello::ours().encode(), output);
         }
         let (encrypt, decrypt) = handshake.split();
-        Ok(HandshakeResult { peer, hello, version, encrypt, decrypt })
+        Ok(HandshakeResult { peer, hello, preferred_secret, version, encrypt, decrypt })
     }
 }
 

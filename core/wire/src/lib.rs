@@ -5,6 +5,9 @@
 //! secret is the pre-shared key. The prologue is both preambles, which prevents downgrade attacks. Then encrypted
 //! records of up to 16 KiB carry the frames of many streams. A stream is one request and its response.
 //!
+//! The first message may name a [preferred secret](Identity::preferred_secrets) by its hash. If the second one repeats
+//! that name after its hello, this secret is the pre-shared key.
+//!
 //! The shell does this for each connection:
 //! 1. read from the socket into a buffer and pass it to [`Connection::handle_input`];
 //! 2. write the output of [`Connection::poll_output`], whenever the socket accepts more and after every other call;
@@ -103,6 +106,8 @@ pub struct Identity {
     pub id: NodeId,
     /// The cluster's pre-shared secret.
     pub secret: [u8; 32],
+    /// Secrets that replace it if both ends have one. A dialer offers the first, and an acceptor takes any.
+    pub preferred_secrets: Vec<[u8; 32]>,
     /// Whether this machine has instructions for AES. If both ends have them, AES-GCM is used.
     pub has_aes: bool,
     /// The oldest and the newest protocol version to offer.
@@ -113,7 +118,14 @@ impl Identity {
     pub fn new(key: [u8; 32], secret: [u8; 32], has_aes: bool) -> Self {
         // RFC 7748 §5: the base point times the clamped scalar.
         let id = NodeId(MontgomeryPoint::mul_base_clamped(key).to_bytes());
-        Self { key, id, secret, has_aes, versions: PROTOCOL_VERSIONS }
+        Self {
+            key,
+            id,
+            secret,
+            preferred_secrets: Vec::new(),
+            has_aes,
+            versions: PROTOCOL_VERSIONS,
+        }
     }
 }
 

@@ -189,6 +189,11 @@ impl snow::types::Cipher for SnowCipher {
     }
 }
 
+/// Tells secrets apart, and does not reveal them.
+pub(super) fn name_secret(secret: &[u8; 32]) -> Vec<u8> {
+    Blake2s256::new_with_prefix(b"Mews name of a secret").chain_update(secret).finalize().to_vec()
+}
+
 pub(super) struct Handshake {
     // Boxed, because it has most of a kilobyte and is dropped after three messages.
     state: Box<HandshakeState>,
@@ -214,6 +219,11 @@ impl Handshake {
         // Names, sizes and primitives are all fixed above.
         let state = state.expect("the protocol's parts are all there");
         Self { state: Box::new(state), cipher }
+    }
+
+    /// Replaces the pre-shared key, before the third message.
+    pub fn set_secret(&mut self, secret: &[u8; 32]) {
+        self.state.set_psk(3, secret).expect("the pattern has this key");
     }
 
     /// Appends the next message of this end, with its length field.

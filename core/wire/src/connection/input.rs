@@ -71,7 +71,7 @@ impl Connection {
     }
 
     fn start_session(&mut self, now: Now, opened: HandshakeResult, deadline: Instant) {
-        let HandshakeResult { peer, hello, version, encrypt, decrypt } = opened;
+        let HandshakeResult { peer, hello, preferred_secret, version, encrypt, decrypt } = opened;
         self.outbox.set_peer_limits(hello);
         let keepalive = Keepalive::new(now);
         if !self.is_dialer {
@@ -81,6 +81,7 @@ impl Connection {
         let (rate_meter, throttle) = (RateMeter::default(), Throttle::new(now.mono));
         let session = Session {
             peer,
+            preferred_secret,
             version,
             encrypt,
             decrypt,

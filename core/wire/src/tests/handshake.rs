@@ -174,3 +174,17 @@ fn stalled_handshake_times_out() {
         assert_eq!(silent.poll_timeout(), None);
     }
 }
+
+#[test]
+fn a_preferred_secret_replaces_the_first_one_only_if_both_ends_have_it() {
+    let connect = |secret: u8, offered: u8| {
+        let preferred_secrets = vec![[offered; 32]];
+        let dialer = Identity { secret: [secret; 32], preferred_secrets, ..identity_of(1) };
+        let acceptor = Identity { preferred_secrets: vec![[7; 32], [8; 32]], ..identity_of(2) };
+        let mut pair = ConnectionPair::new(&dialer, &acceptor, None);
+        pair.flush().map(|()| [pair.dialer.proven_secret(), pair.acceptor.proven_secret()])
+    };
+    assert_eq!(connect(0, 8), Ok([Some([8; 32]); 2]));
+    assert_eq!(connect(42, 9), Ok([None; 2]));
+    assert_eq!(connect(0, 9), Err(WireError::Secret));
+}
