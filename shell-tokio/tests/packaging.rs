@@ -24,7 +24,10 @@ fn systemd_unit_serves_without_an_earlier_command() {
     };
     let config = || "/etc/mews/mews.toml".to_owned();
     assert!(!unit.contains("ExecStartPre="), "it would hang with a data disk");
-    assert_eq!(asked("ExecStart="), Invocation::Serve { config: config(), adopt_data: false });
+    assert_eq!(
+        asked("ExecStart="),
+        Invocation::Serve { config: config(), adopt_data: false, join: None }
+    );
     assert_eq!(line_after_prefix(unit, "Type="), "notify");
 }
 
@@ -95,7 +98,7 @@ fn docker_image_exposes_its_ports_and_has_a_health_check() {
     else {
         panic!("the image starts no store");
     };
-    for address in [store.s3_addr, store.rpc_addr, store.web_address(), store.admin_addr] {
+    for address in [store.s3_addr, store.rpc_address(), store.web_address(), store.admin_addr] {
         assert!(address.ip().is_unspecified(), "{address} cannot be reached from outside");
     }
     let published = [store.s3_addr, store.web_address()].map(|address| address.port().to_string());
@@ -180,7 +183,7 @@ fn helm_chart_config_is_valid_and_matches_its_ports() {
     let arguments = line_after_prefix(template, "          args: [").trim_end_matches(']');
     let arguments: Vec<String> = arguments.split(", ").map(str::to_owned).collect();
     let config = "/etc/mews/$(NODE).toml".to_owned();
-    let serve = Invocation::Serve { config, adopt_data: false };
+    let serve = Invocation::Serve { config, adopt_data: false, join: None };
     assert_eq!(args::parse("mewsd", &arguments, |_| None), serve);
 }
 

@@ -22,7 +22,7 @@ use crate::page::Page;
 #[argh(
     subcommand,
     name = "encryption",
-    example = "  {command_name} status\n  {command_name} rewrite"
+    example = "  {command_name} status\n  {command_name} rotate\n  {command_name} rewrite"
 )]
 pub struct EncryptionArgs {
     #[argh(subcommand)]
@@ -34,6 +34,7 @@ pub struct EncryptionArgs {
 enum EncryptionCommand {
     Status(EncryptionStatus),
     List(EncryptionList),
+    Rotate(EncryptionRotate),
     Rewrite(EncryptionRewrite),
 }
 
@@ -42,12 +43,17 @@ enum EncryptionCommand {
 #[argh(subcommand, name = "status")]
 struct EncryptionStatus {}
 
-/// List the objects, versions and uploads that need another key than the first one of encryption_key.
+/// List the objects, versions and uploads that need an old key.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "list")]
 struct EncryptionList {}
 
-/// Encrypt all current objects with the first key of encryption_key. With versioning, each gets another version.
+/// Create a key, and encrypt new objects with it on all nodes. Earlier keys still decrypt.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "rotate")]
+struct EncryptionRotate {}
+
+/// Encrypt all current objects with the key for new objects. With versioning, each gets another version.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "rewrite")]
 struct EncryptionRewrite {}
@@ -66,8 +72,20 @@ pub fn run_encryption(client: &Client, args: EncryptionArgs) -> Result<Output, F
             let objects = fetch_objects(client)?;
             Ok(Output::with_page(json!(objects), show_objects(objects)))
         }
+        EncryptionCommand::Rotate(it) => super::run_with_node_names(client, rotate_key, it),
         EncryptionCommand::Rewrite(it) => super::run_with_node_names(client, rewrite_objects, it),
     }
+}
+
+fn rotate_key(client: &Client, _: EncryptionRotate) -> Result<Output, Failure> {
+    let json = client.send(Call::RotateEncryptionKey, &[], None)?;
+    Output::parse(json, |it: api::RotateEncryptionKeyResponse| {
+        Page::new()
+            .line(format!("The key {} now encrypts new objects. It is shown only once; keep a copy outside the cluster:", it.id))
+            .text(format!("\n  {}\n\n", it.key))
+            .lines(it.pending.iter().map(|node| format!("{node} switches to it once it is connected.")))
+            .line("Existing objects keep their key until you run `mews encryption rewrite`.")
+    })
 }
 
 /// The nodes with a role, or with data that they still hand over.
@@ -113,7 +131,8 @@ fn summarize_keys(nodes: &[NodeResp]) -> Vec<KeySummary> {
 
 fn show_keys(keys: Vec<KeySummary>) -> Page {
     if keys.is_empty() {
-        return Page::new().line("No node has an encryption_key.");
+        return Page::new()
+            .line("No node has an encryption key. Create one with `mews encryption rotate`.");
     }
     let headings = ["key", "encrypts new objects", "in use", "nodes with the key"];
     let word = |flag: bool| if flag { "yes" } else { "no" }.to_owned();

@@ -28,6 +28,7 @@ pub mod repair;
 mod tests;
 pub mod tls;
 pub mod token;
+mod trust;
 pub mod value;
 mod wait;
 pub mod worker;

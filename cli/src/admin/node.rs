@@ -9,11 +9,11 @@ use serde_json::json;
 
 use super::{
     Client, Failure, Output, confirm, find, held, layout::show_staged_layout, run_with_node_names,
-    value::parse_answer,
+    trust, value::parse_answer,
 };
 use crate::{client::complete_address, page::Page, terminal};
 
-/// Manage nodes: connect, drain, replace, forget, held, confirm.
+/// Manage nodes: invite, connect, drain, replace, forget, ban, held, confirm.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(subcommand, name = "node")]
 pub struct NodeArgs {
@@ -25,10 +25,14 @@ pub struct NodeArgs {
 #[argh(subcommand)]
 pub enum NodeCommand {
     Id(NodeId),
+    Invite(trust::NodeInvite),
+    Invitations(trust::NodeInvitations),
+    Revoke(trust::NodeRevoke),
     Connect(NodeConnect),
     Drain(NodeDrain),
     Replace(NodeReplace),
     Forget(NodeForget),
+    Ban(trust::NodeBan),
     Held(held::NodeHeld),
     Confirm(NodeConfirm),
 }
@@ -169,12 +173,19 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
                 client.post(Call::ReplaceNode, &api::ReplaceNodeRequest { old, new })?,
             )
         }
+        NodeCommand::Invite(args) => trust::create_invitation(client, args),
+        NodeCommand::Invitations(_) => trust::list_invitations(client),
+        NodeCommand::Revoke(args) => trust::revoke_invitation(client, args),
+        NodeCommand::Ban(args) => trust::ban_nodes(client, &args),
         NodeCommand::Held(args) => held::list_held(client, &args),
         NodeCommand::Confirm(args) => confirm_warning(client, &args),
         NodeCommand::Forget(args) => {
             let node = find::node_id(client, &args.node)?;
             let json = client.post(Call::ForgetNode, &NodeRequest { node })?;
-            Ok(Output::with_page(json, "Node forgotten. It reappears if it still runs.\n"))
+            Ok(Output::with_page(
+                json,
+                "Node forgotten. It reappears if it still runs, unless you lock it out with `mews node ban`.\n",
+            ))
         }
     }
 }

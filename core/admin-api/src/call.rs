@@ -131,6 +131,18 @@ calls! {
     ReplaceNode(ReplaceNodeRequest) -> GetClusterLayoutResponse: "Cluster layout", Post;
     /// Forget a node without a role. Not in Garage.
     ForgetNode(NodeRequest) -> Done: "Cluster", Post;
+    /// Create a token with which new nodes join at this node. Not in Garage.
+    CreateInvitation(Option<InvitationRequest>) -> CreateInvitationResponse: "Cluster", Post;
+    /// List the invitations of a node. Not in Garage.
+    ListInvitations() -> Vec<InvitationResp>: "Node", Get ("node");
+    /// Revoke an invitation of a node. Not in Garage.
+    RevokeInvitation(RevokeInvitationRequest) -> Nothing: "Node", Post ("node");
+    /// Stage the role of a new node, as `mewsd join` does, and describe the result. A third node brings three copies. Not in Garage.
+    AssignJoinedNode(JoinedNodeRequest) -> Vec<String>: "Node", Post ("node");
+    /// Lock nodes out for good, and change the secret of the cluster. Not in Garage.
+    BanNodes(BanRequest) -> BanNodesResponse: "Cluster", Post;
+    /// Encrypt new objects with a new key, on all nodes. Not in Garage.
+    RotateEncryptionKey() -> RotateEncryptionKeyResponse: "Cluster", Post;
     /// Check a page of all objects and versions, and list those whose data no reachable node has. Not in Garage.
     ListLostObjects(Option<LostListRequest>) -> ListLostObjectsResponse: "Cluster", Post;
     /// List the TLS certificates that the cluster gets by ACME. Not in Garage.
@@ -268,6 +280,7 @@ impl Call {
             | Self::RenewCertificate => Level(3),
             Self::ListKeptObjects
             | Self::RestoreKeptObjects
+            | Self::RotateEncryptionKey
             | Self::DiscardKeptObjects
             | Self::RotateKey
             | Self::ReplaceCertificateKeys

@@ -1,9 +1,9 @@
 // Roles of the nodes: changes are staged and previewed before they are applied.
 
 import { get, post } from "./api.js";
-import { bytes, count, findDiskTrouble, givenBytes, nameNodes, parseBytes } from "./format.js";
+import { bytes, count, findDiskTrouble, givenBytes, nameNodes, parseBytes, time } from "./format.js";
 import { nodeState } from "./overview.js";
-import { badge, button, confirm, dialog, field, formatCommands, h, section, select, table, toast } from "./ui.js";
+import { badge, button, confirm, copyable, dialog, field, formatCommands, h, section, select, table, tabs, toast } from "./ui.js";
 
 const nodeName = (node) => node.name;
 
@@ -57,6 +57,29 @@ const forget = (context, node) => confirm({
   title: `Forget ${nodeName(node)}`, text: "A node without a role is no longer listed. If it still runs, it connects again.", action: "Forget",
   submit: () => post("ForgetNode", { node: node.id }),
 }).then((done) => done && context.refresh());
+
+async function inviteNodes(context) {
+  const created = await dialog({
+    title: "Add a node", action: "Create a token",
+    body: [
+      field("Address of this node", h("input", { name: "address", required: true, placeholder: "home.example.org", autocomplete: "off" }), "HOST or HOST:PORT at which the new machines reach it. Behind a router, forward the port for nodes, usually 3901."),
+      field("New machines", h("input", { name: "nodes", type: "number", min: 1, max: 100, value: 1, required: true }), "A single node needs two more for three copies."),
+    ],
+    submit: ({ address, nodes }) => post("CreateInvitation", { address, nodes: Number(nodes) }),
+  });
+  if (!created) return;
+  const { token, invitation } = created;
+  const commands = { Program: `mewsd join ${token}`, Package: `sudo mews-setup --join ${token}`, Container: `MEWS_JOIN=${token}` };
+  await dialog({
+    title: "Run this on each new machine", cancel: "Done", action: "Revoke the token", isDangerous: true, isWide: true,
+    body: [
+      tabs("Installation", Object.fromEntries(Object.entries(commands).map(([name, text]) => [name, copyable(text)]))),
+      h("p", {}, `The token admits ${count(invitation.nodes, "node")} until ${time(invitation.expiration)}. Keep it secret: each node can read and delete all data.`),
+    ],
+    submit: () => post("RevokeInvitation", { id: invitation.id }).then(() => toast("Token revoked.")),
+  });
+  context.refresh();
+}
 
 function connect(context) {
   const body = field("Address", h("input", { name: "address", placeholder: "node2.example.org:3901", autocomplete: "off" }), "HOST:PORT of the other node. Both need the same rpc_secret.");
@@ -164,7 +187,7 @@ export async function show(context) {
     section("Copies", parameters(context, layout.stagedParameters ?? layout.parameters)),
   ];
   return [
-    h("div", { class: "heading" }, h("h1", {}, "Layout"), button("Connect a node", () => connect(context))),
+    h("div", { class: "heading" }, h("h1", {}, "Layout"), h("span", { class: "row" }, button("Connect a node", () => connect(context)), button("Add a node", () => inviteNodes(context), { class: "primary" }))),
     await context.live(10, load, view),
   ];
 }

@@ -165,6 +165,9 @@ fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> 
         garage_version: node.version.clone(),
         commit: node.commit.clone(),
         refusal: node.refusal.clone().or_else(|| {
+            if status.is_locked_out(node.id) {
+                return Some("a ban has locked it out".to_owned());
+            }
             let reason = "it is on another side of a fork, or two machines run with its ID";
             status.is_kept_apart(node).then(|| reason.to_owned())
         }),

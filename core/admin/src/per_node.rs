@@ -8,8 +8,8 @@ use mews_cluster::{flow::BoxFuture, rpc::AdminCall, task::Cx, view::View};
 use serde_json::{Value, json};
 
 use crate::{
-    block, cluster, disk, encryption, error::AdminError, history, json_body::parse_body, kept,
-    metrics_history, usage, warning, worker,
+    block, cluster, disk, encryption, error::AdminError, history, invitation,
+    json_body::parse_body, kept, metrics_history, usage, warning, worker,
 };
 
 /// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
@@ -23,7 +23,12 @@ pub(super) async fn fan_out(
     let status = cluster::read_status(cx).await?;
     let nodes: Vec<NodeId> = match selector.unwrap_or("self") {
         "self" => vec![view.node],
-        "*" => status.nodes.iter().map(|node| node.id).collect(),
+        "*" => status
+            .nodes
+            .iter()
+            .map(|node| node.id)
+            .filter(|id| !status.is_locked_out(*id))
+            .collect(),
         prefix => {
             let matching = |node: &NodeId| node.to_string().starts_with(prefix);
             let found = status.nodes.iter().map(|node| node.id).filter(matching);
@@ -120,6 +125,11 @@ pub(super) async fn run_locally(
             json!(kept::restore_objects(cx, view, parse_body(body)?).await?)
         }
         Call::DiscardKeptObjects => json!(kept::discard_objects(cx, view).await?),
+        Call::ListInvitations => json!(invitation::list(cx).await?),
+        Call::RevokeInvitation => json!(invitation::revoke(cx, parse_body(body)?).await?),
+        Call::AssignJoinedNode => {
+            json!(invitation::assign_role(cx, view, parse_body(body)?).await?)
+        }
         Call::ListBlockErrors => json!(block::list_errors(cx, view).await?),
         Call::GetBlockInfo => json!(block::get_info(cx, view, parse_body(body)?).await?),
         Call::RetryBlockResync => json!(block::retry_fetches(cx, view, parse_body(body)?).await?),

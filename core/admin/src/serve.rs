@@ -292,6 +292,9 @@ async fn dispatch_call(
         Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
         Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
         Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),
+        Call::CreateInvitation => json!(crate::invitation::create(cx, parse_body(body)?).await?),
+        Call::BanNodes => json!(crate::keyring::ban_nodes(cx, view, parse_body(body)?).await?),
+        Call::RotateEncryptionKey => json!(crate::keyring::rotate_encryption_key(cx).await?),
         Call::ListLostObjects => {
             json!(crate::lost::list_objects(cx, view, parse_body(body)?).await?)
         }

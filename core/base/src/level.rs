@@ -44,6 +44,8 @@ pub enum Feature {
     MachineIdentity,
     /// Admin tokens that end with another one.
     TokenSessions,
+    /// Gossip with bans and encryption keys.
+    Keyring,
     /// Gossip with the state of each disk.
     DiskStates,
 }
@@ -64,7 +66,9 @@ impl Feature {
             | Self::CertificateIssuance
             | Self::EncryptionOptions
             | Self::DigestReads => Level(3),
-            Self::TypedProblems | Self::MachineIdentity | Self::DiskStates => Level(4),
+            Self::Keyring | Self::TypedProblems | Self::MachineIdentity | Self::DiskStates => {
+                Level(4)
+            }
         }
     }
 }

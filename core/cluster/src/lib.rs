@@ -18,4 +18,5 @@ pub mod rpc;
 pub mod task;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+pub mod trust;
 pub mod view;

@@ -8,6 +8,10 @@ use mews_domain::{bucket::name, key};
 use crate::{
     config,
     export::args::ExportArgs,
+    join::{
+        JoinOptions,
+        args::{self as join_args, JoinArgs},
+    },
     quickstart::WantedBucket,
     setup::{list_address_conflicts, parse_listen_address},
 };
@@ -17,12 +21,15 @@ use crate::{
 pub enum Invocation {
     /// `quickstart`, with its arguments checked.
     Quickstart(Quickstart),
+    /// `join` without a configuration file. The node has the directories and options of quickstart.
+    Join(Quickstart, Box<JoinOptions>),
     /// `serve`: start a node with a configuration file.
     Serve {
         /// The file.
         config: String,
         /// `--adopt-data`.
         adopt_data: bool,
+        join: Option<Box<JoinOptions>>,
     },
     /// `check`: validate a configuration file.
     Check {
@@ -83,6 +90,7 @@ struct DaemonArgs {
 #[argh(subcommand)]
 enum DaemonCommand {
     Quickstart(Quickstart),
+    Join(JoinArgs),
     Serve(ServeArgs),
     Check(CheckArgs),
     Reference(ReferenceArgs),
@@ -167,9 +175,9 @@ pub struct Quickstart {
     /// address of the S3 API: IP:PORT, localhost:PORT, or :PORT for all IPv4 interfaces (default 127.0.0.1:3900)
     #[argh(option, default = "localhost_address(3900)", from_str_fn(parse_listen_address))]
     pub s3_addr: SocketAddr,
-    /// address for connections between nodes (default 127.0.0.1:3901)
-    #[argh(option, default = "localhost_address(3901)", from_str_fn(parse_listen_address))]
-    pub rpc_addr: SocketAddr,
+    /// address for connections between nodes (default 127.0.0.1:3901; after `mews node invite`, all interfaces)
+    #[argh(option, from_str_fn(parse_listen_address))]
+    pub rpc_addr: Option<SocketAddr>,
     /// address of the web server for buckets (default 127.0.0.1:3902, or none if it is in use)
     #[argh(option, from_str_fn(parse_listen_address))]
     pub web_addr: Option<SocketAddr>,
@@ -225,11 +233,25 @@ fn check_command(
 ) -> Result<Invocation, String> {
     Ok(match command.ok_or("missing command, for example `quickstart`")? {
         DaemonCommand::Quickstart(args) => {
-            Invocation::Quickstart(args.apply_environment(environment)?)
+            let args = args.apply_environment(&environment)?;
+            match join_args::read_environment(&environment)? {
+                Some(options) => join_args::join_in_dir(args, options)?,
+                None if ["MEWS_NAME", "MEWS_ZONE", "MEWS_CAPACITY"]
+                    .into_iter()
+                    .filter_map(&environment)
+                    .any(|value| !value.is_empty()) =>
+                {
+                    return Err("MEWS_NAME, MEWS_ZONE and MEWS_CAPACITY need MEWS_JOIN".to_owned());
+                }
+                None => Invocation::Quickstart(args),
+            }
         }
-        DaemonCommand::Serve(ServeArgs { config, adopt_data }) => {
-            Invocation::Serve { config, adopt_data }
-        }
+        DaemonCommand::Join(args) => args.check(&environment)?,
+        DaemonCommand::Serve(ServeArgs { config, adopt_data }) => Invocation::Serve {
+            config,
+            adopt_data,
+            join: join_args::read_environment(&environment)?,
+        },
         DaemonCommand::Check(CheckArgs { config }) => Invocation::Check { config },
         DaemonCommand::Export(args) => Invocation::Export(args.check()?),
         DaemonCommand::InitDisk(InitDiskArgs { dir, force }) => Invocation::InitDisk { dir, force },
@@ -247,8 +269,12 @@ fn check_command(
 
 impl Quickstart {
     /// The default arguments, with this directory.
-    fn with_dir(dir: String) -> Self {
+    pub(crate) fn with_dir(dir: String) -> Self {
         Self { dir, ..Self::from_args(&["quickstart"], &[]).expect("no option is required") }
+    }
+
+    pub fn rpc_address(&self) -> SocketAddr {
+        self.rpc_addr.unwrap_or_else(|| localhost_address(3901))
     }
 
     pub fn web_address(&self) -> SocketAddr {
@@ -257,7 +283,7 @@ impl Quickstart {
 
     /// Takes the key and the buckets from the environment if the command line has none, as in containers. Then checks
     /// everything.
-    fn apply_environment(
+    pub(crate) fn apply_environment(
         mut self,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, String> {
@@ -305,7 +331,7 @@ impl Quickstart {
     fn check_addresses(&self) -> Result<(), String> {
         let all = [
             ("--s3-addr", self.s3_addr),
-            ("--rpc-addr", self.rpc_addr),
+            ("--rpc-addr", self.rpc_address()),
             ("--web-addr", self.web_address()),
             ("--admin-addr", self.admin_addr),
         ];
@@ -382,10 +408,13 @@ mod tests {
     #[test]
     fn serve_and_check_take_a_file() {
         let config = || "mews.toml".to_owned();
-        assert_eq!(parse_line("serve"), Invocation::Serve { config: config(), adopt_data: false });
+        assert_eq!(
+            parse_line("serve"),
+            Invocation::Serve { config: config(), adopt_data: false, join: None }
+        );
         assert_eq!(parse_line("check --config mews.toml"), Invocation::Check { config: config() });
         let config = "/etc/m.toml".to_owned();
-        let adopts = Invocation::Serve { config, adopt_data: true };
+        let adopts = Invocation::Serve { config, adopt_data: true, join: None };
         assert_eq!(parse_line("serve --config /etc/m.toml --adopt-data"), adopts);
         assert!(expect_usage_error("serve mews.toml").contains("mews.toml"));
     }

@@ -12,6 +12,7 @@ pub mod chunker;
 pub mod config;
 pub mod export;
 pub mod identity;
+pub mod join;
 pub mod log_throttle;
 pub mod messages;
 

@@ -401,7 +401,7 @@ mod tests {
         let Invocation::Quickstart(args) = args::parse("mewsd", &line, |_| None) else {
             panic!("not understood");
         };
-        let rpc = args.rpc_addr;
+        let rpc = args.rpc_address();
         let setup = Setup::from(args);
         let apis = setup.apis().map(|(api, listen)| (api, listen.address)).collect();
         let bound = BoundAddresses { rpc, apis, tls_apis: Vec::new() };

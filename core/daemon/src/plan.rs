@@ -44,6 +44,10 @@ pub const TLS_KEY: &str = "tls-key.pem";
 pub const LAYOUT_FILE: &str = "cluster_layout";
 /// In the metadata directory: the peers, in the format of [`mews_cluster::node::StateFile::Peers`].
 pub const PEERS_FILE: &str = "peers";
+/// In the metadata directory: a [`mews_cluster::trust::KeyringFile`]. [`SECRET_MODE`].
+pub const KEYRING_FILE: &str = "keyring";
+/// In the metadata directory: the ID of the invitation with which the node has completed its join.
+pub const JOINED_FILE: &str = "joined";
 /// The files of the history, in the metadata directory.
 pub const HISTORY_DIR: &str = "history";
 

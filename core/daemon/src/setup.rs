@@ -13,6 +13,7 @@ use crate::{
     args::Quickstart,
     bounds::{CONNECTIONS_MIN, ResourceLimits},
     identity::KeyPair,
+    join::JoinOptions,
     plan,
     quickstart::{self, WantedBucket},
     startup::StartupError,
@@ -39,6 +40,9 @@ pub struct Setup {
     pub web: Option<Listen>,
     /// For other nodes.
     pub rpc: Listen,
+    /// Whether that port moves from loopback to all interfaces once the node has invited another machine.
+    pub opens_rpc_on_invitation: bool,
+    pub join: Option<JoinOptions>,
     pub admin: Option<Listen>,
     pub tls: Option<Tls>,
     /// The address at which other nodes reach this one, `HOST:PORT`, if it differs from that of the socket.
@@ -184,6 +188,7 @@ impl From<Quickstart> for Setup {
         let web = Listen { is_optional, ..listen("--web-addr", args.web_address()) };
         let data = DataDir { path: within(plan::DATA_DIR), capacity: 1, read_only: false };
         let buckets = args.buckets();
+        let rpc = listen("--rpc-addr", args.rpc_address());
         let key = args.access_key.zip(args.secret_key).map(|(id, secret)| KeyPair { id, secret });
         Self {
             metadata_dir: within(plan::META_DIR),
@@ -194,7 +199,9 @@ impl From<Quickstart> for Setup {
             data_fsync: DataFsync::Batch,
             s3: Some(listen("--s3-addr", args.s3_addr)),
             web: Some(web),
-            rpc: listen("--rpc-addr", args.rpc_addr),
+            rpc,
+            opens_rpc_on_invitation: args.rpc_addr.is_none(),
+            join: None,
             admin: Some(listen("--admin-addr", args.admin_addr)),
             tls: None,
             rpc_public: None,

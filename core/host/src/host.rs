@@ -63,7 +63,7 @@ pub struct Host<R: Runtime> {
     /// Connections to other nodes.
     pub links: Links<R>,
     /// The listening address for connections of other nodes.
-    pub rpc_address: std::net::SocketAddr,
+    pub rpc_address: Mutex<std::net::SocketAddr>,
     pub relay: Relay<R>,
     pub cache: BlockCache,
     pub webhooks: Webhooks,
@@ -75,6 +75,8 @@ pub struct Host<R: Runtime> {
     pub detached_permits: Arc<Semaphore>,
     /// Wakes the node's loop after a change.
     pub wake_node: Notify,
+    /// Notified after each save of a state file.
+    pub state_saved: Notify,
     /// Set when the process is about to end: jobs that are cut off then have not failed.
     pub stopping: AtomicBool,
 }

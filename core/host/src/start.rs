@@ -6,6 +6,7 @@ pub mod daemon;
 mod data_dirs;
 #[cfg(test)]
 mod data_dirs_tests;
+mod join;
 mod late_disks;
 mod listen;
 pub(crate) mod logger;
@@ -90,7 +91,7 @@ pub fn start_host<R: Runtime>(
         runtime,
         jobs: Mutex::default(),
         links: Links::default(),
-        rpc_address: bound.rpc,
+        rpc_address: Mutex::new(bound.rpc),
         relay: Relay::default(),
         cache,
         webhooks,
@@ -103,12 +104,14 @@ pub fn start_host<R: Runtime>(
         history,
         node: Mutex::new(node),
         wake_node: Notify::new(),
+        state_saved: Notify::new(),
         stopping: AtomicBool::new(false),
     };
     let host = Arc::new(host);
     let saved = Arc::clone(&host);
     let saver = StateSaver::start(state, move |id, done| {
         saved.notify_node(id, NodeEvent::Saved(done));
+        saved.state_saved.notify_one();
     });
     let saver = saver.map_err(system_error)?;
     host.saver.get_or_init(|| saver);

@@ -423,6 +423,7 @@ impl Net {
                 let Some(conn) = self.conns.get(&token.conn) else { return };
                 let Some(open) = conn.calls.get(&token.stream) else { return };
                 self.count_message(token, 1 - token.from, open.caller, &message);
+                self.check_ban(world, hosts, token.conn, 1 - token.from);
                 if self.conditions.uplink_rate.is_some() {
                     return self.respond_by_wire(world, hosts, token, message);
                 }

@@ -16,6 +16,7 @@ mod lenient;
 mod node;
 mod record;
 mod request;
+mod trust;
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*, key::*,
-    layout::*, lenient::read_answer, node::*, record::*, request::*,
+    layout::*, lenient::read_answer, node::*, record::*, request::*, trust::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

@@ -11,7 +11,7 @@ use mews_store::block::status::ErrorRecord;
 use mews_wire::Rates;
 
 use super::{
-    Contact, Node, WatchReport,
+    Contact, Growth, Node, TrustCommand, TrustReport, WatchReport,
     gossip::CertificateInfo,
     lookups::LookupDecision,
     metrics_history::MetricsSample,
@@ -64,6 +64,10 @@ pub enum Command {
     /// End a fork → [`Report::Done`]. The caller has [computed](crate::placement::history::Fork::resolve) this from
     /// [`Status::fork`].
     Continue(Box<Resolution>),
+    /// Give a store that has one copy by default three, if the staged nodes can hold these bytes → [`Report::Growth`].
+    Grow { stored_bytes: Option<u64> },
+    /// → [`Report::Trust`].
+    Trust(TrustCommand),
     /// Discard all staged changes → [`Report::Done`].
     Revert,
     /// Stop waiting for dead nodes → [`Report::Skipped`].
@@ -134,6 +138,8 @@ pub enum Report {
     Applied(Box<LayoutPlan>),
     /// These nodes are no longer waited for.
     Skipped(Vec<NodeId>),
+    Growth(Growth),
+    Trust(Box<TrustReport>),
     Rest(RestAdvice),
     Admission(Admission),
     Rates(Rates),
@@ -152,6 +158,11 @@ pub enum CommandError {
     Stage(#[from] StageError),
     #[error("{0}")]
     Apply(#[from] ApplyError),
+    /// A [`TrustCommand`] is refused. The text says what to do.
+    #[error("{0}")]
+    Trust(String),
+    #[error("a ban has locked out node {0}, so it cannot get a role; run `mews node forget {0}`")]
+    LockedOut(NodeId),
     /// No such version is in force.
     #[error("layout version {0} is not active")]
     NoSuchVersion(u64),
@@ -294,6 +305,13 @@ impl Node {
                 return Ok(Report::Applied(Box::new(plan?)));
             }
             Command::Continue(resolution) => self.end_fork(now, &resolution)?,
+            Command::Grow { stored_bytes } => {
+                return self.grow_to_three_copies(now, stored_bytes).map(Report::Growth);
+            }
+            Command::Trust(command) => {
+                let report = self.control_trust(now, command).map_err(CommandError::Trust)?;
+                return Ok(Report::Trust(Box::new(report)));
+            }
             Command::Revert => self.stage_change(now, |history| {
                 history.revert(wall);
                 Ok(())
@@ -333,6 +351,9 @@ impl Node {
 
     /// Checks that a node may get a role. One that has a role already may keep it until its upgrade.
     fn check_may_get_role(&self, node: NodeId) -> Result<(), CommandError> {
+        if self.membership.is_locked_out(node) && self.history().role(node).is_none() {
+            return Err(CommandError::LockedOut(node));
+        }
         let is_forked = self.membership.peers.get(&node).is_some_and(PeerState::is_on_other_side);
         if is_forked && self.history().role(node).is_none() {
             return Err(CommandError::OtherSide(node));

@@ -15,6 +15,7 @@ use crate::{
     acme::Validity,
     cbor::is_default,
     problem::{Code, Problem, Subject, code},
+    trust::Keyring,
 };
 
 /// One side of a gossip exchange. The payload contains the sender's layout history if the receiver lacks part of it.
@@ -50,6 +51,12 @@ pub struct Gossip {
     /// The machines that run with the receiver's ID, if there are several.
     #[serde(rename = "d", default, skip_serializing_if = "Vec::is_empty")]
     pub duplicates: Vec<Machine>,
+    /// The hash of the sender's keyring; `None` if that is empty. Not sent to nodes below level 4.
+    #[serde(rename = "j", default, skip_serializing_if = "Option::is_none")]
+    pub keyring_digest: Option<Hash>,
+    /// That keyring, unless the receiver has the same.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub keyring: Option<Keyring>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

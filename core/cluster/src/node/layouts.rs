@@ -37,7 +37,7 @@ use crate::{
 };
 
 /// The zone of a node without a configured one.
-const DEFAULT_ZONE: &str = "default";
+pub(super) const DEFAULT_ZONE: &str = "default";
 
 /// The wait after a failed save.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -101,6 +101,10 @@ impl Links {
         self.by_peer.contains_key(&peer)
     }
 
+    pub(super) fn list_peers(&self) -> impl Iterator<Item = NodeId> {
+        self.by_peer.keys().copied()
+    }
+
     /// Whether there is a connection without a relay.
     pub(super) fn is_direct(&self, peer: NodeId) -> bool {
         self.of_peer(peer).any(|(_, link)| link.relay.is_none())

@@ -12,6 +12,7 @@ mod disks;
 mod effects;
 mod fork;
 pub mod gossip;
+mod growth;
 mod jobs;
 mod lag;
 pub mod layouts;
@@ -34,6 +35,7 @@ mod slowness;
 pub mod status;
 #[cfg(test)]
 mod tests;
+mod trust;
 mod upgrade;
 pub mod uplink;
 
@@ -58,6 +60,7 @@ use crate::{
     placement::history::History,
     rpc::{self, Origin, Reply, Request},
     task::{Reason, Task},
+    trust::KeyringFile,
     view::{PeerClock, View},
 };
 use certificates::Certificates;
@@ -79,10 +82,12 @@ use upgrade::Upgrade;
 use uplink::Uplink;
 
 pub use condition::WatchReport;
+pub use growth::Growth;
 pub use links::LinkId;
 pub use membership::{Meeting, RelayLeg, Ticket};
 pub use service::{RefusalReason, Service};
 pub use setup::{Contact, SavedState, Setup, StateFile};
+pub use trust::{PeerAccess, TrustCommand, TrustReport};
 pub use upgrade::UpgradeObstacle;
 
 /// The maximum number of client requests in flight. The next one gets 503 SlowDown, upon which S3 clients retry more
@@ -179,6 +184,7 @@ pub struct Node {
     membership: Membership,
     layouts: Layouts,
     upgrade: Upgrade,
+    trust: trust::Trust,
     schedule: Schedule,
     pacer: Pacer,
     uplink: Uplink,
@@ -210,9 +216,10 @@ impl Node {
     /// The state of a node at the start of its process.
     ///
     /// # Errors
-    /// The layout saved by an earlier run is damaged. The text says why.
+    /// The layout or keyring saved by an earlier run is damaged. The text says why.
     pub fn new(mut setup: Setup, service: Arc<dyn Service>, now: Now) -> Result<Self, String> {
-        let SavedState { layout, peers, synced_version, has_lost_rows } = setup.saved;
+        let SavedState { layout, peers, keyring, synced_version, has_lost_rows } = setup.saved;
+        let keyring = keyring.as_deref().map(KeyringFile::decode).transpose()?;
         let layouts =
             Layouts::load(setup.id, setup.level, layout.as_deref(), synced_version, has_lost_rows)?;
         let info = NodeInfo {
@@ -223,10 +230,6 @@ impl Node {
             port: setup.listen_port,
             disk: setup.disk,
             handed_over: Some(0),
-            encryption_keys: {
-                let keys = setup.config.encryption_keys.iter();
-                keys.map(|key| u64::from_be_bytes(key.id())).collect()
-            },
             ..NodeInfo::default()
         };
         let (peers, seed) = (peers.as_deref(), setup.seed.child());
@@ -244,6 +247,7 @@ impl Node {
             membership,
             layouts,
             upgrade: Upgrade { own_level: setup.level, exempt: BTreeSet::new() },
+            trust: trust::Trust::default(),
             schedule,
             pacer: Pacer::new(now.mono),
             uplink: Uplink::default(),
@@ -265,6 +269,7 @@ impl Node {
             failed_at: now.mono,
             effects: Effects::default(),
         };
+        this.load_keyring(now, keyring.unwrap_or_default(), setup.rpc_secret);
         this.use_saved_history(now);
         this.report_settings(now);
         Ok(this)
@@ -278,7 +283,7 @@ impl Node {
     /// Handles a peer's request that came through `link`.
     pub fn serve_peer(&mut self, now: Now, link: LinkId, message: Message) -> PeerResponse {
         let Some(peer) = self.membership.peer_of(link) else {
-            return PeerResponse::Reply(rpc::encode_error(PeerError::Unreachable));
+            return PeerResponse::Reply(self.serve_guest(now, link, &message));
         };
         self.membership.links.record_request(link, now.mono);
         if rpc::is_for_node(&message) {
@@ -495,6 +500,7 @@ impl Node {
         self.membership.handle_timeout(now, self.layouts.summary(), &mut self.effects);
         self.metrics_history.handle_timeout(now, &self.view.metrics);
         self.reconcile(now);
+        self.close_old_guests(now);
         self.report_slowness_if_due(now);
         self.cancel_stale_jobs(now);
         self.start_sync_early(now);
@@ -521,7 +527,7 @@ impl Node {
                     self.membership.broadcast_history(now, self.layouts.summary());
                 }
                 Some(false) => {}
-                None => self.membership.handle_saved(now, id, result),
+                None => self.membership.handle_saved(now, id, result, &mut self.effects),
             },
         }
         self.handle_timeout(now);
@@ -539,6 +545,7 @@ impl Node {
     /// Brings the trackers, the view and the schedule up to date. Call this after every change.
     fn reconcile(&mut self, now: Now) {
         self.layouts.advance(now, &mut self.effects);
+        self.publish_encryption_keys();
         if self.have_peers_changed() || self.has_database_changed(now) {
             self.publish_view(now);
         }

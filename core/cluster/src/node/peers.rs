@@ -150,6 +150,9 @@ pub(super) struct PeerState {
     pub(super) layouts_hash: Option<Hash>,
     /// The hash of this node's history as last sent to it.
     pub(super) sent_digest: Option<HistoryDigest>,
+    /// The hash of its keyring, as last received through a present connection.
+    pub(super) keyring_digest: Option<Hash>,
+    pub(super) has_rival_ban: bool,
     /// It belongs to this other cluster.
     pub(super) foreign_cluster: Option<ClusterId>,
     /// A write has not reached it, and it does not know yet.

@@ -9,7 +9,7 @@ use mews_base::{
 };
 
 use super::{gossip::Space, layouts, peers::is_address};
-use crate::view::Config;
+use crate::{trust::Secret, view::Config};
 
 /// The inputs for starting a [`Node`](super::Node).
 #[derive(Clone, Debug)]
@@ -20,6 +20,8 @@ pub struct Setup {
     /// The level of this node: [`Level::CURRENT`], except where a test imitates an earlier release.
     pub level: Level,
     pub config: Config,
+    /// The configured secret of the cluster, which a ban replaces.
+    pub rpc_secret: Secret,
     /// New at every start, because version ids come from it.
     pub seed: Seed,
     /// The machine's name, for people.
@@ -47,13 +49,14 @@ impl Setup {
             boot,
             level: Level::CURRENT,
             config,
+            rpc_secret: Secret::default(),
             seed,
             hostname: String::new(),
             listen_port: None,
             public_address: None,
             disk: None,
             bootstrap: Vec::new(),
-            saved: SavedState { layout, peers: None, synced_version: 1, has_lost_rows: false },
+            saved: SavedState { layout, synced_version: 1, ..SavedState::default() },
         }
     }
 }
@@ -65,6 +68,8 @@ pub enum StateFile {
     Layout,
     /// The peers, and their last addresses.
     Peers,
+    /// See [`KeyringFile`](crate::trust::KeyringFile).
+    Keyring,
 }
 
 /// The contents of the [`StateFile`]s at the start; `None` for a file that does not exist.
@@ -72,6 +77,7 @@ pub enum StateFile {
 pub struct SavedState {
     pub layout: Option<Vec<u8>>,
     pub peers: Option<Vec<u8>>,
+    pub keyring: Option<Vec<u8>>,
     /// The layout version for which the database is complete: the result of [`mews_store::read::read_synced_layout`]; 1 in a
     /// cluster that was just founded.
     pub synced_version: u64,

@@ -28,6 +28,7 @@ use crate::{
         layout::Parameters,
     },
     problem::{Problem, ProblemKey, Severity},
+    trust::Ban,
     view::Consistency,
 };
 
@@ -48,6 +49,7 @@ pub struct Status {
     pub nodes: Vec<NodeStatus>,
     /// The sides of a fork, while the queried node is connected to another one than its own.
     pub fork: Option<Fork>,
+    pub ban: Option<Ban>,
     /// The nodes that keep the level of the cluster below that of the queried node.
     pub obstacles: Vec<UpgradeObstacle>,
     /// The addresses at which the queried node looks for others.
@@ -71,6 +73,10 @@ impl Status {
     /// Whether the queried node is connected to `node`.
     pub fn is_up(&self, node: NodeId) -> bool {
         self.nodes.iter().any(|other| other.id == node && other.up)
+    }
+
+    pub fn is_locked_out(&self, node: NodeId) -> bool {
+        self.ban.as_ref().is_some_and(|ban| !ban.members.contains(&node))
     }
 
     /// Whether a connected node lacks the key with which another one encrypts objects, or one that stored objects need.
@@ -145,7 +151,7 @@ impl Status {
     }
 
     /// Nodes that held data under an earlier layout, but hold none under the newest. Permanently lost nodes are
-    /// excluded, unless they are connected again.
+    /// excluded, unless they are connected again. So are banned ones.
     pub fn former_holders(&self) -> BTreeSet<NodeId> {
         let Some(current) = self.history.current() else { return BTreeSet::new() };
         let before = self.history.active().chain(self.history.retired());
@@ -153,7 +159,9 @@ impl Status {
             let lost = |node| self.history.is_lost(node, layout.version) && !self.is_up(node);
             layout.storage.iter().copied().filter(move |node| !lost(*node))
         });
-        storage.filter(|node| !current.storage.contains(node)).collect()
+        storage
+            .filter(|node| !current.storage.contains(node) && !self.is_locked_out(*node))
+            .collect()
     }
 
     /// Whether a node that was lost has handed over its rows, and keeps them because objects have fewer copies than
@@ -167,7 +175,10 @@ impl Status {
     /// Whether a node is connected, but refused because it is on another side of a fork, or runs twice.
     pub fn is_kept_apart(&self, node: &NodeStatus) -> bool {
         let mut others = self.fork.iter().flat_map(|fork| fork.sides.iter().skip(1));
-        !node.up && (!node.duplicates.is_empty() || others.any(|it| it.nodes.contains(&node.id)))
+        !node.up
+            && (node.has_rival_ban
+                || !node.duplicates.is_empty()
+                || others.any(|it| it.nodes.contains(&node.id)))
     }
 
     /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off
@@ -228,6 +239,8 @@ pub struct NodeStatus {
     pub refusal: Option<String>,
     /// The machines that run with its ID, if there are several. All are refused.
     pub duplicates: Vec<Machine>,
+    /// It is connected, and follows another ban than the queried node.
+    pub has_rival_ban: bool,
     /// When the connection to it ended; `None` while it is up, or if there never was one.
     pub last_seen: Option<Timestamp>,
     /// The round-trip time.
@@ -385,6 +398,7 @@ impl Node {
                 address: peer.addresses.first().cloned(),
                 hostname: peer.hostname.clone(),
                 level: peer.level,
+                has_rival_ban: peer.has_rival_ban,
                 duplicates: self.membership.list_duplicates(*id),
                 refusal: self.membership.explain_refusal(*id),
                 last_seen: (!up && info.is_some()).then_some(peer.last_seen),
@@ -411,6 +425,7 @@ impl Node {
             last_save,
             nodes,
             fork: self.find_fork(),
+            ban: self.keyring().ban.clone(),
             obstacles: Vec::new(),
             contacts: self.membership.list_contacts().collect(),
             jobs: self.schedule.list_statuses().collect(),

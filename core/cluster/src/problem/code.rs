@@ -78,6 +78,11 @@ codes! {
     DUPLICATE_NODE = "duplicate-node" Error "Two running machines have the same node ID.";
     SPARE_COPIES = "spare-copies" Warning "A lost node is back without a role, and objects have fewer copies than before.";
 
+    // Bans.
+    NODE_BANNED = "node-banned" Error "A node that a ban has locked out still has a role.";
+    BAN_PENDING = "ban-pending" Warning "Some nodes have not stored the last ban, and still accept the banned node.";
+    RIVAL_BAN = "rival-ban" Critical "Two bans keep different nodes, so the cluster has forked.";
+
     // Settings.
     MISSING_KEY = "missing-key" Critical "A node lacks an encryption key that stored objects need.";
     DIFFERENT_KEYS = "different-keys" Warning "A node lacks the key with which another one encrypts.";

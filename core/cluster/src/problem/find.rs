@@ -14,7 +14,8 @@ impl Status {
         let availability = self.assess();
         let (storage, former) = (self.list_storage_nodes(), self.former_holders());
         let mut problems = cluster::find_problems(self, availability);
-        for node in &self.nodes {
+        // The last reports of a banned node are those of the thief.
+        for node in self.nodes.iter().filter(|node| !self.is_locked_out(node.id)) {
             let checked = node::CheckedNode {
                 status: self,
                 node,
@@ -30,6 +31,7 @@ impl Status {
                 ..problem.on(node.id)
             }));
         }
+        problems.extend(super::ban::find_problems(self));
         problems.extend(super::fork::find_problems(self));
         for problem in &mut problems {
             let first_seen = || self.first_seen.get(&problem.key()).copied();

@@ -20,6 +20,7 @@
 //! Name nodes by [`format_id`]; the status shows their host names instead. The advice must be safe at any moment, also
 //! on the cut-off side of a network partition.
 
+pub mod ban;
 pub mod code;
 pub mod disk;
 mod find;

@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     effect::{Completion, PeerEffect, PeerError},
     node::{Meeting, gossip::Gossip},
+    trust::{JoinRequest, Welcome},
     view::Ring,
 };
 
@@ -123,6 +124,8 @@ pub enum Request {
     /// Arranges a connection through a relay.
     #[serde(rename = "t")]
     Meet(Meeting),
+    #[serde(rename = "j")]
+    Join(JoinRequest),
 }
 
 impl Request {
@@ -136,7 +139,7 @@ impl Request {
             | Self::LoadBlock { request, .. }
             | Self::Holds { request, .. } => *request,
             Self::Admin(call) => call.request,
-            Self::Gossip(_) | Self::Meet(_) => None,
+            Self::Gossip(_) | Self::Meet(_) | Self::Join(_) => None,
         }
     }
 
@@ -151,6 +154,7 @@ impl Request {
             Self::Gossip(_) => "Gossip",
             Self::Admin(_) => "Ask",
             Self::Meet(_) => "Meet",
+            Self::Join(_) => "Join",
         }
     }
 }
@@ -207,6 +211,9 @@ pub enum Reply {
     /// Answers [`Request::Meet`].
     #[serde(rename = "t")]
     Agreed,
+    /// The error is a message for the operator.
+    #[serde(rename = "j")]
+    Join(Result<Box<Welcome>, String>),
     /// Answers any request.
     #[serde(rename = "f")]
     Failed(PeerError),

@@ -31,6 +31,8 @@ fn sample_batch() -> Batch {
 
 fn sample_gossip() -> Gossip {
     Gossip {
+        keyring_digest: None,
+        keyring: None,
         info: NodeInfo {
             boot: 3,
             hostname: "garage".to_owned(),

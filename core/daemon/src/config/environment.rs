@@ -11,8 +11,17 @@ use crate::setup::Setup;
 const SECRET_KEYS: [&str; 4] = ["admin_token", "metrics_token", "rpc_secret", "encryption_key"];
 
 /// The variables that `args` and `log` read.
-const PLAIN_VARIABLES: [&str; 5] =
-    ["MEWS_ACCESS_KEY", "MEWS_SECRET_KEY", "MEWS_BUCKETS", "MEWS_LOG", "MEWS_LOG_FORMAT"];
+const PLAIN_VARIABLES: [&str; 9] = [
+    "MEWS_ACCESS_KEY",
+    "MEWS_SECRET_KEY",
+    "MEWS_BUCKETS",
+    "MEWS_JOIN",
+    "MEWS_NAME",
+    "MEWS_ZONE",
+    "MEWS_CAPACITY",
+    "MEWS_LOG",
+    "MEWS_LOG_FORMAT",
+];
 
 /// Whether a variable is for another program, which may share the daemon's environment.
 fn is_for_another_program(name: &str) -> bool {

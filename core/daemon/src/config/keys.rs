@@ -194,13 +194,13 @@ pub(super) const TOP_LEVEL: Section = Section {
             "rpc_secret",
             "the secret in `metadata_dir`, created at the first start",
             "\"00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\"",
-            "Shared secret of all nodes of the cluster: 64 hexadecimal digits. Create one with `openssl rand -hex 32`.",
+            "Shared secret of all nodes of the cluster: 64 hexadecimal digits. Create one with `openssl rand -hex 32`. A node of `mewsd join` needs none. `mews node ban` replaces it; new nodes then need an invitation.",
         ),
         secret_key(
             "encryption_key",
-            "the key in `metadata_dir`, if `quickstart` created one; otherwise, such uploads are refused",
+            "the key in `metadata_dir`, if `quickstart`, a join or `mews encryption rotate` has put one there; otherwise, such uploads are refused",
             "\"ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100\"",
-            "Key for objects that are uploaded with `x-amz-server-side-encryption: AES256`: 64 hexadecimal digits, the same on all nodes. Create one with `openssl rand -hex 32`, and keep a copy: without it, these objects are lost. To change the key, put the new one in front of the old one, separated by a space.",
+            "Key for objects that are uploaded with `x-amz-server-side-encryption: AES256`: 64 hexadecimal digits, the same on all nodes. Create one with `openssl rand -hex 32`, and keep a copy: without it, these objects are lost. Further keys, after spaces, only decrypt. After `mews encryption rotate`, all of them only decrypt.",
         ),
         key(
             "rpc_bind_addr",

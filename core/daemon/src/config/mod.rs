@@ -207,6 +207,8 @@ fn read_setup(
         rpc,
         admin,
         tls,
+        opens_rpc_on_invitation: false,
+        join: None,
         rpc_public: read_rpc_public_addr(reader, top),
         bootstrap: read_bootstrap_peers(reader, top),
         rpc_secret,

@@ -349,6 +349,7 @@ impl Planner<'_> {
         SavedState {
             layout: self.facts.layout.clone(),
             peers: self.facts.peers.clone(),
+            keyring: None,
             synced_version: rows.synced_version,
             has_lost_rows: rows.has_lost_rows,
         }
@@ -393,6 +394,6 @@ impl Planner<'_> {
         let role = layouts::default_role(capacity);
         let layout = layouts::encode_first_layout(facts.node, role, facts.fresh_cluster);
         self.steps.push(Step::SaveLayout(layout.clone()));
-        SavedState { layout: Some(layout), peers: None, synced_version: 1, has_lost_rows: false }
+        SavedState { layout: Some(layout), synced_version: 1, ..SavedState::default() }
     }
 }

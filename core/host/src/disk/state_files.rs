@@ -5,6 +5,7 @@ use std::{fs, path::PathBuf};
 use mews_core::{
     daemon::{plan, startup::StartupError},
     node::{SavedState, StateFile},
+    trust::KeyringFile,
 };
 
 use crate::{disk, start::store_dir::startup_error};
@@ -18,6 +19,7 @@ impl StateFiles {
     pub(crate) fn path(&self, file: StateFile) -> PathBuf {
         self.meta.join(match file {
             StateFile::Layout => plan::LAYOUT_FILE,
+            StateFile::Keyring => plan::KEYRING_FILE,
             StateFile::Peers => plan::PEERS_FILE,
         })
     }
@@ -33,6 +35,18 @@ impl StateFiles {
             disk::if_found(fs::read(&path)).map_err(startup_error(&path))
         };
         let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
-        Ok(SavedState { layout, peers, synced_version: 0, has_lost_rows: false })
+        Ok(SavedState { layout, peers, ..SavedState::default() })
+    }
+
+    /// A node without its keyring would admit banned nodes, so a damaged one ends the start.
+    pub(crate) fn load_keyring(&self) -> Result<KeyringFile, StartupError> {
+        let path = self.path(StateFile::Keyring);
+        let bytes = disk::if_found(fs::read(&path)).map_err(startup_error(&path))?;
+        bytes.map_or(Ok(KeyringFile::default()), |bytes| KeyringFile::decode(&bytes)).map_err(|reason| {
+            StartupError::explained(format!(
+                "cannot read {}: {reason}. Move it aside: the other nodes send their copy. On a single node, also put your copies of the rotated keys into encryption_key",
+                path.display()
+            ))
+        })
     }
 }

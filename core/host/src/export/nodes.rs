@@ -31,6 +31,7 @@ use mews_core::{
         redb::{Db, OpenError},
     },
     time::Timestamp,
+    trust::KeyringFile,
     view::{Config, EncryptionKey},
 };
 use rustix::{
@@ -212,6 +213,10 @@ impl StoppedNodes {
         let DatabasePaths { file, home, snapshot_time } = paths;
         let keys = self.read_optional(&home.join(plan::ENCRYPTION_KEY), parse_keys);
         self.keys.extend(keys.into_iter().flatten());
+        let keyring =
+            self.read_optional(&home.join(plan::KEYRING_FILE), |it| KeyringFile::decode(it).ok());
+        let rotated = keyring.into_iter().flat_map(|file| file.keyring.keys.into_keys());
+        self.keys.extend(rotated.map(|key| EncryptionKey::new(key.0)));
         let (db, modified) = open_database(file)?;
         let key = self.read_optional(&home.join(plan::NODE_KEY), |bytes| {
             NodeKey::from_text(str::from_utf8(bytes).ok()?)

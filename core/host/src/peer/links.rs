@@ -18,7 +18,7 @@ use mews_core::{
     daemon::{messages, startup::StartupError},
     effect::{Completion, PeerError},
     id::NodeId,
-    node::{LinkId, PeerResponse, RelayLeg},
+    node::{LinkId, PeerAccess, PeerResponse, RelayLeg},
     rpc::{self, Call, Origin, ReplySlot},
     seed::Seed,
     time::Instant,
@@ -183,10 +183,11 @@ pub(crate) fn dial_peer<R: Runtime>(
             return host.with_node(|node| node.handle_link_down(now, id, &error.to_string()));
         }
     };
+    let identity = host.with_node(|node| node.complete_identity(&host.identity, false));
     let connection = if leg.is_none_or(|leg| leg.is_dialer) {
-        Connection::dial(&host.identity, expected, seed, now)
+        Connection::dial(&identity, expected, seed, now)
     } else {
-        Connection::accept(&host.identity, seed, now)
+        Connection::accept(&identity, seed, now)
     };
     let link = Arc::new(Link::new(host, connection));
     host.links.0.lock().insert(id, Arc::clone(&link));
@@ -211,11 +212,12 @@ pub(crate) fn dial_peer<R: Runtime>(
 fn report_local_address<R: Runtime>(host: &Arc<Host<R>>, stream: &R::Stream) {
     let own =
         SockRef::from(&R::socket_fd(stream)).local_addr().ok().and_then(|own| own.as_socket());
-    let bound = host.rpc_address.ip();
+    let listening = *host.rpc_address.lock();
+    let bound = listening.ip();
     let ip =
         if bound.is_unspecified() { own.map(|own| own.ip().to_canonical()) } else { Some(bound) };
     if let Some(ip) = ip.filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6())) {
-        let address = SocketAddr::new(ip, host.rpc_address.port()).to_string();
+        let address = SocketAddr::new(ip, listening.port()).to_string();
         host.with_node(|node| node.record_local_address(address));
     }
 }
@@ -243,8 +245,8 @@ fn accept_peer<R: Runtime>(
     handshakes: &UnprovenLimiter<Arc<Link<R>>>,
     open: ConnectionPermit,
 ) -> Result<(), StartupError> {
-    let connection =
-        Connection::accept(&host.identity, Seed::new(random_bytes()?), host.clock.now());
+    let identity = host.with_node(|node| node.complete_identity(&host.identity, true));
+    let connection = Connection::accept(&identity, Seed::new(random_bytes()?), host.clock.now());
     let link = Arc::new(Link::new(host, connection));
     let (handshake, oldest) = handshakes.admit(peer.ip(), Arc::clone(&link));
     if let Some(oldest) = oldest {
@@ -446,7 +448,9 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
 
     fn handle_event(&mut self, event: LinkEvent<ResponseWaiter, R::Task>) {
         match event {
-            LinkEvent::Established { peer, protocol } => self.handle_established(peer, protocol),
+            LinkEvent::Established { peer, protocol, secret } => {
+                self.handle_established(peer, protocol, secret)
+            }
             LinkEvent::RttChanged(rtt) => {
                 let now = self.host.clock.now();
                 let (end, peer) = (&self.end, self.peer);
@@ -484,16 +488,21 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
         }
     }
 
-    fn handle_established(&mut self, peer: NodeId, protocol: u8) {
+    fn handle_established(&mut self, peer: NodeId, protocol: u8, secret: Option<[u8; 32]>) {
         self.peer = Some(peer);
         let now = self.host.clock.now();
         let enter = |id| drop(self.host.links.0.lock().insert(id, Arc::clone(self.link)));
-        self.host.with_node(|node| self.end.report_up(node, now, peer, protocol, enter));
+        self.host.with_node(|node| match node.screen_peer(now, peer, secret) {
+            PeerAccess::Member => self.end.report_up(node, now, peer, protocol, enter),
+            PeerAccess::Guest(id) => enter(*self.end.id.insert(id)),
+            PeerAccess::LockedOut => self.link.close(),
+        });
         self.host.wake_node.notify_one();
     }
 
     fn serve_request(&self, stream: StreamId, priority: Priority, message: Message) {
-        let id = self.end.id().expect("requests come after the handshake");
+        // A peer that is locked out may have sent a request with its handshake.
+        let Some(id) = self.end.id() else { return };
         let (now, is_short) = (self.host.clock.now(), message.len() <= INLINE_REQUEST_MAX);
         match self.host.with_node(|node| node.serve_peer(now, id, message)) {
             PeerResponse::Reply(message) => {

@@ -32,7 +32,7 @@ struct ConnectionState<W, S> {
 /// Events for the loop of a connection.
 pub enum LinkEvent<W, S> {
     /// The peer is authenticated, and requests may flow.
-    Established { peer: NodeId, protocol: u8 },
+    Established { peer: NodeId, protocol: u8, secret: Option<[u8; 32]> },
     /// The smoothed round-trip time has changed.
     RttChanged(Duration),
     /// A rate has a new sample.
@@ -166,9 +166,11 @@ impl<W, S> ConnectionState<W, S> {
         let mut events = Vec::new();
         while let Some(event) = self.connection.poll_event() {
             events.extend(match event {
-                Event::Established { peer, protocol } => {
-                    Some(LinkEvent::Established { peer, protocol })
-                }
+                Event::Established { peer, protocol } => Some(LinkEvent::Established {
+                    peer,
+                    protocol,
+                    secret: self.connection.proven_secret(),
+                }),
                 Event::Request { stream, priority, message } => {
                     self.serving.insert(stream, None);
                     Some(LinkEvent::Request(stream, priority, message))

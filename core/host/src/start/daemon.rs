@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::SocketAddr,
+    net::{Ipv6Addr, SocketAddr},
     path::Path,
     pin::pin,
     sync::{Arc, atomic::Ordering},
@@ -27,7 +27,7 @@ use crate::{
     http::serve::Server,
     peer::links,
     runtime::{Runtime, race},
-    start::{self, late_disks, listen, machine::system_error, process, store_dir::StoreDir},
+    start::{self, join, late_disks, listen, machine::system_error, process, store_dir::StoreDir},
     system,
     tls::{TlsAcceptor, certificate_files::FileCertificate},
 };
@@ -59,11 +59,24 @@ pub async fn run<R: Runtime>(
     }
     let rpc = bind_listener::<R>(setup.rpc)?;
     let bound = BoundAddresses { rpc: rpc.1, apis, tls_apis };
+    let join = join::begin_join(setup)?;
     let (host, database_failure) = start::start_host(runtime, &store_dir, setup, bounds, &bound)?;
     let tls = setup.tls.as_ref().map(|_| TlsAcceptor::new(&host, setup, certificates.clone()));
     let tls = tls.transpose()?;
     let node = host.runtime.spawn_cancellable(Arc::clone(&host).run_node());
-    host.runtime.spawn(links::accept_peers(Arc::clone(&host), rpc.0));
+    let widens = setup.opens_rpc_on_invitation.then_some(setup.rpc);
+    host.runtime.spawn(serve_rpc_port(Arc::clone(&host), rpc.0, widens));
+    let joined = match join {
+        Some(join) => join.finish(&host).await.map(|text| process::print_text(&text)),
+        None => Ok(()),
+    };
+    if joined.is_err() || setup.join.as_ref().is_some_and(|join| join.exits) {
+        host.stopping.store(true, Ordering::Relaxed);
+        drop(node);
+        let ended = journal::end(&host.db, Path::new(&setup.metadata_dir));
+        return joined
+            .and(ended.map_err(|it| StartupError::DatabaseFailed { reason: it.to_string() }));
+    }
     let rebuild_due = rebuild::spawn_watcher(&host, &setup.metadata_dir)?;
     let late_disk = late_disks::spawn_watcher(&store_dir, setup, &host.blocks.files)?;
     let prepared = match &setup.quickstart {
@@ -137,6 +150,32 @@ pub async fn run<R: Runtime>(
         None => Ok(()),
         Some(error) => Err(StartupError::DatabaseFailed { reason: error.to_string() }),
     }
+}
+
+/// Accepts other nodes. The default port of quickstart, `loopback`, opens to other machines once these are invited.
+async fn serve_rpc_port<R: Runtime>(
+    host: Arc<Host<R>>,
+    mut listener: R::Listener,
+    loopback: Option<Listen>,
+) {
+    if let Some(loopback) = loopback {
+        let invited = async {
+            while !host.with_node(|node| node.expects_other_machines()) {
+                host.state_saved.notified().await;
+            }
+        };
+        race(invited, links::accept_peers(Arc::clone(&host), listener)).await;
+        let address = SocketAddr::from((Ipv6Addr::UNSPECIFIED, loopback.address.port()));
+        (listener, *host.rpc_address.lock()) = match bind_listener::<R>(Listen {
+            address,
+            ..loopback
+        }) {
+            Ok(bound) => bound,
+            Err(error) => return log::error!("other nodes cannot connect to this one: {error}"),
+        };
+        log::info!("port {} is open to other machines, for invited nodes", address.port());
+    }
+    links::accept_peers(host, listener).await;
 }
 
 fn report_state(state: &str) {

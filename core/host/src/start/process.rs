@@ -81,17 +81,14 @@ fn run_command(
     logger::start(logging.map_err(|text| Exit::Usage(format!("{text}\n")))?);
     let failed = |error| Exit::from_startup_error(name, &error);
     let mut setup = match args::parse(&program, &words, variable) {
-        Invocation::Quickstart(quickstart) => {
-            let mut setup = Setup::from(quickstart);
-            config::apply_environment(&mut setup).map_err(|errors| {
-                Exit::Usage(errors.iter().map(|error| format!("{name}: {error}\n")).collect())
-            })?;
-            setup
+        Invocation::Quickstart(args) => add_environment(name, args.into())?,
+        Invocation::Join(args, options) => {
+            add_environment(name, Setup { quickstart: None, join: Some(*options), ..args.into() })?
         }
-        Invocation::Serve { config, adopt_data } => {
+        Invocation::Serve { config, adopt_data, join } => {
             let ValidConfig { setup, warnings, .. } = read_config_for_start(name, &config)?;
             warnings.iter().for_each(|note| log::warn!("{config}: {note}"));
-            Setup { adopt_data, ..setup }
+            Setup { adopt_data, join: join.map(|options| *options), ..setup }
         }
         Invocation::Check { config } => return check_config(name, &config),
         Invocation::Restore { from, store } => {
@@ -118,6 +115,13 @@ fn run_command(
     let ended = run(&setup, &machine::measure_bounds());
     ended.map_err(|error| failed(Snapshots::new(&setup).name_in_refusal(error)))?;
     Ok(String::new())
+}
+
+fn add_environment(name: &str, mut setup: Setup) -> Result<Setup, Exit> {
+    config::apply_environment(&mut setup).map_err(|errors| {
+        Exit::Usage(errors.iter().map(|error| format!("{name}: {error}\n")).collect())
+    })?;
+    Ok(setup)
 }
 
 /// Checks a configuration and the files that it refers to. Service managers run this check before each start, so it is
@@ -163,10 +167,12 @@ fn write_and_flush(mut to: impl Write, text: &str) -> io::Result<()> {
 
 /// Tells the user that the store is ready, and how to use it.
 pub fn print_ready(ready: &StartupInfo<'_>) {
-    let mut out = io::stdout();
     // If the output is no terminal, it is probably a log, which more people read and which is kept.
-    let text = messages::format_banner(ready, out.is_terminal());
-    if let Err(error) = out.write_all(text.as_bytes()) {
+    print_text(&messages::format_banner(ready, io::stdout().is_terminal()));
+}
+
+pub(super) fn print_text(text: &str) {
+    if let Err(error) = io::stdout().write_all(text.as_bytes()) {
         log::warn!("cannot write to standard output: {error}");
     }
 }

@@ -33,6 +33,7 @@ use mews_core::{
         reserve::SpaceReserve,
     },
     time::Timestamp,
+    trust::Secret,
     view::EncryptionKey,
 };
 use rustix::fs::FlockOperation;
@@ -95,7 +96,7 @@ pub(crate) fn startup_error(path: &Path) -> impl Fn(std::io::Error) -> StartupEr
     move |error| StartupError::from_file_error(&path, &error)
 }
 
-fn write_if_changed(path: &Path, text: &str) -> Result<(), StartupError> {
+pub(super) fn write_if_changed(path: &Path, text: &str) -> Result<(), StartupError> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());
     }
@@ -153,7 +154,7 @@ impl StoreDir {
         bound: &BoundAddresses,
     ) -> Result<OpenedNode, StartupError> {
         let clock = Clock::start();
-        let Started { key, mut db, files, saved } =
+        let Started { key, mut db, files, mut saved } =
             Starter::new(self, setup, bounds.cache_bytes)?.start_node(clock.now().wall)?;
         let secret = match setup.rpc_secret {
             Some(secret) => secret,
@@ -174,8 +175,11 @@ impl StoreDir {
         let mut config = setup.config.clone();
         config.s3_ports = bound.ports(Api::S3);
         config.web_ports = bound.ports(Api::Web);
-        let used = key_use::list_used_keys(&rows).map_err(database)?;
-        self.add_encryption_keys(&mut config.encryption_keys, &used)?;
+        let file = state.load_keyring()?;
+        saved.keyring = Some(file.encode());
+        let mut used = key_use::list_used_keys(&rows).map_err(database)?;
+        used.retain(|id| file.keyring.keys.keys().all(|key| EncryptionKey::new(key.0).id() != *id));
+        self.add_encryption_keys(&mut config.encryption_keys, &used, file.inviter.is_some())?;
         variables::restore_saved(&rows, &mut config.tuning).map_err(database)?;
         drop(rows);
         let replication = config.replication_factor;
@@ -189,6 +193,7 @@ impl StoreDir {
             boot: db.boot_count(),
             level: Level::CURRENT,
             config,
+            rpc_secret: Secret(secret),
             seed: Seed::new(random_bytes()?),
             hostname: machine::hostname(),
             listen_port: Some(bound.rpc.port()),
@@ -203,9 +208,14 @@ impl StoreDir {
         let mut node = Node::new(node, Arc::new(service), clock.now())
             .map_err(|reason| StartupError::InvalidLayout { path, reason })?;
         node.set_listen_address(messages::to_connectable(bound.rpc).to_string());
-        if let Some(copies) =
-            node.find_replication_mismatch().filter(|_| setup.quickstart.is_none())
-        {
+        if bound.rpc.ip().is_loopback() && !setup.opens_rpc_on_invitation {
+            node.record_loopback_option(setup.rpc.option);
+        }
+        if let Some(copies) = node.find_replication_mismatch().filter(|_| {
+            setup.quickstart_dir.is_none()
+                && file.inviter.is_none()
+                && file.public_address.is_none()
+        }) {
             log::warn!(
                 "ignoring replication_factor = {}: the current layout has {copies}. To change it, run `mews layout config --replication-factor N`",
                 replication
@@ -261,6 +271,7 @@ impl StoreDir {
         &self,
         keys: &mut Vec<EncryptionKey>,
         used: &[KeyId],
+        has_joined: bool,
     ) -> Result<(), StartupError> {
         let list_missing = |keys: &[EncryptionKey]| {
             let missing = used.iter().filter(|id| keys.iter().all(|key| key.id() != **id));
@@ -270,7 +281,8 @@ impl StoreDir {
                 .join(", ")
         };
         let path = self.meta.join(plan::ENCRYPTION_KEY);
-        let may_create = self.home.is_some() && keys.is_empty() && list_missing(keys).is_empty();
+        let may_create =
+            self.home.is_some() && !has_joined && keys.is_empty() && list_missing(keys).is_empty();
         if may_create || path.try_exists().map_err(startup_error(&path))? {
             let text = read_or_create_random(&path)?;
             let mut found = identity::parse_encryption_keys(&text).ok_or_else(|| {
@@ -311,7 +323,7 @@ pub(super) fn working_dir_disk() -> StdDisk {
 }
 
 /// The contents of a file with a secret. Creates it from random bytes if it is missing.
-fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
+pub(super) fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
     if let Some(text) = if_found(fs::read_to_string(path)).map_err(startup_error(path))? {
         return Ok(text);
     }

@@ -12,6 +12,7 @@ mod perform;
 mod release;
 mod run;
 mod start;
+mod trust;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -379,6 +380,7 @@ impl Host {
     }
 
     fn build_setup(&mut self, boot: u64, saved: SavedState) -> Setup {
+        let saved = SavedState { keyring: self.state_files.keyring.clone(), ..saved };
         let (seed, config) = (self.rng.seed(), self.options.config.clone());
         if self.options.is_single_node {
             return Setup { saved, ..Setup::single_node(self.node, boot, config, seed) };
@@ -391,6 +393,7 @@ impl Host {
             boot,
             level: self.level(),
             config,
+            rpc_secret: Default::default(),
             seed,
             hostname: format!("host-{}", self.number),
             listen_port: Some(PORT),

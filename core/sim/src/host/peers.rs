@@ -267,6 +267,7 @@ impl Host {
     ) {
         match file {
             StateFile::Layout => self.state_files.layout = Some(bytes),
+            StateFile::Keyring => self.state_files.keyring = Some(bytes),
             StateFile::Peers => self.state_files.peers = Some(bytes),
         }
         let now = self.now(world);

@@ -12,6 +12,16 @@ use crate::{
 };
 
 impl Net {
+    /// No message may go to a node that the sender has locked out.
+    pub(super) fn check_ban(&self, world: &mut World, hosts: &[Host], conn: u64, end: usize) {
+        let (from, to) = (&self.conns[&conn].ends[end], self.conns[&conn].ends[1 - end].host);
+        if from.alive && hosts[from.host].keyring().is_some_and(|it| it.locks_out(hosts[to].node)) {
+            world
+                .errors
+                .push(format!("host {} sends to host {to}, which is locked out", from.host));
+        }
+    }
+
     pub(super) fn send_call(&mut self, world: &mut World, hosts: &mut [Host], call: OutgoingCall) {
         let OutgoingCall { host, link, caller, expect, .. } = call;
         let end = self.ends.get(&(host, link)).copied();
@@ -20,6 +30,7 @@ impl Net {
             return hosts[host].handle_peer_reply(world, peer, caller, expect, gone);
         };
         world.stats.messages += 1;
+        self.check_ban(world, hosts, number, from);
         let token = CallToken { conn: number, stream: self.next_id, from };
         self.next_id += 1;
         self.count_message(token, from, caller, &call.message);

@@ -29,6 +29,16 @@ pub struct DialAttempt {
     pub leg: Option<RelayLeg>,
 }
 
+/// Whether two running hosts accept each other.
+fn shake_hands(world: &World, hosts: &mut [Host], one: usize, other: usize) -> bool {
+    let find_secret = |host: usize| Some(hosts[host].keyring()?.secret()?.0);
+    let proven = find_secret(one).filter(|secret| Some(*secret) == find_secret(other));
+    [(other, one), (one, other)].into_iter().all(|(host, peer)| {
+        let peer = hosts[peer].node;
+        hosts[host].admit_peer(world, peer, proven)
+    })
+}
+
 impl Net {
     /// The host at its public address, or at the one in its own network.
     fn find_host(&self, address: &str) -> Option<usize> {
@@ -98,6 +108,8 @@ impl Net {
             self.fail_dial(world, hosts, &dial, "refused");
         } else if let Some(leg) = dial.leg {
             self.join_leg(world, hosts, leg.ticket, (dial, crash_count, to));
+        } else if !shake_hands(world, hosts, dial.host, to) {
+            self.fail_dial(world, hosts, &dial, "locked out");
         } else {
             let (from, protocol) =
                 (dial.host, hosts[dial.host].protocol().min(hosts[to].protocol()));
@@ -126,6 +138,10 @@ impl Net {
             return self.fail_dial(world, hosts, &second, "closed");
         }
         let (one, other) = (first.host, second.host);
+        if !shake_hands(world, hosts, one, other) {
+            self.fail_dial(world, hosts, &first, "locked out");
+            return self.fail_dial(world, hosts, &second, "locked out");
+        }
         world.stats.relayed += 1;
         self.add_connection(world, [(one, first.link), (other, second.link)], Some(relay));
         self.report_link_up(world, hosts, first, other);

@@ -148,7 +148,7 @@ fn read_status(stress: &Stress, host: usize) -> Result<Status, String> {
     status.ok_or_else(|| format!("host {host} is down"))
 }
 
-fn run_for(stress: &mut Stress, time: Duration) -> Result<(), String> {
+pub(super) fn run_for(stress: &mut Stress, time: Duration) -> Result<(), String> {
     stress.run_until(stress.cluster.world.now.after(time))
 }
 
@@ -156,12 +156,12 @@ fn build_content(stress: &Stress, number: u64) -> TestContent {
     TestContent { number: 2_000 + number, ..content_of_blocks(stress, 2) }
 }
 
-fn put_object(stress: &mut Stress, host: usize, number: u64) -> Result<(), String> {
+pub(super) fn put_object(stress: &mut Stress, host: usize, number: u64) -> Result<(), String> {
     let put = ClientRequest::Put(format!("fork/{number}"), build_content(stress, number));
     stress.expect_status(host, &put, 200).map(drop)
 }
 
-fn get_object(stress: &mut Stress, host: usize, number: u64) -> Result<(), String> {
+pub(super) fn get_object(stress: &mut Stress, host: usize, number: u64) -> Result<(), String> {
     let response =
         stress.expect_status(host, &ClientRequest::Get(format!("fork/{number}")), 200)?;
     let is_intact = response.body == build_content(stress, number).bytes();

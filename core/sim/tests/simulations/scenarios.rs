@@ -25,6 +25,7 @@ test_scenarios! {
     all_features_on_household_lines,
     asked_of_the_other_copy,
     bad_starts,
+    banned_under_faults,
     closed_while_used_at_the_other_end,
     completed_twice,
     damaged_row_on_a_slow_disk,

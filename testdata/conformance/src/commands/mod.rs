@@ -12,6 +12,7 @@ mod setup;
 mod terminal;
 mod tls;
 mod tokens;
+mod trust;
 mod words;
 
 use std::{

@@ -1,4 +1,4 @@
-//! Admits peers that have the required level, are on this side of any fork, and run on one machine.
+//! Admits peers that have the required level and the keyring, are on this side of any fork, and run on one machine.
 //!
 //! The handshake tells the level of a peer from release 0.3.0 on. For earlier ones, the first gossip does.
 
@@ -44,7 +44,11 @@ impl Membership {
                 peer.is_admitted || !(self.has_recovery || peer.separation == Separation::Forked)
             }
         };
+        // An admitted peer gets each change at once, and stays.
+        let has_keyring = peer.is_admitted || peer.keyring_digest == self.keyring.digest;
         let is_admitted = is_on_this_side
+            && has_keyring
+            && !peer.has_rival_ban
             && peer.level.is_some_and(|level| level >= self.required_level)
             && self.links.list_concurrent(id).is_empty();
         if is_admitted && !peer.is_admitted {

@@ -131,7 +131,10 @@ impl Membership {
         let mut is_direct = self.links.direct_checker();
         let peers = self.peers.iter();
         peers.filter(move |(id, peer)| {
-            !is_direct(id) && !peer.dialling && !peer.addresses.is_empty()
+            !is_direct(id)
+                && !peer.dialling
+                && !peer.addresses.is_empty()
+                && !self.is_locked_out(**id)
         })
     }
 

@@ -194,7 +194,10 @@ impl Membership {
             let hostname = hostname.cloned();
             Some(Known { id, addresses, progress: peer.progress, hostname, is_forked: false })
         };
+        let knows_keyrings = level >= Feature::Keyring.level();
         let gossip = Gossip {
+            keyring_digest: self.keyring.digest.filter(|_| knows_keyrings),
+            keyring: self.find_keyring_for(to).filter(|_| knows_keyrings),
             process: names_machines.then_some(self.process),
             duplicates: if names_machines { self.list_duplicates(to) } else { Vec::new() },
             info,
@@ -234,6 +237,9 @@ impl Membership {
             && ours != theirs
         {
             self.reject_foreign_peer(peer, ours, theirs, now);
+            return None;
+        }
+        if !self.receive_keyring(now, peer, &gossip, effects) {
             return None;
         }
         self.record_process(link, &gossip, now);

@@ -9,6 +9,7 @@ mod bootstrap;
 mod dial;
 mod duplicates;
 mod exchange;
+mod keyring;
 mod lines;
 mod news;
 mod peers_file;
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use bootstrap::Bootstrap;
 use dial::{DIAL_TIMEOUT, DialAttempt, DialTarget};
 pub(super) use exchange::ReceivedGossip;
+pub(super) use keyring::KeyringState;
 use news::Announcement;
 use progress::ProgressCounter;
 use relay::Relays;
@@ -128,6 +130,7 @@ pub(super) struct Membership {
     local_addresses: Vec<String>,
     pub(super) links: Links,
     relays: Relays,
+    pub(super) keyring: KeyringState,
     announcement: Announcement,
     pub(super) peers: BTreeMap<NodeId, PeerState>,
     /// Peers below this level are refused.
@@ -170,6 +173,7 @@ impl Membership {
             local_addresses: Vec::new(),
             links: Links::default(),
             relays: Relays::default(),
+            keyring: KeyringState::default(),
             announcement: Announcement::default(),
             peers: BTreeMap::new(),
             required_level: Level::OLDEST_PEER,
@@ -273,6 +277,7 @@ impl Membership {
             |peer: &PeerState| peer.backoff.failures as usize >= peer.addresses.len().max(1);
         self.peers.get(&peer).is_some_and(|peer| failed(peer) || peer.is_on_other_side())
             || self.explain_refusal(peer).is_some()
+            || self.is_locked_out(peer)
     }
 
     pub(super) fn link_to(&self, peer: NodeId) -> Option<LinkId> {
@@ -310,6 +315,10 @@ impl Membership {
     }
 
     fn insert_link(&mut self, id: LinkId, link: Link, now: Now, effects: &mut Effects) {
+        if self.is_locked_out(link.peer) {
+            effects.push(NodeEffect::Close { link: id });
+            return;
+        }
         self.close_links_of_other_release(&link, now, effects);
         let Link { peer, protocol, .. } = link;
         let was_up = self.links.is_up(peer);
@@ -362,6 +371,7 @@ impl Membership {
             }
             (entry.rtt, entry.clock_skew, entry.clock, entry.pending_gossip) =
                 (None, None, None, None);
+            (entry.keyring_digest, entry.has_rival_ban) = (None, false);
             (entry.side, entry.own_duplicates) = (PeerSide::Unknown, Vec::new());
         }
         if !is_up && relay.is_some() {
@@ -386,7 +396,12 @@ impl Membership {
     }
 
     /// Logs a refusal. Refused nodes retry, so warnings are rate-limited, and only for misconfigurations.
-    fn log_refusal(&mut self, now: Now, by_mistake: bool, line: std::fmt::Arguments<'_>) {
+    pub(super) fn log_refusal(
+        &mut self,
+        now: Now,
+        by_mistake: bool,
+        line: std::fmt::Arguments<'_>,
+    ) {
         if by_mistake && self.next_warning_at <= now.mono {
             log::warn!("{line}");
             self.next_warning_at = now.mono.after(REFUSAL_LOG_INTERVAL);
@@ -421,6 +436,7 @@ impl Membership {
             self.handle_link_down(now, link, "timed out");
         }
         self.start_due_dials(now, effects);
+        self.keyring.save_if_due(now, effects);
         if self.is_round_due(now) {
             self.next_round_at = now.mono.after(GOSSIP_INTERVAL);
             self.prune_links_and_peers(now, summary, effects);

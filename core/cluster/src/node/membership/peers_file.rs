@@ -5,7 +5,11 @@ use std::time::Duration;
 use mews_base::time::{Instant, Now};
 
 use super::{Membership, Separation};
-use crate::{cbor, effect::EffectId, node::gossip::Known};
+use crate::{
+    cbor,
+    effect::EffectId,
+    node::{effects::Effects, gossip::Known},
+};
 
 /// The delay before changed addresses are saved, to save several at once.
 const SAVE_DELAY: Duration = Duration::from_secs(5);
@@ -31,7 +35,11 @@ impl Membership {
         now: Now,
         save: EffectId,
         result: Result<(), String>,
+        effects: &mut Effects,
     ) {
+        if self.handle_keyring_saved(now, save, &result, effects) {
+            return;
+        }
         self.handle_progress_saved(save, result.is_ok());
         if let Err(reason) = result {
             log::warn!("cannot save the peer list: {reason}");

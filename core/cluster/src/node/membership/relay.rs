@@ -87,6 +87,7 @@ impl Membership {
                 && peer.foreign_cluster.is_none()
                 && now.mono >= peer.relay_at.max(peer.down_since.after(wait))
                 && !self.is_relay_pending(**id)
+                && !self.is_locked_out(**id)
         };
         let due = self.peers.iter().filter(is_due).take(DIALS_MAX);
         let due: Vec<NodeId> = due.map(|(id, _)| *id).collect();

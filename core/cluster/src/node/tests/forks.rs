@@ -22,14 +22,14 @@ const SECOND: Duration = Duration::from_secs(1);
 const LONG: Duration = Duration::from_secs(110);
 
 /// The first `storage` of `count` hosts have three copies, in layout version 2.
-fn start_cluster(storage: usize, count: usize) -> Net {
+pub(super) fn start_cluster(storage: usize, count: usize) -> Net {
     let mut net = start_quickstart_mesh(count);
     apply_layout(&mut net, 0, &Vec::from_iter(0..storage), 3);
     net.run_until(SECOND * 20, |net| use_only_version(net, &Vec::from_iter(0..count), 2));
     net
 }
 
-fn set_cut(net: &mut Net, one: &[usize], other: &[usize], is_cut: bool) {
+pub(super) fn set_cut(net: &mut Net, one: &[usize], other: &[usize], is_cut: bool) {
     for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b))) {
         net.set_cut(a, b, is_cut);
     }
@@ -42,7 +42,7 @@ fn recover_during_cut(net: &mut Net) {
     net.run_for(SECOND * 5);
 }
 
-fn heal(net: &mut Net) {
+pub(super) fn heal(net: &mut Net) {
     net.cut_pairs.clear();
     net.run_for(LONG);
 }

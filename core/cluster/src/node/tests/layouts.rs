@@ -46,7 +46,7 @@ pub(super) fn start_quickstart_mesh(count: usize) -> Net {
     let mut net = Net::new(count);
     let layout = layouts::encode_first_layout(host_id(0), role_in_zone(0), ClusterId([7; 16]));
     net.machines[0].saved =
-        SavedState { layout: Some(layout), peers: None, synced_version: 1, has_lost_rows: false };
+        SavedState { layout: Some(layout), synced_version: 1, ..SavedState::default() };
     (0..count).for_each(|host| net.start(host));
     let hosts: Vec<usize> = (0..count).collect();
     net.run_until(SECOND * 10, |net| net.is_mesh(&hosts));

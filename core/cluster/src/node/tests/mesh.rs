@@ -206,6 +206,7 @@ fn two_clusters_refuse_to_merge() {
         let cluster = mews_base::id::ClusterId([cluster; 16]);
         let layout = crate::node::layouts::encode_first_layout(host_id(host), role, cluster);
         net.machines[host].saved = SavedState {
+            keyring: None,
             layout: Some(layout),
             peers: None,
             synced_version: 1,

@@ -13,3 +13,4 @@ mod net;
 mod ready;
 mod recovering;
 mod schedule;
+mod trust;

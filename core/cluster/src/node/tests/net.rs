@@ -148,6 +148,7 @@ impl Net {
             boot: machine.boot,
             level: machine.level,
             config: Config::default(),
+            rpc_secret: Default::default(),
             seed: Seed::new(key),
             hostname: format!("host-{host}"),
             listen_port: Some(1),
@@ -375,6 +376,10 @@ impl Net {
                 .with_node(from.0, |node, now| node.handle_link_down(now, from.1, "nobody there"));
         };
         let (me, peer) = (self.machines[from.0].id, self.machines[host].id);
+        if self.node(host).keyring().locks_out(me) {
+            return self
+                .with_node(from.0, |node, now| node.handle_link_down(now, from.1, "refused"));
+        }
         let (name, _) = self.machines[from.0].address.rsplit_once(':').unwrap();
         let seen = format!("{name}:50000");
         let protocol = self.machines[host].level.min(self.machines[from.0].level).protocol();
@@ -423,6 +428,7 @@ impl Net {
                 } else {
                     match file {
                         StateFile::Layout => machine.saved.layout = Some(bytes),
+                        StateFile::Keyring => machine.saved.keyring = Some(bytes),
                         StateFile::Peers => machine.saved.peers = Some(bytes),
                     }
                     Ok(())

@@ -102,16 +102,26 @@ fn find_staged_layout(status: &Status) -> Option<Problem> {
         copies => format!("replication factor {copies}"),
     });
     let changes: Vec<String> = roles.into_iter().chain(parameters).collect();
+    let (roles, proposed) = status.history.proposed();
+    let spreads_one_copy = status.history.version() == 1
+        && proposed.replication == 1
+        && roles.values().filter(|role| role.capacity.is_some()).count() > 1;
+    let advice = match spreads_one_copy {
+        true => {
+            "They would spread the only copy over several machines. Let a third node join, or set `mews layout config --replication-factor` before `mews layout apply`."
+        }
+        false => "Check them with `mews layout plan`, then run `mews layout apply`.",
+    };
     Some(code::STAGED_LAYOUT.report(
         Subject::Cluster,
         format!("Staged layout changes have no effect yet: {}.", changes.join("; ")),
-        "Check them with `mews layout plan`, then run `mews layout apply`.",
+        advice,
     ))
 }
 
 fn find_blocked_layout(status: &Status) -> Option<Problem> {
     let waiting = status.history.waiting_for().into_iter().flat_map(|step| step.nodes);
-    let down = list_down(status, waiting.collect());
+    let down = list_down(status, waiting.filter(|node| !status.is_locked_out(*node)).collect());
     (!down.is_empty()).then(|| {
         code::BLOCKED_LAYOUT.report(
             Subject::Cluster,

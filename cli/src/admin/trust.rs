@@ -1,0 +1,201 @@
+//! `mews node invite`, `invitations`, `revoke` and `ban`.
+
+use std::time::Duration;
+
+use argh::{ArgsInfo, FromArgs};
+use mews_admin_api::{
+    api::{self, BanNodesResponse, BanRequest, InvitationResp, PerNode},
+    call::Call,
+};
+use mews_base::shell;
+use serde_json::Value;
+
+use super::{
+    Client, Failure, NamedItem, Output, confirm, find, format_node_errors,
+    value::{
+        format_count, format_time, join_or_dash, or_dash, parse_answer, parse_duration, shorten_id,
+    },
+};
+use crate::{page::Page, terminal};
+
+/// Print a token with which other machines join this cluster.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "invite", example = "  {command_name} --address home.example.org")]
+pub struct NodeInvite {
+    /// HOST or HOST:PORT at which they reach this node (default: rpc_public_addr, or as last time)
+    #[argh(option)]
+    address: Option<String>,
+    /// number of nodes that may join (default: 2 for a single node, otherwise 1)
+    #[argh(option)]
+    nodes: Option<u16>,
+    /// lifetime of the token, up to 30d (default 1d)
+    #[argh(option, from_str_fn(parse_duration))]
+    expires_in: Option<Duration>,
+}
+
+/// List the invitations of all nodes.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "invitations")]
+pub struct NodeInvitations {}
+
+/// Revoke an invitation. Nodes that have joined stay.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "revoke")]
+pub struct NodeRevoke {
+    /// ID of the invitation
+    #[argh(positional)]
+    id: String,
+}
+
+/// Lock stolen nodes out for good, and change the secret of the cluster.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "ban", example = "  {command_name} office\n  {command_name} --unknown")]
+pub struct NodeBan {
+    /// node ID prefixes or host names
+    #[argh(positional)]
+    nodes: Vec<String>,
+    /// name no node: the stolen one is already forgotten, or rpc_secret has leaked
+    #[argh(switch)]
+    unknown: bool,
+    /// a node that stays although it has no role, or was banned wrongly; repeatable
+    #[argh(option)]
+    keep: Vec<String>,
+    /// do not ask for confirmation
+    #[argh(switch)]
+    yes: bool,
+}
+
+pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Failure> {
+    let expires_in_secs = args.expires_in.map(|time| time.as_secs());
+    let request =
+        api::InvitationRequest { address: args.address, nodes: args.nodes, expires_in_secs };
+    Output::parse(
+        client.post(Call::CreateInvitation, &request)?,
+        |it: api::CreateInvitationResponse| {
+            let InvitationResp { id, expiration, nodes, .. } = it.invitation;
+            let (nodes, until) =
+                (format_count(nodes.into(), "node", "nodes"), format_time(&expiration));
+            Page::new()
+            .line(format!("This token admits {nodes} until {until}. On each new machine, run:"))
+            .text(format!("\n  mewsd join {}\n\n", it.token))
+            .line("With a package, run `sudo mews-setup --join TOKEN`. In a container, set MEWS_JOIN.")
+            .line(format!("They connect to {}. Behind a router, forward that TCP port to this machine.", it.address))
+            .line(format!("Keep the token secret: each node can read and delete all data. `mews node revoke {id}` ends it."))
+        },
+    )
+}
+
+fn fetch_invitations(client: &Client) -> Result<(Value, PerNode<Vec<InvitationResp>>), Failure> {
+    let json = client.get(Call::ListInvitations, &[("node", "*")])?;
+    parse_answer(&json).map(|answers| (json, answers))
+}
+
+pub fn list_invitations(client: &Client) -> Result<Output, Failure> {
+    let (json, answers) = fetch_invitations(client)?;
+    let rows = answers.success.iter().flat_map(|(node, invitations)| {
+        invitations.iter().map(|it| {
+            let left =
+                if it.open { usize::from(it.nodes).saturating_sub(it.joined.len()) } else { 0 };
+            [
+                it.id.clone(),
+                shorten_id(node),
+                format_time(&it.expiration),
+                left.to_string(),
+                join_or_dash(&it.joined),
+            ]
+        })
+    });
+    let page = match Vec::from_iter(rows) {
+        rows if rows.is_empty() => Page::new().line("No invitations."),
+        rows => {
+            Page::new().table(["invitation", "at node", "expires", "still admits", "joined"], rows)
+        }
+    };
+    Ok(Output::with_page(json, page).with_failure(format_node_errors(&answers)))
+}
+
+pub fn revoke_invitation(
+    client: &Client,
+    NodeRevoke { id }: NodeRevoke,
+) -> Result<Output, Failure> {
+    let (_, answers) = fetch_invitations(client)?;
+    let Some((node, _)) = answers.success.iter().find(|(_, all)| all.iter().any(|it| it.id == id))
+    else {
+        return Err(Failure::failed(
+            "no reachable node has an invitation with this ID; see `mews node invitations`",
+        ));
+    };
+    let json = find::call_node(
+        client,
+        Call::RevokeInvitation,
+        node,
+        &api::RevokeInvitationRequest { id },
+    )?;
+    Ok(Output::with_page(json, "Invitation revoked. Nodes that have joined stay.\n"))
+}
+
+pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
+    if args.nodes.is_empty() != args.unknown {
+        return Err(Failure::usage("either name the stolen nodes, or use --unknown"));
+    }
+    let find_ids = |names: &[String]| {
+        names.iter().map(|name| find::node_id(client, name)).collect::<Result<Vec<_>, _>>()
+    };
+    let request =
+        BanRequest { nodes: find_ids(&args.nodes)?, members: find_ids(&args.keep)?, dry_run: true };
+    let preview: BanNodesResponse = parse_answer(&client.post(Call::BanNodes, &request)?)?;
+    let rows = find::fetch_status(client)?.nodes.into_iter().map(|node| {
+        let result = if preview.members.contains(&node.id) {
+            "gets the new secret"
+        } else {
+            "is locked out"
+        };
+        [shorten_id(&node.id), or_dash(node.hostname), or_dash(node.addr), result.to_owned()]
+    });
+    let page = Page::new().table(["node", "host", "address", "result"], rows).blank_line();
+    terminal::print_to_stderr(&preview.message.iter().fold(page, Page::warning));
+    confirm::require_confirmation(
+        args.yes,
+        "A thief can add nodes, so check that each one with the new secret is yours",
+    )?;
+    // The confirmed list: a node that got a role meanwhile is not in it.
+    let json = client.post(
+        Call::BanNodes,
+        &BanRequest { members: preview.members, dry_run: false, ..request },
+    )?;
+    let BanNodesResponse { holds, message, .. } = parse_answer(&json)?;
+    let page = Page::new()
+        .lines(holds.then_some(
+            "The ban holds. The cluster has a new secret, and all invitations are revoked.",
+        ))
+        .lines(message)
+        .blank_line()
+        .append(list_exposed_secrets(client));
+    let failure = "this node enforces the ban, but no majority has stored it yet. It spreads by itself; see `mews status`";
+    Ok(Output::with_page(json, page).with_failure((!holds).then(|| failure.to_owned())))
+}
+
+fn list_exposed_secrets(client: &Client) -> Page {
+    let list_commands = |command: &str, items: Result<Vec<NamedItem>, Failure>| match items {
+        Ok(items) => Vec::from_iter(items.iter().map(|it| {
+            format!(
+                "  {command} {}  # {}",
+                shell::quote(&it.id),
+                terminal::escape(&it.names.join(", "))
+            )
+        })),
+        Err(error) => vec![format!("  {command} ID  # cannot list them now: {error}")],
+    };
+    Page::new()
+        .line("The thief can read the objects on the stolen disks, and knows these secrets. Replace them now.")
+        .line("Access keys. Delete those that you do not know, and give your applications the new secrets:")
+        .lines(list_commands("mews key rotate", find::list_keys(client)))
+        .line("Admin tokens. Change admin_token and metrics_token wherever the stolen node had the same. Replace stored ones:")
+        .line("  mews token list")
+        .lines(list_commands("mews token delete", find::list_tokens(client)))
+        .line("Keys of TLS certificates. Replace files that the stolen node had. With Let's Encrypt:")
+        .line("  mews tls renew --new-keys")
+        .line("The encryption key:")
+        .line("  mews encryption rotate")
+        .line("The addresses and tokens of webhooks and alerts: change them at their receivers.")
+}

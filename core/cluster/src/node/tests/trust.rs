@@ -1,0 +1,194 @@
+//! Bans, invitations, and the growth to three copies.
+
+use std::time::Duration;
+
+use mews_base::level::Level;
+
+use super::{
+    forks::{heal, set_cut, start_cluster},
+    layouts::{role_in_zone, start_quickstart_mesh},
+    net::{Net, host_id},
+};
+use crate::{
+    effect::PeerError,
+    node::{
+        Growth, PeerAccess, PeerResponse, TrustCommand,
+        control::{Command, CommandError, Report},
+        layouts,
+    },
+    problem::{Code, code},
+    rpc::{self, Reply, Request},
+    trust::{Invitation, JoinRequest, Secret},
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+const TOKEN: Secret = Secret([5; 32]);
+
+fn control_trust(net: &mut Net, at: usize, command: TrustCommand) -> Result<(), CommandError> {
+    net.with_node(at, |node, now| node.control(now, Command::Trust(command))).map(drop)
+}
+
+fn ban_host(net: &mut Net, at: usize, host: usize, members: &[usize]) -> Result<(), CommandError> {
+    let members = members.iter().copied().map(host_id).collect();
+    control_trust(net, at, TrustCommand::Ban { banned: [host_id(host)].into(), members })
+}
+
+fn has_problem(net: &Net, host: usize, code: Code) -> bool {
+    net.node(host).status(net.clock(host)).list_problems().iter().any(|it| it.is(code))
+}
+
+fn is_alone(net: &Net, host: usize) -> bool {
+    net.node(host).view().peers.values().all(|peer| !peer.up)
+}
+
+fn invite_one(net: &mut Net) {
+    let created = net.clock(0).wall;
+    let expires = created.after(SECOND * 3600);
+    let invitation =
+        Invitation { secret: TOKEN, created, expires, nodes_max: 1, guests: [].into() };
+    control_trust(net, 0, TrustCommand::Invite(invitation, "host-0:1".to_owned())).unwrap();
+}
+
+/// `None` if the connection is refused.
+fn send_as_guest(net: &mut Net, guest: usize, request: &Request) -> Option<Reply> {
+    net.with_node(0, |node, now| {
+        let link = match node.screen_peer(now, host_id(guest), Some(TOKEN.0)) {
+            PeerAccess::Guest(link) => link,
+            PeerAccess::LockedOut => return None,
+            PeerAccess::Member => panic!("a token makes no member"),
+        };
+        let message = rpc::encode_request(request, Default::default());
+        let PeerResponse::Reply(reply) = node.serve_peer(now, link, message) else {
+            panic!("served")
+        };
+        Some(rpc::decode_reply(&reply).unwrap())
+    })
+}
+
+fn ask_to_join(net: &mut Net, guest: usize) -> Option<Reply> {
+    let request =
+        JoinRequest { name: format!("guest-{guest}"), clock: net.clock(0).wall, cluster: None };
+    send_as_guest(net, guest, &Request::Join(request))
+}
+
+#[test]
+fn ban_keeps_members_connected_and_reaches_one_that_was_off() {
+    let mut net = start_cluster(5, 6);
+    net.stop(3);
+    ban_host(&mut net, 0, 4, &[0, 1, 2, 3]).unwrap();
+    for _ in 0..500 {
+        net.run_for(SECOND / 100);
+        assert!(net.is_mesh(&[0, 1, 2]));
+    }
+    assert!(has_problem(&net, 1, code::BAN_PENDING) && has_problem(&net, 1, code::NODE_BANNED));
+    net.stop(4);
+    net.stop(0);
+    net.start(0);
+    net.start(3);
+    heal(&mut net);
+    assert!(net.is_mesh(&[0, 1, 2, 3]) && !has_problem(&net, 1, code::BAN_PENDING));
+    assert!(is_alone(&net, 5) && net.node(5).keyring().ban.is_none(), "another ID of the thief");
+}
+
+#[test]
+fn ban_is_enforced_with_a_full_disk_but_does_not_count_as_stored() {
+    let mut net = start_cluster(3, 3);
+    net.machines[1].disk_fails = true;
+    ban_host(&mut net, 0, 2, &[0, 1]).unwrap();
+    heal(&mut net);
+    assert!(is_alone(&net, 2) && has_problem(&net, 0, code::BAN_PENDING));
+    net.machines[1].disk_fails = false;
+    heal(&mut net);
+    assert!(!has_problem(&net, 0, code::BAN_PENDING));
+}
+
+#[test]
+fn rival_ban_is_a_fork_until_the_operator_repeats_the_ban() {
+    let mut net = start_cluster(4, 4);
+    set_cut(&mut net, &[0, 1], &[2, 3], true);
+    ban_host(&mut net, 0, 3, &[0, 1, 2]).unwrap();
+    ban_host(&mut net, 3, 1, &[0, 2, 3]).unwrap();
+    net.run_for(SECOND);
+    heal(&mut net);
+    assert!(net.is_mesh(&[0, 1]) && net.node(0).link_to(host_id(2)).is_none());
+    assert!(has_problem(&net, 0, code::RIVAL_BAN) && has_problem(&net, 2, code::RIVAL_BAN));
+    ban_host(&mut net, 2, 3, &[0, 1, 2]).unwrap();
+    heal(&mut net);
+    assert!(net.is_mesh(&[0, 1, 2]) && is_alone(&net, 3));
+    assert_eq!(net.node(1).keyring(), net.node(2).keyring());
+}
+
+#[test]
+fn node_of_the_previous_release_can_be_banned_but_cannot_stay() {
+    let mut net = Net::new(3);
+    net.machines[2].level = Level(3);
+    (0..3).for_each(|host| net.start(host));
+    heal(&mut net);
+    assert!(ban_host(&mut net, 0, 1, &[0, 2]).unwrap_err().to_string().contains("upgrade it"));
+    ban_host(&mut net, 0, 2, &[0, 1]).unwrap();
+    heal(&mut net);
+    assert!(net.is_mesh(&[0, 1]) && is_alone(&net, 2));
+}
+
+#[test]
+fn guest_gets_secrets_only_after_its_place_is_saved() {
+    let mut net = start_quickstart_mesh(1);
+    invite_one(&mut net);
+    let read = Request::Holds { blocks: Vec::new(), request: None };
+    assert_eq!(send_as_guest(&mut net, 7, &read), Some(Reply::Failed(PeerError::Malformed)));
+    assert_eq!(ask_to_join(&mut net, 7), Some(Reply::Failed(PeerError::Busy)));
+    net.run_for(SECOND);
+    net.lose_power(0);
+    net.start(0);
+    assert!(
+        matches!(ask_to_join(&mut net, 8), Some(Reply::Join(Err(why))) if why.contains("used up"))
+    );
+    assert!(matches!(ask_to_join(&mut net, 7), Some(Reply::Join(Ok(_)))));
+}
+
+#[test]
+fn ban_at_another_node_revokes_invitations() {
+    let mut net = start_cluster(3, 3);
+    invite_one(&mut net);
+    ban_host(&mut net, 1, 2, &[0, 1]).unwrap();
+    net.run_for(SECOND * 5);
+    assert_eq!(ask_to_join(&mut net, 7), None);
+    invite_one(&mut net);
+    assert!(
+        matches!(ask_to_join(&mut net, 2), Some(Reply::Join(Err(why))) if why.contains("banned"))
+    );
+}
+
+#[test]
+fn store_grows_only_with_three_running_nodes_and_enough_space() {
+    let mut net = Net::new(4);
+    net.machines[0].saved.layout = Some(layouts::encode_first_layout(
+        host_id(0),
+        layouts::default_role(1 << 40),
+        Default::default(),
+    ));
+    (0..4).for_each(|host| net.start(host));
+    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2, 3]));
+    let add_node = |net: &mut Net, host, stored_bytes| {
+        let roles = vec![(host_id(host), Some(role_in_zone(host)))];
+        let report = net.with_node(0, |node, now| {
+            node.control(now, Command::Stage { roles, parameters: None, force: false })?;
+            node.control(now, Command::Grow { stored_bytes })
+        });
+        let Ok(Report::Growth(growth)) = report else { panic!("{report:?}") };
+        growth
+    };
+    assert_eq!(add_node(&mut net, 1, Some(0)), Growth::NeedsThirdNode);
+    let problems = net.node(0).status(net.clock(0)).list_problems();
+    assert!(problems.iter().any(|it| it.advice.contains("only copy")), "{problems:?}");
+    assert_eq!(add_node(&mut net, 2, Some(1 << 40)), Growth::MayNotFit);
+    assert_eq!(add_node(&mut net, 2, None), Growth::MayNotFit);
+    net.set_cut(0, 1, true);
+    assert_eq!(add_node(&mut net, 2, Some(0)), Growth::NodeDown);
+    heal(&mut net);
+    assert_eq!(net.node(0).history().version(), 1);
+    assert!(
+        matches!(add_node(&mut net, 2, Some(0)), Growth::Applied(plan) if (plan.replication, plan.zones) == (3, 3))
+    );
+    assert_eq!(add_node(&mut net, 3, Some(0)), Growth::NotDefault);
+}

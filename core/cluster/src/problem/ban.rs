@@ -1,0 +1,52 @@
+//! Problems after a ban.
+
+use mews_base::id::NodeId;
+
+use super::{Problem, Subject, code, format_id, format_ids};
+use crate::{node::status::Status, trust::Ban};
+
+pub fn find_problems(status: &Status) -> Vec<Problem> {
+    let outsiders = status.history.members().into_iter().filter(|node| status.is_locked_out(*node));
+    let pending = status.ban.as_ref().and_then(|ban| find_pending_ban(status, ban));
+    let roles = outsiders.map(|node| describe_banned_role(status, node));
+    find_rival_ban(status).into_iter().chain(pending).chain(roles).collect()
+}
+
+fn describe_banned_role(status: &Status, node: NodeId) -> Problem {
+    let name = format_id(node);
+    let skip = format!("`mews layout skip-dead-nodes --node {name}`");
+    let (seen, advice) = match status.history.role(node) {
+        Some(_) => (
+            format!("{name} is locked out by a ban, and still has a role."),
+            format!(
+                "Add another node with `mews node invite`. Then run `mews layout remove {name}`, `mews layout apply` and {skip}."
+            ),
+        ),
+        None => (
+            format!("{name} is locked out by a ban, and its removal is not complete."),
+            format!("Run {skip} once, so that the layout change does not wait for it."),
+        ),
+    };
+    code::NODE_BANNED.report(Subject::Node, seen, advice).on(node)
+}
+
+fn find_pending_ban(status: &Status, ban: &Ban) -> Option<Problem> {
+    let with_role = status.history.members();
+    let lacking = Vec::from_iter(&(&ban.members - &ban.saved_by) & &with_role);
+    let state = if ban.holds(&with_role) { "holds, but" } else { "does not hold yet: it" };
+    (!lacking.is_empty()).then(|| code::BAN_PENDING.report(
+        Subject::Cluster,
+        format!("The ban {state} is not stored on {}, where a banned node can still connect.", format_ids(&lacking)),
+        "Each node gets the ban as soon as it reaches another member. If one is running and stays away, run the same `mews node ban` there.",
+    ))
+}
+
+fn find_rival_ban(status: &Status) -> Option<Problem> {
+    let rivals = status.nodes.iter().filter(|node| node.has_rival_ban);
+    let rivals: Vec<NodeId> = rivals.map(|node| node.id).collect();
+    (!rivals.is_empty()).then(|| code::RIVAL_BAN.report(
+        Subject::Cluster,
+        format!("Another ban is in force on {}, so no data passes between there and here.", format_ids(&rivals)),
+        "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` takes back a node that was banned wrongly.",
+    ))
+}

@@ -1,0 +1,92 @@
+//! Who belongs to the cluster: invitations, bans, and the secrets that change with them. `architecture/trust.md` has the
+//! protocol.
+
+mod invitation;
+mod keyring;
+
+use mews_base::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+pub use invitation::{Invitation, JoinRequest, JoinToken, Welcome, check_node_name};
+pub use keyring::{Ban, Keyring, RivalBan};
+
+use crate::cbor;
+
+/// The first byte of the file.
+const FORMAT: u8 = 1;
+
+/// Random bytes that are never printed.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(#[serde(with = "serde_bytes")] pub [u8; 32]);
+
+impl std::fmt::Debug for Secret {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// The contents of [`StateFile::Keyring`](crate::node::StateFile::Keyring). Peers get only the keyring itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyringFile {
+    pub keyring: Keyring,
+    pub invitations: Vec<Invitation>,
+    /// The address in this node's latest invitation for other machines.
+    pub public_address: Option<String>,
+    /// `mewsd join --name`, which replaces the host name.
+    pub name: Option<String>,
+    /// The node that has invited this one, with its address.
+    pub inviter: Option<(NodeId, String)>,
+}
+
+impl KeyringFile {
+    /// The format, the CBOR, and a hash of both: a damaged secret would look like a valid one.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = cbor::append_encoded(vec![FORMAT], self);
+        bytes.extend(*blake3::hash(&bytes).as_bytes());
+        bytes
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+        let intact =
+            bytes.split_last_chunk::<32>().filter(|(body, hash)| blake3::hash(body) == **hash);
+        match intact {
+            Some(([FORMAT, body @ ..], _)) => {
+                ciborium::from_reader(body).map_err(|error| error.to_string())
+            }
+            Some(_) => Err("it is from a newer version of Mews".to_owned()),
+            None => Err("it is damaged".to_owned()),
+        }
+    }
+
+    /// Takes the ban of the cluster that this node joins. The operator has chosen that cluster, so a rival ban yields.
+    pub fn accept_welcome(&mut self, token: &JoinToken, welcome: &Welcome) {
+        let own = std::mem::replace(&mut self.keyring, welcome.keyring.clone());
+        self.keyring.add_keys_of(&own);
+        // The inviting node may have missed the ban, and then gets it from this one.
+        if own.ban.as_ref().is_some_and(|ban| ban.members.contains(&token.node)) {
+            self.keyring.merge(&own).unwrap_or_else(|RivalBan| log::warn!("giving up a rival ban"));
+        }
+        self.invitations.clear();
+        self.inviter = Some((token.node, token.address.clone()));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keyring_file_detects_each_damaged_byte() {
+        let mut file = KeyringFile::default();
+        file.keyring.keys.entry(Secret([1; 32])).or_default();
+        assert_eq!(KeyringFile::decode(&file.encode()).as_ref(), Ok(&file));
+        for at in 0..file.encode().len() {
+            let mut bytes = file.encode();
+            bytes[at] ^= 1;
+            assert!(
+                KeyringFile::decode(&bytes).is_err() && KeyringFile::decode(&bytes[..at]).is_err()
+            );
+        }
+    }
+}

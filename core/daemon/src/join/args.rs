@@ -1,0 +1,126 @@
+//! The command line and the environment of `mewsd join`.
+
+use core::net::{Ipv6Addr, SocketAddr};
+
+use argh::FromArgs;
+use mews_base::size;
+use mews_cluster::{placement::layout::Role, trust::check_node_name};
+
+use super::JoinOptions;
+use crate::{
+    args::{Invocation, Quickstart},
+    setup::parse_listen_address,
+};
+
+type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// Join a cluster with a token of `mews node invite`, and run the node.
+/// Idempotent: a node that has joined starts unchanged.
+#[derive(FromArgs, Debug, Default)]
+#[argh(
+    subcommand,
+    name = "join",
+    example = "  {command_name} mews1-... --dir /srv/mews --zone parents --capacity 1T"
+)]
+pub struct JoinArgs {
+    /// token, needed for the first start only (default: MEWS_JOIN)
+    #[argh(positional)]
+    token: Option<String>,
+    /// name of the node (default: MEWS_NAME, or the host name)
+    #[argh(option)]
+    name: Option<String>,
+    /// place of the machine (default: MEWS_ZONE, or the name of the node)
+    #[argh(option)]
+    zone: Option<String>,
+    /// size to store, such as 500G (default: MEWS_CAPACITY, or the size of the disk)
+    #[argh(option)]
+    capacity: Option<String>,
+    /// configuration file, instead of --dir and the addresses
+    #[argh(option)]
+    config: Option<String>,
+    /// data directory (default ./mews-data)
+    #[argh(option)]
+    dir: Option<String>,
+    /// address of the S3 API (default 127.0.0.1:3900)
+    #[argh(option, from_str_fn(parse_listen_address))]
+    s3_addr: Option<SocketAddr>,
+    /// address for connections between nodes (default: port 3901 on all interfaces)
+    #[argh(option, from_str_fn(parse_listen_address))]
+    rpc_addr: Option<SocketAddr>,
+    /// address of the web server for buckets (default 127.0.0.1:3902, or none if it is in use)
+    #[argh(option, from_str_fn(parse_listen_address))]
+    web_addr: Option<SocketAddr>,
+    /// address of the Admin API (default 127.0.0.1:3903)
+    #[argh(option, from_str_fn(parse_listen_address))]
+    admin_addr: Option<SocketAddr>,
+    /// exit after the join, so that a service can run the node
+    #[argh(switch)]
+    no_serve: bool,
+    /// adopt blocks of another node or of a lost metadata database; needed for one start only
+    #[argh(switch)]
+    adopt_data: bool,
+}
+
+impl JoinArgs {
+    pub(crate) fn check(self, environment: Environment<'_>) -> Result<Invocation, String> {
+        let options = self.read_options(environment)?;
+        let Self { dir, s3_addr, rpc_addr, web_addr, admin_addr, adopt_data, .. } = self;
+        if let Some(config) = self.config {
+            if dir.is_some() || s3_addr.or(rpc_addr).or(web_addr).or(admin_addr).is_some() {
+                return Err("with --config, set directories and addresses in that file".to_owned());
+            }
+            return Ok(Invocation::Serve { config, adopt_data, join: Some(options) });
+        }
+        let usual = Quickstart::with_dir(dir.unwrap_or_else(|| "./mews-data".to_owned()));
+        let (s3_addr, admin_addr) =
+            (s3_addr.unwrap_or(usual.s3_addr), admin_addr.unwrap_or(usual.admin_addr));
+        let args = Quickstart { s3_addr, rpc_addr, web_addr, admin_addr, adopt_data, ..usual };
+        join_in_dir(args.apply_environment(environment)?, options)
+    }
+
+    fn read_options(&self, environment: Environment<'_>) -> Result<Box<JoinOptions>, String> {
+        let read = |given: &Option<String>, variable| {
+            given.clone().or_else(|| environment(variable).filter(|value| !value.is_empty()))
+        };
+        let token = read(&self.token, "MEWS_JOIN").map(|text| text.parse()).transpose()?;
+        let (name, zone) = (read(&self.name, "MEWS_NAME"), read(&self.zone, "MEWS_ZONE"));
+        let capacity = read(&self.capacity, "MEWS_CAPACITY").map(|text| size::parse(&text));
+        let capacity =
+            capacity.transpose().map_err(|error| format!("invalid capacity: {error}"))?;
+        if token.is_none() && (name.is_some() || zone.is_some() || capacity.is_some()) {
+            return Err(
+                "name, zone and capacity need a token; change a role with `mews layout assign`"
+                    .to_owned(),
+            );
+        }
+        // A later refusal would have used up the token.
+        name.as_deref().map(check_node_name).transpose()?;
+        let role = Role {
+            zone: zone.clone().unwrap_or_else(|| "guessed".to_owned()),
+            capacity,
+            tags: Vec::new(),
+        };
+        role.check().map_err(|error| error.to_string())?;
+        Ok(Box::new(JoinOptions { token, name, zone, capacity, exits: self.no_serve }))
+    }
+}
+
+/// With `MEWS_JOIN`, `quickstart` and `serve` join a cluster, so a container keeps the command of its image.
+pub(crate) fn read_environment(
+    environment: Environment<'_>,
+) -> Result<Option<Box<JoinOptions>>, String> {
+    let token = environment("MEWS_JOIN").filter(|token| !token.is_empty());
+    token.map(|_| JoinArgs::default().read_options(environment)).transpose()
+}
+
+pub(crate) fn join_in_dir(
+    mut args: Quickstart,
+    options: Box<JoinOptions>,
+) -> Result<Invocation, String> {
+    if args.access_key.is_some() || !args.bucket.is_empty() {
+        return Err("a joining node gets keys and buckets from its cluster; remove MEWS_ACCESS_KEY, MEWS_SECRET_KEY, MEWS_BUCKETS and their options".to_owned());
+    }
+    args.rpc_addr =
+        args.rpc_addr.or(Some((Ipv6Addr::UNSPECIFIED, args.rpc_address().port()).into()));
+    Ok(Invocation::Join(args, options))
+}

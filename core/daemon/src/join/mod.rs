@@ -1,0 +1,107 @@
+//! `mewsd join`: its options, its messages, and the request for a role.
+
+pub(crate) mod args;
+
+use std::{
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use mews_base::{id::NodeId, seed::Seed};
+use mews_cluster::{
+    rpc::AdminCall,
+    task::{Cx, Reason, Task},
+    trust::JoinToken,
+};
+use mews_wire::WireError;
+
+/// The time for each of the two steps: getting the secrets, and getting a role.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(25);
+
+pub const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JoinOptions {
+    pub token: Option<JoinToken>,
+    pub name: Option<String>,
+    pub zone: Option<String>,
+    pub capacity: Option<u64>,
+    /// `--no-serve`.
+    pub exits: bool,
+}
+
+/// Why a node has not got the secrets of the cluster.
+#[derive(Debug)]
+pub enum JoinError {
+    /// With the error of the system.
+    Lookup(String),
+    Connect(String),
+    Wire(WireError),
+    /// With the reason of the inviting node.
+    Refused(String),
+}
+
+impl JoinError {
+    /// `address` is that in the token.
+    pub fn explain(&self, address: &str) -> String {
+        let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+        let forward = format!(
+            "its router forwards TCP port {port} to its port for other nodes, usually 3901"
+        );
+        let reason = match self {
+            Self::Lookup(error) => format!("the name {host} does not resolve ({error}). Check this machine's DNS, or get a token with another `mews node invite --address`"),
+            Self::Connect(error) => format!("port {port} of {host} is not reachable ({error}). Check that the inviting node runs, that no firewall blocks it, and that {forward}"),
+            Self::Wire(WireError::Refused) => "the inviting node does not know this token: it was revoked, has ended with a ban, or expired long ago. Get a new one with `mews node invite`".to_owned(),
+            Self::Wire(WireError::Myself) => "this node has made the token; run the command on the new machine".to_owned(),
+            Self::Wire(WireError::WrongPeer { .. }) => format!("another node than the inviting one answers at {address}. Check the address, and that {forward}"),
+            Self::Wire(error) => format!("{address} does not answer like the inviting node ({error}). Check that {forward}"),
+            Self::Refused(reason) => reason.clone(),
+        };
+        format!("cannot join: {reason}")
+    }
+}
+
+/// Contains the message for the operator once the task is done.
+pub type RoleSlot = Arc<OnceLock<Result<String, String>>>;
+
+/// A task that asks the inviting node for the role of this one.
+pub fn create_role_task(
+    me: NodeId,
+    inviter: NodeId,
+    options: &JoinOptions,
+    seed: Seed,
+) -> (Task, RoleSlot) {
+    let body = serde_json::json!({ "id": me.to_string(), "zone": options.zone, "capacity": options.capacity });
+    let call = AdminCall {
+        call: "AssignJoinedNode".to_owned(),
+        parameters: body.to_string(),
+        request: None,
+    };
+    let slot = RoleSlot::default();
+    let result = Arc::clone(&slot);
+    let task = Task::new("join", seed, |cx| async move {
+        let text = match request_role(cx, inviter, call).await {
+            Ok(lines) => Ok(format!("This node has joined the cluster.\n{}\n\n", lines.join("\n"))),
+            Err(reason) => Err(format!(
+                "the inviting node has not confirmed a role for this one: {reason}. Run the same command again"
+            )),
+        };
+        slot.set(text).expect("the flow ends once");
+    });
+    (task, result)
+}
+
+async fn request_role(cx: Cx, inviter: NodeId, call: AdminCall) -> Result<Vec<String>, String> {
+    let deadline = cx.now().mono.after(STEP_TIMEOUT);
+    loop {
+        match cx.call_admin(inviter, call.clone()).await {
+            Ok(answer) => {
+                let lines: Vec<String> =
+                    serde_json::from_str(&answer?).map_err(|it| it.to_string())?;
+                return Ok(lines.iter().map(|line| line.replace(char::is_control, "?")).collect());
+            }
+            Err(error) if cx.now().mono > deadline => return Err(error.to_string()),
+            Err(_) => cx.sleep(RETRY_DELAY, Reason("the inviting node")).await,
+        }
+    }
+}
