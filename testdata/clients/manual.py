@@ -3,6 +3,7 @@
 Each block that is marked `sh` on these pages must be taken by a step here.
 """
 
+import re
 import shutil
 
 from manual_machine import Network, Page, follow_all, wait_until
@@ -112,8 +113,12 @@ def follow_operations(folder, programs):
 
 
 def configure_node(machine, config):
-    """Writes the tutorial's file with this machine's own address."""
+    """Writes the manual's file with this machine's own address."""
     machine.configure(config.replace('rpc_public_addr = "home.', f'rpc_public_addr = "{machine.name}.'))
+
+
+def create_token(machine, command):
+    return re.search(r"mewsd join (\S+)", machine.run(command))[1]
 
 
 def assert_three_copies(machine):
@@ -126,20 +131,12 @@ def follow_tutorial(folder, programs):
     with Network(folder, programs, ["home", "parents", "office"]) as machines:
         home, parents, office = machines
         write_user_files(home)
-        folders, config, serve = page.take("mkdir"), page.take("metadata_dir", "toml"), page.take("mewsd serve")
-        for machine in machines:
-            machine.run(folders)
-        home.run(page.take("openssl rand"))
+        home.start(page.take("mewsd quickstart"))
+        join = page.take("mewsd join").replace("TOKEN", create_token(home, page.take("node invite")))
         for machine in (parents, office):
-            copy_files(home, "etc/mews", ["rpc_secret", "encryption_key"], machine, "etc/mews")
-        for machine in machines:
-            configure_node(machine, config)
-            machine.start(serve)
-        home.wait_for_nodes(3)
-        home.run(page.take("mews status"), expect="No layout exists")
-        plan = home.run(page.take("layout assign"))
-        assert set(page.take("Usable capacity", "text").splitlines()) <= set(plan.splitlines()), plan
-        home.run(page.take("layout apply"))
+            machine.start(f"{join} --name {machine.name}")
+        assert page.take("With any", "text") in office.log.read_text()
+        home.run(page.take("mews status"))
         wait_until("three copies", lambda: "Each object has 3 copies" in home.run("mews status"))
 
         home.run(page.take("bucket create photos"))
@@ -153,7 +150,7 @@ def follow_tutorial(folder, programs):
         parents.stop()
         home.run(page.take("restic restore"))
         assert_restored(home)
-        parents.start(serve)
+        parents.start(join)
         assert_three_copies(home)
 
         home.run("mkdir -p /mnt/usb")
@@ -168,45 +165,46 @@ def follow_tutorial(folder, programs):
 
 
 def follow_cluster(folder, programs):
-    page, tutorial = Page("cluster.md"), Page("tutorial.md")
-    folders, serve = tutorial.take("mkdir"), tutorial.take("mewsd serve")
-    lines = tutorial.take("metadata_dir", "toml").splitlines()
-    config = "\n".join('bootstrap_peers = ["192.168.1.5:3901"]' if line.startswith("bootstrap_peers") else line for line in lines)
+    page, trust = Page("cluster.md"), Page("trust.md")
+    folders, config, invite = page.take("mkdir"), page.take("metadata_dir", "toml"), page.take("node invite")
     with Network(folder, programs, ["home", "parents", "office", "cabin", "cellar"]) as (home, parents, office, cabin, cellar):
-
-        def start_node(machine):
+        home.run(folders + page.take("openssl rand"))
+        for machine in (parents, office):
             machine.run(folders)
-            copy_files(home, "mews-data/meta", ["rpc_secret", "encryption_key"], machine, "etc/mews")
+            copy_files(home, "etc/mews", ["rpc_secret", "encryption_key"], machine, "etc/mews")
+        for machine in (home, parents, office):
             configure_node(machine, config)
-            machine.start(serve)
-
-        write_user_files(home)
-        home.start("mewsd quickstart")
-        home.run(Page("start.md").take("aws s3 cp"))
-        home.stop()
-        home.start(page.take("mewsd quickstart"))
-        start_node(parents)
-        start_node(office)
+            machine.start("mewsd serve --config /etc/mews/mews.toml")
         home.wait_for_nodes(3)
         home.run(page.take("layout assign home"))
+        write_user_files(home)
+        home.run(Page("tutorial.md").take("bucket create photos"))
         wait_until("three copies", lambda: "Each object has 3 copies" in home.run("mews status"))
         assert_three_copies(home)
 
         home.run("mews layout config --replication-factor 2; mews layout apply")
         home.run(page.take("layout config"))
 
-        start_node(cabin)
-        start_node(cellar)
-        home.wait_for_nodes(5)
-        home.run(page.take("layout assign cabin"))
+        cabin.start(f"mewsd join {create_token(home, invite)} --name cabin")
+        home.run(page.take("failures survived"))
         home.run(page.take("node drain"))
+        cellar.start(f"mewsd join {create_token(home, invite)} --name cellar")
         home.run(page.take("node replace"))
         wait_until("the layout change has ended", lambda: not home.query("GetClusterStatus")["waitingFor"])
         assert_three_copies(home)
         assert {role["id"] for role in home.query("GetClusterLayout")["roles"]} == {home.node_id, parents.node_id, cellar.node_id}
-        # The object from before the cluster outlives its first node.
+
+        ban, remove = (trust.take(part).replace("office", parents.node_id).strip() for part in ("node ban", "layout remove"))
+        home.run(f"{ban} --yes", expect="The ban holds")
+        cabin.stop()
+        cabin.start(f"mewsd join {create_token(home, invite)}")
+        home.run(f"{remove} --yes")
+        wait_until("the layout change has ended", lambda: not home.query("GetClusterStatus")["waitingFor"])
+        assert_three_copies(home)
+        # The object outlives the first three nodes.
         home.stop()
-        home.run("aws --endpoint-url http://cellar.example.org:3900 s3 cp s3://default/cat.jpg -", expect=PHOTO)
+        home.run("aws --endpoint-url http://cellar.example.org:3900 s3 cp s3://photos/cat.jpg -", expect=PHOTO)
+    trust.assert_all_taken()
     page.assert_all_taken()
 
 

@@ -31,9 +31,9 @@ def wait_for_health(machine):
 
 
 def create_cluster(machines, roles, bucket="photos"):
-    """The tutorial's cluster with these roles, and a photo in a bucket. Each machine has the key in its terminal."""
-    home, tutorial = machines[0], Page("tutorial.md")
-    folders, secrets, config = tutorial.take("mkdir"), tutorial.take("openssl rand"), tutorial.take("metadata_dir", "toml")
+    """A cluster of configuration files with these roles, and a photo in a bucket. Each machine has the key in its terminal."""
+    home, page = machines[0], Page("cluster.md")
+    folders, secrets, config = page.take("mkdir"), page.take("openssl rand"), page.take("metadata_dir", "toml")
     config = re.sub(r"bootstrap_peers = .*", 'bootstrap_peers = ["home.example.org:3901", "office.example.org:3901"]', config)
     home.run(folders + secrets)
     for machine in machines:

@@ -124,6 +124,7 @@ class Machine:
             # All daemons have the host name of the real machine.
             return " ".join([match[1], *(machines[name].node_id for name in match[2].split())])
 
+        text = text.replace("--address home.example.org", f"--address {self.ip}")
         text = re.sub(r"(\[::\]|[\w.]+):(390[0-3])\b", replace_address, text)
         text = re.sub(rf"(mews (?:layout|node) [a-z-]+)((?: (?:{'|'.join(machines)})\b)+)", replace_nodes, text)
         return re.sub(r"(?<![\w/])/(etc/mews|var/lib/mews|mnt/usb)", rf"{self.folder}/\1", text)
@@ -155,7 +156,7 @@ class Machine:
 
     def start(self, command):
         words = self.translate(command).split()
-        if words[1] == "quickstart":
+        if words[1] in ("quickstart", "join"):
             for port, flag in FLAGS.items():
                 words += [] if flag in words else [flag, self.addresses[port]]
         with self.log.open("w") as log:
