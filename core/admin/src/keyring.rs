@@ -154,13 +154,17 @@ pub(super) async fn rotate_encryption_key(
             "not all nodes have saved the new key, so the old one stays in use; see `mews status`, and try again",
         ));
     }
-    save_change(cx, TrustCommand::ActivateKey(key)).await?;
+    // No timeout may fail the call from here on: the operator needs the key, which is saved already.
+    control_trust(cx, TrustCommand::ActivateKey(key)).await?;
     let id = u64::from_be_bytes(EncryptionKey::new(key.0).id());
     let list_switched = |status: &Status| {
         let switched = status.nodes.iter().filter(|it| it.encryption_keys.first() == Some(&id));
         BTreeSet::from_iter(switched.map(|it| it.id))
     };
-    wait_until(cx, |status, _| includes_connected(status, &list_switched(status))).await?;
+    wait_until(cx, |status, trust| {
+        trust.is_saved && includes_connected(status, &list_switched(status))
+    })
+    .await?;
     let pending = &members - &list_switched(&cluster::read_status(cx).await?);
     Ok(api::RotateEncryptionKeyResponse {
         id: format!("{id:016x}"),

@@ -79,7 +79,6 @@ struct Guest {
 /// The inputs of the node that belong to no file.
 #[derive(Default)]
 pub(super) struct Trust {
-    rpc_secret: Secret,
     configured_keys: Vec<EncryptionKey>,
     configured_address: Option<String>,
     /// The option that binds the node to loopback, if any.
@@ -88,10 +87,12 @@ pub(super) struct Trust {
 }
 
 impl Node {
-    pub(super) fn load_keyring(&mut self, now: Now, file: KeyringFile, rpc_secret: Secret) {
+    pub(super) fn load_keyring(&mut self, now: Now, mut file: KeyringFile, rpc_secret: Secret) {
+        if file.keyring.ban.is_none() {
+            file.first_secret = rpc_secret;
+        }
         let info = &mut self.membership.info;
         self.trust = Trust {
-            rpc_secret,
             configured_keys: self.view.config.encryption_keys.clone(),
             configured_address: info.address.clone(),
             ..Trust::default()
@@ -137,7 +138,7 @@ impl Node {
     }
 
     fn find_first_secret(&self) -> Secret {
-        self.keyring().ban.as_ref().map_or(self.trust.rpc_secret, |ban| ban.first_secret)
+        self.membership.keyring.file().first_secret
     }
 
     /// Call this after each handshake, with its [`proven_secret`](mews_wire::Connection::proven_secret).
@@ -255,6 +256,10 @@ impl Node {
                 "the cluster already has a node named {name}; choose another name with --name"
             ));
         }
+        if self.history().role(node).is_some() && !self.membership.is_locked_out(node) {
+            // Containers may share the variable with the token of a further node, whose place this is.
+            return Ok(());
+        }
         self.change_keyring(now, |file| {
             file.keyring.add_member(node);
             for invitation in file.invitations.iter_mut().filter(|it| it.secret == secret) {
@@ -349,8 +354,8 @@ impl Node {
                 "node {name} would ignore the ban; upgrade it to {release} first, or stop it"
             ));
         }
-        let (share, first) = (Secret(self.seed.bytes()), self.trust.rpc_secret);
-        self.change_keyring(now, |file| file.keyring.add_ban(banned, members, share, first));
+        let share = Secret(self.seed.bytes());
+        self.change_keyring(now, |file| file.keyring.add_ban(banned, members, share));
         Ok(())
     }
 

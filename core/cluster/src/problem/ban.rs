@@ -47,6 +47,6 @@ fn find_rival_ban(status: &Status) -> Option<Problem> {
     (!rivals.is_empty()).then(|| code::RIVAL_BAN.report(
         Subject::Cluster,
         format!("Another ban is in force on {}, so no data passes between there and here.", format_ids(&rivals)),
-        "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` takes back a node that was banned wrongly.",
+        "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` takes back a node that was banned wrongly. Or let the nodes of the wrong side join again, with `mews node invite` on the right one.",
     ))
 }

@@ -22,8 +22,6 @@ pub struct Keyring {
 pub struct Ban {
     /// One for each ban. A node that a ban has locked out lacks its share.
     shares: BTreeSet<Secret>,
-    /// The `rpc_secret` before the first ban, for members that lack a share.
-    pub(crate) first_secret: Secret,
     /// The only nodes that may connect.
     pub members: BTreeSet<NodeId>,
     /// No invitation admits these.
@@ -76,9 +74,8 @@ impl Keyring {
         banned: &BTreeSet<NodeId>,
         members: BTreeSet<NodeId>,
         share: Secret,
-        first_secret: Secret,
     ) {
-        let ban = self.ban.get_or_insert_with(|| Ban { first_secret, ..Ban::default() });
+        let ban = self.ban.get_or_insert_default();
         ban.shares.insert(share);
         ban.banned = &(&ban.banned | banned) - &members;
         (ban.members, ban.saved_by) = (members, BTreeSet::new());
@@ -166,7 +163,7 @@ mod tests {
     }
 
     fn with_ban(mut keyring: Keyring, share: u8, members: &[u8]) -> Keyring {
-        keyring.add_ban(&to_ids(&[9]), to_ids(members), Secret([share; 32]), Secret::default());
+        keyring.add_ban(&to_ids(&[9]), to_ids(members), Secret([share; 32]));
         keyring
     }
 

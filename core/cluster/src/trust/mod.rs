@@ -30,6 +30,8 @@ impl std::fmt::Debug for Secret {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyringFile {
     pub keyring: Keyring,
+    /// The `rpc_secret` before the first ban, for handshakes with members that lack the present secret.
+    pub first_secret: Secret,
     pub invitations: Vec<Invitation>,
     /// The address in this node's latest invitation for other machines.
     pub public_address: Option<String>,
@@ -68,6 +70,7 @@ impl KeyringFile {
             self.keyring.merge(&own).unwrap_or_else(|RivalBan| log::warn!("giving up a rival ban"));
         }
         self.invitations.clear();
+        self.first_secret = welcome.first_secret;
         self.inviter = Some((token.node, token.address.clone()));
     }
 }

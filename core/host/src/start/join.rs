@@ -53,16 +53,34 @@ fn read_text(path: &Path) -> Result<String, StartupError> {
 pub(super) fn begin_join(setup: &Setup) -> Result<Option<PendingJoin<'_>>, StartupError> {
     let Some(options) = &setup.join else { return Ok(None) };
     let meta = Path::new(&setup.metadata_dir);
-    let files = StateFiles { meta: meta.to_owned() };
-    let mut keyring = files.load_keyring()?;
-    let Some(token) = &options.token else {
-        let reason = "missing token: this node has not joined a cluster. Get one with `mews node invite`, or check --dir";
-        return keyring.inviter.map(|_| None).ok_or_else(|| StartupError::explained(reason));
-    };
-    if read_text(&meta.join(plan::JOINED_FILE))? == token.id() {
+    let joined = read_text(&meta.join(plan::JOINED_FILE))?;
+    let Some(token) = options.token.as_ref().filter(|token| token.id() != joined) else {
+        if joined.is_empty() && !meta.join(plan::LAYOUT_FILE).exists() {
+            return Err(StartupError::explained(
+                "missing token: this node has not joined a cluster. Get one with `mews node invite`, or check --dir",
+            ));
+        }
         log::info!("this node has joined before, and keeps its name and role");
         return Ok(None);
+    };
+    match fetch_secrets(setup, options, token) {
+        // A member must start even if its environment has the token of another node by now.
+        Err(error) if !joined.is_empty() && !options.exits => {
+            log::warn!("{error} This node has joined before, so it starts unchanged");
+            Ok(None)
+        }
+        fetched => fetched.map(|()| Some(PendingJoin { options, token, meta })),
     }
+}
+
+fn fetch_secrets(
+    setup: &Setup,
+    options: &JoinOptions,
+    token: &JoinToken,
+) -> Result<(), StartupError> {
+    let meta = Path::new(&setup.metadata_dir);
+    let files = StateFiles { meta: meta.to_owned() };
+    let mut keyring = files.load_keyring()?;
     let path = meta.join(plan::NODE_KEY);
     let key = NodeKey::from_text(&read_or_create_random(&path)?);
     let key = key.ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })?;
@@ -90,8 +108,7 @@ pub(super) fn begin_join(setup: &Setup) -> Result<Option<PendingJoin<'_>>, Start
     store_secrets(setup, &welcome)?;
     keyring.accept_welcome(token, &welcome);
     let saved = files.save(StateFile::Keyring, &keyring.encode());
-    saved.map_err(startup_error(&files.path(StateFile::Keyring)))?;
-    Ok(Some(PendingJoin { options, token, meta }))
+    saved.map_err(startup_error(&files.path(StateFile::Keyring)))
 }
 
 fn store_secrets(setup: &Setup, welcome: &Welcome) -> Result<(), StartupError> {

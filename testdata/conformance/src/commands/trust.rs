@@ -93,7 +93,9 @@ fn two_joins_give_three_copies_and_a_ban_locks_one_out() {
     home.expect(&["node", "ban", "office", "--yes"], "mews key rotate conformance-key");
 
     let secret = home.json(&["key", "create", "later"])["secretAccessKey"].clone();
+    office.daemon.set_env(&[("MEWS_JOIN", &parents.create_token())]);
     office.daemon.restart();
+    wait_until("the refusal", || office.daemon.output().contains("banned for good"));
     let address = home.daemon.rpc().to_string();
     office.expect_err(&["node", "connect", &address], 1, "cannot connect");
     let shown = office.output(&["key", "info", "later", "--show-secret"]).stdout;
