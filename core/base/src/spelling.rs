@@ -2,6 +2,8 @@
 
 /// The known word that is nearest to this one, the first of equals. `None` if no words are known.
 pub fn find_nearest<'a>(known: impl IntoIterator<Item = &'a str>, word: &str) -> Option<&'a str> {
+    // The word may be from a request, and the work grows with its length.
+    let word: &String = &word.chars().take(256).collect();
     known.into_iter().min_by_key(|known| edit_distance(known, word))
 }
 

@@ -219,6 +219,13 @@ async fn delete_by_consensus(
 fn to_tombstone(row: &BucketRow, now: Timestamp) -> BucketRow {
     let mut row = BucketRow { deleted: true, ..row.clone() };
     row.aliases.values_mut().for_each(|used| used.set(false, now));
+    // The row stays on every node for ever, so it loses its large settings.
+    row.website.set(None, now);
+    row.policy.set(None, now);
+    row.public_read.set(None, now);
+    row.cors.set(Vec::new(), now);
+    row.lifecycle.set(Vec::new(), now);
+    row.notifications.set(Vec::new(), now);
     row
 }
 

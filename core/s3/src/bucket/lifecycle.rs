@@ -25,6 +25,12 @@ const ROOT: &str = "LifecycleConfiguration";
 
 const RULES_MAX: usize = 1000;
 
+/// The elements of one filter. An object has at most ten tags, so a filter with more matches nothing.
+const FILTER_MAX: usize = 16;
+
+/// The elements of all filters. Each upload evaluates them.
+const ALL_FILTERS_MAX: usize = 5 * RULES_MAX;
+
 /// In characters.
 const ID_MAX: usize = 255;
 
@@ -145,6 +151,12 @@ impl Setting for BucketLifecycle {
             }
             rules.push(rule.parse(id)?);
         }
+        let mut counts = rules.iter().map(|rule| count_elements(&rule.filter));
+        if counts.clone().sum::<usize>() > ALL_FILTERS_MAX || counts.any(|it| it > FILTER_MAX) {
+            return Err(S3Error::invalid_request(format!(
+                "A filter can have at most {FILTER_MAX} elements, and all filters together {ALL_FILTERS_MAX}."
+            )));
+        }
         let size: usize = rules.iter().flat_map(rule_texts).map(str::len).sum();
         if size > TEXT_MAX {
             return Err(S3Error::invalid_request(format!(
@@ -161,6 +173,11 @@ impl Setting for BucketLifecycle {
         let rule = rules.iter().map(LifecycleRuleXml::from).collect();
         xml::to_xml(ROOT, &LifecycleXml { rule, _updated_at: None })
     }
+}
+
+fn count_elements(filter: &[RuleFilter]) -> usize {
+    let nested = |it: &RuleFilter| if let RuleFilter::And(all) = it { all.len() } else { 0 };
+    filter.len() + filter.iter().map(nested).sum::<usize>()
 }
 
 fn rule_texts(rule: &LifecycleRule) -> impl Iterator<Item = &str> {

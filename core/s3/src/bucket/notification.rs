@@ -29,6 +29,9 @@ const ROOT: &str = "NotificationConfiguration";
 /// The maximum on AWS.
 const RULES_MAX: usize = 100;
 
+/// The events of one rule: more than there are names.
+const EVENTS_MAX: usize = 32;
+
 /// In characters.
 const ID_MAX: usize = 255;
 
@@ -183,6 +186,11 @@ impl EventRuleXml {
         };
         if self.event.is_empty() {
             return Err(xml::malformed_error("a configuration needs at least one Event"));
+        }
+        if self.event.len() > EVENTS_MAX {
+            return Err(xml::malformed_error(&format!(
+                "a configuration has more than {EVENTS_MAX} events"
+            )));
         }
         let is_known = |event: &&String| {
             EVENT_NAMES.contains(&event.as_str()) || WILDCARD_EVENTS.contains(&event.as_str())

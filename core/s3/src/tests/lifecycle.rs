@@ -1,6 +1,10 @@
 //! Lifecycle configuration, and the header fields about it.
 
 use mews_core::testing::{Host, Req};
+use mews_store::{
+    Op, Table,
+    table::{self, access::BucketRow, lifecycle::RuleFilter},
+};
 
 use super::put_ok;
 
@@ -57,4 +61,28 @@ fn upload_responses_have_the_abort_date_header() {
         assert_eq!(reply.header("x-amz-abort-date"), Some("Sat, 18 Nov 2023 00:00:00 GMT"));
         assert_eq!(reply.header("x-amz-abort-rule-id"), Some("old%20logs"));
     }
+}
+
+#[test]
+fn filters_are_limited_but_stored_ones_stay_until_the_bucket_is_deleted() {
+    let mut host = host_with_rules();
+    for (rules, elements, status) in [(1, 17, 400), (313, 16, 400), (1, 16, 200)] {
+        let filter = format!("<Filter><And>{}</And></Filter>", "<Prefix/>".repeat(elements - 1));
+        let rule = format!(
+            "<Rule>{filter}<Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>"
+        );
+        assert_eq!(host.send(Req::put_lifecycle(&rule.repeat(rules))).status, status);
+    }
+    let read_row = |host: &Host| {
+        let (id, value) = host.store.rows(Table::Bucket).next().expect("a bucket");
+        (id.to_vec(), table::decode::<BucketRow>(Table::Bucket, value).expect("a row"))
+    };
+    let (id, mut row) = read_row(&host);
+    let mut rules = row.lifecycle.value.clone();
+    rules[0].filter = vec![RuleFilter::Prefix("p".to_owned()); 20];
+    row.lifecycle.set(rules, host.now.wall);
+    host.apply_ops(vec![Op::merge(id, &row)]);
+    assert_eq!(host.send(Req::get("/bucket?lifecycle")).elements("Prefix").len(), 20);
+    assert_eq!(host.send(Req::new("DELETE", "/bucket")).status, 204);
+    assert_eq!(read_row(&host).1.lifecycle.value, []);
 }

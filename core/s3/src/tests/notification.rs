@@ -71,6 +71,7 @@ fn notification_configuration_is_set_read_and_deleted() {
     let read = host.send(Req::get("/bucket?notification")).text().to_owned();
     assert!(read.contains(rules), "{read}");
     assert!(read.contains("<Queue>arn:minio:sqs::photos:webhook</Queue><Event>s3:ObjectCreated:*</Event><Filter><S3Key><FilterRule><Name>prefix</Name><Value>a/</Value></FilterRule><FilterRule><Name>suffix</Name><Value>.jpg</Value>"), "{read}");
+    assert_eq!(put_rules(&mut host, &rule_xml(ARN, &[CREATED; 33], "")), "400 MalformedXML");
     assert_eq!(put_rules(&mut host, ""), "200");
     let read = host.send(Req::get("/bucket?notification")).text().to_owned();
     assert!(read.ends_with("/doc/2006-03-01/\"/>"), "{read}");
