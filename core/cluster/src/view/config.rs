@@ -148,6 +148,8 @@ pub struct Config {
     pub metadata_fsync: bool,
     /// The time without a new part after which an unfinished upload is aborted, if ever.
     pub upload_idle_max: Option<Duration>,
+    /// The longest retention that a client may give a version.
+    pub retention_days_max: Option<u32>,
     /// Whether requests without a signature can be allowed.
     pub allow_public_access: bool,
     /// The proxies whose `X-Forwarded-*` fields are believed; `None` if the configuration does not say whether there
@@ -196,6 +198,7 @@ impl Default for Config {
             replication_factor: 3,
             metadata_fsync: true,
             upload_idle_max: Some(Duration::from_secs(7 * 24 * 3600)),
+            retention_days_max: None,
             allow_public_access: true,
             trusted_proxies: None,
             encryption_keys: Vec::new(),

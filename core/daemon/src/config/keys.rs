@@ -179,6 +179,12 @@ pub(super) const TOP_LEVEL: Section = Section {
             "Abort unfinished multipart uploads after this time without a new part, from 1h to 366d, or `\"never\"`. Lifecycle rules can abort them earlier. In a cluster, the shortest time of all nodes applies.",
         ),
         key(
+            "max_retention_days",
+            Described("no limit"),
+            "365",
+            "Longest retention of object lock that a client may set, from 0 to 36500 days. Existing locks stay. Use the same value on all nodes.",
+        ),
+        key(
             "allow_public_access",
             Value("true"),
             "false",

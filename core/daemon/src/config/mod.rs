@@ -316,6 +316,9 @@ fn read_node_config(
             SNAPSHOT_INTERVAL_RANGE,
         ),
         allow_public_access: public,
+        retention_days_max: reader
+            .number(top, "max_retention_days", 0, 36_500)
+            .and_then(|days| days.try_into().ok()),
         trusted_proxies: read_trusted_proxies(reader, top),
         upload_idle_max: read_upload_idle_max(reader, top).unwrap_or(defaults.upload_idle_max),
         ..defaults

@@ -11,7 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::setting::Setting;
 use crate::{
+    call::S3Call,
     error::{Code, S3Error},
+    object::lock::check_default_retention,
     request::lock::{mode_name, parse_mode},
     xml,
 };
@@ -68,6 +70,10 @@ impl Setting for BucketLock {
         let message =
             "Versioning must be 'Enabled' on the bucket to apply a Object Lock configuration";
         Err(S3Error::new(Code::InvalidBucketState, message))
+    }
+
+    fn check_config(call: &S3Call, lock: &Option<ObjectLock>) -> Result<(), S3Error> {
+        lock.and_then(|lock| lock.default).map_or(Ok(()), |it| check_default_retention(call, it))
     }
 
     fn parse(document: &[u8]) -> Result<Option<ObjectLock>, S3Error> {

@@ -44,6 +44,11 @@ pub(crate) trait Setting {
         Ok(())
     }
 
+    /// Checks whether the node's configuration allows this value.
+    fn check_config(_: &S3Call, _: &Self::Value) -> Result<(), S3Error> {
+        Ok(())
+    }
+
     /// Prints a value that is set as a document.
     fn to_xml(value: &Self::Value) -> Result<Bytes, S3Error>;
 }
@@ -142,6 +147,7 @@ pub(super) async fn store_setting<S: Setting>(
     call: &S3Call,
     value: S::Value,
 ) -> Result<(), S3Error> {
+    S::check_config(call, &value)?;
     let (bucket, now) = (call.bucket(), cx.now().wall);
     let live = |row| S::Row::require_live(bucket, row);
     let mut written_at = None;

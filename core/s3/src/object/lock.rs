@@ -3,10 +3,13 @@
 //!
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html>
 
+use std::time::Duration;
+
 use mews_base::date;
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
+    lifecycle::DAY_MILLIS,
     object::{
         ObjectError,
         lock::{LockChange, apply_change},
@@ -78,6 +81,7 @@ pub(crate) async fn put_object_retention(cx: Cx, call: &S3Call) -> Result<Respon
     let until = retention.map(|retention| date::to_iso8601(retention.until)).unwrap_or_default();
     let call = &call.authorize_as_headers(cx, &[(MODE_HEADER, mode), (UNTIL_HEADER, &until)])?;
     check_lock_enabled(cx, call).await?;
+    retention.map_or(Ok(()), |retention| check_retention(cx, call, retention))?;
     change_lock(cx, call, LockChange::Retention(retention)).await
 }
 
@@ -95,6 +99,36 @@ pub(crate) async fn put_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Respo
     check_lock_enabled(cx, call).await?;
     let by_owner = is_owner(call) || call.access(cx).policy_grants("PutObjectLegalHold");
     change_lock(cx, call, LockChange::Hold { on, by_owner }).await
+}
+
+fn check_retention(cx: Cx, call: &S3Call, retention: Retention) -> Result<(), S3Error> {
+    // The client has computed the date by its own clock, which a signature allows to be this far ahead.
+    let now = cx.now().wall.after(Duration::from_secs(15 * 60));
+    check_days(call, "The retention", retention.until.0.saturating_sub(now.0).div_ceil(DAY_MILLIS))
+}
+
+pub(crate) fn check_default_retention(
+    call: &S3Call,
+    default: DefaultRetention,
+) -> Result<(), S3Error> {
+    let days = match default.period {
+        Period::Days(days) => u64::from(days),
+        Period::Years(years) => u64::from(years) * 365,
+    };
+    check_days(call, "The default retention of this bucket", days)
+}
+
+/// A retention is refused, never shortened: the client relies on it. A restore brings back any retention.
+fn check_days(call: &S3Call, subject: &str, days: u64) -> Result<(), S3Error> {
+    match call.view.config.retention_days_max {
+        Some(max) if days > u64::from(max) && !call.bucket().ignores_policy => {
+            let message = format!(
+                "{subject} is {days} days, but this store allows at most {max}. Shorten it, or ask the operator to raise max_retention_days."
+            );
+            Err(S3Error::new(Code::InvalidRetentionPeriod, message))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn no_lock_error() -> S3Error {
@@ -197,6 +231,11 @@ pub(crate) async fn target_with_lock(
         check_lock_enabled(cx, call).await?;
     }
     let Some(rules) = call.bucket().row.lock.value else { return Ok(target) };
+    match (requested.and_then(|lock| lock.retention), rules.default) {
+        (Some(retention), _) => check_retention(cx, call, retention)?,
+        (None, Some(default)) => check_default_retention(call, default)?,
+        (None, None) => {}
+    }
     let default = rules.default.map(|DefaultRetention { mode, period }| {
         let now = cx.now().wall;
         let until = match period {

@@ -323,3 +323,28 @@ fn an_object_from_before_versioning_can_be_locked() {
         assert_eq!(get_ok(&mut host, "/bucket/k"), b"x");
     }
 }
+
+#[test]
+fn operator_caps_retention() {
+    let mut host = host_with_lock();
+    let default =
+        |years| put_default_retention(&format!("<Mode>COMPLIANCE</Mode><Years>{years}</Years>"));
+    assert_eq!(host.send(default(2)).status, 200);
+    host.view_mut().config.retention_days_max = Some(365);
+    for (years, days, outcome) in [(2, 366, "400 InvalidRetentionPeriod"), (1, 365, "200")] {
+        let until = date_in_days(&host, days);
+        let locked = |req: Req| {
+            req.header("x-amz-object-lock-mode", "COMPLIANCE")
+                .header("x-amz-object-lock-retain-until-date", &until)
+        };
+        for req in [
+            default(years),
+            Req::put("/bucket/by-default", "x").with_md5(),
+            locked(Req::put("/bucket/k", "x").with_md5()),
+            locked(Req::new("POST", "/bucket/k?uploads")),
+            put_retention("/bucket/k", "COMPLIANCE", &until),
+        ] {
+            assert_eq!(host.send(req.clone()).outcome(), outcome, "{req:?}");
+        }
+    }
+}
