@@ -168,6 +168,12 @@ fn check_object_rows(samples: &mut EncodingSamples) {
     check_row(samples, Table::Counter, "counter.parts", &counter);
     let counter = CounterRow { versions: 3, ..counter };
     check_row(samples, Table::Counter, "counter.versions", &counter);
+    check_row(
+        samples,
+        Table::Counter,
+        "counter.metadata",
+        &CounterRow { metadata: 500, ..counter },
+    );
 }
 
 fn check_upload_rows(samples: &mut EncodingSamples) {
@@ -467,6 +473,13 @@ fn check_access_rows(samples: &mut EncodingSamples) {
         ..AccessKeyRow::default()
     };
     check_row(samples, Table::AccessKey, "access_key", &key);
+    let quotas = lww(Quotas { max_size: Some(1 << 30), max_objects: Some(1000) });
+    check_row(
+        samples,
+        Table::AccessKey,
+        "access_key.quotas",
+        &AccessKeyRow { quotas, ..key.clone() },
+    );
     let prefixes = BTreeMap::from([("reports/".to_owned(), permissions)]);
     let prefixes = BTreeMap::from([(BUCKET, lww(prefixes))]);
     let part = AccessKeyRow { prefixes, ..key.clone() };

@@ -11,14 +11,16 @@ use mews_admin_api::{
     call::Call,
 };
 use mews_base::shell;
+use mews_cluster::placement::explain::BinarySize;
 use serde_json::Value;
 
 use super::{
     Client, Failure, LIST_PAGE_SIZE, Output,
-    bucket::format_grant,
+    bucket::{format_grant, format_quotas, update_quotas},
     expire, find,
     value::{
-        format_expiry, format_time, join_or_dash, labelled_row, or_dash, parse_duration, shorten_id,
+        format_count, format_expiry, format_time, join_or_dash, labelled_row, or_dash,
+        parse_duration, shorten_id,
     },
 };
 use crate::{page::Page, terminal};
@@ -48,6 +50,7 @@ enum KeyCommand {
     Delete(KeyDelete),
     Allow(KeyAllow),
     Deny(KeyDeny),
+    SetQuotas(KeySetQuotas),
 }
 
 /// List access keys.
@@ -188,6 +191,21 @@ struct KeyDeny {
     create_bucket: bool,
 }
 
+/// Set the quotas of all buckets that a key owns together. Omitted quotas are unchanged.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "set-quotas", example = "  {command_name} family --max-size 200G")]
+struct KeySetQuotas {
+    /// key ID or name, or a unique prefix
+    #[argh(positional)]
+    key: String,
+    /// maximum size: 500M, 10G, 1TiB, or none
+    #[argh(option, arg_name = "size")]
+    max_size: Option<String>,
+    /// maximum number of objects, or none
+    #[argh(option, arg_name = "number")]
+    max_objects: Option<String>,
+}
+
 /// `mews key`.
 pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
     match args.command {
@@ -241,6 +259,16 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
         }
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),
         KeyCommand::Deny(args) => set_create_bucket(client, &args.key, false, args.create_bucket),
+        KeyCommand::SetQuotas(KeySetQuotas { key, max_size, max_objects }) => {
+            let find_id = || find::key_id_for_grant(client, &key);
+            let calls = (Call::GetKeyInfo, Call::UpdateKey);
+            let json =
+                update_quotas(client, calls, find_id, max_size.as_deref(), max_objects.as_deref())?;
+            Output::parse(json, |key: GetKeyInfoResponse| {
+                let (name, quotas) = (format_id_and_name(&key), format_quotas(&key.quotas));
+                Page::new().line(format!("Quotas of the buckets that {name} owns: {quotas}."))
+            })
+        }
     }
 }
 
@@ -371,6 +399,15 @@ fn show_key(key: GetKeyInfoResponse) -> Page {
         "may create buckets",
         if key.permissions.create_bucket { "yes" } else { "no" },
     ));
+    if key.quotas.max_size.or(key.quotas.max_objects).is_some() {
+        let usage = key.usage.as_ref().map(|usage| {
+            let (bytes, metadata) = (BinarySize(usage.bytes), BinarySize(usage.metadata_bytes));
+            let objects = format_count(usage.objects, "object", "objects");
+            format!("{objects}, {bytes}, and {metadata} of metadata")
+        });
+        rows.push(labelled_row("quotas", format_quotas(&key.quotas)));
+        rows.push(labelled_row("usage", usage.as_deref().unwrap_or("unknown; see `mews status`")));
+    }
     let page = Page::new().pairs(rows).blank_line();
     if key.buckets.is_empty() {
         return page.line(format!("It has no permissions on buckets. {}", format_grant_hint(&key)));

@@ -73,6 +73,8 @@ pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
             access_key_id: key.access_key_id,
             name: key.name,
             create_bucket: key.permissions.create_bucket,
+            max_size: key.quotas.max_size,
+            max_objects: key.quotas.max_objects,
             expiration: key.expiration,
         });
     }

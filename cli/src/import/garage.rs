@@ -219,6 +219,7 @@ fn parse_key(key: &Value) -> InventoryKey {
         name: to_text(&key["name"]),
         secret: to_text(&key["secretAccessKey"]),
         creates_buckets: key["permissions"]["createBucket"] == true,
+        quotas: (key["quotas"]["maxSize"].as_u64(), key["quotas"]["maxObjects"].as_u64()),
         expiration: key["expiration"].as_str().map(str::to_owned),
         disabled_reason: (key["expired"] == true).then(|| "it has expired".to_owned()),
         ..InventoryKey::default()

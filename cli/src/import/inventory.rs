@@ -56,6 +56,8 @@ pub struct InventoryKey {
     pub name: String,
     pub secret: String,
     pub creates_buckets: bool,
+    /// The maximum size and number of objects.
+    pub quotas: (Option<u64>, Option<u64>),
     /// The end of its validity, as in the Admin API.
     pub expiration: Option<String>,
     /// Why the store refuses all its requests.

@@ -289,7 +289,9 @@ impl ImportRun<'_> {
         applier.bucket_ids.extend(names.iter().enumerate().filter_map(find_id));
         // A bucket may have been larger than its quota.
         let is_restore = self.source.is_restore;
-        let is_last = |change: &&Change| is_restore && matches!(change, Change::Quotas { .. });
+        let is_last = |change: &&Change| {
+            is_restore && matches!(change, Change::Quotas { .. } | Change::KeyQuotas { .. })
+        };
         let is_first = |change: &&Change| change.find_opened_bucket().is_none() && !is_last(change);
         let marks_buckets = self.source.buckets.iter().any(|bucket| bucket.is_unfinished);
         for change in self.plan.changes.iter().filter(is_first) {

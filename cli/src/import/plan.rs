@@ -174,6 +174,14 @@ impl ImportPlan {
             }
             Some(_) => {}
         }
+        // Other stores have no quotas of keys, so a source without one removes none.
+        let (max_size, max_objects) = key.quotas;
+        let change = Change::KeyQuotas { key: id.clone(), max_size, max_objects };
+        match existing.map(|existing| existing.quotas).unwrap_or_default() {
+            old if old == key.quotas || key.quotas == (None, None) => {}
+            (None, None) => self.changes.push(change),
+            _ => self.plan_overwrite(change),
+        }
         match (key.creates_buckets, existing.is_some_and(|existing| existing.creates_buckets)) {
             (true, false) if self.is_restore && existing.is_some() => {
                 self.plan_overwrite(Change::CreateBucket { key: id, allow: true });

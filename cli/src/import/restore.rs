@@ -322,6 +322,7 @@ fn read_keys(folder: &Folder, run: u64) -> Result<Vec<InventoryKey>, Failure> {
         name: key.name,
         secret: key.secret_access_key,
         creates_buckets: key.create_bucket,
+        quotas: (key.max_size, key.max_objects),
         disabled_reason: key.expiration.iter().any(has_passed).then(|| "it has expired".to_owned()),
         expiration: key.expiration,
         notes: Notes::default(),

@@ -176,6 +176,8 @@ async fn build_info(
         keys: keys.into_iter().filter_map(key).collect(),
         objects: usage.objects,
         bytes: usage.bytes,
+        versions: usage.versions,
+        metadata_bytes: usage.metadata,
         unfinished_uploads: open.uploads,
         unfinished_multipart_uploads: open.uploads,
         unfinished_multipart_upload_parts: open.parts,

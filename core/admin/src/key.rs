@@ -6,14 +6,16 @@ use mews_admin_api::{
     api::{self, ImportKeyRequest, KeyFlags, UpdateKeyRequest},
     call::Call,
 };
-use mews_base::{date, id::BucketId, time::Timestamp};
+use mews_base::{date, id::BucketId, level::Feature, time::Timestamp};
 use mews_cluster::{task::Cx, view::View};
 use mews_daemon::identity::KeyPair;
 use mews_domain::{
     bucket,
     key::{self, KeySettings},
+    quota,
 };
-use mews_store::table::access::{AccessKeyRow, BucketRow};
+use mews_s3::error::S3Error;
+use mews_store::table::access::{AccessKeyRow, BucketRow, Quotas};
 
 use crate::{
     authorize::AdminPrincipal,
@@ -30,7 +32,7 @@ pub(super) const INFO_LIST_MAX: usize = 1000;
 
 const OVERLAP_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-fn parse_settings(update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
+fn parse_settings(view: &View, update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
     let expiration = row::parse_expiration(update.expiration, update.never_expires)?;
     let set = |flags: Option<KeyFlags>| flags.unwrap_or_default().create_bucket;
     let create_bucket = match (set(update.allow), set(update.deny)) {
@@ -39,7 +41,12 @@ fn parse_settings(update: UpdateKeyRequest) -> Result<KeySettings, AdminError> {
         }
         (allow, deny) => (allow || deny).then_some(allow),
     };
-    Ok(KeySettings { name: row::check_name(update.name)?, expiration, create_bucket })
+    let quotas =
+        update.quotas.map(|it| Quotas { max_size: it.max_size, max_objects: it.max_objects });
+    if quotas.is_some() {
+        view.check_level(Feature::KeyQuotas.level()).map_err(S3Error::from)?;
+    }
+    Ok(KeySettings { name: row::check_name(update.name)?, expiration, create_bucket, quotas })
 }
 
 pub(super) async fn list(
@@ -109,6 +116,12 @@ async fn build_info(
         permissions: row::describe_permissions(key.permissions(*id)),
         prefixes: row::describe_prefixes(&key.prefix_permissions(*id)),
     };
+    let Quotas { max_size, max_objects } = key.quotas.value;
+    let usage = match max_size.or(max_objects) {
+        // A key must stay manageable while its buckets are unavailable.
+        Some(_) => quota::read_key_usage(cx, view, key).await.ok(),
+        None => None,
+    };
     Ok(api::GetKeyInfoResponse {
         access_key_id: id.to_owned(),
         secret_access_key: secret.then(|| key.current_secret().to_owned()),
@@ -121,6 +134,12 @@ async fn build_info(
         expired: key.is_expired(cx.now().wall),
         permissions: KeyFlags { create_bucket: key.create_bucket.value },
         buckets: buckets.iter().map(bucket).collect(),
+        quotas: api::NewQuotas { max_size, max_objects },
+        usage: usage.map(|usage| api::KeyUsage {
+            objects: usage.objects,
+            bytes: usage.bytes.saturating_add(usage.parts),
+            metadata_bytes: usage.metadata,
+        }),
     })
 }
 
@@ -129,7 +148,7 @@ pub(super) async fn create(
     view: &View,
     update: Option<UpdateKeyRequest>,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let settings = parse_settings(update.unwrap_or_default())?;
+    let settings = parse_settings(view, update.unwrap_or_default())?;
     let KeyPair { id, secret } = KeyPair::from_random(cx.random());
     let key = key::create(cx, view, &id, secret, &settings).await?;
     build_info(cx, view, &id, &key, true).await
@@ -153,7 +172,7 @@ pub(super) async fn update(
     id: &str,
     update: UpdateKeyRequest,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let key = key::update(cx, view, id, &parse_settings(update)?).await?;
+    let key = key::update(cx, view, id, &parse_settings(view, update)?).await?;
     build_info(cx, view, id, &key, false).await
 }
 

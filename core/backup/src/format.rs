@@ -77,6 +77,10 @@ pub struct KeyRecord {
     pub secret_access_key: String,
     pub name: String,
     pub create_bucket: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_objects: Option<u64>,
     pub expiration: Option<String>,
 }
 

@@ -38,6 +38,8 @@ pub enum Feature {
     EncryptionOptions,
     /// Digests in place of a second answer.
     DigestReads,
+    /// Quotas of access keys.
+    KeyQuotas,
     /// Gossip with typed problems, and with the layout whose data a node holds.
     TypedProblems,
     /// Gossip with the host names of absent peers, and about machines that share a node ID.
@@ -66,9 +68,11 @@ impl Feature {
             | Self::CertificateIssuance
             | Self::EncryptionOptions
             | Self::DigestReads => Level(3),
-            Self::Keyring | Self::TypedProblems | Self::MachineIdentity | Self::DiskStates => {
-                Level(4)
-            }
+            Self::Keyring
+            | Self::KeyQuotas
+            | Self::TypedProblems
+            | Self::MachineIdentity
+            | Self::DiskStates => Level(4),
         }
     }
 }

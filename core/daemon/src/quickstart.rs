@@ -156,7 +156,7 @@ pub async fn prepare_store(
     let first = found.is_none();
     let mut row = found.unwrap_or_else(|| {
         let name = Some(KEY_NAME.to_owned());
-        let settings = KeySettings { name, create_bucket: Some(true), expiration: None };
+        let settings = KeySettings { name, create_bucket: Some(true), ..KeySettings::default() };
         settings.to_row(key.secret.clone(), cx.now().wall)
     });
     let mut buckets = options.buckets;

@@ -8,7 +8,7 @@ use mews_store::{
     Batch, Guard, Op, Table,
     table::{
         self,
-        access::{AccessKeyRow, BucketRow, KeyRotation, Permissions, PrefixPermissions},
+        access::{AccessKeyRow, BucketRow, KeyRotation, Permissions, PrefixPermissions, Quotas},
     },
 };
 
@@ -24,6 +24,7 @@ pub struct KeySettings {
     /// `Some(None)` removes the expiry.
     pub expiration: Option<Option<Timestamp>>,
     pub create_bucket: Option<bool>,
+    pub quotas: Option<Quotas>,
 }
 
 impl KeySettings {
@@ -38,6 +39,7 @@ impl KeySettings {
         self.name.iter().for_each(|name| key.name.set(name.clone(), now));
         self.expiration.iter().for_each(|at| key.expiration.set(*at, now));
         self.create_bucket.iter().for_each(|may| key.create_bucket.set(*may, now));
+        self.quotas.iter().for_each(|quotas| key.quotas.set(*quotas, now));
     }
 }
 

@@ -22,6 +22,7 @@ pub mod notification;
 pub mod object;
 pub mod pager;
 pub mod policy;
+pub mod quota;
 pub mod recent_cache;
 pub mod request_log;
 pub mod site;

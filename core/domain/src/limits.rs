@@ -18,6 +18,10 @@ pub const GRANTED_PREFIXES_MAX: usize = 1000;
 /// The most buckets for which an access key has permissions or local aliases. Each of its requests reads them all.
 pub const BUCKETS_PER_KEY_MAX: usize = 10_000;
 
+/// An access key with a quota creates no bucket once it owns this many. Each of its writes sums their usage, and their
+/// settings count towards no quota.
+pub const BUCKETS_PER_QUOTA_MAX: usize = 100;
+
 /// The maximum lifetime of a presigned URL: seven days.
 pub const EXPIRES_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 

@@ -51,6 +51,8 @@ pub enum BodyError {
     TooLarge,
     /// The file of a form is longer than its policy allows.
     OverLimit,
+    /// A body without a declared length is longer than a quota allows.
+    OverQuota,
     /// The framing, HTTP's or `aws-chunked`'s, is broken; the text says how.
     Malformed(&'static str),
     /// An announced trailer is missing, or another one was sent; the text says which.

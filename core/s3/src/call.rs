@@ -152,8 +152,11 @@ impl S3Call {
         cx: Cx,
         encryptor: Option<&Encryptor>,
         checksum: Option<Algorithm>,
+        room: u64,
     ) -> Result<(), S3Error> {
         let mut decoder = self.body_decoder()?;
+        // A body that only just exceeds its quota is received whole, so that the refusal has the figures.
+        decoder.limit_to_quota(room.saturating_add(self.view.config.block_size.into()));
         let default = || default_checksum_algorithm(&self.view, encryptor);
         if let Some(algorithm) = checksum.or_else(|| decoder.algorithm()).or_else(default) {
             decoder.require_checksum(algorithm)?;

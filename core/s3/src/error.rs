@@ -390,6 +390,10 @@ impl From<BodyError> for S3Error {
                 Code::MaxMessageLengthExceeded,
                 "The body of the request is larger than this operation allows.",
             ),
+            BodyError::OverQuota => (
+                Code::QuotaExceeded,
+                "The body exceeds the quota of this bucket or of its owner. Delete objects, or ask the operator for a higher quota.",
+            ),
             BodyError::OverLimit => {
                 (Code::EntityTooLarge, "Your proposed upload exceeds the maximum allowed size")
             }

@@ -1,92 +1,326 @@
-//! Bucket quotas.
+//! Quotas of buckets and of access keys.
 //!
 //! A request that creates an object is checked against the quotas before its body is read and, if the body is long,
 //! again before the object becomes visible. Concurrent writes are not counted. So a bucket may exceed its quota by the
 //! size of all concurrent uploads.
+//!
+//! A quota of size also limits metadata, and the [turnover](mews_cluster::node::turnover).
 
+use std::sync::Arc;
+
+use mews_base::span;
 use mews_cluster::{
+    effect::PeerError,
+    node::{
+        control::{Command, Report},
+        turnover::{Allowance, QuotaHolder},
+    },
     quorum::{self, BucketUsage},
     task::Cx,
-    view::View,
 };
-use mews_domain::{bucket::find::ResolvedBucket, data::Target, object::row};
-use mews_store::table::{
-    access::{Quotas, Versioning},
-    object::VersionSlot,
+use mews_domain::{
+    bucket::find::{RowSource, decode_live_key},
+    data::Target,
+    limits::{BUCKETS_PER_QUOTA_MAX, PUT_SIZE_MAX},
+    object::row,
+    quota::{list_owned, read_key_usage},
+};
+use mews_store::{
+    Table,
+    table::{
+        access::{AccessKeyRow, Quotas, Versioning},
+        object::VersionSlot,
+    },
+    weight,
 };
 
-use crate::error::{Code, S3Error};
+use crate::{
+    call::S3Call,
+    error::{Code, S3Error},
+};
 
-/// Fails if an object of at least `size` bytes would exceed the bucket's quotas. Does not count the object that it
-/// replaces, unless that stays as a version.
-///
-/// With `replaced_part`, the bytes are a part that replaces one of this size. It is accepted if the final object would
-/// be, although the replaced object is stored until the completion.
-pub(crate) async fn check(
-    cx: Cx,
-    view: &View,
-    bucket: &ResolvedBucket,
-    target: &Target,
-    replaced_part: Option<u64>,
-    size: u64,
-) -> Result<(), S3Error> {
-    let quotas = bucket.row.quotas.value;
-    if quotas == Quotas::default() {
-        return Ok(());
-    }
-    Box::pin(async {
-        let shards = bucket.row.all_shards();
-        let usage = quorum::read_usage_nearby(cx, view, bucket.id, &shards).await?;
-        let replaced = row::read(cx, view, target, false).await?;
-        let replaced = replaced.and_then(|stored| {
-            let is_kept = match bucket.row.versioning.value {
-                Versioning::Never => false,
-                Versioning::Suspended => stored.row.slot == Some(VersionSlot::Id),
-                Versioning::Enabled => true,
-            };
-            stored.row.content.meta().map(|meta| if is_kept { 0 } else { meta.size })
-        });
-        match find_violation(quotas, usage, replaced, replaced_part, size) {
-            None => Ok(()),
-            Some(reason) => Err(S3Error::new(
-                Code::QuotaExceeded,
-                format!(
-                    "The request exceeds the quota of this bucket: {reason}. Delete objects, abort incomplete uploads, or ask the operator for a higher quota."
-                ),
-            )
-            .detail("BucketName", bucket.name.clone())),
-        }
-    })
-    .await
+/// The metadata that even the smallest quota allows.
+const METADATA_MIN: u64 = 1_000_000;
+
+/// The turnover in addition to twice the quota. It lets a camera replace a megabyte every ten seconds.
+const TURNOVER_MIN: u64 = 128 << 20;
+
+/// The turnover of a new bucket: far more than its row, because that outlives it on every node.
+const BUCKET_TURNOVER: u64 = 128 << 10;
+
+/// The data that a request adds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Addition {
+    /// An object of at least this size, or an upload.
+    Object(u64),
+    /// A part, with the size of the one that it replaces. It is accepted if the final object would be, although the
+    /// replaced object is stored until the completion.
+    Part { size: u64, replaced: u64 },
+    /// An object whose bytes and metadata are counted already.
+    Completion,
 }
 
-/// Explains why `size` more bytes exceed the quotas. They are an object that frees `replaced` bytes of another, or a
-/// part of it that replaces one of `replaced_part` bytes.
-fn find_violation(
+impl Addition {
+    fn size(self) -> u64 {
+        match self {
+            Self::Object(size) | Self::Part { size, .. } => size,
+            Self::Completion => 0,
+        }
+    }
+
+    fn replaced_part(self) -> Option<u64> {
+        if let Self::Part { replaced, .. } = self { Some(replaced) } else { None }
+    }
+}
+
+/// A quota that applies to a request.
+struct Quota {
+    holder: QuotaHolder,
+    limits: Quotas,
+    /// `None` for that of the bucket.
+    key: Option<Arc<AccessKeyRow>>,
+}
+
+impl Quota {
+    fn of_key(id: &str, key: &Arc<AccessKeyRow>) -> Option<Self> {
+        let limits = Some(key.quotas.value).filter(|limits| *limits != Quotas::default())?;
+        Some(Self { holder: QuotaHolder::Key(id.to_owned()), limits, key: Some(Arc::clone(key)) })
+    }
+
+    async fn read_usage(&self, cx: Cx, call: &S3Call) -> Result<BucketUsage, PeerError> {
+        let (view, bucket) = (&call.view, call.bucket());
+        match &self.key {
+            Some(key) => read_key_usage(cx, view, key).await,
+            None => quorum::read_usage_nearby(cx, view, bucket.id, &bucket.row.all_shards()).await,
+        }
+    }
+
+    fn exceeded_error(&self, call: &S3Call, reason: &str) -> S3Error {
+        let message = format!(
+            "The request exceeds the quota of {}: {reason}. Delete objects and their versions, abort incomplete uploads, or ask the operator for a higher quota.",
+            describe_holder(&self.holder)
+        );
+        S3Error::new(Code::QuotaExceeded, message).detail("BucketName", call.bucket().name.clone())
+    }
+}
+
+fn describe_holder(holder: &QuotaHolder) -> &'static str {
+    match holder {
+        QuotaHolder::Bucket(_) => "this bucket",
+        QuotaHolder::Key(_) => "the access key that owns this bucket",
+    }
+}
+
+/// The quotas that apply to a request. Usually there are none, so the methods box their work.
+pub(crate) struct QuotaCheck<'a> {
+    call: &'a S3Call,
+    quotas: Vec<Quota>,
+}
+
+impl<'a> QuotaCheck<'a> {
+    /// Finds the quota of the bucket, and those of the signer and of the bucket's creator if they own it. Without the
+    /// latter, a key could open its bucket and fill it without a signature.
+    pub(crate) async fn load(cx: Cx, call: &'a S3Call) -> Result<Self, S3Error> {
+        let (bucket, signer) = (call.bucket(), call.signer.as_ref());
+        let mut quotas = Vec::from_iter(signer.and_then(|it| Quota::of_key(&it.id, &it.key)));
+        if let Some((id, _)) = &bucket.row.owner
+            && signer.is_none_or(|signer| signer.id != *id)
+        {
+            let row =
+                RowSource::Local.get(cx, &call.view, Table::AccessKey, id.clone().into()).await?;
+            quotas.extend(decode_live_key(row.as_deref())?.and_then(|key| Quota::of_key(id, &key)));
+        }
+        quotas.retain(|quota| quota.key.iter().all(|key| key.permissions(bucket.id).owner));
+        let limits = bucket.row.quotas.value;
+        if limits != Quotas::default() {
+            quotas.push(Quota { holder: QuotaHolder::Bucket(bucket.id), limits, key: None });
+        }
+        Ok(Self { call, quotas })
+    }
+
+    /// The first [check](Self::check) of a request, which also charges its turnover.
+    pub(crate) async fn admit(
+        &self,
+        cx: Cx,
+        target: &Target,
+        added: Addition,
+    ) -> Result<u64, S3Error> {
+        let room = self.check(cx, target, added).await?;
+        // Several replicas keep a replaced part until its upload ends.
+        let kept = added
+            .replaced_part()
+            .filter(|_| !quorum::has_single_replica(&self.call.view, target.position));
+        self.charge(cx, added.size(), weigh_tombstone(target) + kept.unwrap_or(0)).await?;
+        Ok(room)
+    }
+
+    /// Fails if the addition would exceed a quota. Does not count the object that it replaces, unless that stays as a
+    /// version. Returns the greatest size that would pass.
+    pub(crate) async fn check(
+        &self,
+        cx: Cx,
+        target: &Target,
+        added: Addition,
+    ) -> Result<u64, S3Error> {
+        if self.quotas.is_empty() {
+            return Ok(u64::MAX);
+        }
+        Box::pin(async {
+            let replaced = row::read(cx, &self.call.view, target, false).await?;
+            let replaced = replaced.and_then(|stored| {
+                let is_kept = match self.call.bucket().row.versioning.value {
+                    Versioning::Never => false,
+                    Versioning::Suspended => stored.row.slot == Some(VersionSlot::Id),
+                    Versioning::Enabled => true,
+                };
+                stored.row.content.meta().map(|meta| if is_kept { 0 } else { meta.size })
+            });
+            let mut room = u64::MAX;
+            for quota in &self.quotas {
+                let usage = quota.read_usage(cx, self.call).await?;
+                let found = find_room(quota.limits, usage, replaced, added);
+                room = room.min(found.map_err(|reason| quota.exceeded_error(self.call, &reason))?);
+            }
+            Ok(room)
+        })
+        .await
+    }
+
+    /// Fails if no more metadata may be stored.
+    pub(crate) async fn check_metadata(&self, cx: Cx) -> Result<(), S3Error> {
+        for quota in &self.quotas {
+            let Some(max) = quota.limits.max_size else { continue };
+            let usage = Box::pin(quota.read_usage(cx, self.call)).await?;
+            check_metadata(max, usage)
+                .map_err(|reason| quota.exceeded_error(self.call, &reason))?;
+        }
+        Ok(())
+    }
+
+    /// Charges the part of a stored body that was not `declared`. Its size is unknown after a failure: it may have filled
+    /// the `room`.
+    pub(crate) async fn charge_undeclared(
+        &self,
+        cx: Cx,
+        declared: u64,
+        room: u64,
+        size: Option<u64>,
+    ) {
+        let request = &self.call.request;
+        let size = size.unwrap_or_else(|| match request.head.body_len {
+            _ if crate::body::has_binding_length(request) => declared,
+            len => len.unwrap_or(PUT_SIZE_MAX).min(room),
+        });
+        // The body is stored already. An allowance that is used up refuses the next request.
+        drop(self.charge(cx, size.saturating_sub(declared), 0).await);
+    }
+
+    /// Charges bytes whose garbage would stay as long as blocks do, and as long as tombstones do.
+    async fn charge(&self, cx: Cx, data: u64, rows: u64) -> Result<(), S3Error> {
+        let (config, mut charges) = (&self.call.view.config, Vec::new());
+        for Quota { holder, limits, .. } in &self.quotas {
+            let Some(max) = limits.max_size else { continue };
+            let bytes = max.saturating_mul(2).saturating_add(TURNOVER_MIN);
+            for (period, used) in [(2 * config.block_delay, data), (config.tombstone_delay, rows)] {
+                charges.extend(
+                    (used > 0).then(|| (Allowance { holder: holder.clone(), bytes, period }, used)),
+                );
+            }
+        }
+        if charges.is_empty() {
+            return Ok(());
+        }
+        let report = cx.control(Command::Charge(charges)).await;
+        let report =
+            report.map_err(|error| S3Error::new(Code::InternalError, error.to_string()))?;
+        let Report::UsedUp(Allowance { holder, bytes, period }) = report else { return Ok(()) };
+        let message = format!(
+            "Writes are too fast for the quota of {}: replaced and deleted data keeps its space for {}, and at most {bytes} bytes may be added in that time. Try again later, or ask the operator for a higher quota.",
+            describe_holder(&holder),
+            span::format_duration(period)
+        );
+        Err(S3Error::new(Code::SlowDown, message))
+    }
+}
+
+/// [`QuotaCheck::admit`] for a request without a body.
+pub(crate) async fn admit(
+    cx: Cx,
+    call: &S3Call,
+    target: &Target,
+    added: Addition,
+) -> Result<(), S3Error> {
+    QuotaCheck::load(cx, call).await?.admit(cx, target, added).await.map(drop)
+}
+
+/// Whether there is room for tombstones or delete markers of this weight, even if they delete nothing. No deletion is
+/// refused: without room, or if that is unknown, it skips absent objects.
+pub(crate) async fn admit_tombstones(cx: Cx, call: &S3Call, weight: u64) -> bool {
+    let Ok(quotas) = QuotaCheck::load(cx, call).await else { return false };
+    let makes_markers = call.bucket().row.new_version_slot().is_some();
+    (!makes_markers || quotas.check_metadata(cx).await.is_ok())
+        && quotas.charge(cx, 0, weight).await.is_ok()
+}
+
+pub(crate) fn weigh_tombstone(target: &Target) -> u64 {
+    u64::from(weight::ROW) + target.row_key.len() as u64
+}
+
+/// Fails if the signer's quota allows no new bucket.
+pub(crate) async fn admit_bucket(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
+    let signer = call.signer();
+    let Some(quota) = Quota::of_key(&signer.id, &signer.key) else { return Ok(()) };
+    if list_owned(cx, &call.view, &signer.key).await?.len() >= BUCKETS_PER_QUOTA_MAX {
+        let message = format!(
+            "An access key with a quota can own at most {BUCKETS_PER_QUOTA_MAX} buckets. Delete some, or use another key."
+        );
+        return Err(S3Error::new(Code::TooManyBuckets, message));
+    }
+    QuotaCheck { call, quotas: vec![quota] }.charge(cx, 0, BUCKET_TURNOVER).await
+}
+
+/// The greatest size of an addition to an object that frees `replaced` bytes of another. The error explains why this one
+/// exceeds the quotas.
+fn find_room(
     quotas: Quotas,
     usage: BucketUsage,
     replaced: Option<u64>,
-    replaced_part: Option<u64>,
-    size: u64,
-) -> Option<String> {
+    added: Addition,
+) -> Result<u64, String> {
     let BucketUsage { objects, bytes, parts, .. } = usage;
     if let Some(max) = quotas.max_objects
         && replaced.is_none()
         && objects >= max
     {
-        return Some(format!("it has {objects} objects, and the quota is {max}"));
+        return Err(format!("it has {objects} objects, and the quota is {max}"));
     }
-    let used = bytes.saturating_add(parts);
-    let replaced = replaced.unwrap_or_default();
-    let after = used.saturating_sub(replaced).saturating_sub(replaced_part.unwrap_or_default());
-    let after = after.saturating_add(size);
-    match quotas.max_size {
-        // A write that does not increase the size is allowed, even if the bucket already exceeds its quota.
-        Some(max) if after > max && size > replaced_part.unwrap_or(replaced) => Some(format!(
-            "it has {used} bytes ({parts} of them in incomplete uploads), would have {after}, and the quota is {max}"
-        )),
-        Some(_) | None => None,
+    let Some(max) = quotas.max_size.filter(|_| added != Addition::Completion) else {
+        return Ok(u64::MAX);
+    };
+    check_metadata(max, usage)?;
+    let (used, replaced) = (bytes.saturating_add(parts), replaced.unwrap_or_default());
+    let kept = used.saturating_sub(replaced).saturating_sub(added.replaced_part().unwrap_or(0));
+    // A write that does not increase the size is allowed, even if the bucket already exceeds its quota.
+    let room = max.saturating_sub(kept).max(added.replaced_part().unwrap_or(replaced));
+    if added.size() <= room {
+        return Ok(room);
     }
+    let after = kept.saturating_add(added.size());
+    Err(format!(
+        "it has {used} bytes ({parts} of them in incomplete uploads), would have {after}, and the quota is {max}"
+    ))
+}
+
+/// Metadata has a limit of its own, so that objects of exactly `max_size` bytes fit.
+fn check_metadata(max_size: u64, usage: BucketUsage) -> Result<(), String> {
+    let BucketUsage { objects, versions, uploads, metadata, .. } = usage;
+    let max = max_size.max(METADATA_MIN);
+    if metadata < max {
+        return Ok(());
+    }
+    Err(format!(
+        "its {objects} objects, {versions} versions and delete markers, and {uploads} incomplete uploads have {metadata} bytes of metadata, and the quota allows {max}"
+    ))
 }
 
 #[cfg(test)]
@@ -100,15 +334,18 @@ mod tests {
     ) -> bool {
         let quotas = Quotas { max_objects: max.0, max_size: max.1 };
         let usage = BucketUsage { objects: used.0, bytes: used.1, ..BucketUsage::default() };
-        find_violation(quotas, usage, new.0, None, new.1).is_none()
+        find_room(quotas, usage, new.0, Addition::Object(new.1)).is_ok()
     }
 
     #[test]
     fn upload_parts_count_toward_size_quota() {
-        let allowed = |replaced, part, size| {
+        let allowed = |replaced, part: Option<u64>, size| {
             let quotas = Quotas { max_objects: None, max_size: Some(1000) };
-            let usage = BucketUsage { objects: 1, bytes: 500, uploads: 1, parts: 400 };
-            find_violation(quotas, usage, replaced, part, size).is_none()
+            let usage =
+                BucketUsage { objects: 1, bytes: 500, parts: 400, ..BucketUsage::default() };
+            let added =
+                part.map_or(Addition::Object(size), |replaced| Addition::Part { size, replaced });
+            find_room(quotas, usage, replaced, added).is_ok()
         };
         assert!(allowed(None, None, 100) && !allowed(None, None, 101));
         assert!(allowed(None, Some(0), 100) && !allowed(None, Some(0), 101));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
     id::{BucketId, Hash, NodeId, Position, VersionId},
-    store::{Snapshot, StoreError, Table, kept},
+    store::{Snapshot, StoreError, Table, kept, weight},
     table::{
         self, CounterRow,
         block::{BlockCountRow, BlockListRow, BlockRefRow},
@@ -108,6 +108,7 @@ impl ConsistencyCheck<'_> {
                 let bucket = BucketId::from_slice(&row_key[2..18]).unwrap_or_default();
                 let counter = counters.entry(bucket).or_default();
                 let (is_version, meta) = (key::is_version(&row_key), row.content.meta());
+                counter.metadata += weight::weigh_object(&row_key, &row).unsigned_abs();
                 counter.versions += u64::from(is_version);
                 counter.objects += u64::from(!is_version);
                 // The bytes of a version with a slot are counted there.
@@ -200,7 +201,9 @@ impl ConsistencyCheck<'_> {
         for (row_key, row) in rows {
             if row.is_open() {
                 let bucket = BucketId::from_slice(&row_key[2..18]).unwrap_or_default();
-                counters.entry(bucket).or_default().uploads += 1;
+                let counter = counters.entry(bucket).or_default();
+                counter.uploads += 1;
+                counter.metadata += weight::weigh_upload(&row_key, &row).unsigned_abs();
                 let data_key =
                     key::parse_key_and_id(&row_key).map(|(_, id)| (decode_position(&row_key), id));
                 open.extend(data_key.map(|data_key| (data_key, bucket)));
@@ -215,7 +218,11 @@ impl ConsistencyCheck<'_> {
                 VersionId::from_slice(&row_key[2..18]).unwrap_or_default(),
             );
             match open.get(&data_key) {
-                Some(bucket) => counters.entry(*bucket).or_default().parts += part.size,
+                Some(bucket) => {
+                    let counter = counters.entry(*bucket).or_default();
+                    counter.parts += part.size;
+                    counter.metadata += u64::from(weight::ROW);
+                }
                 None => self.errors.push(format!("part of {:?}, which is not open", data_key.1)),
             }
             referenced.insert((data_key.0, part.data), part.size);

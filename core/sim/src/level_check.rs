@@ -76,6 +76,10 @@ pub(crate) fn check_batch(batch: &Batch, level: Level) -> CheckResult {
     ) -> CheckResult {
         table::decode::<R>(table, row).map_err(ser::Error::custom)?.serialize(walk)
     }
+    // Corrections of counts never leave their node.
+    if matches!(batch.ops.first(), Some(Op::Correct(_))) {
+        return Ok(());
+    }
     let walk = LevelChecker::new(level);
     batch.serialize(walk)?;
     batch.ops.iter().try_for_each(|op| {

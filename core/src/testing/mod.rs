@@ -32,7 +32,7 @@ use crate::{
     block::{disk::MemDisk, files::BlockStore},
     effect::PeerError,
     id::NodeId,
-    node::{lookups::LookupLimiter, pace::Pacer},
+    node::{lookups::LookupLimiter, pace::Pacer, turnover::TurnoverLimiter},
     s3::serve,
     seed::Seed,
     store::{Batch, Op, Outcome, Table, apply, map::MapStore},
@@ -82,6 +82,7 @@ pub struct Host {
     pub problems: Vec<crate::problem::Problem>,
     pub seed: Seed,
     lookups: LookupLimiter,
+    turnover: TurnoverLimiter,
     pacer: Pacer,
 }
 
@@ -144,6 +145,7 @@ impl Host {
             problems: Vec::new(),
             seed,
             lookups: LookupLimiter::default(),
+            turnover: TurnoverLimiter::default(),
             pacer: Pacer::new(Instant(0)),
         };
         host.elapse(Duration::ZERO);

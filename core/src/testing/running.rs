@@ -333,6 +333,9 @@ impl Host {
             Command::LookUp(key) => {
                 Report::Lookup(self.lookups.admit_lookup(now, key.as_deref().map(str::as_bytes)))
             }
+            Command::Charge(charges) => {
+                self.turnover.charge(now, charges).map_or(Report::Done, Report::UsedUp)
+            }
             Command::Absent(key) => {
                 self.lookups.record_absent(now, key.as_bytes());
                 Report::Done

@@ -307,7 +307,15 @@ impl BatchApplier<'_> {
     /// Every request reads the list, and it would grow with each bucket that the key creates and deletes. Deleted
     /// buckets stay deleted, so these entries mean nothing.
     fn merge_access_key(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        let mut row = self.merge_row::<AccessKeyRow>(key, value)?.after;
+        let merge::Merged { before, after: mut row, .. } =
+            self.merge_row::<AccessKeyRow>(key, value)?;
+        let count = row.buckets.len();
+        // A lookup of all buckets for each new one would be quadratic. This way, a new one costs at most 16 on average.
+        if before.is_some_and(|before| before.buckets.len() + 1 == count)
+            && !count.is_multiple_of(count.div_ceil(16).next_power_of_two())
+        {
+            return Ok(());
+        }
         let mut deleted = Vec::new();
         for bucket in row.buckets.keys() {
             if self.is_bucket_deleted(&bucket.0)? {
@@ -448,12 +456,15 @@ impl BatchApplier<'_> {
         objects: i64,
         bytes: i128,
         uploads: i64,
+        metadata: i64,
     ) -> Result<(), StoreError> {
-        if (objects, bytes, uploads) == (0, 0, 0) || self.replaces_damaged {
+        if (objects, bytes, uploads, metadata) == (0, 0, 0, 0) || self.replaces_damaged {
             return Ok(());
         }
         self.change_counter(bucket, |row| {
             let before = *row;
+            // Saturates, because the journal of an earlier format is replayed before its rows are weighed.
+            row.metadata = row.metadata.saturating_add_signed(metadata);
             let changed = (|| {
                 row.objects = row.objects.checked_add_signed(objects)?;
                 row.bytes = u64::try_from(i128::from(row.bytes).checked_add(bytes)?).ok()?;
@@ -469,19 +480,21 @@ impl BatchApplier<'_> {
         })
     }
 
-    /// Changes the bytes counted for parts of a bucket's open uploads.
+    /// Changes the bytes and the weight counted for parts of a bucket's open uploads.
     pub(super) fn add_part_bytes(
         &mut self,
         bucket: BucketId,
         delta: i128,
+        metadata: i64,
     ) -> Result<(), StoreError> {
-        if delta == 0 {
+        if (delta, metadata) == (0, 0) {
             return Ok(());
         }
         self.change_counter(bucket, |row| {
             // Clamped at zero, a wrong count is right again once the open uploads end.
             let parts = (i128::from(row.parts) + delta).max(0);
             row.parts = u64::try_from(parts).unwrap_or(u64::MAX);
+            row.metadata = row.metadata.saturating_add_signed(metadata);
             Ok(())
         })
     }

@@ -101,10 +101,13 @@ fn overwrite_replaces_inline_payload_and_updates_counters() {
     apply_ops(&mut store, vec![object_op(1, Content::Inline(sized_meta(10)))]);
     assert_eq!(
         read_counters(&store),
-        CounterRow { objects: 1, bytes: 10, ..CounterRow::default() }
+        CounterRow { objects: 1, bytes: 10, metadata: 151, ..CounterRow::default() }
     );
     apply_ops(&mut store, vec![object_op(2, Content::Inline(sized_meta(4)))]);
-    assert_eq!(read_counters(&store), CounterRow { objects: 1, bytes: 4, ..CounterRow::default() });
+    assert_eq!(
+        read_counters(&store),
+        CounterRow { objects: 1, bytes: 4, metadata: 151, ..CounterRow::default() }
+    );
     let payloads: Vec<_> = store.rows(Table::Inline).collect();
     assert_eq!(payloads, [(&key::inline(shard_position(), version_at(2))[..], &payload_at(2)[..])]);
     assert_eq!(queued_jobs(&store), []);

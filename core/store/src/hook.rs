@@ -15,6 +15,7 @@ use super::{
         is_current, is_kept_under_id, is_payload_shared, needs_promotion, promote_remaining_null,
         queue_promotion, version_row_of_loser, version_row_of_replaced,
     },
+    weight::{self, weigh_object, weigh_upload},
 };
 use crate::table::{
     self,
@@ -56,7 +57,9 @@ fn count_object(
     let (objects_before, bytes_before, versions_before) = counter_contribution(row_key, before);
     let (objects, bytes, versions) = counter_contribution(row_key, after);
     let bucket = parse_bucket_id(Table::Object, row_key)?;
-    applier.add_to_counters(bucket, objects - objects_before, bytes - bytes_before, 0)?;
+    let weigh = |row: Option<&ObjectRow>| row.map_or(0, |row| weigh_object(row_key, row));
+    let metadata = weigh(after) - weigh(before);
+    applier.add_to_counters(bucket, objects - objects_before, bytes - bytes_before, 0, metadata)?;
     applier.add_versions(bucket, versions - versions_before)
 }
 
@@ -71,16 +74,14 @@ pub(super) fn on_object_merged(
     let is_counted = applier.replaces_damaged;
     let is_current = after.is_same_version(incoming);
     if !is_current || before.as_ref().is_some_and(|before| before.is_same_version(after)) {
-        // The incoming row lost, or its hooks ran when it was first stored. Changed tags and ACLs need no hooks.
+        // The incoming row lost, or its hooks ran when it was first stored.
         if let (Content::Inline(meta), Some(payload), true) =
             (&incoming.content, inline, is_current)
         {
             restore_payload(applier, position, incoming.version, meta, payload)?;
         }
-        if before.as_ref().is_some_and(|before| before.slot != after.slot) {
-            // A null version from before versioning gets a row of its own.
-            count_object(applier, row_key, before.as_ref(), Some(after))?;
-        }
+        // Its tags may have changed, or a null version from before versioning gets a row of its own.
+        count_object(applier, row_key, before.as_ref(), Some(after))?;
         if let (Content::Deleted, Some(tombstone)) = (&after.content, bytes_to_write) {
             // Concurrent tagging has changed the tombstone's bytes, and collection needs an exact match.
             queue_collection(applier, Table::Object, row_key, tombstone)?;
@@ -270,7 +271,6 @@ pub(super) fn on_upload_merged(
         return Ok(());
     }
     let (position, upload) = parse_upload_key(row_key)?;
-    let opened = i64::from(after.is_open());
     if after.is_open() {
         start_counting_parts(applier, row_key)?;
     } else {
@@ -285,8 +285,19 @@ pub(super) fn on_upload_merged(
         let tombstone = bytes_to_write.as_ref().expect("a row that changed is written");
         queue_collection(applier, Table::Upload, row_key, tombstone)?;
     }
-    let was_open = i64::from(before.as_ref().is_some_and(UploadRow::is_open));
-    applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, opened - was_open)
+    count_upload(applier, row_key, before.as_ref(), Some(after))
+}
+
+fn count_upload(
+    applier: &mut BatchApplier<'_>,
+    row_key: &[u8],
+    before: Option<&UploadRow>,
+    after: Option<&UploadRow>,
+) -> Result<(), StoreError> {
+    let count = |row: Option<&UploadRow>| i64::from(row.is_some_and(UploadRow::is_open));
+    let weigh = |row: Option<&UploadRow>| row.map_or(0, |row| weigh_upload(row_key, row));
+    let (uploads, metadata) = (count(after) - count(before), weigh(after) - weigh(before));
+    applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, uploads, metadata)
 }
 
 fn drop_upload_job(row_key: &[u8], position: Position, upload: VersionId) -> QueueItem {
@@ -306,7 +317,7 @@ pub(super) fn on_upload_removed(
     let (position, upload) = parse_upload_key(row_key)?;
     applier.enqueue(applier.at, &drop_upload_job(row_key, position, upload))?;
     stop_counting_parts(applier, row_key)?;
-    applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, -1)
+    count_upload(applier, row_key, Some(row), None)
 }
 
 /// Adds the parts of an upload to its bucket's counter, now and as they arrive.
@@ -321,7 +332,8 @@ pub(super) fn start_counting_parts(
     }
     let bucket = parse_bucket_id(Table::Upload, row_key)?;
     applier.writer.put(Table::OpenUpload, &key, &table::encode(&OpenUploadRow { bucket }))?;
-    applier.add_part_bytes(bucket, i128::from(total_part_bytes(&*applier.writer, &key)?))
+    let (size, metadata) = measure_parts(&*applier.writer, &key)?;
+    applier.add_part_bytes(bucket, size.into(), metadata)
 }
 
 /// Subtracts the parts of an upload from its bucket's counter: they now belong to an object, or their data is being
@@ -333,7 +345,8 @@ fn stop_counting_parts(applier: &mut BatchApplier<'_>, row_key: &[u8]) -> Result
     applier.writer.delete(Table::OpenUpload, &key)?;
     match bucket {
         Some(bucket) => {
-            applier.add_part_bytes(bucket, -i128::from(total_part_bytes(&*applier.writer, &key)?))
+            let (size, metadata) = measure_parts(&*applier.writer, &key)?;
+            applier.add_part_bytes(bucket, -i128::from(size), -metadata)
         }
         None => Ok(()),
     }
@@ -348,15 +361,19 @@ pub(super) fn find_upload_bucket(
     Ok(read_sound::<OpenUploadRow>(snapshot, Table::OpenUpload, upload)?.map(|row| row.bucket))
 }
 
-/// The total size of an upload's parts on this node.
-pub(super) fn total_part_bytes(snapshot: &dyn Snapshot, upload: &[u8]) -> Result<u64, StoreError> {
+/// The total size and weight of an upload's parts on this node.
+pub(super) fn measure_parts(
+    snapshot: &dyn Snapshot,
+    upload: &[u8],
+) -> Result<(u64, i64), StoreError> {
     let until = key::after_prefix(upload);
     let mut cursor = snapshot.cursor(Table::Part, upload, until.as_deref())?;
-    let mut size = 0_u64;
+    let (mut size, mut metadata) = (0_u64, 0);
     while cursor.advance()? {
         size = size.saturating_add(part_size(cursor.value())?);
+        metadata += i64::from(weight::ROW);
     }
-    Ok(size)
+    Ok((size, metadata))
 }
 
 fn part_size(value: &[u8]) -> Result<u64, StoreError> {
@@ -370,10 +387,11 @@ fn count_part_bytes(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     delta: i128,
+    rows: i64,
 ) -> Result<(), StoreError> {
     let upload = key::intent_of(row_key).ok_or_else(|| short_key_error(Table::Part, row_key))?;
     match find_upload_bucket(&*applier.writer, upload)? {
-        Some(bucket) => applier.add_part_bytes(bucket, delta),
+        Some(bucket) => applier.add_part_bytes(bucket, delta, rows * i64::from(weight::ROW)),
         None => Ok(()),
     }
 }
@@ -385,7 +403,7 @@ pub(super) fn on_part_removed(
     value: &[u8],
 ) -> Result<(), StoreError> {
     let size = part_size(value)?;
-    count_part_bytes(applier, row_key, -i128::from(size))
+    count_part_bytes(applier, row_key, -i128::from(size), -1)
 }
 
 /// Drops the blocks of the earlier upload of the same part.
@@ -397,7 +415,8 @@ pub(super) fn on_part_merged(
     if !applier.replaces_damaged {
         let size = |row: &PartRow| i128::from(row.size);
         let size_before = merged.before.as_ref().map_or(0, size);
-        count_part_bytes(applier, row_key, size(&merged.after) - size_before)?;
+        let rows = i64::from(merged.before.is_none());
+        count_part_bytes(applier, row_key, size(&merged.after) - size_before, rows)?;
     }
     let Some(before) = &merged.before else { return Ok(()) };
     let position = parse_position(Table::Part, row_key)?;
@@ -517,8 +536,7 @@ pub(super) fn forget_row(
         Table::Upload => {
             let row: UploadRow = table::decode(table, &value)?;
             stop_counting_parts(applier, row_key)?;
-            let bucket = parse_bucket_id(table, row_key)?;
-            applier.add_to_counters(bucket, 0, 0, -i64::from(row.is_open()))?;
+            count_upload(applier, row_key, Some(&row), None)?;
         }
         Table::Part => on_part_removed(applier, row_key, &value)?,
         Table::BlockRef => {

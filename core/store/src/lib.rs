@@ -36,6 +36,7 @@ mod serial;
 pub mod snapshots;
 pub mod table;
 mod versions;
+pub mod weight;
 
 pub use mews_base::{error::StoreError, table::Table};
 

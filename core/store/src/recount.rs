@@ -21,9 +21,11 @@ use super::{
     hook::{self, change_refcount},
     is_damaged,
     read::{read_count, read_sound},
+    weight::{weigh_object, weigh_upload},
 };
 use crate::table::{
     self, CounterRow,
+    access::BucketRow,
     block::{BlockCountRow, BlockRefRow},
     key,
     object::ObjectRow,
@@ -58,6 +60,8 @@ pub enum Correction {
         parts: i128,
         #[serde(default)]
         versions: i64,
+        #[serde(default)]
+        metadata: i64,
     },
     /// An open upload whose parts are not counted.
     Upload {
@@ -184,17 +188,20 @@ fn recount_bucket(
             actual.objects = actual.objects.saturating_add_signed(objects);
             actual.bytes = actual.bytes.saturating_add(u64::try_from(bytes).unwrap_or_default());
             actual.versions = actual.versions.saturating_add_signed(versions);
+            actual.metadata += weigh_object(cursor.key(), &row).unsigned_abs();
         }
         let mut cursor = snapshot.cursor(Table::Upload, &prefix, until.as_deref())?;
         while cursor.advance()? {
             if is_damaged(Table::Upload, cursor.value()) {
                 actual.uploads += 1;
-            } else if table::decode::<UploadRow>(Table::Upload, cursor.value())?.is_open() {
+            } else if let row @ UploadRow::Open(_) = table::decode(Table::Upload, cursor.value())? {
+                actual.metadata += weigh_upload(cursor.key(), &row).unsigned_abs();
                 actual.uploads += 1;
                 let (position, upload) = hook::parse_upload_key(cursor.key())?;
                 let upload = key::intent(position, upload);
                 if hook::find_upload_bucket(snapshot, &upload)?.is_some() {
-                    let size = hook::total_part_bytes(snapshot, &upload)?;
+                    let (size, metadata) = hook::measure_parts(snapshot, &upload)?;
+                    actual.metadata += metadata.unsigned_abs();
                     actual.parts = actual.parts.saturating_add(size);
                 } else {
                     result.corrections.push(Correction::Upload { key: cursor.key().to_vec() });
@@ -212,6 +219,7 @@ fn recount_bucket(
             uploads: signed_difference(actual.uploads, stored.uploads),
             parts: i128::from(actual.parts) - i128::from(stored.parts),
             versions: signed_difference(actual.versions, stored.versions),
+            metadata: signed_difference(actual.metadata, stored.metadata),
         });
     }
     Ok(result)
@@ -234,6 +242,29 @@ pub(super) fn count_open_uploads(
     drop(cursor);
     // The corrections do not depend on the time.
     apply_batch(&Batch::new(Timestamp(0), open), writer, delays).map(drop)
+}
+
+/// Weighs the metadata of all buckets, which formats before 4 did not.
+pub(super) fn weigh_buckets(writer: &mut dyn Writer) -> Result<(), StoreError> {
+    let mut buckets = Vec::new();
+    let mut cursor = writer.cursor(Table::Counter, &[], None)?;
+    while cursor.advance()? {
+        buckets.extend(BucketId::from_slice(cursor.key()));
+    }
+    drop(cursor);
+    for bucket in buckets {
+        let row = read_sound::<BucketRow>(writer, Table::Bucket, &bucket.0)?;
+        let counter = read_sound::<CounterRow>(writer, Table::Counter, &bucket.0)?;
+        let (Some(row), Some(mut counter)) = (row, counter) else { continue };
+        let shards = row.all_shards().last().map_or(0, |last| last + 1);
+        if let Some(Correction::Bucket { metadata, .. }) =
+            recount_bucket(writer, bucket, shards)?.corrections.pop()
+        {
+            counter.metadata = counter.metadata.saturating_add_signed(metadata);
+            writer.put(Table::Counter, &bucket.0, &table::encode(&counter))?;
+        }
+    }
+    Ok(())
 }
 
 fn recount_fingerprints(
@@ -288,11 +319,11 @@ pub(super) fn apply_correction(
     correction: &Correction,
 ) -> Result<(), StoreError> {
     match correction {
-        Correction::Bucket { bucket, objects, bytes, uploads, parts, versions } => {
+        Correction::Bucket { bucket, objects, bytes, uploads, parts, versions, metadata } => {
             discard_damaged(applier, Table::Counter, &bucket.0)?;
-            applier.add_to_counters(*bucket, *objects, *bytes, *uploads)?;
+            applier.add_to_counters(*bucket, *objects, *bytes, *uploads, *metadata)?;
             applier.add_versions(*bucket, *versions)?;
-            applier.add_part_bytes(*bucket, *parts)
+            applier.add_part_bytes(*bucket, *parts, 0)
         }
         Correction::Upload { key } => {
             // The upload may have been closed since.

@@ -138,6 +138,7 @@ impl<'a> ChangeChecker<'a> {
             | Change::CreateBucket { .. }
             | Change::Expiry { .. }
             | Change::Quotas { .. }
+            | Change::KeyQuotas { .. }
             | Change::Website { .. }
             | Change::Public { .. }
             | Change::ImportKey { .. }

@@ -37,6 +37,9 @@ pub struct DesiredRole {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct DesiredKey {
     pub create_bucket: Option<bool>,
+    /// The quotas, as those of a bucket.
+    pub max_size: Option<Option<u64>>,
+    pub max_objects: Option<Option<u64>>,
     /// When the key expires; `None` inside is never.
     pub expires: Option<Option<Timestamp>>,
     /// The id of an imported key, and the file with its secret.
@@ -228,7 +231,12 @@ fn read_role(reader: &mut ConfigReader, nodes: Table, name: &str) -> Option<Desi
 
 fn read_key(reader: &mut ConfigReader, keys: Table, name: &str) -> Option<DesiredKey> {
     let (table, at) = (read_table(reader, keys, name)?, format!("keys.{name}"));
-    check_keys(reader, &at, table, &["create_bucket", "expires", "id", "secret_file"]);
+    check_keys(
+        reader,
+        &at,
+        table,
+        &["create_bucket", "max_size", "max_objects", "expires", "id", "secret_file"],
+    );
     let create_bucket = reader.bool(table, "create_bucket");
     let expected = "a date or time, such as 2030-01-31 or 2030-01-31T12:00:00Z";
     let expires = read_or_word(reader, table, ["expires", expected, "never"], parse_time);
@@ -236,7 +244,21 @@ fn read_key(reader: &mut ConfigReader, keys: Table, name: &str) -> Option<Desire
     if id.is_some() != secret.is_some() {
         reader.error(format!("[{at}] needs both id and secret_file, or neither"));
     }
-    Some(DesiredKey { create_bucket, expires, import: id.zip(secret.map(PathBuf::from)) })
+    let [max_size, max_objects] = read_quotas(reader, table);
+    Some(DesiredKey {
+        create_bucket,
+        max_size,
+        max_objects,
+        expires,
+        import: id.zip(secret.map(PathBuf::from)),
+    })
+}
+
+fn read_quotas(reader: &mut ConfigReader, table: Table) -> [Option<Option<u64>>; 2] {
+    [
+        read_or_word(reader, table, ["max_size", "a size, such as \"10G\"", "none"], parse_size),
+        read_or_word(reader, table, ["max_objects", "a number", "none"], parse_integer),
+    ]
 }
 
 fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<DesiredBucket> {
@@ -244,19 +266,14 @@ fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<
     let known =
         ["aliases", "local_aliases", "max_size", "max_objects", "website", "public", "allow"];
     check_keys(reader, &at, table, &known);
-    let size = "a size, such as \"10G\"";
+    let [max_size, max_objects] = read_quotas(reader, table);
     Some(DesiredBucket {
         aliases: read_strings(reader, table, "aliases"),
         local_aliases: read_map(reader, table, "local_aliases", |reader, aliases, key| {
             Some(read_strings(reader, aliases, key))
         }),
-        max_size: read_or_word(reader, table, ["max_size", size, "none"], parse_size),
-        max_objects: read_or_word(
-            reader,
-            table,
-            ["max_objects", "a number", "none"],
-            parse_integer,
-        ),
+        max_size,
+        max_objects,
         website: read_website(reader, table, &at),
         public: read_public(reader, table, &at),
         allow: read_map(reader, table, "allow", read_permissions),
@@ -339,6 +356,7 @@ mod tests {
             id = "AKIA"
             secret_file = "old.secret"
             create_bucket = false
+            max_size = "1k"
             expires = "never"
             [buckets.photos]
             aliases = ["pictures"]
@@ -364,7 +382,13 @@ mod tests {
         );
         assert_eq!(wanted.keys["phone"], DesiredKey::default());
         let import = Some(("AKIA".to_owned(), PathBuf::from("old.secret")));
-        let old = DesiredKey { create_bucket: Some(false), expires: Some(None), import };
+        let old = DesiredKey {
+            create_bucket: Some(false),
+            expires: Some(None),
+            import,
+            max_size: Some(Some(1000)),
+            max_objects: None,
+        };
         assert_eq!(wanted.keys["old"], old);
         let day = Timestamp(1_896_048_000_000);
         assert_eq!(wanted.keys["guest"].expires, Some(Some(day)));

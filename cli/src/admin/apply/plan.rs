@@ -62,6 +62,13 @@ pub fn plan_changes(wanted: &DesiredState, current: &CurrentState) -> Result<Vec
                 secret_file: secret_file.clone(),
             }),
         }
+        let quotas =
+            existing.map_or((None, None), |key| (key.quotas.max_size, key.quotas.max_objects));
+        let max_size = key.max_size.unwrap_or(quotas.0);
+        let max_objects = key.max_objects.unwrap_or(quotas.1);
+        if (max_size, max_objects) != quotas {
+            changes.push(Change::KeyQuotas { key: name.clone(), max_size, max_objects });
+        }
         let is_allowed = existing.is_some_and(|key| key.permissions.create_bucket);
         if let Some(allow) = key.create_bucket.filter(|allow| *allow != is_allowed) {
             changes.push(Change::CreateBucket { key: name.clone(), allow });

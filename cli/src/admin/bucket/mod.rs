@@ -22,7 +22,7 @@ use mews_admin_api::{
 };
 use mews_base::shell;
 use serde_json::{Map, Value, json};
-pub use show::format_grant;
+pub use show::{format_grant, format_quotas};
 
 use super::{
     Client, Failure, INFO_PAGE_SIZE, LIST_PAGE_SIZE, Output,
@@ -338,23 +338,41 @@ fn set_versioning(client: &Client, args: &BucketVersioning) -> Result<Output, Fa
 }
 
 fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure> {
+    let find_id = || find::bucket_id(client, &args.bucket);
+    let calls = (Call::GetBucketInfo, Call::UpdateBucket);
+    let json = update_quotas(
+        client,
+        calls,
+        find_id,
+        args.max_size.as_deref(),
+        args.max_objects.as_deref(),
+    )?;
+    Output::parse(json, |bucket| Page::new().line(show::describe_quotas(&bucket)))
+}
+
+/// Changes the quotas of a bucket or a key, with the calls that get and update it.
+pub(super) fn update_quotas(
+    client: &Client,
+    (get, update): (Call, Call),
+    find_id: impl FnOnce() -> Result<String, Failure>,
+    max_size: Option<&str>,
+    max_objects: Option<&str>,
+) -> Result<Value, Failure> {
     let number = |text: &str| {
         text.parse().map_err(|_| format!("--max-objects {text}: must be a number or none"))
     };
-    let max_size = parse_quota(args.max_size.as_deref(), mews_base::size::parse)?;
-    let max_objects = parse_quota(args.max_objects.as_deref(), number)?;
+    let max_size = parse_quota(max_size, mews_base::size::parse)?;
+    let max_objects = parse_quota(max_objects, number)?;
     if max_size.is_none() && max_objects.is_none() {
         return Err(Failure::usage("nothing to change; add --max-size or --max-objects"));
     }
-    let id = find::bucket_id(client, &args.bucket)?;
+    let id = find_id()?;
     // The call sets all quotas, so the others must be sent unchanged, even those of a later release, which no type has.
-    let mut quotas = client.get(Call::GetBucketInfo, &[("id", &id)])?["quotas"].take();
+    let mut quotas = client.get(get, &[("id", &id)])?["quotas"].take();
     for (name, quota) in [("maxSize", max_size), ("maxObjects", max_objects)] {
         quotas[name] = json!(quota.unwrap_or(quotas[name].as_u64()));
     }
-    let json =
-        client.post_with_query(Call::UpdateBucket, &[("id", &id)], &json!({ "quotas": quotas }))?;
-    Output::parse(json, |bucket| Page::new().line(show::describe_quotas(&bucket)))
+    client.post_with_query(update, &[("id", &id)], &json!({ "quotas": quotas }))
 }
 
 /// Returns `None` to keep the quota, and `Some(None)` to remove it.

@@ -60,6 +60,15 @@ pub fn bucket_details(bucket: GetBucketInfoResponse) -> Page {
         rows.push(labelled_row("created", format_time(&bucket.created)));
     }
     rows.push(labelled_row("usage", format_usage(&bucket)));
+    if bucket.versions > 0 {
+        rows.push(labelled_row(
+            "versions",
+            format!("{}, delete markers included", bucket.versions),
+        ));
+    }
+    if bucket.metadata_bytes > 0 {
+        rows.push(labelled_row("metadata", BinarySize(bucket.metadata_bytes).to_string()));
+    }
     if bucket.resharding {
         let shards = bucket.index_shards;
         let state = format!("resharding to {shards} shards; the usage counts moved objects twice");
@@ -120,7 +129,7 @@ fn format_permissions(flags: [bool; 3]) -> String {
     if names.is_empty() { "nothing".to_owned() } else { names.join(", ") }
 }
 
-fn format_quotas(quotas: &api::NewQuotas) -> String {
+pub fn format_quotas(quotas: &api::NewQuotas) -> String {
     let size = quotas.max_size.map(|size| RoundSize(size).to_string());
     let objects = quotas.max_objects.map(|count| format_count(count, "object", "objects"));
     let limits: Vec<String> = size.into_iter().chain(objects).collect();

@@ -134,6 +134,11 @@ impl<'a> ChangeApplier<'a> {
                 let body = UpdateKeyRequest { expiration, never_expires, ..Default::default() };
                 key::update_key(self.client, &self.key_id(key), &body)?;
             }
+            Change::KeyQuotas { key, max_size, max_objects } => {
+                let quotas = Some(api::NewQuotas { max_size, max_objects });
+                let body = UpdateKeyRequest { quotas, ..Default::default() };
+                key::update_key(self.client, &self.key_id(key), &body)?;
+            }
             Change::MakeBucket { bucket, alias, key } => {
                 let key = key.map(|key| self.key_id(key));
                 let created = bucket::create_bucket(self.client, alias, key)?;

@@ -40,6 +40,8 @@ pub enum Change {
     CreateBucket { key: String, allow: bool },
     /// When a key expires; `None` is never.
     Expiry { key: String, expiration: Option<String> },
+    /// Both quotas of a key, as desired.
+    KeyQuotas { key: String, max_size: Option<u64>, max_objects: Option<u64> },
     /// A new bucket with its first alias, which is local if there is a key.
     MakeBucket { bucket: String, alias: String, key: Option<String> },
     /// An additional alias.
@@ -99,7 +101,9 @@ impl Change {
             | Self::Parameters(_)
             | Self::MakeKey { .. } => (None, None),
             Self::ImportKey { .. } | Self::ImportKeyFile { .. } => (None, None),
-            Self::CreateBucket { key, .. } | Self::Expiry { key, .. } => (Some(key), None),
+            Self::CreateBucket { key, .. }
+            | Self::Expiry { key, .. }
+            | Self::KeyQuotas { key, .. } => (Some(key), None),
             Self::MakeBucket { key, .. } => (key.as_ref(), None),
             Self::Alias { bucket, key, .. } => (key.as_ref(), Some(bucket)),
             Self::Quotas { bucket, .. }
@@ -177,14 +181,16 @@ impl Change {
             Self::Alias { bucket, alias, key } => {
                 format!("~ bucket {bucket}: alias {alias}{}", add_label(" for key", key))
             }
-            Self::Quotas { bucket, max_size, max_objects } => {
+            Self::Quotas { bucket: name, max_size, max_objects }
+            | Self::KeyQuotas { key: name, max_size, max_objects } => {
+                let kind = if matches!(self, Self::Quotas { .. }) { "bucket" } else { "key" };
                 let size = max_size.map(|size| match dialect {
                     Dialect::Apply => RoundSize(size).to_string(),
                     Dialect::Import => BinarySize(size).to_string(),
                 });
                 match join_pair(size, " and ", max_objects.map(|it| format!("{it} objects"))) {
-                    Some(bounds) => format!("~ bucket {bucket}: at most {bounds}"),
-                    None => format!("~ bucket {bucket}: no quotas"),
+                    Some(bounds) => format!("~ {kind} {name}: at most {bounds}"),
+                    None => format!("~ {kind} {name}: no quotas"),
                 }
             }
             Self::Website { bucket, site: None, rules } => {

@@ -39,6 +39,10 @@ pub struct GetBucketInfoResponse {
     pub keys: Vec<GetBucketInfoKey>,
     pub objects: u64,
     pub bytes: u64,
+    /// Current and older versions, and delete markers.
+    pub versions: u64,
+    /// The names, headers and tags of objects, versions and unfinished uploads, as a quota counts them.
+    pub metadata_bytes: u64,
     pub unfinished_uploads: u64,
     pub unfinished_multipart_uploads: u64,
     pub unfinished_multipart_upload_parts: u64,

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{GetBucketInfoKeyPrefix, PermissionFlags};
+use super::{GetBucketInfoKeyPrefix, NewQuotas, PermissionFlags};
 
 /// A token of the configuration has no `id` and no `created`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,6 +59,20 @@ pub struct GetKeyInfoResponse {
     pub expired: bool,
     pub permissions: KeyFlags,
     pub buckets: Vec<KeyInfoBucketResponse>,
+    pub quotas: NewQuotas,
+    /// Only for a key with a quota, and if the nodes of its buckets answer.
+    pub usage: Option<KeyUsage>,
+}
+
+/// The contents of all buckets that a key owns.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct KeyUsage {
+    pub objects: u64,
+    /// Includes older versions and the parts of unfinished uploads.
+    pub bytes: u64,
+    pub metadata_bytes: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -150,6 +150,10 @@ pub struct UpdateKeyRequest {
     pub never_expires: bool,
     pub allow: Option<KeyFlags>,
     pub deny: Option<KeyFlags>,
+    /// The quotas of all buckets that the key owns together. Replaces both.
+    // Earlier releases refuse the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub quotas: Option<super::NewQuotas>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -35,6 +35,8 @@ fn bucket_info_has_the_expected_json() {
         }],
         "objects": 2,
         "bytes": 8,
+        "versions": 0,
+        "metadataBytes": 298,
         "unfinishedUploads": 0,
         "unfinishedMultipartUploads": 0,
         "unfinishedMultipartUploadParts": 0,

@@ -32,6 +32,8 @@ fn key_secret_is_returned_only_on_creation_or_request() {
         "expired": false,
         "permissions": { "createBucket": false },
         "buckets": [],
+        "quotas": { "maxSize": null, "maxObjects": null },
+        "usage": null,
     });
     key["created"] = expected["created"].clone();
     assert_eq!(key, expected);

@@ -18,6 +18,7 @@ use super::{
     pace::{RestAdvice, RestQuery},
     peers::PeerState,
     status::Status,
+    turnover::Allowance,
     uplink::{Admission, UplinkTurn},
 };
 use crate::{
@@ -108,6 +109,8 @@ pub enum Command {
     LookUp(Option<String>),
     /// Remember that a majority of the nodes has no access key with this id → [`Report::Done`].
     Absent(String),
+    /// Take bytes from the allowances of quotas → [`Report::Done`] or [`Report::UsedUp`].
+    Charge(Vec<(Allowance, u64)>),
     /// Return the names for whose TLS certificates clients wait → [`Report::Names`].
     WantedCertificates,
     /// No client needs to wait for the certificate of this name any more → [`Report::Done`].
@@ -145,6 +148,7 @@ pub enum Report {
     Rates(Rates),
     View(Arc<View>),
     Lookup(LookupDecision),
+    UsedUp(Allowance),
     Names(Vec<String>),
     DiskErrors(ErrorRecord),
     /// The request's new view, and the new origin of its calls to other nodes.
@@ -241,6 +245,12 @@ impl Node {
                 return Ok(Report::Lookup(self.lookups.admit_lookup(now.mono, key)));
             }
             Command::Absent(key) => self.lookups.record_absent(now.mono, key.as_bytes()),
+            Command::Charge(charges) => {
+                return Ok(self
+                    .turnover
+                    .charge(now.mono, charges)
+                    .map_or(Report::Done, Report::UsedUp));
+            }
             Command::WantedCertificates => return Ok(Report::Names(self.wanted_certificates())),
             Command::SettleCertificate(name) => self.end_certificate_wait(&name),
             Command::Certificate(info) => self.report_certificate(now, info),

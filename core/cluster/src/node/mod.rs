@@ -36,6 +36,7 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 mod trust;
+pub mod turnover;
 mod upgrade;
 pub mod uplink;
 
@@ -193,6 +194,7 @@ pub struct Node {
     slowness: Slowness,
     service: Arc<dyn Service>,
     lookups: LookupLimiter,
+    turnover: turnover::TurnoverLimiter,
     metrics_history: MetricsHistory,
     /// The layout for which a sync was last started early.
     early_sync_version: u64,
@@ -256,6 +258,7 @@ impl Node {
             slowness: Slowness::default(),
             service,
             lookups: LookupLimiter::default(),
+            turnover: turnover::TurnoverLimiter::default(),
             metrics_history: MetricsHistory::new(now.mono),
             early_sync_version: 0,
             synced_at: now.mono,

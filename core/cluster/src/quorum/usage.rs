@@ -11,21 +11,8 @@ use mews_store::{
 use super::prefer_temporary;
 use crate::{effect::PeerError, task::Cx, view::View};
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct BucketUsage {
-    pub objects: u64,
-    pub bytes: u64,
-    /// Open multipart uploads.
-    pub uploads: u64,
-    /// Bytes of their parts.
-    pub parts: u64,
-}
-
-impl From<CounterRow> for BucketUsage {
-    fn from(CounterRow { objects, bytes, uploads, parts, versions: _ }: CounterRow) -> Self {
-        Self { objects, bytes, uploads, parts }
-    }
-}
+/// The counts of a whole bucket.
+pub type BucketUsage = CounterRow;
 
 /// The counts of one node, and the number of the bucket's index shards that they cover.
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +75,7 @@ pub async fn read_usage_nearby(
         Err(PeerError::Store(error)) if super::full_copy::is_damage(&error) => {
             read_usage(cx, view, bucket, shards).await
         }
-        answer => Ok(decode_counter(answer?)?.into()),
+        answer => decode_counter(answer?),
     }
 }
 
@@ -115,9 +102,10 @@ fn estimate_total(counts: &[NodeCounts], shards: usize) -> Option<BucketUsage> {
         uploads: a.uploads.max(b.uploads),
         parts: a.parts.max(b.parts),
         versions: a.versions.max(b.versions),
+        metadata: a.metadata.max(b.metadata),
     });
-    if let Some(whole) = whole {
-        return Some(whole.into());
+    if whole.is_some() {
+        return whole;
     }
     let copies = counts.iter().map(|counted| counted.shards as u128).sum::<u128>();
     if copies == 0 {
@@ -132,6 +120,8 @@ fn estimate_total(counts: &[NodeCounts], shards: usize) -> Option<BucketUsage> {
         bytes: scaled(|row| row.bytes),
         uploads: scaled(|row| row.uploads),
         parts: scaled(|row| row.parts),
+        versions: scaled(|row| row.versions),
+        metadata: scaled(|row| row.metadata),
     })
 }
 

@@ -65,6 +65,8 @@ impl<'a> ExportSource<'a> {
             secret_access_key: row.current_secret().to_owned(),
             name: row.name.value.clone(),
             create_bucket: row.create_bucket.value,
+            max_size: row.quotas.value.max_size,
+            max_objects: row.quotas.value.max_objects,
             expiration: row.expiration.value.map(date::to_iso8601),
         };
         self.keys.iter().map(describe).collect()

@@ -251,7 +251,7 @@ fn repairs_correct_wrong_counters_and_fingerprints() {
         host.store.put(Table::BlockCount, &key, &count(refs)).unwrap();
     }
     host.store.delete(Table::BlockCount, &key::block_count(blocks[80].hash())).unwrap();
-    let wrong = CounterRow { objects: 4, bytes: 1, uploads: 2, parts: 3, versions: 5 };
+    let wrong = CounterRow { objects: 4, bytes: 1, uploads: 2, parts: 3, versions: 5, metadata: 6 };
     host.store.put(Table::Counter, &bucket.0, &table::encode(&wrong)).unwrap();
     let upload = key::intent(Position::of_shard(bucket, 0), test_id(5));
     host.store.delete(Table::OpenUpload, &upload).unwrap();

@@ -21,7 +21,9 @@ use mews_domain::{
     limits::PUT_SIZE_MAX,
 };
 pub use mews_http::decode::{BodyDecoder, BodyError, BodySummary};
-pub(crate) use open::{check_length, invalid_checksum_error, open_unsigned_decoder};
+pub(crate) use open::{
+    check_length, has_binding_length, invalid_checksum_error, open_unsigned_decoder,
+};
 use ring::digest::Context;
 
 use crate::error::S3Error;
@@ -76,6 +78,8 @@ struct HashingSink {
     hasher: Option<Hasher>,
     len: u64,
     declared_len: Option<u64>,
+    /// The length at which a quota cuts the body off.
+    room: u64,
 }
 
 impl S3BodyDecoder {
@@ -125,6 +129,10 @@ impl S3BodyDecoder {
     /// Encrypts the decoded bytes. The digests stay those of the plain bytes, but for the entity tag.
     pub(super) fn encrypt(&mut self, seal: &Encryptor) {
         self.seal = Some((seal.clone(), seal.cipher()));
+    }
+
+    pub(super) fn limit_to_quota(&mut self, room: u64) {
+        self.sink.room = room;
     }
 
     /// The algorithm of the additional checksum, sent or computed.
@@ -240,7 +248,7 @@ impl BodyDecoder for S3BodyDecoder {
 
 impl HashingSink {
     fn new(declared_len: Option<u64>) -> Self {
-        Self { md5: Md5::new(), sha256: None, hasher: None, len: 0, declared_len }
+        Self { md5: Md5::new(), sha256: None, hasher: None, len: 0, declared_len, room: u64::MAX }
     }
 
     /// Counts, hashes and passes on decoded bytes.
@@ -251,6 +259,9 @@ impl HashingSink {
         }
         if self.declared_len.is_some_and(|declared| len > declared) {
             return Err(BodyError::LengthMismatch);
+        }
+        if len > self.room {
+            return Err(BodyError::OverQuota);
         }
         self.len = len;
         self.md5.update(bytes);

@@ -193,6 +193,16 @@ pub(crate) fn open_unsigned_decoder(request: &Request) -> Result<S3BodyDecoder, 
 /// The `Content-MD5` of an empty body.
 const EMPTY_MD5: &str = "1B2M2Y8AsgTpgAmY7PhCfg==";
 
+/// Only such a body is checked against the decoded length.
+fn is_aws_chunked(request: &Request) -> bool {
+    request.head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"))
+}
+
+/// Whether the body cannot be longer than the result of [`check_length`].
+pub(crate) fn has_binding_length(request: &Request) -> bool {
+    request.form.is_none() && (request.head.body_len.is_some() || is_aws_chunked(request))
+}
+
 /// Returns the declared length, which is required. HTTP gives a request without framing an empty body. It is refused,
 /// because a client or proxy that loses the body also loses its length, and the PUT would empty the object.
 /// A digest of the empty body proves that nothing was lost.
@@ -202,13 +212,10 @@ pub(crate) fn check_length(request: &Request) -> Result<u64, S3Error> {
         return Ok(0);
     }
     let head = &request.head;
-    // Only an aws-chunked body is checked against the decoded length.
-    let is_aws_chunked =
-        head.get("x-amz-content-sha256").is_some_and(|value| value.starts_with(b"STREAMING-"));
     let decoded = head.get("x-amz-decoded-content-length");
     let decoded = decoded.and_then(|text| std::str::from_utf8(text).ok()?.parse::<u64>().ok());
     let framed = head.body_len.filter(|len| *len > 0 || head.get("content-length").is_some());
-    let declared = if is_aws_chunked { decoded.or(framed) } else { framed.or(decoded) };
+    let declared = if is_aws_chunked(request) { decoded.or(framed) } else { framed.or(decoded) };
     // The length of a body in chunks is known at its end.
     let is_empty = || {
         head.get("x-amz-content-sha256") == Some(EMPTY_SHA256.as_bytes())

@@ -57,6 +57,7 @@ pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
         key::check_bucket_limit(cx, &call.view, &signer.key, None)
             .await
             .map_err(bucket_limit_error)?;
+        crate::quota::admit_bucket(cx, call).await?;
     }
     let owner =
         NewOwner { id: &signer.id, key: &signer.key, permissions: Permissions::ALL, alias: None };

@@ -211,7 +211,7 @@ async fn try_copy(
              metadata, storage class, website redirect location or encryption attributes.",
         ));
     }
-    quota::check(cx, &call.view, call.bucket(), target, None, meta.size).await?;
+    quota::admit(cx, call, target, quota::Addition::Object(meta.size)).await?;
     let guards = vec![call.bucket().exists_guard(&call.view, target.position)];
     let condition = WriteCondition::from_headers(call);
     if let Some(condition) = &condition {

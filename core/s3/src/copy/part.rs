@@ -78,8 +78,8 @@ async fn try_copy(
     let len = range.end - range.start;
     check_source_len(len)?;
     // The object is going to be at least as long.
-    quota::check(cx, &call.view, call.bucket(), &upload.target, Some(context.replaced_size), len)
-        .await?;
+    let added = quota::Addition::Part { size: len, replaced: context.replaced_size };
+    quota::admit(cx, call, &upload.target, added).await?;
     let encryptor = sse::part_encryptor(cx, call, context.sse.as_ref())?;
     let recode = Reencryption { decryptor, encryptor };
     let requested = context.checksum_kind.map(|kind| kind.algorithm);

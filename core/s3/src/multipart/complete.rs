@@ -121,8 +121,10 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
             },
             sse,
         };
-        // The bytes of its parts are counted already.
-        quota::check(cx, &call.view, call.bucket(), &upload.target, None, 0).await?;
+        quota::QuotaCheck::load(cx, call)
+            .await?
+            .check(cx, &upload.target, quota::Addition::Completion)
+            .await?;
         let response = Response::xml(200, result_xml(call, &meta, chosen.len())?);
         let response =
             expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);

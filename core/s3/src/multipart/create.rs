@@ -47,7 +47,7 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let initiator = OwnerXml::of(call).id;
     let options = UploadOptions { headers, tags, acl, lock, checksum, initiator, sse };
     let row = UploadRow::Open(options);
-    quota::check(cx, &call.view, call.bucket(), &target, None, 0).await?;
+    quota::admit(cx, call, &target, quota::Addition::Object(0)).await?;
     let upload = Upload { target, id: cx.new_version_after(Stamp(0)) };
     let (bucket, upload_id) = (&call.bucket().name, upload.id.to_string());
     let created = CreatedXml { bucket, key: key_element(call), upload_id };

@@ -23,7 +23,7 @@ use crate::{
     body::check_length,
     call::{Response, S3Call},
     error::S3Error,
-    quota,
+    quota::{Addition, QuotaCheck},
     request::query,
     sse,
 };
@@ -36,19 +36,22 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let len = check_length(&call.request)?;
     let PartContext { checksum_kind, replaced_stamp, replaced_size, sse } =
         prepare_part(&upload, cx, call, number).await?;
-    let check_quota =
-        |len| quota::check(cx, &call.view, call.bucket(), &upload.target, Some(replaced_size), len);
-    check_quota(len).await?;
+    let quotas = QuotaCheck::load(cx, call).await?;
+    let added = |size| Addition::Part { size, replaced: replaced_size };
+    let room = quotas.admit(cx, &upload.target, added(len)).await?;
     let encryptor = sse::part_encryptor(cx, call, sse.as_ref())?;
     // The completion needs this checksum, even if the client does not send it.
     let algorithm = checksum_kind.map(|kind| kind.algorithm);
-    call.open_object_body(cx, encryptor.as_ref(), algorithm)?;
+    call.open_object_body(cx, encryptor.as_ref(), algorithm, room)?;
     let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
     let view = &call.view;
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
     let (position, part) = (upload.target.position, upload.part_ref(number));
-    let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await?;
-    if let Err(error) = check_quota(body.summary.len).await {
+    let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await;
+    let size = body.as_ref().ok().map(|body| body.summary.len);
+    quotas.charge_undeclared(cx, len, room, size).await;
+    let body = body?;
+    if let Err(error) = quotas.check(cx, &upload.target, added(body.summary.len)).await {
         block_writer::discard_body(cx, view, position, &body).await;
         return Err(error);
     }

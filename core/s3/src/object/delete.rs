@@ -19,6 +19,7 @@ use crate::{
         conditional_write::{self, WriteCondition},
         version::{self, RemovedVersion},
     },
+    quota,
 };
 
 /// Idempotent: deleting an absent object also returns 204, and writes nothing if one replica decides.
@@ -59,20 +60,26 @@ pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3E
             return Ok(Response::empty(204));
         }
     }
-    let version = delete_current(cx, call, &target, condition.as_ref()).await?;
-    Ok(match marker_version(&target, version) {
+    Ok(match delete_current(cx, call, &target, condition.as_ref()).await? {
         Some(marker) => version::add_marker_headers(Response::empty(204), marker),
         None => Response::empty(204),
     })
 }
 
-/// Deletes the current version. Returns the version of the tombstone.
+/// Deletes the current version. Returns the delete marker, if it has made one.
 pub(super) async fn delete_current(
     cx: Cx,
     call: &S3Call,
     target: &Target,
     condition: Option<&WriteCondition>,
-) -> Result<VersionId, S3Error> {
+) -> Result<Option<Version>, S3Error> {
+    if !quota::admit_tombstones(cx, call, quota::weigh_tombstone(target)).await {
+        let stored = row::read(cx, &call.view, target, false).await?;
+        if stored.is_none_or(|stored| stored.row.content.meta().is_none()) {
+            condition.map_or(Ok(()), |condition| condition.check(target, None))?;
+            return Ok(None);
+        }
+    }
     let write = ObjectWrite::new(Content::Deleted, MarkValues::default(), Vec::new());
     let written = match condition {
         Some(condition) => {
@@ -90,13 +97,13 @@ pub(super) async fn delete_current(
         None => row::write(cx, &call.view, target, write, None).await.map_err(S3Error::from),
     };
     match written? {
-        WriteOutcome::Done(version, _) => Ok(version),
+        WriteOutcome::Done(version, _) => Ok(marker_version(target, version)),
         WriteOutcome::Refused(guard) => unreachable!("{guard:?} of a write without guards"),
     }
 }
 
 /// The delete marker that a deletion has made, in a bucket with versioning.
-pub(super) fn marker_version(target: &Target, version: VersionId) -> Option<Version> {
+fn marker_version(target: &Target, version: VersionId) -> Option<Version> {
     target.slot.map(|slot| match slot {
         VersionSlot::Null => Version::Null,
         VersionSlot::Id => Version::Id(version),

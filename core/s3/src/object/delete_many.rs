@@ -43,6 +43,7 @@ use crate::{
         delete,
         version::{self, RemovedVersion},
     },
+    quota,
     request::KEY_MAX,
     resharding, xml,
 };
@@ -164,6 +165,9 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
             }
         }
     }
+    let weight =
+        groups.iter().flat_map(|(_, targets)| targets.values()).map(quota::weigh_tombstone).sum();
+    let has_room = quota::admit_tombstones(cx, call, weight).await;
     let mut failed: BTreeMap<&Vec<u8>, S3Error> = BTreeMap::new();
     let mut markers: BTreeMap<&Vec<u8>, VersionId> = BTreeMap::new();
     let mut window = Window::new(CONCURRENT_REPLICA_SETS);
@@ -173,7 +177,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
         while !window.is_full()
             && let Some((position, targets)) = waiting.next()
         {
-            window.push(Box::pin(delete_group(cx, &call.view, *position, targets)));
+            window.push(Box::pin(delete_group(cx, &call.view, *position, targets, has_room)));
         }
         let Some(deleted) = window.next().await else { break };
         let (_, targets) = done.next().expect("results come in the order of the groups");
@@ -420,8 +424,8 @@ async fn delete_one(
         let removed = version::delete_by_id(cx, call, target, version, condition.as_ref()).await?;
         return Ok((removed == RemovedVersion::Marker).then(|| version_id.clone()));
     }
-    let version = delete::delete_current(cx, call, target, condition.as_ref()).await?;
-    Ok(delete::marker_version(target, version).map(|marker| Some(marker.to_string())))
+    let marker = delete::delete_current(cx, call, target, condition.as_ref()).await?;
+    Ok(marker.map(|marker| Some(marker.to_string())))
 }
 
 /// An object with the key of its row.
@@ -437,10 +441,12 @@ async fn delete_group<'a>(
     view: &View,
     position: Position,
     targets: &'a BTreeMap<Vec<u8>, Target>,
+    has_room: bool,
 ) -> Result<(Vec<&'a Vec<u8>>, NewMarkers<'a>), S3Error> {
     let is_versioned = targets.values().any(|target| target.slot.is_some());
     let is_reported = targets.values().any(|target| target.event_context.is_some());
-    let live = if (quorum::has_single_replica(view, position) || is_reported) && !is_versioned {
+    let reads_first = (quorum::has_single_replica(view, position) || is_reported) && !is_versioned;
+    let live = if reads_first || !has_room {
         find_existing(cx, view, position, targets).await?
     } else {
         // A read first would cost a second round trip, and a tombstone costs little.
@@ -540,7 +546,7 @@ async fn find_existing<'a>(
         let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
         if row.content.meta().is_some() {
             live.push(target);
-        } else if !quorum::has_single_replica(view, position) {
+        } else if !quorum::has_single_replica(view, position) && !row.is_final_tombstone() {
             // An earlier try may have reached too few replicas.
             deleted.push((target.1, row));
         }

@@ -32,7 +32,7 @@ use crate::{
         meta::{self, ObjectOptions, RESTORED_ETAG_HEADER},
         version,
     },
-    quota,
+    quota::{Addition, QuotaCheck},
     request::{form::FormUpload, lock::parse_lock_headers},
     sse,
 };
@@ -53,14 +53,25 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
         Some(condition) => condition.prepare_put(cx, view, &target, len).await?,
         None => false,
     };
-    quota::check(cx, view, bucket, &target, None, len).await?;
+    let quotas = &QuotaCheck::load(cx, call).await?;
+    let room = quotas.admit(cx, &target, Addition::Object(len)).await?;
     let encryptor = sse::new_encryptor(cx, call)?;
     let (condition, encryptor) = (condition.as_ref(), encryptor.as_ref());
-    call.open_object_body(cx, encryptor, None)?;
+    call.open_object_body(cx, encryptor, None, room)?;
 
     let (form, tags) = (call.request.form.as_deref(), options.marks.tags.clone());
-    let mut put =
-        ObjectPut { view, bucket, target: &target, form, condition, encryptor, etag, options };
+    let mut put = ObjectPut {
+        view,
+        bucket,
+        target: &target,
+        quotas,
+        room,
+        form,
+        condition,
+        encryptor,
+        etag,
+        options,
+    };
     let (WriteOutcome::Done(version, _), summary) =
         put.store_body(cx, len, needs_consensus).await?
     else {
@@ -98,6 +109,9 @@ struct ObjectPut<'a> {
     view: &'a View,
     bucket: &'a ResolvedBucket,
     target: &'a Target,
+    quotas: &'a QuotaCheck<'a>,
+    /// The greatest size that the quotas allowed at the beginning.
+    room: u64,
     form: Option<&'a FormUpload>,
     condition: Option<&'a WriteCondition>,
     encryptor: Option<&'a Encryptor>,
@@ -123,12 +137,7 @@ impl ObjectPut<'_> {
             PulledChunk { chunk: Chunk::Inline(bytes), end: Some(summary), .. } => (bytes, summary),
             PulledChunk { chunk: Chunk::None, end: Some(summary), .. } => (Bytes::new(), summary),
             // Boxed to keep the state of large uploads out of the tasks for small objects.
-            first => {
-                return match condition.filter(|_| needs_consensus) {
-                    Some(condition) => Box::pin(self.put_by_consensus(cx, condition, first)).await,
-                    None => Box::pin(self.put_blocks(cx, first)).await,
-                };
-            }
+            first => return Box::pin(self.put_large(cx, first, len, needs_consensus)).await,
         };
         // In one expression: a variable that was assigned to would stay in the future.
         let write =
@@ -142,6 +151,23 @@ impl ObjectPut<'_> {
             None => row::write(cx, view, target, write, None).await?,
         };
         Ok((written, summary))
+    }
+
+    async fn put_large(
+        &mut self,
+        cx: Cx,
+        first: PulledChunk,
+        len: u64,
+        needs_consensus: bool,
+    ) -> PutResult {
+        let size = first.end.as_ref().map(|summary| summary.len);
+        let result = match self.condition.filter(|_| needs_consensus) {
+            Some(condition) => Box::pin(self.put_by_consensus(cx, condition, first)).await,
+            None => self.put_blocks(cx, first).await,
+        };
+        let size = size.or(result.as_ref().ok().map(|(_, summary)| summary.len));
+        self.quotas.charge_undeclared(cx, len, self.room, size).await;
+        result
     }
 
     /// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
@@ -209,7 +235,7 @@ impl ObjectPut<'_> {
 
     async fn check_received_size(&self, cx: Cx, len: u64) -> Result<(), S3Error> {
         self.check_form_size(len)?;
-        quota::check(cx, self.view, self.bucket, self.target, None, len).await
+        self.quotas.check(cx, self.target, Addition::Object(len)).await.map(drop)
     }
 
     fn check_form_size(&self, len: u64) -> Result<(), S3Error> {

@@ -17,6 +17,7 @@ use crate::{
     call::{Response, S3Call},
     error::{Code, S3Error, no_such_bucket},
     object::version,
+    quota::QuotaCheck,
     request::tagging::{OBJECT_TAGS_MAX, parse_tags, to_xml},
 };
 
@@ -50,6 +51,9 @@ pub(crate) async fn update_marks(
     let mut marks = stored.row.marks.clone();
     change(&mut marks, cx.now().wall);
     call.access(cx).check_may_share(&stored.row.marks, &marks)?;
+    if tags.is_some_and(|tags| !tags.is_empty()) {
+        QuotaCheck::load(cx, call).await?.check_metadata(cx).await?;
+    }
     // The row that keeps the version may be locked. It only takes marks from a row with a lock.
     let is_locked =
         call.bucket().row.lock.value.is_some() && stored.row.slot == Some(VersionSlot::Id);

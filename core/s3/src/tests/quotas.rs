@@ -1,13 +1,17 @@
-//! Bucket quotas.
+//! Quotas of buckets and of access keys.
 
+use std::time::Duration;
+
+use mews_base::level::Level;
 use mews_core::testing::{
-    Host, Reply, Req,
+    Host, KEY_ID, Reply, Req,
     cluster::{Cluster, build_layout},
 };
+use mews_domain::limits::BUCKETS_PER_QUOTA_MAX;
 use mews_store::Table;
 use serde_json::{Value, json};
 
-use super::{put_ok, test_data, versions::put_versioning};
+use super::{delete::delete_many, put_ok, test_data, versions::put_versioning};
 
 fn set_quotas(host: &mut Host, quotas: &Value) {
     let info = host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
@@ -212,4 +216,122 @@ fn quota_is_enforced_across_nodes() {
             _ => assert!((45..=80).contains(&stored), "{stored}"),
         }
     }
+}
+
+fn read_count(host: &mut Host, name: &str) -> u64 {
+    host.admin("GetBucketInfo?globalAlias=bucket", &Value::Null).ok()[name].as_u64().expect(name)
+}
+
+fn put_tag(target: &str) -> Req {
+    let tags = "<Tagging><TagSet><Tag><Key>k</Key><Value>vv</Value></Tag></TagSet></Tagging>";
+    Req::put(&format!("{target}?tagging"), tags).with_md5()
+}
+
+#[test]
+fn metadata_is_counted_until_its_deletion() {
+    let mut host = Host::new();
+    let reply = host.send(Req::new("POST", "/bucket/multi?uploads"));
+    let upload = format!("/bucket/multi?uploadId={}", reply.element("UploadId").expect("an id"));
+    put_ok(&mut host, "/bucket/k", "");
+    let part = Req::put(&format!("{upload}&partNumber=1"), "");
+    for (req, added) in [(put_tag("/bucket/k"), 3), (part.clone(), 128), (part, 0)] {
+        let before = read_count(&mut host, "metadataBytes");
+        assert_eq!(host.send(req).status, 200);
+        assert_eq!(read_count(&mut host, "metadataBytes"), before + added);
+    }
+    for target in [&upload, "/bucket/k"] {
+        assert_eq!(host.send(Req::new("DELETE", target)).status, 204);
+    }
+    assert_eq!(host.count(Table::Counter), 0);
+}
+
+#[test]
+fn empty_versions_and_uploads_are_bounded() {
+    for (req, freeing) in [
+        (Req::put("/bucket/k", ""), "versionId"),
+        (Req::new("POST", "/bucket/k?uploads"), "uploadId"),
+    ] {
+        let mut host = Host::new();
+        set_quotas(&mut host, &json!({ "maxSize": 1_000_000 }));
+        assert_eq!(host.send(put_versioning("Enabled")).status, 200);
+        let req = req.header("content-disposition", "x".repeat(7500));
+        let first = host.send(req.clone());
+        let stored = (0..150).take_while(|_| host.send(req.clone()).status == 200).count();
+        assert!((120..134).contains(&stored), "{stored}");
+        assert_refused(&host.send(req.clone()));
+        let id =
+            first.header("x-amz-version-id").or_else(|| first.element("UploadId")).expect("an id");
+        assert_eq!(host.send(Req::new("DELETE", &format!("/bucket/k?{freeing}={id}"))).status, 204);
+        assert_eq!(host.send(req).status, 200);
+    }
+}
+
+#[test]
+fn delete_markers_are_bounded_and_no_deletion_is_refused() {
+    let mut host = Host::new();
+    set_quotas(&mut host, &json!({ "maxSize": 1_000_000 }));
+    assert_eq!(host.send(put_versioning("Enabled")).status, 200);
+    put_ok(&mut host, "/bucket/a", "1");
+    put_ok(&mut host, "/bucket/b", "1");
+    let absent = (0..900).map(|n| format!("<Object><Key>{n:01000}</Key></Object>"));
+    let absent = Vec::from_iter(absent).concat();
+    assert_eq!(host.send(delete_many(&format!("<Delete>{absent}</Delete>"))).status, 200);
+    assert_refused(&host.send(put_tag("/bucket/a")));
+    let both = "<Delete><Object><Key>a</Key></Object><Object><Key>none</Key></Object></Delete>";
+    for _ in 0..2 {
+        assert_eq!(host.send(delete_many(both)).elements("Deleted").len(), 2);
+        assert_eq!(host.send(Req::new("DELETE", "/bucket/b")).status, 204);
+        assert_eq!(["objects", "versions"].map(|it| read_count(&mut host, it)), [0, 904]);
+    }
+}
+
+#[test]
+fn body_without_length_is_cut_off_at_the_quota() {
+    let mut host = Host::new();
+    set_quotas(&mut host, &json!({ "maxSize": 5000 }));
+    let reply = host.send(Req::put("/bucket/k", test_data(100_000)).without_length());
+    assert_eq!(reply.outcome(), "403 QuotaExceeded");
+    assert!(host.blocks().len() <= 6, "{}", host.blocks().len());
+}
+
+#[test]
+fn turnover_is_bounded() {
+    let mut host = Host::new();
+    set_quotas(&mut host, &json!({ "maxSize": 1 << 30 }));
+    put_ok(&mut host, "/bucket/k", "1");
+    // Each may have stored as much as the quota.
+    for _ in 0..3 {
+        let broken = Req::put("/bucket/k", test_data(9000)).without_length().disconnect_at(8000);
+        assert_eq!(host.send(broken).outcome(), "400 IncompleteBody");
+    }
+    assert_eq!(host.send(Req::put("/bucket/k", "2")).outcome(), "503 SlowDown");
+    assert_eq!(host.send(Req::new("DELETE", "/bucket/k")).status, 204);
+    host.elapse(Duration::from_secs(600));
+    put_ok(&mut host, "/bucket/k", "2");
+}
+
+#[test]
+fn key_quota_covers_all_its_buckets_and_all_their_writers() {
+    let mut host = Host::new();
+    let (update, quotas) =
+        (format!("UpdateKey?id={KEY_ID}"), json!({ "quotas": { "maxSize": 5000 } }));
+    host.view_mut().level = Level(3);
+    assert_eq!(host.admin(&update, &quotas).error(), "501 NotImplemented");
+    host.view_mut().level = Level(4);
+    put_ok(&mut host, "/other", "");
+    put_ok(&mut host, "/other/k", test_data(3000));
+    assert_eq!(host.admin(&update, &quotas).ok()["usage"]["bytes"], 3000);
+    assert_eq!(host.send(Req::new("DELETE", "/bucket")).status, 204);
+    assert_eq!(
+        host.send(Req::put("/bucket", "").header("x-amz-acl", "public-read-write")).status,
+        200
+    );
+    assert_refused(&host.send(Req::put("/bucket/k", test_data(2001))));
+    assert_refused(&host.send(Req::put("/bucket/k", test_data(2001)).anonymous()));
+    put_ok(&mut host, "/bucket/k", test_data(2000));
+    (2..BUCKETS_PER_QUOTA_MAX).for_each(|n| put_ok(&mut host, &format!("/more-{n}"), ""));
+    assert_eq!(host.send(Req::put("/last", "")).outcome(), "400 TooManyBuckets");
+    host.admin(&update, &json!({ "quotas": {} })).ok();
+    put_ok(&mut host, "/last", "");
+    put_ok(&mut host, "/last/k", "1");
 }

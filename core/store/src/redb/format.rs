@@ -5,7 +5,7 @@
 //! | 1 | have no checksum |
 //! | 2 | have one if they were written since format 1, except for a few rows of [`Table::Meta`] |
 //! | 3 | all have one |
-//! | 4 | as in format 3. [`Table::Meta`] has rows that 0.3.0 would ignore, and so delete data that they protect |
+//! | 4 | as in format 3. [`Table::Meta`] has rows that 0.3.0 would ignore, and so delete data that they protect. Counters include metadata |
 //!
 //! A database of an earlier format is opened only to replay its journal and to take a snapshot. Then it is
 //! [migrated](super::migration).

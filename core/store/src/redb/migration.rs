@@ -1,5 +1,5 @@
-//! Converts a database of an earlier format. Format 3 only gets a new marker. In formats 1 and 2, every sound value gets
-//! its checksum.
+//! Converts a database of an earlier format. The counters of buckets get the weight of their metadata. In formats 1
+//! and 2, every sound value also gets its checksum.
 //!
 //! The first transaction changes the marker, so that earlier releases refuse the database from then on. Each further
 //! one converts a chunk of rows, and records where the next one begins. So a start continues an interrupted migration.
@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 use super::{Db, Format, OpenError, WriteTables, checksum, table_definition};
 use crate::{
     BOOT_COUNT_KEY, CLAIM_SUSPENSION_KEY, COLLECTED_COUNT_KEY, COPY_MARKER_KEY, DAMAGED_COUNT_KEY,
-    DATABASE_ID_KEY, FORMAT_KEY, JOURNAL_KEY, ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot, Table,
-    Writer,
+    DATABASE_ID_KEY, FORMAT_KEY, JOURNAL_KEY, ReplacedVersions, SYNCED_LAYOUT_KEY, Snapshot,
+    StoreError, Table, Writer,
     claim::ClaimRow,
     digest::Fingerprint,
     read::parse_position,
@@ -203,6 +203,21 @@ pub(super) fn is_legacy_value(table: Table, row_key: &[u8], stored: &[u8]) -> bo
     }
 }
 
+/// Damage does not fail the migration: the node can repair it only once it runs.
+fn weigh_buckets(tables: &mut dyn Writer) -> Result<(), StoreError> {
+    match recount::weigh_buckets(tables) {
+        Err(error)
+            if matches!(error, StoreError::Damaged { .. }) || super::is_page_damage(&error) =>
+        {
+            log::warn!(
+                "cannot count the metadata of buckets: {error}; run `mews repair counters` later"
+            );
+            Ok(())
+        }
+        result => result,
+    }
+}
+
 impl Db {
     /// Converts a database of an earlier format, whose journal has ended. `snapshot` is the time of its snapshot, for
     /// which blocks are held.
@@ -219,6 +234,11 @@ impl Db {
         self.format.put_meta(&transaction, &row_key, &table::encode(&hold))?;
         self.format.put_meta(&transaction, snapshots::EPOCH_KEY, &table::encode(&(epoch + 1)))?;
         if earlier >= Format::WITH_CHECKSUMS {
+            weigh_buckets(&mut WriteTables::new(
+                &transaction,
+                self,
+                &mut ReplacedVersions::default(),
+            ))?;
             transaction.commit()?;
             self.drop_shared_snapshot();
         } else {
@@ -288,6 +308,7 @@ impl Db {
                 if tables.get(Table::Meta, UPLOADS_COUNTED_KEY)?.is_none() {
                     recount::count_open_uploads(&mut tables, &self.delays)?;
                 }
+                weigh_buckets(&mut tables)?;
                 for row_key in [UPLOADS_COUNTED_KEY, FINGERPRINTED_KEY, PROGRESS_KEY] {
                     tables.delete(Table::Meta, row_key)?;
                 }

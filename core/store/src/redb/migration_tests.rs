@@ -9,6 +9,7 @@ use crate::{
     DAMAGED_COUNT_KEY, JOURNAL_KEY, is_damaged,
     table::{
         CounterRow,
+        access::BucketRow,
         upload::{PartRow, UploadRow},
     },
 };
@@ -268,6 +269,7 @@ fn migration_from_format_1_counts_the_parts_of_open_uploads() {
         finished: None,
     };
     let ops = vec![
+        Op::merge(bucket.0, &BucketRow { shards: 1, ..BucketRow::default() }),
         Op::merge(key::upload(bucket, 0, b"k", id), &UploadRow::Open(Default::default())),
         Op::merge(key::part(Position::of_shard(bucket, 0), id, 1), &part),
     ];
@@ -283,5 +285,20 @@ fn migration_from_format_1_counts_the_parts_of_open_uploads() {
     transaction.open_table(table_definition(Table::OpenUpload)).expect("an empty table");
     transaction.commit().expect("committed");
     close_in_format(db, 1);
+    assert_eq!(list_all_stored(&migrate_database(&disk)), expected);
+}
+
+#[test]
+fn migration_from_format_3_weighs_metadata() {
+    let disk = TestDisk::default();
+    let (db, bucket) = (fill_database(&disk), [5; 16]);
+    let op = Op::merge(bucket, &BucketRow { shards: 1, ..BucketRow::default() });
+    db.commit(&[Batch::new(Timestamp(1), vec![op])]).expect("committed");
+    let expected = list_all_stored(&db);
+    let old = encode(&CounterRow { objects: 20, bytes: 190, ..CounterRow::default() });
+    change_stored(&db, Table::Counter, &bucket, |it| {
+        *it = checksum::append_checksum(&bucket, &old)
+    });
+    close_in_format(db, 3);
     assert_eq!(list_all_stored(&migrate_database(&disk)), expected);
 }

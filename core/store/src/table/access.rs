@@ -177,7 +177,7 @@ pub struct EncryptionOptions {
     pub bucket_key: Option<bool>,
 }
 
-/// A bucket's quota.
+/// The quota of a bucket or of an access key.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -382,6 +382,9 @@ pub struct AccessKeyRow {
     pub deleted: bool,
     #[serde(rename = "w")]
     pub create_bucket: Lww<bool>,
+    /// The quota of all buckets that it owns together.
+    #[serde(rename = "q", default, skip_serializing_if = "Lww::is_unset")]
+    pub quotas: Lww<Quotas>,
     /// Its permissions for each bucket.
     #[serde(rename = "b")]
     pub buckets: BTreeMap<BucketId, Lww<Permissions>>,

@@ -234,6 +234,7 @@ impl Row for AccessKeyRow {
             name: self.name.merge(other.name),
             deleted: self.deleted || other.deleted,
             create_bucket: self.create_bucket.merge(other.create_bucket),
+            quotas: self.quotas.merge(other.quotas),
             buckets: merge_maps(self.buckets, other.buckets),
             prefixes: merge_maps(self.prefixes, other.prefixes),
             expiration: self.expiration.merge(other.expiration),

@@ -324,6 +324,7 @@ fn any_access_key() -> impl Strategy<Value = AccessKeyRow> {
         ),
         any_lww("[ab]".prop_map(String::from)),
         any::<bool>(),
+        any_lww(option::of(0..3_u64).prop_map(|max_size| Quotas { max_size, max_objects: None })),
         any_lww(any::<bool>()),
         btree_map(any_bucket_id(), any_lww(permissions), 0..3),
         any_lww(option::of((0..3_u64).prop_map(Timestamp))),
@@ -336,6 +337,7 @@ fn any_access_key() -> impl Strategy<Value = AccessKeyRow> {
             (secret, rotation),
             name,
             deleted,
+            quotas,
             create_bucket,
             buckets,
             expiration,
@@ -349,6 +351,7 @@ fn any_access_key() -> impl Strategy<Value = AccessKeyRow> {
                 name,
                 deleted,
                 create_bucket,
+                quotas,
                 buckets,
                 prefixes,
                 expiration,
@@ -529,5 +532,12 @@ proptest! {
             prop_assert_eq!(summary.header("ab"), header.map(|(_, value)| &value[..]));
         }
         prop_assert!(ObjectSummary::decode(&encoded[..encoded.len() - 1]).is_err());
+    }
+}
+
+proptest! {
+    #[test]
+    fn key_rows_are_read_directly(key in any_access_key()) {
+        prop_assert_eq!(crate::table::summary::read_key_row(&encode(&key)), Some(key));
     }
 }

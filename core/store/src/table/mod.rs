@@ -63,7 +63,7 @@ macro_rules! impl_decode {
 }
 
 impl_decode! {
-    access::AccessKeyRow, access::AliasRow, access::BucketRow, access::SettingRow, ballot::BallotRow,
+    access::AliasRow, access::BucketRow, access::SettingRow, ballot::BallotRow,
     block::BlockCountRow, block::BlockErrorRow, block::BlockListRow, block::BlockRefRow, block::FetchRow,
     event::DeliveredRow, event::EventRow, origin::OriginRow, queue::QueueItem,
     token::AdminTokenRow, upload::IntentRow, upload::ManifestRow, upload::OpenUploadRow, upload::PartRow,
@@ -129,6 +129,9 @@ pub struct CounterRow {
     /// Versions that are kept, delete markers included. `bytes` counts them, too.
     #[serde(rename = "v", default, skip_serializing_if = "is_zero")]
     pub versions: u64,
+    /// The [weight](crate::weight) of all these. Earlier releases ignore it when they read this node's row.
+    #[serde(rename = "m", default, skip_serializing_if = "is_zero")]
+    pub metadata: u64,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]

@@ -1,17 +1,19 @@
 //! Reads object rows without serde: the fields that a listing shows or that lead to the payload, and whole plain rows.
 //!
 //! A page has a thousand rows, and decoding them whole took a quarter of its time. Property tests hold this to the same
-//! results as the decoder of [`ObjectRow`].
+//! results as the decoder of [`ObjectRow`]. The permissions of access keys are read in the same way.
 
 use mews_base::{
     checksum::{Checksum, ChecksumKind},
-    id::VersionId,
+    id::{BucketId, VersionId},
     time::{Stamp, Timestamp},
 };
 use serde::{Deserialize, de::value::StrDeserializer};
 
 use super::{
-    Decode, ROW_VERSION, deserialize_row,
+    Decode, ROW_VERSION,
+    access::{AccessKeyRow, Lww, Permissions},
+    deserialize_row,
     object::{Content, Meta, ObjectRow},
 };
 use crate::{StoreError, Table};
@@ -139,6 +141,39 @@ fn read_plain_row(encoded: &[u8]) -> Option<ObjectRow> {
         }
     }
     cbor.0.is_empty().then(|| ObjectRow::new(VersionId(*version), Content::Inline(meta)))
+}
+
+/// A key can have thousands of buckets, and the creation of another one decodes its row twice.
+impl Decode for AccessKeyRow {
+    fn decode_row(table: Table, encoded: &[u8]) -> Result<Self, StoreError> {
+        read_key_row(encoded).map_or_else(|| deserialize_row(table, encoded), Ok)
+    }
+}
+
+/// Reads the permissions for buckets directly, and the other fields with serde.
+pub(super) fn read_key_row(encoded: &[u8]) -> Option<AccessKeyRow> {
+    let mut cbor = CborReader(encoded.strip_prefix(&[ROW_VERSION])?);
+    cbor.read_head(MAP)?;
+    while cbor.read_string(TEXT)? != b"b" {
+        cbor.skip_item()?;
+    }
+    let before = &encoded[..encoded.len() - cbor.0.len()];
+    let mut buckets = Vec::new();
+    for _ in 0..cbor.read_head(MAP)? {
+        let bucket = BucketId::from_slice(cbor.read_string(BYTES)?)?;
+        cbor.0 = cbor.0.strip_prefix(&[0xa2, 0x61, b't'])?;
+        let at = Stamp(cbor.read_head(UNSIGNED)?);
+        let [0x61, b'v', 0xa3, 0x61, b'r', read, 0x61, b'w', write, 0x61, b'o', owner] =
+            *cbor.0.split_off(..12)?
+        else {
+            return None;
+        };
+        let flag = |byte| matches!(byte, 0xf4 | 0xf5).then_some(byte == 0xf5);
+        let value = Permissions { read: flag(read)?, write: flag(write)?, owner: flag(owner)? };
+        buckets.push((bucket, Lww { at, value }));
+    }
+    let rest = deserialize_row(Table::AccessKey, &[before, &[MAP << 5], cbor.0].concat()).ok()?;
+    Some(AccessKeyRow { buckets: buckets.into_iter().collect(), ..rest })
 }
 
 fn read_checksum_kind(cbor: &mut CborReader<'_>) -> Option<ChecksumKind> {

@@ -46,6 +46,9 @@ fn key_name_expiry_and_permissions_can_be_changed(binary: &Path) {
     cli.expect(&["key", "allow", "phone", "--create-bucket"], "(phone) may create buckets");
     cli.expect(&["key", "deny", "phone", "--create-bucket"], "(phone) may not create buckets");
     cli.expect_err(&["key", "allow", "phone"], 2, "--create-bucket");
+    cli.run_ok(&["key", "set-quotas", "phone", "--max-objects", "5"]);
+    cli.expect(&["key", "set-quotas", "phone", "--max-size", "2G"], " and 5 objects");
+    cli.expect(&["key", "info", "phone"], "0 objects, 0 B");
 }
 
 fn access_key_can_be_imported_only_once(binary: &Path) {

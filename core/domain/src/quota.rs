@@ -1,0 +1,63 @@
+//! The usage of an access key: that of all buckets which it owns.
+
+use mews_base::id::BucketId;
+use mews_cluster::{
+    effect::PeerError,
+    flow,
+    quorum::{self, BucketUsage},
+    task::Cx,
+    view::View,
+};
+use mews_store::{
+    Table,
+    table::{
+        self,
+        access::{AccessKeyRow, BucketRow},
+    },
+};
+
+/// Buckets whose usage is read at a time. Each may need all nodes.
+const CONCURRENT_BUCKETS: usize = 16;
+
+/// The buckets of an owner with their index shards, by this node's rows.
+pub async fn list_owned(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+) -> Result<Vec<(BucketId, Vec<u16>)>, PeerError> {
+    let owned = key.buckets.iter().filter(|(_, granted)| granted.value.owner);
+    let (ids, mut buckets) = (Vec::from_iter(owned.map(|(id, _)| *id)), Vec::new());
+    for page in ids.chunks(quorum::FULL_COPY_PAGE) {
+        let keys = page.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
+        for (id, value) in page.iter().zip(quorum::get_local(cx, view, keys).await?) {
+            let row: Option<BucketRow> = table::decode_optional(Table::Bucket, value)?;
+            buckets.extend(row.filter(|row| !row.deleted).map(|row| (*id, row.all_shards())));
+        }
+    }
+    Ok(buckets)
+}
+
+pub async fn read_key_usage(
+    cx: Cx,
+    view: &View,
+    key: &AccessKeyRow,
+) -> Result<BucketUsage, PeerError> {
+    let mut sum = BucketUsage::default();
+    for buckets in list_owned(cx, view, key).await?.chunks(CONCURRENT_BUCKETS) {
+        let mut reads = Vec::new();
+        for (id, shards) in buckets {
+            reads.push(Box::pin(quorum::read_usage_nearby(cx, view, *id, shards)));
+        }
+        for usage in flow::try_join_all(reads).await? {
+            sum = BucketUsage {
+                objects: sum.objects.saturating_add(usage.objects),
+                bytes: sum.bytes.saturating_add(usage.bytes),
+                uploads: sum.uploads.saturating_add(usage.uploads),
+                parts: sum.parts.saturating_add(usage.parts),
+                versions: sum.versions.saturating_add(usage.versions),
+                metadata: sum.metadata.saturating_add(usage.metadata),
+            };
+        }
+    }
+    Ok(sum)
+}
