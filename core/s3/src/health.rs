@@ -1,4 +1,5 @@
-//! The health checks of MinIO, because compose files and load balancers were written for them.
+//! The health checks of MinIO, because compose files and load balancers were written for them. Also the refusal of its
+//! admin API.
 
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_http::RequestHead;
@@ -41,4 +42,16 @@ pub(super) async fn handle_check(
             format!("This node cannot serve requests now: {error}"),
         )),
     })
+}
+
+/// `mc admin` signs without a region, which no valid request for a bucket named `minio` does.
+pub(super) fn refuse_minio_admin(head: &RequestHead) -> Result<(), S3Error> {
+    let lacks_region = |value| String::from_utf8_lossy(value).contains("//s3/aws4_request");
+    if head.path_and_query().0.starts_with(b"/minio/admin/")
+        && head.get("authorization").is_some_and(lacks_region)
+    {
+        let message = "This server is Mews, which does not have the admin API of MinIO. Instead of `mc admin`, use `mews status`, `mews key` and `mews bucket`.";
+        return Err(S3Error::new(Code::AuthorizationHeaderMalformed, message));
+    }
+    Ok(())
 }

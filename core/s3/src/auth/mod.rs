@@ -249,7 +249,9 @@ impl SignatureClaim {
             SignatureProof::V4 { signed: SignedContent::Policy(_), .. }
             | SignatureProof::V2 { .. } => None,
         };
-        let hint = canonical.and_then(|canonical| proxy::describe_change(request, canonical));
+        let hint = canonical.and_then(|canonical| {
+            proxy::describe_change(request, canonical).or_else(|| proxy::describe_proxy(request))
+        });
         let error = S3Error::new(
             Code::SignatureDoesNotMatch,
             format!(

@@ -135,6 +135,7 @@ async fn parse_request(
     head: RequestHead,
     context: &mut RequestContext,
 ) -> Result<(Request, Option<auth::SignatureClaim>), S3Error> {
+    health::refuse_minio_admin(&head)?;
     let mut request = request::parse_unchecked(head, &view.config)?;
     context.operation = request.op.name();
     if context.cors_request.is_some() {

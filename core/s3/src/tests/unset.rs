@@ -81,3 +81,20 @@ fn the_health_checks_of_minio_are_answered() {
     assert_eq!(host.send(Req::put("/minio", "")).outcome(), "200");
     assert_eq!(host.send(req("GET", "live")).outcome(), "403 AccessDenied", "a bucket hides them");
 }
+
+#[test]
+fn refusals_name_their_likely_cause() {
+    let mut host = Host::new();
+    let signature =
+        "AWS4-HMAC-SHA256 Credential=k/20231114//s3/aws4_request, SignedHeaders=host, Signature=0";
+    let admin = Req::get("/minio/admin/v3/info");
+    assert_eq!(host.send(admin.clone()).outcome(), "404 NoSuchBucket");
+    assert!(
+        host.send(admin.anonymous().header("authorization", signature))
+            .text()
+            .contains("`mews status`")
+    );
+    let wrong = Req::get("/bucket/k").key(mews_core::testing::KEY_ID, "another secret");
+    assert!(!host.send(wrong.clone()).text().contains("proxy"));
+    assert!(host.send(wrong.header("x-real-ip", "192.0.2.1")).text().contains("through a proxy"));
+}
