@@ -17,9 +17,12 @@ use std::{
 use bytes::BytesMut;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use mews_core::effect::PeerError;
-use mews_host::{peer::READ_BYTES_MAX, runtime::Runtime};
+use mews_host::{
+    peer::READ_BYTES_MAX,
+    runtime::{Notify, Runtime},
+};
 use signal_hook::{
-    consts::{SIGINT, SIGTERM},
+    consts::{SIGHUP, SIGINT, SIGTERM},
     low_level::pipe,
 };
 use smol::{
@@ -102,6 +105,17 @@ impl Runtime for Smol {
         pipe::register(SIGINT, theirs)?;
         let ours = Async::new(ours)?;
         Ok(async move { drop(ours.readable().await) })
+    }
+
+    fn forward_hangups(to: Arc<Notify>) -> io::Result<impl Future<Output = ()> + Send + 'static> {
+        let (ours, theirs) = UnixStream::pair()?;
+        pipe::register(SIGHUP, theirs)?;
+        let mut ours = Async::new(ours)?;
+        Ok(async move {
+            while let Ok(1..) = smol::io::AsyncReadExt::read(&mut ours, &mut [0; 16]).await {
+                to.notify_one();
+            }
+        })
     }
 
     fn wrap_listener(listener: TcpListener) -> io::Result<Async<TcpListener>> {

@@ -6,6 +6,7 @@ use std::{
     net::SocketAddr,
     os::fd::{AsFd, BorrowedFd},
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Instant,
 };
@@ -21,6 +22,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
     runtime::Handle,
     signal::unix::{SignalKind, signal},
+    sync::Notify,
     task::JoinHandle,
     time::{self, Sleep},
 };
@@ -81,6 +83,15 @@ impl Runtime for Tokio {
         let mut interrupt = signal(SignalKind::interrupt())?;
         Ok(async move {
             race(terminate.recv(), interrupt.recv()).await;
+        })
+    }
+
+    fn forward_hangups(to: Arc<Notify>) -> io::Result<impl Future<Output = ()> + Send + 'static> {
+        let mut hangup = signal(SignalKind::hangup())?;
+        Ok(async move {
+            while hangup.recv().await.is_some() {
+                to.notify_one();
+            }
         })
     }
 

@@ -29,6 +29,7 @@ fn systemd_unit_serves_without_an_earlier_command() {
         Invocation::Serve { config: config(), adopt_data: false, join: None }
     );
     assert_eq!(line_after_prefix(unit, "Type="), "notify");
+    assert_eq!(asked("ExecReload="), Invocation::Check { config: config() });
 }
 
 #[test]

@@ -20,6 +20,7 @@ pub mod log;
 pub mod owner;
 pub mod plan;
 pub mod quickstart;
+pub mod reload;
 pub mod setup;
 pub mod snapshots;
 pub mod start;

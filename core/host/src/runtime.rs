@@ -9,6 +9,7 @@ use std::{
     os::fd::BorrowedFd,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
+    sync::Arc,
     task::{Context, Poll, ready},
     time::{self, Duration},
 };
@@ -16,6 +17,7 @@ use std::{
 use bytes::BytesMut;
 use hyper::rt::{Read, Write};
 use mews_core::{effect::PeerError, time::Instant};
+pub use tokio::sync::Notify;
 
 use crate::clock::Clock;
 
@@ -65,6 +67,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
 
     /// Ready after SIGTERM or SIGINT.
     fn wait_for_stop_signal() -> io::Result<impl Future<Output = ()> + Send>;
+
+    /// Handles SIGHUP from now on. The task passes each one on.
+    fn forward_hangups(to: Arc<Notify>) -> io::Result<impl Future<Output = ()> + Send + 'static>;
 
     /// Converts a listener, which must be non-blocking.
     fn wrap_listener(listener: TcpListener) -> io::Result<Self::Listener>;

@@ -13,6 +13,7 @@ pub(crate) mod logger;
 pub mod machine;
 mod probe;
 pub mod process;
+mod reload;
 mod steps;
 pub(crate) mod store_dir;
 #[cfg(test)]

@@ -2,6 +2,8 @@
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
+use rustix::process::Signal;
+
 use crate::{
     daemon::Daemon,
     lifecycle::{expect_exit, run_to_exit},
@@ -12,6 +14,7 @@ use crate::{
 test_both_daemons! {
     serve_opens_a_store_created_by_quickstart,
     a_killed_process_loses_no_change,
+    hangup_reloads_the_configuration,
     config_reference_matches_the_documentation,
     invalid_config_reports_all_errors_and_prevents_the_start,
     check_reports_unusable_directories,
@@ -182,4 +185,26 @@ fn an_existing_store_starts_with_its_placeholder_token_disabled(binary: &Path) {
         format!("GET /v2/ListKeys HTTP/1.1\r\nHost: h\r\nAuthorization: Bearer {TOKEN}\r\n\r\n");
     conn.send(head.as_bytes());
     assert_eq!(conn.response(false, Duration::from_secs(20)).expect("a response").status, 403);
+}
+
+fn hangup_reloads_the_configuration(binary: &Path) {
+    let hang_up = |daemon: &Daemon, line: &str| {
+        daemon.signal(Signal::HUP);
+        let is_logged = (0..6000).any(|_| {
+            std::thread::sleep(Duration::from_millis(10));
+            daemon.output().contains(line)
+        });
+        assert!(is_logged, "no {line:?} in {}", daemon.output());
+    };
+    let mut daemon = Daemon::start(binary);
+    hang_up(&daemon, "has no configuration file");
+    let config = daemon.restart_with("", "s3_region = \"elsewhere\"");
+    let text = fs::read_to_string(&config).expect("a file") + "s3_region_strict = true\n";
+    write_with_mode(&config, &format!("block_sise = 1\n{text}"), 0o600);
+    hang_up(&daemon, "the previous configuration stays");
+    assert_eq!(signed::put(&daemon, "k", b"").status, 200);
+    write_with_mode(&config, &format!("rpc_secret = \"{}\"\n{text}", "5e".repeat(32)), 0o600);
+    hang_up(&daemon, "need a restart: rpc_secret");
+    assert!(daemon.output().contains("applied s3_region_strict"), "{}", daemon.output());
+    assert_eq!(signed::put(&daemon, "k", b"").status, 400);
 }

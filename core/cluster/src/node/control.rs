@@ -17,7 +17,7 @@ use super::{
     metrics_history::MetricsSample,
     pace::{RestAdvice, RestQuery},
     peers::PeerState,
-    status::Status,
+    status::{Status, format_node_name},
     turnover::Allowance,
     uplink::{Admission, UplinkTurn},
 };
@@ -208,6 +208,17 @@ pub enum CommandError {
 }
 
 impl Node {
+    /// Changes the configuration of later tasks.
+    pub fn change_config<T>(&mut self, change: impl FnOnce(&mut Config) -> T) -> T {
+        change(&mut Arc::make_mut(&mut self.view).config)
+    }
+
+    /// The peers whose host names are known, as the status names them.
+    pub fn list_peer_names(&self) -> Vec<(NodeId, String)> {
+        let peers = self.membership.peers.iter().filter(|(_, peer)| peer.hostname.is_some());
+        peers.map(|(id, peer)| (*id, format_node_name(*id, peer.hostname.as_deref()))).collect()
+    }
+
     /// Executes a command. Then drain [`Node::poll_effect`].
     ///
     /// # Errors
@@ -337,10 +348,7 @@ impl Node {
                 })?;
                 return Ok(Report::Skipped(dead));
             }
-            Command::Tune(tuning) => {
-                let config = Config { tuning, ..self.view.config.clone() };
-                self.view = Arc::new(View { config, ..View::clone(&self.view) });
-            }
+            Command::Tune(tuning) => self.change_config(|config| config.tuning = tuning),
             Command::AskPeersToSync => {
                 for member in self.history().members() {
                     self.membership.record_missed_write(member, 0);

@@ -42,9 +42,14 @@ pub fn read(path: &str) -> Result<ValidConfig, ConfigError> {
 
 /// Whether the configuration file on this process's command line, if any, allows another start.
 pub(super) fn is_still_valid() -> bool {
+    find_own_path().is_none_or(|path| read(&path).is_ok())
+}
+
+/// The configuration file of this process, if it has one.
+pub(super) fn find_own_path() -> Option<String> {
     let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-    let invocation = args::parse("", &Vec::from_iter(words), |_| None);
-    !matches!(invocation, Invocation::Serve { config, .. } if read(&config).is_err())
+    let invocation = args::parse("", &Vec::from_iter(words), |name| std::env::var(name).ok());
+    if let Invocation::Serve { config, .. } = invocation { Some(config) } else { None }
 }
 
 /// Adds the secrets in the environment to the setup of `quickstart`. Fails with all errors.

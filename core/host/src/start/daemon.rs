@@ -38,6 +38,9 @@ pub async fn run<R: Runtime>(
     setup: &Setup,
     bounds: &ResourceLimits,
 ) -> Result<(), StartupError> {
+    // First, because SIGHUP must not end a long start either.
+    let hangup = Arc::default();
+    runtime.spawn(R::forward_hangups(Arc::clone(&hangup)).map_err(system_error)?);
     // An upgrade of the package may unlink the file later.
     let program = std::env::current_exe();
     let store_dir = StoreDir::open(setup)?;
@@ -90,6 +93,12 @@ pub async fn run<R: Runtime>(
     let signalled = R::wait_for_stop_signal().map_err(system_error)?;
 
     let (stop, stopping) = watch::channel(false);
+    host.runtime.spawn(start::reload::reload_on_hangup(
+        Arc::clone(&host),
+        setup.clone(),
+        certificates.clone(),
+        hangup,
+    ));
     if let Some(certificates) = certificates {
         host.runtime.spawn(certificates.watch_files(Arc::clone(&host)));
     }

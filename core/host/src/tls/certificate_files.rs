@@ -32,7 +32,12 @@ use tokio_rustls::rustls::{
 };
 use yasna::{ASN1Error, ASN1ErrorKind, BERReader, BERReaderSeq, Tag, tags::TAG_UTCTIME};
 
-use crate::{disk, host::Host, runtime::Runtime, tls::crypto_provider};
+use crate::{
+    disk,
+    host::Host,
+    runtime::{Notify, Runtime, race},
+    tls::crypto_provider,
+};
 
 /// The interval between checks whether the certificate has changed.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
@@ -46,6 +51,8 @@ pub struct FileCertificate {
     key: PathBuf,
     provider: Arc<CryptoProvider>,
     current: RwLock<LoadedCertificate>,
+    /// Reads the files at once.
+    pub(crate) reload: Notify,
 }
 
 /// A certificate, and the files that it was read from.
@@ -91,7 +98,13 @@ impl FileCertificate {
             certificate.display(),
             format_fingerprint(&current.key)
         );
-        Ok(Some(Arc::new(Self { certificate, key, provider, current: RwLock::new(current) })))
+        Ok(Some(Arc::new(Self {
+            certificate,
+            key,
+            provider,
+            current: RwLock::new(current),
+            reload: Notify::new(),
+        })))
     }
 
     /// Checks the configured files.
@@ -113,7 +126,12 @@ impl FileCertificate {
             };
             let now = host.clock.now();
             host.with_node(|node| node.report_certificate(now, Some(info)));
-            R::sleep_until(Instant::now() + RELOAD_INTERVAL).await;
+            let requested = async {
+                self.reload.notified().await;
+                // The operator waits for the result, even if it is the same.
+                last_warning = None;
+            };
+            race(R::sleep_until(Instant::now() + RELOAD_INTERVAL), requested).await;
             let certificates = Arc::clone(&self);
             let renewed =
                 host.runtime.run_blocking(move || certificates.reload_if_changed(now.wall)).await;
@@ -337,8 +355,13 @@ mod tests {
         let provider = Arc::new(crypto_provider());
         let current = load_certificate([&files[0], &files[1]], &provider).expect("it is valid");
         let [certificate, key] = files.clone();
-        let certificates =
-            FileCertificate { certificate, key, provider, current: RwLock::new(current) };
+        let certificates = FileCertificate {
+            reload: Notify::new(),
+            certificate,
+            key,
+            provider,
+            current: RwLock::new(current),
+        };
         let until = || certificates.current.read().expect("not poisoned").valid.until;
         let (now, before) = (Timestamp(1_800_000_000_000), until());
         for (files, error) in [
