@@ -151,7 +151,8 @@ pub async fn describe_kept(
 pub(super) async fn wait_for_restoration(cx: Cx, view: &View, lost: &[NodeId], version: u64) {
     let end = cx.now().mono.after(RESTORATION_WAIT);
     for node in list_survivors(view, lost) {
-        let log = |error: &PeerError| log::info!("cannot ask {node} for its progress: {error}");
+        let log =
+            |error: &PeerError| log::info!("cannot ask node {node} for its progress: {error}");
         while keep::is_working(cx, node, version).await.inspect_err(log) == Ok(true) {
             if cx.now().mono >= end {
                 return;

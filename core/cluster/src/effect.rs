@@ -299,3 +299,9 @@ pub enum Chunk {
 /// The client closed the connection, or stopped reading for longer than the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClientGone;
+
+/// The level for a log line about an error. The cluster is built for absent peers, and the status reports them.
+pub fn choose_log_level(error: &PeerError) -> log::Level {
+    let is_full = matches!(error, PeerError::Full | PeerError::MetadataFull);
+    if error.is_temporary() && !is_full { log::Level::Info } else { log::Level::Error }
+}

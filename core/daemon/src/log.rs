@@ -6,7 +6,7 @@ use log::{
     LevelFilter, Record,
     kv::{Error, Key, Value, VisitSource},
 };
-use mews_base::time::Timestamp;
+use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::task;
 use mews_domain::request_log::REFUSED_LOG;
 use serde_json::{Map, json};
@@ -105,6 +105,19 @@ impl LogConfig {
     }
 }
 
+/// Replaces the ID in each `node ID` by the node's name, because most code that logs knows only IDs. Other IDs stay: they may
+/// be part of a command.
+pub fn name_nodes(message: &str, names: &[(NodeId, String)]) -> String {
+    let name_first = |piece: &str| {
+        let (id, rest) = piece.split_at_checked(64)?;
+        let id = NodeId::from_hex(id)?;
+        names.iter().find(|(known, _)| *known == id).map(|(_, name)| format!("{name}{rest}"))
+    };
+    let pieces =
+        message.split("node ").map(|piece| name_first(piece).unwrap_or_else(|| piece.to_owned()));
+    Vec::from_iter(pieces).join("node ")
+}
+
 fn parse_format(name: Option<&str>) -> Result<LogFormat, String> {
     match name {
         None | Some("" | "text") => Ok(LogFormat::Text),
@@ -194,6 +207,14 @@ mod tests {
 
     fn parse_config(rules: &str, form: &str) -> LogConfig {
         LogConfig::parse(Some(rules), Some(form)).expect("it makes sense")
+    }
+
+    #[test]
+    fn known_nodes_are_named() {
+        let (known, other) = (NodeId([1; 32]), NodeId([2; 32]));
+        let rest = format!("is behind node {other}; run `mews node forget {known}`");
+        let named = name_nodes(&format!("node {known} {rest}"), &[(known, "attic".to_owned())]);
+        assert_eq!(named, format!("node attic {rest}"));
     }
 
     #[test]

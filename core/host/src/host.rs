@@ -311,7 +311,13 @@ impl<R: Runtime> Host<R> {
 
     /// Runs the node's timeouts, until it is dropped.
     pub async fn run_node(self: Arc<Self>) {
+        let mut named_in = None;
         loop {
+            // Requests may wake this loop thousands of times in a second.
+            let second = self.clock.now().wall.seconds();
+            if named_in.replace(second) != Some(second) {
+                crate::start::logger::set_node_names(self.with_node(|node| node.list_peer_names()));
+            }
             let next = self.with_node(|node| {
                 node.handle_timeout(self.clock.now());
                 node.poll_timeout()

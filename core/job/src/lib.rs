@@ -40,7 +40,7 @@ pub use mews_cluster::job::{
     FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
 };
 use mews_cluster::{
-    effect::PeerError,
+    effect::{PeerError, choose_log_level},
     flow::Window,
     node::{
         control::{Command, Report},
@@ -106,7 +106,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         let ended = match outcome {
             Ok(outcome) => JobResult { outcome, error: None, missing, offloaded },
             Err(error) => {
-                log::error!("{}: {error}", job.name());
+                log::log!(choose_log_level(&error), "{}: {error}", job.name());
                 let error = Some(error.to_string());
                 JobResult { outcome: JobOutcome::Failed, error, missing, offloaded }
             }

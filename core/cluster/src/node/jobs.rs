@@ -209,7 +209,11 @@ impl Node {
         if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
             let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());
             self.schedule.record_error(now.mono, job, reason);
-            log::warn!("{} failed; retrying in {} s", job.name(), wait.as_secs());
+            log::warn!(
+                "{} failed; retrying in {}",
+                job.name(),
+                crate::problem::format_duration(wait.as_secs())
+            );
         }
     }
 }

@@ -52,7 +52,7 @@ pub(super) async fn restore_rows(
         record_damage(cx, view).await;
     }
     for node in nodes.iter().filter(|_| !ops.is_empty()) {
-        log::warn!("repaired a damaged row of {node} from other replicas");
+        log::warn!("repaired a damaged row of node {node} from other replicas");
         let commit = cx.commit(*node, Batch::new(cx.now().wall, ops.clone()));
         if *node != view.node {
             commit.detach();

@@ -4,7 +4,12 @@ use std::{collections::VecDeque, ops::Range};
 
 use bytes::Bytes;
 use mews_base::id::{Hash, Position, VersionId};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{
+    effect::{PeerError, choose_log_level},
+    quorum,
+    task::Cx,
+    view::View,
+};
 use mews_store::{
     Read, Table,
     block::Payload,
@@ -257,7 +262,7 @@ pub async fn load_slice(
     let bytes = block.and_then(|block| slice_block(&block, slice));
     let bytes = bytes.map(|bytes| decrypt(decryptor, slice.salt, bytes));
     // The client only learns that a block is damaged. The log also names it.
-    bytes.inspect_err(|error| log::error!("block {}: {error}", slice.block))
+    bytes.inspect_err(|error| log::log!(choose_log_level(error), "block {}: {error}", slice.block))
 }
 
 fn slice_block(block: &Payload, slice: BlockSlice) -> Result<Bytes, PeerError> {

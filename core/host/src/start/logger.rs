@@ -8,9 +8,10 @@ use std::{
 use log::{Level, Log, Metadata, Record};
 use mews_core::{
     daemon::{
-        log::LogConfig,
+        log::{LogConfig, name_nodes},
         log_throttle::{self, LogThrottle},
     },
+    id::NodeId,
     metrics::Metrics,
     time::Timestamp,
 };
@@ -20,6 +21,7 @@ use crate::{clock::read_wall_clock, mutex::Mutex};
 struct StderrLogger {
     logging: LogConfig,
     repeats: Mutex<LogThrottle>,
+    node_names: Mutex<Vec<(NodeId, String)>>,
 }
 
 impl StderrLogger {
@@ -44,7 +46,13 @@ impl Log for StderrLogger {
         if self.enabled(record.metadata())
             && let Some(suppressed) = self.count_suppressed(record, now)
         {
-            let mut line = self.logging.format_line(now, record, suppressed);
+            let text = record.args().to_string();
+            let text = name_nodes(&text, &self.node_names.lock());
+            let mut line = self.logging.format_line(
+                now,
+                &record.to_builder().args(format_args!("{text}")).build(),
+                suppressed,
+            );
             line.push('\n');
             // If stderr is closed, the error cannot be reported anywhere.
             drop(std::io::stderr().write_all(line.as_bytes()));
@@ -52,6 +60,15 @@ impl Log for StderrLogger {
     }
 
     fn flush(&self) {}
+}
+
+static LOGGER: OnceLock<StderrLogger> = OnceLock::new();
+
+/// Sets the names with which later lines show these nodes.
+pub fn set_node_names(names: Vec<(NodeId, String)>) {
+    if let Some(logger) = LOGGER.get() {
+        *logger.node_names.lock() = names;
+    }
 }
 
 /// The metrics that count panics.
@@ -64,9 +81,12 @@ pub fn count_panics(metrics: Arc<Metrics>) {
 
 /// Starts the log, which includes panics.
 pub fn start(logging: LogConfig) {
-    static LOGGER: OnceLock<StderrLogger> = OnceLock::new();
     let max = logging.max_level();
-    let logger = LOGGER.get_or_init(|| StderrLogger { logging, repeats: Mutex::default() });
+    let logger = LOGGER.get_or_init(|| StderrLogger {
+        logging,
+        repeats: Mutex::default(),
+        node_names: Mutex::default(),
+    });
     log::set_logger(logger).expect("set once, at the start");
     log::set_max_level(max);
     std::panic::set_hook(Box::new(|panic| {

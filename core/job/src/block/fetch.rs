@@ -14,6 +14,7 @@ use mews_cluster::{
     effect::PeerError,
     flow::{Either, Window, either},
     node::{control::Command, pace::WorkKind},
+    problem::format_duration,
     quorum,
     task::{Cx, Reason},
     view::View,
@@ -373,7 +374,11 @@ impl FetchRun<'_> {
         } else {
             log::Level::Debug
         };
-        log::log!(level, "cannot fetch block {block}: {reason}; retrying in {} s", wait.as_secs());
+        log::log!(
+            level,
+            "cannot fetch block {block}: {reason}; retrying in {}",
+            format_duration(wait.as_secs())
+        );
         let row = BlockErrorRow {
             errors,
             first_failure: before.map_or(now, |row| row.first_failure),

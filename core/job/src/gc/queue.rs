@@ -11,6 +11,7 @@ use mews_cluster::{
     effect::PeerError,
     flow::Window,
     node::pace::WorkKind,
+    problem::format_duration,
     quorum::{self, ClaimQuorum},
     task::Cx,
     view::View,
@@ -388,7 +389,10 @@ async fn postpone_entry(
     let wait = match &error {
         PeerError::Store(StoreError::Engine(_) | StoreError::Closed) => return Err(error),
         PeerError::Store(StoreError::Damaged { .. }) => {
-            log::error!("{job:?} failed: {error}; retrying in {} s", DAMAGED_RETRY_DELAY.as_secs());
+            log::error!(
+                "{job:?} failed: {error}; retrying in {}",
+                format_duration(DAMAGED_RETRY_DELAY.as_secs())
+            );
             DAMAGED_RETRY_DELAY
         }
         // A node is away, and `status` names it. The job can wait, for weeks if necessary.
@@ -402,7 +406,7 @@ async fn postpone_entry(
                 // of the upload.
                 backoff_since(now, upload.stamp().wall(), UPLOAD_BACKOFF)
             });
-            log::debug!("{job:?} postponed by {} s: {error}", wait.as_secs());
+            log::debug!("{job:?} postponed by {}: {error}", format_duration(wait.as_secs()));
             wait
         }
         PeerError::Malformed
@@ -411,7 +415,10 @@ async fn postpone_entry(
         | PeerError::Full
         | PeerError::MetadataFull
         | PeerError::Disk(_) => {
-            log::error!("{job:?} failed: {error}; retrying in {} s", RETRY_DELAY.as_secs());
+            log::error!(
+                "{job:?} failed: {error}; retrying in {}",
+                format_duration(RETRY_DELAY.as_secs())
+            );
             RETRY_DELAY
         }
     };

@@ -179,7 +179,7 @@ async fn split_collectable(
     let flags = match asked {
         Ok(flags) if flags.len() == tombstones.len() => flags,
         Ok(_) => {
-            log::error!("unexpected answer of {node} to a tombstone request");
+            log::error!("unexpected answer of node {node} to a tombstone request");
             vec![false; tombstones.len()]
         }
         Err(error) if node == view.node => return Err(error),

@@ -16,7 +16,13 @@ use std::time::Duration;
 
 pub(super) use files::{check_sample, request_sample_op};
 use mews_base::{id::Position, time::Timestamp};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_cluster::{
+    effect::{PeerError, choose_log_level},
+    node::pace::WorkKind,
+    quorum,
+    task::Cx,
+    view::View,
+};
 use mews_store::{
     DAMAGED_COUNT_KEY, Op, Table,
     table::{self, key},
@@ -281,7 +287,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             Ok(false) => return Ok(JobOutcome::Paused),
             // A repair that fails does not block the others, and continues from the same position.
             Err(error) => {
-                log::error!("repair {}: {error}", repair.name());
+                log::log!(choose_log_level(&error), "repair {}: {error}", repair.name());
                 verdict = JobOutcome::Failed;
             }
         }

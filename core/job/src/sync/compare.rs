@@ -422,7 +422,7 @@ impl SyncRun<'_> {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {
-                    log::error!("sync: cannot merge a row of {peer}: {error}");
+                    log::error!("sync: cannot merge a row of node {peer}: {error}");
                 }
                 Err(error) => return Err(error),
             }

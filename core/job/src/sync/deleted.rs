@@ -148,7 +148,7 @@ impl SyncRun<'_> {
             match self.check_against_peer(judge, peer, ranges).await {
                 Err(SyncError::Local(error)) => return Err(error),
                 Err(SyncError::Peer(error)) => {
-                    log::info!("sync: cannot get the deletions of {peer}: {error}");
+                    log::info!("sync: cannot get the deletions of node {peer}: {error}");
                     all = false;
                 }
                 Ok(()) => {}

@@ -376,10 +376,10 @@ impl Membership {
         if skew.abs() > CLOCK_SKEW_MAX_MILLIS
             && before.is_none_or(|before| before.abs() <= CLOCK_SKEW_MAX_MILLIS)
         {
-            let seconds = skew.abs() / 1000;
+            let span = crate::problem::format_duration(skew.unsigned_abs() / 1000);
             let which = if skew > 0 { "ahead of" } else { "behind" };
             log::warn!(
-                "the clock of node {peer} is {seconds} s {which} the clock of this node; run NTP on both. For concurrent writes to an object, the node whose clock is ahead wins"
+                "the clock of node {peer} is {span} {which} the clock of this node; run NTP on both. For concurrent writes to an object, the node whose clock is ahead wins"
             );
         }
     }
