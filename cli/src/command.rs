@@ -51,6 +51,7 @@ pub struct TopLevel {
 pub enum Command {
     Status(admin::cluster::StatusArgs),
     Health(admin::cluster::HealthArgs),
+    Alert(admin::alert::AlertArgs),
     Lost(admin::lost::LostArgs),
     Stats(admin::cluster::StatsArgs),
     History(admin::history::HistoryArgs),
@@ -90,6 +91,7 @@ pub fn run_command(
     match command {
         Command::Status(_) => admin::cluster::run_status(&client()?),
         Command::Health(args) => admin::cluster::run_health(&client()?, &args),
+        Command::Alert(args) => run_with_node_names(&client()?, admin::alert::run_alert, args),
         Command::Lost(_) => admin::lost::run_lost(client()?, as_json),
         Command::Stats(_) => admin::cluster::run_stats(&client()?),
         Command::History(args) => admin::history::run_history(&client()?, args),

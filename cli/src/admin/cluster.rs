@@ -35,6 +35,9 @@ pub struct HealthArgs {
     /// succeed although single objects cannot be read; for health checks that take a node out of service
     #[argh(switch)]
     pub serving: bool,
+    /// also fail if a node is down, a copy is missing, or the status warns; for cron
+    #[argh(switch)]
+    pub strict: bool,
 }
 
 /// Show disk usage.
@@ -81,6 +84,9 @@ fn warn_of_disabled_fsync(
 
 /// `mews health`.
 pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure> {
+    if args.strict && args.serving {
+        return Err(Failure::Usage("use --strict or --serving, not both".to_owned()));
+    }
     let json = client.get(Call::GetClusterHealth, &[])?;
     let health: GetClusterHealthResponse = parse_answer(&json)?;
     let unavailable = health.status.0 == "unavailable";
@@ -92,12 +98,29 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
         || health.partitions_lacking_blocks > 0
         || lacks_blocks;
     let fails = unavailable || full || (unreadable && !args.serving);
+    let failure = match fails {
+        true => Some("the cluster is unavailable for some data; see `mews status`".to_owned()),
+        false if args.strict => find_strict_failure(client, &health)?,
+        false => None,
+    };
     if args.quiet {
-        return Ok(Output::text(String::new()).with_failure(fails.then(String::new)));
+        return Ok(Output::text(String::new()).with_failure(failure.map(|_| String::new())));
     }
-    let failed = "the cluster is unavailable for some data; see `mews status`".to_owned();
-    Ok(Output::with_page(json, show_health(&health, has_counts))
-        .with_failure(fails.then_some(failed)))
+    Ok(Output::with_page(json, show_health(&health, has_counts)).with_failure(failure))
+}
+
+fn find_strict_failure(
+    client: &Client,
+    health: &GetClusterHealthResponse,
+) -> Result<Option<String>, Failure> {
+    let status: GetClusterStatusResponse = client.fetch(Call::GetClusterStatus, &[])?;
+    let problems = status
+        .problems
+        .iter()
+        .filter(|it| code::DELIBERATE.iter().all(|code| code.name != it.code));
+    let texts: String = problems.map(|problem| format!(" {}", problem.seen)).collect();
+    let fails = health.status.0 != "healthy" || !texts.is_empty();
+    Ok(fails.then(|| format!("the cluster needs attention.{texts} See `mews status`")))
 }
 
 /// `mews stats`.

@@ -1,5 +1,6 @@
 //! Commands for operators. Each makes one or two calls of the Admin API, and formats the answer.
 
+pub mod alert;
 pub mod apply;
 pub mod backups;
 pub mod block;

@@ -108,7 +108,9 @@ fn health_fails_if_no_reachable_node_has_all_blocks() {
         let (address, _server) = start_server(vec![vec![response_with_body(&health)]]);
         let (url, token) = (Some(address.to_string()), Some("t0ken".to_owned()));
         let client = Client::new(AdminOptions { url, token, ..AdminOptions::default() }).unwrap();
-        let output = run_health(&client, &cluster::HealthArgs { quiet: false, serving }).unwrap();
+        let output =
+            run_health(&client, &cluster::HealthArgs { strict: false, quiet: false, serving })
+                .unwrap();
         let (text, failure) = output.render(false, Screen::default());
         assert!(text.contains("`mews lost`") && failure.is_some() == fails, "{text}");
     }
@@ -267,7 +269,8 @@ fn health_fails_for_blocks_that_no_node_has_unless_one_is_down() {
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         let (client, _server) = serve_once(answer.leak());
         let done =
-            run_health(&client, &cluster::HealthArgs { quiet: true, serving }).expect("an answer");
+            run_health(&client, &cluster::HealthArgs { strict: false, quiet: true, serving })
+                .expect("an answer");
         assert_eq!(done.render(false, Screen::default()).1.is_some(), fails, "{up} up");
     }
 }
@@ -278,8 +281,11 @@ fn an_unavailable_cluster_fails_the_command_and_a_degraded_one_does_not() {
         let body = format!("{{\"status\": \"{status}\"}}");
         let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         let (client, server) = serve_once(answer.leak());
-        let done = run_health(&client, &cluster::HealthArgs { quiet: true, serving: false })
-            .expect("an answer");
+        let done = run_health(
+            &client,
+            &cluster::HealthArgs { strict: false, quiet: true, serving: false },
+        )
+        .expect("an answer");
         let (text, failed) = done.render(false, Screen::default());
         assert_eq!((text.as_str(), failed.is_some()), ("", fails), "{status}");
         let request = server.join().expect("served");

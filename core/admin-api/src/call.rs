@@ -151,6 +151,14 @@ calls! {
     RenewCertificate(RenewCertificateRequest) -> RenewCertificateResponse: "Cluster", Post;
     /// Replace the ACME account, revoke all its TLS certificates, and order new ones. Not in Garage.
     ReplaceCertificateKeys() -> ReplaceCertificateKeysResponse: "Cluster", Post;
+    /// List the targets of alerts, without their secrets. Not in Garage.
+    ListAlertTargets() -> Vec<AlertTargetResp>: "Cluster", Get;
+    /// Add a target for alerts or heartbeats. Needs the scope `*`. Not in Garage.
+    AddAlertTarget(AddAlertTargetRequest) -> AlertTargetResp: "Cluster", Post;
+    /// Remove a target of alerts. Needs the scope `*`. Not in Garage.
+    RemoveAlertTarget() -> Nothing: "Cluster", Post ("id");
+    /// Send a test message from a node to each target of alerts. Not in Garage.
+    TestAlertTargets() -> Vec<AlertTestResp>: "Node", Post ("node");
     /// List the admin tokens.
     ListAdminTokens() -> Vec<GetAdminTokenInfoResponse>: "Admin API token", Get;
     /// Get an admin token.
@@ -284,6 +292,10 @@ impl Call {
             | Self::DiscardKeptObjects
             | Self::RotateKey
             | Self::ReplaceCertificateKeys
+            | Self::ListAlertTargets
+            | Self::AddAlertTarget
+            | Self::RemoveAlertTarget
+            | Self::TestAlertTargets
             | Self::PreviewPurgeBlocks
             | Self::ListHistory
             | Self::ListNodeHistory

@@ -16,7 +16,7 @@ use mews_cluster::{
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
     placement::layout::Role,
-    problem::Severity,
+    problem::{Problem, Severity},
     task::{Cx, Reason},
     view::{Consistency, View},
 };
@@ -128,22 +128,27 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
 
 fn describe_problems(status: &Status) -> Vec<api::ProblemResp> {
     let names = NodeNames::from_status(status);
-    let problems = status.list_problems().into_iter().map(|problem| {
-        let (kind, name) = problem.subject.describe();
-        api::ProblemResp {
-            severity: api::ProblemSeverity(problem.severity.name().to_owned()),
-            subject: api::ProblemSubject {
-                kind: kind.to_owned(),
-                node: problem.node.map(|node| node.to_string()),
-                name: name.map(str::to_owned),
-            },
-            since: date::to_iso8601(problem.since.unwrap_or(status.now.wall)),
-            seen: names.replace_ids(&problem.seen),
-            advice: names.replace_ids(&problem.advice),
-            code: problem.code,
-        }
-    });
-    problems.collect()
+    status.list_problems().into_iter().map(|it| describe_problem(status, &names, it)).collect()
+}
+
+pub(super) fn describe_problem(
+    status: &Status,
+    names: &NodeNames,
+    problem: Problem,
+) -> api::ProblemResp {
+    let (kind, name) = problem.subject.describe();
+    api::ProblemResp {
+        severity: api::ProblemSeverity(problem.severity.name().to_owned()),
+        subject: api::ProblemSubject {
+            kind: kind.to_owned(),
+            node: problem.node.map(|node| node.to_string()),
+            name: name.map(str::to_owned),
+        },
+        since: date::to_iso8601(problem.since.unwrap_or(status.now.wall)),
+        seen: names.replace_ids(&problem.seen),
+        advice: names.replace_ids(&problem.advice),
+        code: problem.code,
+    }
 }
 
 fn describe_node(status: &Status, node: &NodeStatus, is_former_holder: bool) -> api::NodeResp {

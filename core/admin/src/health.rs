@@ -26,11 +26,10 @@ pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     let (storage, copying) = (status.list_storage_nodes(), status.copy_progress());
     let up = || status.nodes.iter().filter(|node| node.up);
     let storage_up = || up().filter(|node| storage.contains(&node.id));
-    let is_any = |problem: &Problem, codes: &[Code]| codes.iter().any(|code| problem.is(*code));
     // Other replicas answer in place of a damaged database, if there are any.
     let has_one_copy = status.parameters.replication == 1;
     let is_unreadable =
-        |it: &Problem| is_any(it, &UNREADABLE) || (has_one_copy && it.is(code::DATABASE_DAMAGED));
+        |it: &Problem| it.is_any(&UNREADABLE) || (has_one_copy && it.is(code::DATABASE_DAMAGED));
     let cannot_read = |node: &&NodeStatus| {
         problems.iter().any(|it| it.node == Some(node.id) && is_unreadable(it))
     };
@@ -42,7 +41,7 @@ pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     let lagging = up().filter(is_lagging).count();
     // Catching up is no problem, but it leaves the copies unproven.
     let is_proven = lagging == 0 && availability.fully_reached == availability.partitions;
-    let summary = if problems.iter().any(|it| is_any(it, &[code::NO_LAYOUT, code::NO_QUORUM])) {
+    let summary = if problems.iter().any(|it| it.is_any(&[code::NO_LAYOUT, code::NO_QUORUM])) {
         "unavailable"
     } else if !is_proven || problems.iter().any(|problem| problem.severity >= Severity::Error) {
         "degraded"

@@ -8,6 +8,7 @@
 // Tests that match one variant mean all others, including future ones.
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
+mod alert;
 mod alias;
 pub mod auth;
 mod authorize;
@@ -60,6 +61,7 @@ mod website;
 mod worker;
 mod zones;
 
+pub use alert::create_alert_task;
 pub use health::is_healthy;
 pub use per_node::handle_peer_call;
 pub use serve::{create_task, serve};

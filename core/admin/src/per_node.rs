@@ -116,6 +116,7 @@ pub(super) async fn run_locally(
             json!(warning::confirm_warning(cx, view, parse_body(body)?).await?)
         }
         Call::ClearDiskErrors => json!(disk::clear_errors(cx, view, parse_body(body)?).await?),
+        Call::TestAlertTargets => json!(crate::alert::send_test(cx, view).await?),
         Call::ListHeldObjects => json!(warning::list_held(cx, view, parse_body(body)?).await?),
         Call::ListObjectsWithOldKey => {
             json!(encryption::list_objects(cx, view, parse_body(body)?).await?)

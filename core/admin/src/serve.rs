@@ -19,7 +19,7 @@ use mews_s3::{body::S3BodyDecoder, error::S3Error};
 use serde_json::{Value, json};
 
 use crate::{
-    alias,
+    alert, alias,
     auth::Tokens,
     authorize::{AdminPrincipal, METRICS_SCOPE, authorize_request},
     backup, browser, bucket, certificate, check_domain, cluster, console,
@@ -302,6 +302,11 @@ async fn dispatch_call(
         Call::ListCertificates => json!(certificate::list(cx, view).await?),
         Call::RenewCertificate => json!(certificate::renew(cx, view, parse_body(body)?).await?),
         Call::ReplaceCertificateKeys => json!(certificate::replace_keys(cx, view).await?),
+        Call::ListAlertTargets => json!(alert::list(cx, view).await?),
+        Call::AddAlertTarget => {
+            json!(alert::add(cx, view, &request.principal, parse_body(body)?).await?)
+        }
+        Call::RemoveAlertTarget => json!(alert::remove(cx, view, &request.principal, id()?).await?),
         Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),
         Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
         Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),

@@ -1,3 +1,4 @@
+mod alerts;
 mod aliases;
 mod backup_access;
 mod backup_reports;

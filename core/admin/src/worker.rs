@@ -335,7 +335,7 @@ async fn describe_webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), Pe
 /// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
 /// pace, and certificates on their authority.
 fn is_paced(job: Job) -> bool {
-    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch)
+    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch | Job::Alerts)
 }
 
 /// Why background jobs are slow, if they yield to requests.

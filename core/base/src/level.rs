@@ -42,6 +42,8 @@ pub enum Feature {
     KeyQuotas,
     /// Gossip with typed problems, and with the layout whose data a node holds.
     TypedProblems,
+    /// Rows of the alerts that were sent.
+    Alerts,
     /// Gossip with the host names of absent peers, and about machines that share a node ID.
     MachineIdentity,
     /// Admin tokens that end with another one.
@@ -68,7 +70,8 @@ impl Feature {
             | Self::CertificateIssuance
             | Self::EncryptionOptions
             | Self::DigestReads => Level(3),
-            Self::Keyring
+            Self::Alerts
+            | Self::Keyring
             | Self::KeyQuotas
             | Self::TypedProblems
             | Self::MachineIdentity

@@ -24,6 +24,7 @@ use mews_store::{
 
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
+    alert::Delivery,
     history::{
         Record,
         search::{Filter, SearchResult},
@@ -101,6 +102,8 @@ pub enum LocalEffect {
     Control(Box<Command>),
     /// Send a JSON document to a webhook of the configuration → [`Completion::Notified`].
     Notify { webhook: String, document: String },
+    /// Send an alert to the operator → [`Completion::Notified`].
+    Alert(Box<Delivery>),
 }
 
 /// An effect on the request's body or on its response.
@@ -148,6 +151,7 @@ impl Effect {
             Self::Local(LocalEffect::Acme(_)) => "Acme",
             Self::Local(LocalEffect::Control(_)) => "Control",
             Self::Local(LocalEffect::Notify { .. }) => "Notify",
+            Self::Local(LocalEffect::Alert(_)) => "Alert",
             Self::Client(ClientEffect::Open(_)) => "Open",
             Self::Client(ClientEffect::Pull { .. }) => "Pull",
             Self::Client(ClientEffect::Collect { .. }) => "Collect",

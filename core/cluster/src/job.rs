@@ -39,6 +39,8 @@ pub enum Job {
     Watch,
     /// Keeps old data while the site lags behind another zone, and restores it after the loss of that zone.
     Keep,
+    /// Sends alerts and heartbeats.
+    Alerts,
 }
 
 impl Job {
@@ -61,6 +63,7 @@ impl Job {
             Self::Reshard => "reshard",
             Self::Watch => "watch",
             Self::Keep => "keep",
+            Self::Alerts => "alerts",
         }
     }
 
@@ -82,6 +85,7 @@ impl Job {
             | Self::Snapshot
             | Self::Certificates
             | Self::Events
+            | Self::Alerts
             | Self::Watch
             | Self::Keep => false,
         }

@@ -265,6 +265,11 @@ impl Cx {
         self.issue(Effect::Local(LocalEffect::Notify { webhook: webhook.to_owned(), document }))
     }
 
+    /// See [`LocalEffect::Alert`].
+    pub fn deliver_alert(self, delivery: crate::alert::Delivery) -> Wait<Result<u16, String>> {
+        self.issue(Effect::Local(LocalEffect::Alert(Box::new(delivery))))
+    }
+
     /// See [`ClientEffect::Open`].
     pub fn open_body(self, body: impl BodyDecoder + 'static) {
         with_context(|a| {

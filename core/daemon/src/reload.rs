@@ -32,7 +32,8 @@ pub fn reload_options(running: &mut Config, started: &Setup, new: &Setup) -> Rel
         apply: allow_public_access "allow_public_access", trusted_proxies "trusted_proxies",
             retention_days_max "max_retention_days", upload_idle_max "abort_idle_uploads_after",
             region "s3_region", region_strict "s3_region_strict", signature_v2 "s3_signature_v2",
-            root_domain "root_domain", public_url "public_url", web "[s3_web]", console "console";
+            root_domain "root_domain", public_url "public_url", web "[s3_web]", console "console",
+            alert_command "alert_command";
         restart: block_size "block_size", block_cache_size "block_cache_size", compression "compression_level",
             consistency "consistency_mode", snapshot_interval "metadata_auto_snapshot_interval",
             replication_factor "replication_factor", metadata_fsync "metadata_fsync",

@@ -4,6 +4,7 @@
 // Tests that match one variant mean all others, including future ones.
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
+pub mod alert;
 pub mod backup;
 pub mod bucket;
 pub mod certificate;

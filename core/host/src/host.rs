@@ -180,6 +180,10 @@ impl<R: Runtime> Host<R> {
                 self.wake_node.notify_one();
                 Completion::Control(report)
             }
+            LocalEffect::Alert(delivery) => {
+                let sent = Box::pin(crate::alert::deliver_alert(&self.runtime, *delivery));
+                Completion::Notified(sent.await)
+            }
             LocalEffect::Notify { webhook, document } => {
                 Completion::Notified(self.webhooks.post(&self.runtime, &webhook, document).await)
             }

@@ -2,6 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+mod alert;
 mod buffers;
 mod clock;
 mod db;

@@ -86,6 +86,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Reshard => reshard::run(cx, &view).await,
             Job::Watch => watch::run(cx, &view).await,
             Job::Keep => Box::pin(keep::run(cx, &view)).await,
+            Job::Alerts => unreachable!("`mews-admin` creates its task"),
         };
         let is_stalled = outcome == Ok(JobOutcome::Paused)
             && before.is_some()

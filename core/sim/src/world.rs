@@ -106,6 +106,10 @@ pub struct World {
     pub net_output: VecDeque<NetOutput>,
     /// The events that a webhook has received: the IDs of the requests that have caused them.
     pub(crate) webhook_events: BTreeSet<String>,
+    /// The alerts and heartbeats that have arrived.
+    pub(crate) alerts: Vec<mews_core::alert::Delivery>,
+    /// The hosts whose alerts do not arrive.
+    pub(crate) offline_hosts: Vec<usize>,
     /// Data dropped since the last check, each with its host.
     pub(crate) dropped_data: Vec<(usize, DataKey)>,
     /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
@@ -130,6 +134,8 @@ impl World {
             client_events: VecDeque::new(),
             net_output: VecDeque::new(),
             webhook_events: BTreeSet::new(),
+            alerts: Vec::new(),
+            offline_hosts: Vec::new(),
             dropped_data: Vec::new(),
             is_split_brain: false,
             errors: Vec::new(),

@@ -60,6 +60,9 @@ impl node::Service for Service {
     }
 
     fn create_job_task(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::ResultSlot) {
+        if job == Job::Alerts {
+            return admin::create_alert_task(view, seed);
+        }
         job::create_task(job, view, seed)
     }
 }

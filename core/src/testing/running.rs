@@ -275,6 +275,7 @@ impl RunningTask {
                 Completion::Control(Ok(host.handle_control(*command)))
             }
             Effect::At(_, PeerEffect::Ask(_)) => panic!("no request of S3 asks for this"),
+            Effect::Local(LocalEffect::Alert(_)) => Completion::Notified(Ok(200)),
             Effect::Local(LocalEffect::Notify { document, .. }) => {
                 let answer = host.faults.webhook.clone().map_or(Ok(200), Err);
                 if answer.is_ok() {

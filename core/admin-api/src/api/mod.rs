@@ -3,6 +3,7 @@
 //! The doc comment of a field is its description in the document, so notes for developers are plain comments. Words
 //! such as [`HealthStatus`] are strings, because a later release may know more of them.
 
+mod alert;
 mod backup;
 mod bucket;
 mod certificate;
@@ -23,8 +24,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::{
-    backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*, key::*,
-    layout::*, lenient::read_answer, node::*, record::*, request::*, trust::*,
+    alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
+    key::*, layout::*, lenient::read_answer, node::*, record::*, request::*, trust::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

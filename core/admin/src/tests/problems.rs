@@ -13,7 +13,7 @@ use crate::{health, kept, metrics, recovery};
 const IDS: [NodeId; 3] = [ME, NodeId([8; 32]), NodeId([9; 32])];
 
 /// Three nodes in zones of their own, each with all its blocks.
-fn three_nodes() -> Status {
+pub(super) fn three_nodes() -> Status {
     let (_, mut status) = single_node();
     let names = ["attic", "cellar", "shed"];
     let role = |zone: &str| Role { zone: zone.to_owned(), ..default_role(1 << 30) };
@@ -265,7 +265,7 @@ fn the_manual_lists_every_code() {
 # Problems
 
 `mews status` shows each problem with advice. `mews status --json` has its code, severity, subject and beginning under `problems`, and the
-metric `mews_problems` counts them. Codes never change; later releases add more.
+metric `mews_problems` counts them. Codes never change; later releases add more. [Troubleshooting](troubleshooting.md#mews-status-warns) has the remedies.
 
 A `warning` leaves the cluster healthy. An `error` degrades it. With a `critical` problem, data is lost or may be out of reach.
 The beginning is a stored time, or else when a running node first saw the problem.
@@ -274,4 +274,27 @@ The beginning is a stored time, or else when a running node first saw the proble
 |---|---|---|
 ";
     mews_golden::check("core/docs/problems.md", &(head.to_owned() + &rows.collect::<String>()));
+}
+
+/// The table of codes decides the rows, their order and their causes. The page adds a message and a remedy to each.
+#[test]
+fn troubleshooting_explains_every_code() {
+    const HEAD: &str = "| message | code | cause | remedy |\n|---|---|---|---|\n";
+    let page = include_str!("../../../docs/troubleshooting.md");
+    let (before, rest) = page.split_once(HEAD).expect("the table");
+    let (table, after) = rest.split_once("\n\n").expect("its end");
+    let rows = code::ALL.iter().map(|code| {
+        let cell = format!(" | `{}` | ", code.name);
+        let found = table.lines().find_map(|row| row.split_once(&cell));
+        let (message, rest) = found.unwrap_or_else(|| {
+            panic!("add to troubleshooting.md: | `MESSAGE`{cell}{} | REMEDY |", code.meaning)
+        });
+        format!(
+            "{message}{cell}{} | {}\n",
+            code.meaning,
+            rest.split_once(" | ").expect("a remedy").1
+        )
+    });
+    let rows: String = rows.collect();
+    mews_golden::check("core/docs/troubleshooting.md", &format!("{before}{HEAD}{rows}\n{after}"));
 }

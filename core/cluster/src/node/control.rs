@@ -22,6 +22,7 @@ use super::{
     uplink::{Admission, UplinkTurn},
 };
 use crate::{
+    alert::AlertMemory,
     job::{FetchProgress, Job},
     placement::{
         explain::LayoutPlan,
@@ -121,6 +122,10 @@ pub enum Command {
     Watched(WatchReport),
     /// Replace this node's problems of this code → [`Report::Done`].
     Problems(Code, Vec<Problem>),
+    /// Return the state of [`Job::Alerts`] → [`Report::Alerts`].
+    RecallAlerts,
+    /// Keep that state for the next run → [`Report::Done`].
+    RememberAlerts(Box<AlertMemory>),
     /// Return the disk errors to store, given the stored ones → [`Report::DiskErrors`].
     DiskErrors(ErrorRecord),
     /// Forget the errors of these directories → [`Report::Done`]. The node must know the stored ones by then.
@@ -150,6 +155,7 @@ pub enum Report {
     Lookup(LookupDecision),
     UsedUp(Allowance),
     Names(Vec<String>),
+    Alerts(Box<AlertMemory>),
     DiskErrors(ErrorRecord),
     /// The request's new view, and the new origin of its calls to other nodes.
     Renewed(Arc<View>, Origin),
@@ -267,6 +273,8 @@ impl Node {
             Command::Certificate(info) => self.report_certificate(now, info),
             Command::Watched(watched) => self.record_watch_report(now, watched),
             Command::Problems(code, problems) => self.set_problems(now, code, problems),
+            Command::RecallAlerts => return Ok(Report::Alerts(self.problems.alerts.clone())),
+            Command::RememberAlerts(memory) => self.problems.alerts = memory,
             Command::DiskErrors(stored) => {
                 return Ok(Report::DiskErrors(self.merge_disk_errors(now, stored)));
             }

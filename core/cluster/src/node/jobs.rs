@@ -59,7 +59,10 @@ impl Node {
             let origin = self.layouts.begin_task(true);
             let task = self.prepare_task(task, origin);
             // These lines would appear every second.
-            let level = if matches!(job, Job::Queue | Job::Events | Job::Reshard | Job::Watch) {
+            let level = if matches!(
+                job,
+                Job::Queue | Job::Events | Job::Reshard | Job::Watch | Job::Alerts
+            ) {
                 log::Level::Trace
             } else {
                 log::Level::Debug

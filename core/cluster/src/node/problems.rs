@@ -17,6 +17,7 @@ pub(super) struct Problems {
     /// By the monotonic clock, because the wall clock may be corrected later.
     first_seen: BTreeMap<ProblemKey, Instant>,
     tracked_at: Option<Instant>,
+    pub(super) alerts: Box<crate::alert::AlertMemory>,
 }
 
 impl Problems {

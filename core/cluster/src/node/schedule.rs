@@ -2,7 +2,7 @@
 //!
 //! The queue has a slot of its own because deletes wait for it. Fetching and the sync have their own
 //! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
-//! wait for their authority, events because webhooks may be slow, resharding because requests wait for it,
+//! wait for their authority, events and alerts because webhooks may be slow, resharding because requests wait for it,
 //! the watch because the status does, and kept data because a recovery does.
 //! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
 //! waited longest runs first.
@@ -50,7 +50,7 @@ const fn timing(
 
 /// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
 /// that are due at the same time.
-const JOB_TIMINGS: [JobTiming; 16] = [
+const JOB_TIMINGS: [JobTiming; 17] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
@@ -86,6 +86,8 @@ const JOB_TIMINGS: [JobTiming; 16] = [
     timing(Job::Watch, Duration::ZERO, seconds(5), SECOND..MINUTE),
     // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once.
     timing(Job::Keep, SECOND, seconds(30), seconds(2)..MINUTE),
+    // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
+    timing(Job::Alerts, seconds(10), seconds(10), seconds(5)..seconds(10)),
 ];
 
 struct JobState {
@@ -238,6 +240,7 @@ fn slot_number(job: Job) -> u8 {
         Job::Reshard => 7,
         Job::Watch => 8,
         Job::Keep => 9,
+        Job::Alerts => 10,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle

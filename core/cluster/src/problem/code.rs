@@ -15,6 +15,9 @@ macro_rules! codes {
     };
 }
 
+/// Settings that the operator has chosen. They cause no alert, and do not fail `mews health --strict`.
+pub const DELIBERATE: &[Code] = &[WEAK_CONSISTENCY, NO_FSYNC];
+
 codes! {
     // Availability.
     NO_LAYOUT = "no-layout" Critical "The cluster has no layout, so it stores nothing.";
@@ -88,6 +91,8 @@ codes! {
     DIFFERENT_KEYS = "different-keys" Warning "A node lacks the key with which another one encrypts.";
     UNSHARED_KEY = "unshared-key" Warning "Only a removed node has an encryption key that objects may need.";
     CERTIFICATE_EXPIRY = "certificate-expiry" Warning "A TLS certificate expires soon, has expired, or is missing.";
+    CERTIFICATE_RENEWAL = "certificate-renewal" Warning "The renewal of a TLS certificate has failed for a day.";
+    ALERT_FAILING = "alert-failing" Warning "A node could not deliver an alert or a heartbeat.";
     BUCKET_POLICY = "bucket-policy" Warning "A bucket policy cannot be read, or denies access to nobody.";
     WEAK_CONSISTENCY = "weak-consistency" Warning "`consistency_mode` allows stale reads or lost writes.";
     NO_FSYNC = "no-fsync" Warning "A node runs with `metadata_fsync = false`.";

@@ -15,6 +15,9 @@
 //! The last three are gossiped, so that any node shows them, after the name of the reporting node. Nodes below level 4
 //! get only four codes, as a [`NoticeKind`](crate::node::gossip::NoticeKind). A new code needs no level.
 //!
+//! Give it a row in `docs/troubleshooting.md`. It causes an alert after three minutes, unless `alert::plan` of
+//! `mews-admin` has another delay for it.
+//!
 //! The node remembers when it first saw each problem. If a row has the true time, pass it to [`Problem::since`].
 //!
 //! Name nodes by [`format_id`]; the status shows their host names instead. The advice must be safe at any moment, also
@@ -163,6 +166,10 @@ impl Problem {
 
     pub fn is(&self, code: Code) -> bool {
         self.code == code.name
+    }
+
+    pub fn is_any(&self, codes: &[Code]) -> bool {
+        codes.iter().any(|code| self.is(*code))
     }
 
     pub fn key(&self) -> ProblemKey {

@@ -161,6 +161,8 @@ pub struct Config {
     pub acme: Option<Authority>,
     /// The names of the webhooks to which this node can deliver events.
     pub webhooks: Vec<String>,
+    /// The program that gets alerts, and its arguments. Empty if there is none.
+    pub alert_command: Vec<String>,
 }
 
 impl Config {
@@ -204,6 +206,7 @@ impl Default for Config {
             encryption_keys: Vec::new(),
             acme: None,
             webhooks: Vec::new(),
+            alert_command: Vec::new(),
         }
     }
 }

@@ -238,6 +238,12 @@ pub(super) const TOP_LEVEL: Section = Section {
         table_key("admin"),
         table_key("tls"),
         table_key("webhook"),
+        key(
+            "alert_command",
+            Described("no command"),
+            "[\"/etc/mews/send-mail\", \"me@example.org\"]",
+            "Program and arguments that get each [alert](docs/alerts.md#mail) on standard input, and its title in `MEWS_ALERT_TITLE`. Use the same on all nodes.",
+        ),
     ],
 };
 

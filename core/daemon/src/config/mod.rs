@@ -220,6 +220,7 @@ fn read_setup(
             encryption_keys,
             acme,
             webhooks: names,
+            alert_command: webhooks::read_alert_command(reader, top),
             console: console.unwrap_or(true),
             ..config
         },

@@ -1,4 +1,4 @@
-//! Reads the webhooks for event notifications.
+//! Reads the webhooks for event notifications, and the command for alerts.
 
 use mews_domain::notification;
 
@@ -60,4 +60,16 @@ pub(super) fn read_webhooks(
         }
     }
     webhooks
+}
+
+/// Unlike other values, its words may contain variables: they can be a script for a shell.
+pub(super) fn read_alert_command(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Vec<String> {
+    let expected = r#"a list of a program and its arguments: ["...", "..."]"#;
+    let words = reader.read_value(top, "alert_command", expected, |value| {
+        let words = value.as_array()?.iter().map(|word| word.get_ref().as_str().map(str::to_owned));
+        words
+            .collect::<Option<Vec<_>>>()
+            .filter(|words| words.first().is_some_and(|it| !it.is_empty()))
+    });
+    words.map(|words| words.value).unwrap_or_default()
 }

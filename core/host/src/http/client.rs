@@ -1,4 +1,4 @@
-//! The daemon's HTTP client, for webhooks and for the ACME authority. It runs on any runtime, and follows no redirects.
+//! The daemon's HTTP client, for webhooks, alerts and the ACME authority. It runs on any runtime, and follows no redirects.
 
 use std::{error::Error, future::poll_fn, pin::Pin, sync::Arc, time::Duration};
 
@@ -93,7 +93,7 @@ pub async fn read_body(mut body: Incoming, max: usize) -> Result<Bytes, ClientEr
 /// Sends a request to an absolute URL on a connection of its own, and returns the whole response.
 pub async fn fetch_response<R: Runtime>(
     runtime: &R,
-    tls: &TlsConnector,
+    tls: Option<&TlsConnector>,
     request: Request<String>,
 ) -> Result<Response<Bytes>, String> {
     // A path or a query may contain secrets, so errors name only the authority.
@@ -107,12 +107,14 @@ pub async fn fetch_response<R: Runtime>(
 
 async fn connect_and_send<R: Runtime>(
     runtime: &R,
-    tls: &TlsConnector,
+    tls: Option<&TlsConnector>,
     authority: &str,
     mut request: Request<String>,
 ) -> Result<Response<Bytes>, ClientError> {
     let url = std::mem::take(request.uri_mut());
-    let tls = (url.scheme_str() == Some("https")).then_some(tls);
+    let tls = (url.scheme_str() == Some("https"))
+        .then_some(tls.ok_or("no trusted certificates"))
+        .transpose()?;
     let host = url.host().ok_or("the URL has no host")?;
     let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
     let address = format!("{host}:{port}");

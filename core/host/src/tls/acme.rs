@@ -139,7 +139,7 @@ async fn fetch_resource<R: Runtime>(
 ) -> Result<Response<Bytes>, AcmeError> {
     let request = Request::get(url).header(USER_AGENT, USER_AGENT_VALUE);
     let request = request.body(String::new()).map_err(refused_error)?;
-    let response = fetch_response(runtime, tls, request).await.map_err(unavailable_error)?;
+    let response = fetch_response(runtime, Some(tls), request).await.map_err(unavailable_error)?;
     if !response.status().is_success() {
         let problem = parse_problem(&response);
         return Err(AcmeError { reason: format!("{url}: {problem}"), ..problem });
@@ -234,7 +234,7 @@ impl<R: Runtime> AcmeSession<R> {
         request: http::Result<Request<String>>,
     ) -> Result<Response<Bytes>, AcmeError> {
         let request = request.map_err(unavailable_error)?;
-        fetch_response(&self.runtime, &self.tls, request).await.map_err(unavailable_error)
+        fetch_response(&self.runtime, Some(&self.tls), request).await.map_err(unavailable_error)
     }
 
     /// The public key in the form of RFC 7638, whose hash identifies it.

@@ -102,6 +102,13 @@ impl Host {
                 Completion::Searched(Err("the simulator keeps no history".to_owned()))
             }
             Effect::At(_, PeerEffect::Ask(_)) => Completion::Asked(Err(PeerError::Malformed)),
+            Effect::Local(LocalEffect::Alert(_)) if world.offline_hosts.contains(&self.number) => {
+                Completion::Notified(Err("no route".to_owned()))
+            }
+            Effect::Local(LocalEffect::Alert(delivery)) => {
+                world.alerts.push(*delivery);
+                Completion::Notified(Ok(200))
+            }
             Effect::Local(LocalEffect::Notify { document, .. }) => {
                 let answer = simulate_webhook(world, &document);
                 let ignores_failure = fault == Some(PlantedFault::LostEvents);

@@ -1,5 +1,6 @@
 //! Every command of `mews`.
 
+mod alerts;
 mod apply;
 mod buckets;
 mod cluster;

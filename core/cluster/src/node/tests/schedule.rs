@@ -107,8 +107,8 @@ impl JobTrace {
 const UNTRACED_JOBS: [&str; 3] = ["queue", "scrub", "sync"];
 
 /// Jobs that poll every few seconds or minutes. No trace shows them.
-const FREQUENT_JOBS: [&str; 7] =
-    ["events", "fetch", "keep", "offload", "repair", "snapshot", "watch"];
+const FREQUENT_JOBS: [&str; 8] =
+    ["alerts", "events", "fetch", "keep", "offload", "repair", "snapshot", "watch"];
 
 #[test]
 fn hourly_and_daily_jobs_run_on_schedule() {
@@ -167,7 +167,7 @@ fn nothing_is_deleted_before_the_first_sync() {
     let names: Vec<&str> = counts.into_keys().collect();
     assert_eq!(
         names,
-        ["events", "fetch", "keep", "scrub", "snapshot", "sync", "watch"],
+        ["alerts", "events", "fetch", "keep", "scrub", "snapshot", "sync", "watch"],
         "every sync fails"
     );
     trace.fails = false;
@@ -198,7 +198,8 @@ fn failed_job_is_retried_with_exponential_backoff() {
     );
     let counts =
         trace.run(Duration::from_secs(86400), &["queue", "scrub", "orphans", "uploads", "sync"]);
-    assert!(counts.values().all(|count| *count <= 1500), "{counts:?}");
+    // Alerts must keep their pace while the database fails.
+    assert!(counts.iter().all(|(job, count)| *count <= 1500 || *job == "alerts"), "{counts:?}");
     assert!((20..30).contains(&counts["orphans"]), "once an hour: {counts:?}");
     trace.fails = false;
     trace.text.clear();
@@ -228,7 +229,7 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
         ["queue", "intents", "watch"]
     );
     let own: Vec<_> = begin(&mut node, 1000).iter().map(|(_, name)| *name).collect();
-    assert_eq!(own, ["fetch", "keep", "sync", "snapshot"], "each has a slot of its own");
+    assert_eq!(own, ["fetch", "keep", "sync", "alerts", "snapshot"], "each has a slot of its own");
     let next = |node: &Node| node.poll_timeout().map(|(_, reason)| reason);
     assert_eq!(next(&node), Some(Reason("peers")), "all slots are taken");
     assert!(begin(&mut node, 1000).is_empty());

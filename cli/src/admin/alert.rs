@@ -1,0 +1,117 @@
+//! `mews alert`.
+
+use argh::{ArgsInfo, FromArgs};
+use mews_admin_api::{api, call::Call};
+use serde_json::json;
+
+use super::{Client, Failure, Output, find, value::parse_answer};
+use crate::page::Page;
+
+/// Send a message when a problem begins and ends.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(
+    subcommand,
+    name = "alert",
+    example = "  {command_name} add https://ntfy.sh/TOPIC\n  {command_name} test",
+    note = "For mail, set alert_command in the configuration file."
+)]
+pub struct AlertArgs {
+    #[argh(subcommand)]
+    command: AlertCommand,
+}
+
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand)]
+enum AlertCommand {
+    Add(AlertAdd),
+    List(AlertList),
+    Remove(AlertRemove),
+    Test(AlertTest),
+}
+
+/// Add a target for the alerts or the heartbeat of the cluster.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "add")]
+struct AlertAdd {
+    /// URL of the topic, webhook or heartbeat
+    #[argh(positional)]
+    url: String,
+    /// ntfy, gotify, slack, discord, json or heartbeat (default: by the URL, or else json)
+    #[argh(option)]
+    format: Option<String>,
+    /// bearer token of the service, or a whole Authorization header such as "Basic YTpi"
+    #[argh(option)]
+    auth: Option<String>,
+}
+
+/// List the targets, without their secrets.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "list")]
+struct AlertList {}
+
+/// Remove a target.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "remove")]
+struct AlertRemove {
+    /// ID, as in `mews alert list`
+    #[argh(positional)]
+    id: String,
+}
+
+/// Send a test message to each target.
+#[derive(FromArgs, ArgsInfo, Debug)]
+#[argh(subcommand, name = "test")]
+struct AlertTest {
+    /// node: a host name, an ID prefix, self (default), or * for all nodes
+    #[argh(option, default = "String::from(\"self\")")]
+    node: String,
+}
+
+/// `mews alert`.
+pub fn run_alert(client: &Client, args: AlertArgs) -> Result<Output, Failure> {
+    match args.command {
+        AlertCommand::Add(AlertAdd { url, format, auth }) => {
+            let json = client
+                .post(Call::AddAlertTarget, &api::AddAlertTargetRequest { url, format, auth })?;
+            Output::parse(json, |api::AlertTargetResp { id, format, address }| {
+                Page::new().line(format!(
+                    "Added {address} with the format {format} and the ID {id}. Check it with `mews alert test`."
+                ))
+            })
+        }
+        AlertCommand::List(_) => {
+            Output::parse(client.get(Call::ListAlertTargets, &[])?, show_targets)
+        }
+        AlertCommand::Remove(AlertRemove { id }) => {
+            let json = client.send(Call::RemoveAlertTarget, &[("id", &id)], None)?;
+            Ok(Output::with_line(json, format!("Removed the target {id}.")))
+        }
+        AlertCommand::Test(AlertTest { node }) => send_test(client, &node),
+    }
+}
+
+fn show_targets(targets: Vec<api::AlertTargetResp>) -> Page {
+    if targets.is_empty() {
+        return Page::new().line("Alerts have no target. Add one with `mews alert add URL`.");
+    }
+    let rows = targets.into_iter().map(|it| [it.id, it.format, it.address]);
+    Page::new().table(["id", "format", "address"], rows)
+}
+
+fn send_test(client: &Client, node: &str) -> Result<Output, Failure> {
+    let json = find::call_nodes(client, Call::TestAlertTargets, node, &json!({}))?;
+    let answers: api::PerNode<Vec<api::AlertTestResp>> = parse_answer(&json)?;
+    let mut output = Output::per_node(json, |tests: Vec<api::AlertTestResp>| {
+        tests.into_iter().fold(Page::new(), |page, api::AlertTestResp { target, error }| {
+            let name = format!("{} ({}, {})", target.address, target.format, target.id);
+            match error {
+                None => page.line(format!("Delivered to {name}.")),
+                Some(error) => page.warning(format!("Not delivered to {name}: {error}.")),
+            }
+        })
+    })?;
+    if answers.success.values().flatten().any(|test| test.error.is_some()) {
+        output.failure.get_or_insert("the test has not reached every target".to_owned());
+    }
+    Ok(output)
+}

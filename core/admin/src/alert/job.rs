@@ -1,0 +1,179 @@
+//! The job that sends alerts. It needs no quorum, and waits only briefly for any disk or node.
+
+use std::{sync::Arc, time::Duration};
+
+use mews_base::{backoff::Backoff, id::NodeId, level::Feature, seed::Seed, time::Timestamp};
+use mews_cluster::{
+    alert::{AlertMemory, Channel, Sightings},
+    effect::PeerError,
+    flow::{Either, either},
+    job::{Job, JobOutcome, JobResult, ResultSlot},
+    node::control::{Command, Report},
+    problem::{self, Subject, code},
+    task::{Cx, Reason, Task},
+    view::View,
+};
+use mews_domain::{
+    alert::{AlertFormat, parse_list, sent_key, targets_key},
+    certificate::to_json,
+};
+use mews_store::{
+    Batch, Op, Read, Table,
+    table::{self, access::SettingRow},
+};
+
+use super::{Target, join_all, message::Message, parse_targets, plan::Survey};
+use crate::{backup, error::AdminError};
+
+const ROW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause after a message of any node. After a network partition, all nodes are connected again by its end.
+const QUIET_TIME: Duration = Duration::from_secs(90);
+
+/// A little less than two turns.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(45);
+
+const RETRY: Backoff =
+    Backoff { first: Duration::from_secs(30), max: Duration::from_secs(900), factor: 2 };
+
+pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
+    let slot = ResultSlot::default();
+    let result = Arc::clone(&slot);
+    let task = Task::new(Job::Alerts.name(), seed, |cx| async move {
+        let error = run(cx, &view).await.err().map(|error| error.message);
+        let outcome = if error.is_some() { JobOutcome::Failed } else { JobOutcome::Done };
+        let ended = JobResult { outcome, error, missing: None, offloaded: None };
+        slot.set(ended).expect("a job ends once");
+    });
+    (task, result)
+}
+
+async fn run(cx: Cx, view: &View) -> Result<(), AdminError> {
+    let Report::Alerts(old) = cx.control(Command::RecallAlerts).await? else {
+        unreachable!("the node answers with the memory")
+    };
+    let read = read_row(cx, view.node, targets_key()).await;
+    let mut memory =
+        AlertMemory { targets: read.clone().unwrap_or(old.targets), ..AlertMemory::default() };
+    let (targets, mut failures) = (parse_targets(view, &memory.targets)?, Vec::new());
+    // A node without a role would not learn that a target is removed.
+    if !targets.is_empty() && view.has_role() {
+        let survey = &Survey::new(backup::read_status_with_backups(cx, view).await?.0);
+        memory.sightings = old.sightings;
+        survey.update_sightings(&mut memory.sightings);
+        let (sightings, channels) = (&memory.sightings, &old.channels);
+        let served = targets.iter().map(|target| async move {
+            let name = target.describe();
+            let mut channel = channels.get(&name.id).cloned().unwrap_or_default();
+            if !matches!(target, Target::Url(it) if it.format == AlertFormat::Heartbeat) {
+                send_due_message(cx, view, survey, sightings, target, &mut channel).await;
+            } else if may_send(survey, &channel) && survey.has_quorum() {
+                deliver_message(cx, target, &Message::for_test(&survey.status), &mut channel).await;
+                channel.quiet_until = survey.status.now.mono.after(HEARTBEAT_INTERVAL);
+            }
+            (name, channel)
+        });
+        for (name, channel) in join_all(served.collect()).await {
+            if let Some((_, error)) = &channel.failure {
+                failures.push(format!("{} ({})", name.address, error.replace('`', "'")));
+            }
+            memory.channels.insert(name.id, channel);
+        }
+    }
+    cx.control(Command::RememberAlerts(Box::new(memory))).await?;
+    let failing = (!failures.is_empty()).then(|| {
+        let seen =
+            format!("An alert or heartbeat has not reached {}.", problem::join_some(&failures));
+        let advice =
+            format!("Check it with `mews alert test --node {}`.", problem::format_id(view.node));
+        code::ALERT_FAILING.report(Subject::Node, seen, advice)
+    });
+    problem::report(cx, code::ALERT_FAILING, failing).await;
+    Ok(read.map(drop)?)
+}
+
+fn may_send(survey: &Survey, channel: &Channel) -> bool {
+    survey.has_turn() && survey.status.now.mono >= channel.quiet_until
+}
+
+async fn send_due_message(
+    cx: Cx,
+    view: &View,
+    survey: &Survey,
+    sightings: &Sightings,
+    target: &Target<'_>,
+    channel: &mut Channel,
+) {
+    let key = sent_key(&target.describe().id);
+    learn_sent(cx, &[view.node], &key, channel).await;
+    if !may_send(survey, channel) {
+        return;
+    }
+    let sent =
+        parse_list(&channel.sent).inspect_err(|error| log::warn!("{error}; sending them again"));
+    let Some((message, open)) = survey.plan_message(sightings, sent.unwrap_or_default()) else {
+        return;
+    };
+    let nodes = if view.supports(Feature::Alerts) { &survey.senders[..] } else { &[] };
+    learn_sent(cx, nodes, &key, channel).await;
+    if !may_send(survey, channel) || !deliver_message(cx, target, &message, channel).await {
+        return;
+    }
+    log::info!("sent an alert to {}: {}", target.describe().address, message.title);
+    // After a network partition, the row of the side with a quorum wins.
+    let time = if survey.has_quorum() { survey.time } else { Timestamp(0) };
+    channel.sent.document.set(to_json(&open), time);
+    channel.quiet_until = cx.now().mono.after(QUIET_TIME);
+    let batch = Batch::new(cx.now().wall, vec![Op::merge(&key[..], &channel.sent)]);
+    let commits = nodes.iter().map(|node| limit_wait(cx, cx.commit(*node, batch.clone())));
+    for error in join_all(commits.collect()).await.into_iter().filter_map(Result::err) {
+        log::warn!("a node has not recorded an alert, and may repeat it: {error}");
+    }
+}
+
+/// Returns whether the target has accepted it.
+async fn deliver_message(
+    cx: Cx,
+    target: &Target<'_>,
+    message: &Message,
+    channel: &mut Channel,
+) -> bool {
+    let failures = channel.failure.take().map_or(0, |(count, _)| count);
+    let Err(error) = target.send_message(cx, message).await else { return true };
+    log::warn!("cannot reach the alert target {}: {error}", target.describe().address);
+    channel.failure = Some((failures.saturating_add(1), error));
+    channel.quiet_until = cx.now().mono.after(RETRY.delay(failures));
+    false
+}
+
+/// Adopts the newest of these nodes' rows. A repeated message is better than none, so a failed read stops nothing.
+async fn learn_sent(cx: Cx, nodes: &[NodeId], key: &[u8], channel: &mut Channel) {
+    let reads = nodes.iter().map(|node| read_row(cx, *node, key.to_vec()));
+    for read in join_all(reads.collect()).await {
+        let known = &channel.sent.document;
+        match read {
+            Ok(sent) if (sent.document.at, &sent.document.value) > (known.at, &known.value) => {
+                *channel =
+                    Channel { sent, quiet_until: cx.now().mono.after(QUIET_TIME), failure: None };
+            }
+            Ok(_) => {}
+            Err(error) => log::debug!("cannot read which alerts were sent: {error}"),
+        }
+    }
+}
+
+pub(super) async fn read_row(cx: Cx, node: NodeId, key: Vec<u8>) -> Result<SettingRow, PeerError> {
+    let answer = limit_wait(cx, cx.read(node, Read::Get(vec![(Table::Setting, key)]))).await?;
+    Ok(table::decode_optional(Table::Setting, answer.into_values().pop().flatten())?
+        .unwrap_or_default())
+}
+
+async fn limit_wait<T>(
+    cx: Cx,
+    call: impl Future<Output = Result<T, PeerError>>,
+) -> Result<T, PeerError> {
+    match either(call, cx.sleep(ROW_TIMEOUT, Reason("a row of alerts"))).await {
+        Either::Left(result) => result,
+        Either::Right(()) => Err(PeerError::TimedOut),
+    }
+}

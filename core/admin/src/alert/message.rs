@@ -1,0 +1,126 @@
+//! The text of an alert, and its request in the format of each service.
+
+use std::cmp::Reverse;
+
+use mews_admin_api::node_names::NodeNames;
+use mews_base::date;
+use mews_cluster::{
+    alert::Delivery,
+    node::status::Status,
+    problem::{Problem, Severity},
+};
+use mews_domain::alert::{AlertFormat, AlertTarget};
+use serde_json::{Value, json};
+
+use crate::cluster::describe_problem;
+
+/// The bytes of all problems in a text. Discord takes 2,000 characters, and ntfy 4,096 bytes.
+const TEXT_MAX: usize = 1500;
+const NAME_MAX: usize = 120;
+
+/// Discord's flag against previews of links.
+const SUPPRESS_EMBEDS: u32 = 1 << 2;
+
+pub(crate) struct Message {
+    /// Plain ASCII without any text of users, so it is safe in a header and in markup.
+    pub title: String,
+    pub text: String,
+    /// `None` for good news.
+    severity: Option<Severity>,
+    document: Value,
+}
+
+/// At most `max` bytes of a text, and a mark if it has more.
+pub(super) fn clip_text(text: &str, max: usize) -> String {
+    match text.char_indices().find(|(at, letter)| at + letter.len_utf8() > max) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+impl Message {
+    pub fn for_test(status: &Status) -> Self {
+        Self::new(status, Default::default())
+    }
+
+    /// `groups` are the problems that have begun, that have ended, and that last.
+    pub fn new(status: &Status, mut groups: [Vec<Problem>; 3]) -> Self {
+        groups.iter_mut().for_each(|group| group.sort_by_key(|it| Reverse(it.severity)));
+        let (names, [begun, ended, lasting]) = (NodeNames::from_status(status), &groups);
+        let sender = clip_text(&names.get(&status.node.to_string()), NAME_MAX);
+        let mut events = ["problem", "resolved", "reminder"].into_iter().zip(&groups);
+        let (event, main) = events.find(|(_, group)| !group.is_empty()).unwrap_or(("test", begun));
+        let topic = main.first().map_or(format!("from {sender}"), |first| {
+            let node = first.node.map(|node| format!(" on {}", names.get(&node.to_string())));
+            let more = (main.len() > 1).then(|| format!(", and {} more", main.len() - 1));
+            format!("{}{}{}", first.code, node.unwrap_or_default(), more.unwrap_or_default())
+        });
+        let title = format!("Mews {event}: {}", clip_text(&topic, NAME_MAX));
+        let mut lines = Vec::new();
+        for (label, group) in ["New", "Resolved", "Still open"].into_iter().zip(&groups) {
+            // A name must not begin a line: mail programs take some lines for commands.
+            let texts = group.iter().map(|it| it.text().replace(char::is_control, " "));
+            lines.extend(texts.map(|text| format!("{label}: {}", names.replace_ids(&text))));
+        }
+        if main.is_empty() {
+            lines.push("This is a test. Alerts arrive here.".to_owned());
+        } else if begun.is_empty() && lasting.is_empty() {
+            lines.push("No alert is open.".to_owned());
+        }
+        let text = clip_text(&lines.join("\n\n"), TEXT_MAX);
+        let text = format!("{text}\n\nSent by {sender}. `mews status` shows all problems.");
+        let describe = |group: &[Problem]| -> Vec<_> {
+            group.iter().map(|it| describe_problem(status, &names, it.clone())).collect()
+        };
+        let document = json!({
+            "event": event,
+            "title": title,
+            "text": text,
+            "time": date::to_iso8601(status.now.wall),
+            "clusterId": status.history.cluster().map(|id| id.to_string()),
+            "sender": status.node.to_string(),
+            "new": describe(begun),
+            "resolved": describe(ended),
+            "open": describe(lasting),
+        });
+        let severity = main.first().filter(|_| event != "resolved").map(|it| it.severity);
+        Self { title, text, severity, document }
+    }
+
+    pub fn build_request(&self, target: &AlertTarget) -> Delivery {
+        let Self { title, text, severity, document } = self;
+        let (ntfy_priority, gotify_priority, tag) = match severity {
+            None => (3, 4, "white_check_mark"),
+            Some(Severity::Warning) => (3, 5, "warning"),
+            Some(Severity::Error) => (4, 8, "warning"),
+            Some(Severity::Critical) => (5, 10, "rotating_light"),
+        };
+        // In a code block, chats apply no markup. Mattermost has no other way to turn it off.
+        let chat = format!("{title}\n```\n{}\n```", text.replace('`', "\""));
+        let mut headers =
+            Vec::from_iter(target.authorization.clone().map(|it| ("authorization", it)));
+        let as_json = |value: &Value| Some(("application/json", value.to_string()));
+        let content = match target.format {
+            AlertFormat::Ntfy => {
+                let priority = ("x-priority", ntfy_priority.to_string());
+                headers.extend([("x-title", title.clone()), priority, ("x-tags", tag.to_owned())]);
+                Some(("text/plain; charset=utf-8", text.clone()))
+            }
+            AlertFormat::Gotify => {
+                as_json(&json!({ "title": title, "message": text, "priority": gotify_priority }))
+            }
+            AlertFormat::Slack => {
+                let text = chat.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+                as_json(&json!({ "text": text, "unfurl_links": false, "unfurl_media": false }))
+            }
+            AlertFormat::Discord => as_json(
+                &json!({ "content": chat, "allowed_mentions": { "parse": [] }, "flags": SUPPRESS_EMBEDS }),
+            ),
+            AlertFormat::Json => as_json(document),
+            AlertFormat::Heartbeat => None,
+        };
+        let (content_type, body) = content.unzip();
+        headers.extend(content_type.map(|it| ("content-type", it.to_owned())));
+        Delivery::Http { url: target.url.clone(), headers, body }
+    }
+}

@@ -1,0 +1,223 @@
+//! Alerts: messages to the operator when a problem begins and ends. `architecture/alerts.md` has the design.
+//!
+//! This file has the targets and their calls. The job is in this crate because it needs the whole status.
+
+mod job;
+mod message;
+mod plan;
+
+use mews_admin_api::api;
+use mews_cluster::{alert::Delivery, flow::Window, quorum, task::Cx, view::View};
+use mews_daemon::webhook::{Url, format_authorization};
+use mews_domain::{
+    self as domain,
+    alert::{AlertFormat, AlertTarget, parse_list, targets_key},
+    certificate::to_json,
+};
+use mews_store::table::access::SettingRow;
+
+use crate::{authorize::AdminPrincipal, cluster, error::AdminError};
+pub use job::create_alert_task;
+use message::Message;
+#[cfg(test)]
+pub(crate) use plan::Survey;
+
+/// All targets share one row, and get their messages concurrently.
+const TARGETS_MAX: usize = 8;
+
+/// The most bytes in a URL, and in a token.
+const TEXT_MAX: usize = 2048;
+
+enum Target<'a> {
+    Url(AlertTarget),
+    /// The `alert_command` of this node.
+    Command(&'a [String]),
+}
+
+impl Target<'_> {
+    fn describe(&self) -> api::AlertTargetResp {
+        let (id, format, address) = match self {
+            Self::Url(AlertTarget { id, format, url, .. }) => {
+                let origin: Vec<&str> = url.split(['/', '?']).take(3).collect();
+                (id.clone(), format.name(), origin.join("/"))
+            }
+            // Nodes with the same command share the ID, and so send one message together.
+            Self::Command(words) => {
+                let hash = blake3::hash(words.join("\0").as_bytes()).to_hex();
+                (hash[..8].to_owned(), "command", words[0].clone())
+            }
+        };
+        api::AlertTargetResp { id, format: format.to_owned(), address }
+    }
+
+    async fn send_message(&self, cx: Cx, message: &Message) -> Result<(), String> {
+        let delivery = match self {
+            Self::Url(target) => message.build_request(target),
+            Self::Command(words) => Delivery::Command {
+                words: words.to_vec(),
+                title: message.title.clone(),
+                text: format!("{}\n", message.text),
+            },
+        };
+        match cx.deliver_alert(delivery).await? {
+            200..300 => Ok(()),
+            status @ 300..400 => {
+                Err(format!("status {status}; redirects are not followed, so add the final URL"))
+            }
+            status @ (429 | 500..) => Err(format!("status {status}; the service is unavailable")),
+            status => Err(format!("status {status}; check the URL, its token and its format")),
+        }
+    }
+}
+
+fn parse_targets<'a>(view: &'a View, row: &SettingRow) -> Result<Vec<Target<'a>>, AdminError> {
+    let command = Some(&view.config.alert_command[..]).filter(|words| !words.is_empty());
+    Ok(parse_list(row)?.into_iter().map(Target::Url).chain(command.map(Target::Command)).collect())
+}
+
+/// The targets to which this node sends. Needs no quorum.
+async fn read_targets(cx: Cx, view: &View) -> Result<Vec<Target<'_>>, AdminError> {
+    if !view.has_role() {
+        return Err(AdminError::invalid("a node without a role sends no alerts; ask another one"));
+    }
+    parse_targets(view, &job::read_row(cx, view.node, targets_key()).await?)
+}
+
+async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    let (mut window, mut outputs) = (Window::new(futures.len().max(1)), Vec::new());
+    futures.into_iter().for_each(|future| window.push(future));
+    while let Some(output) = window.next().await {
+        outputs.push(output);
+    }
+    outputs
+}
+
+pub(super) async fn list(cx: Cx, view: &View) -> Result<Vec<api::AlertTargetResp>, AdminError> {
+    Ok(read_targets(cx, view).await?.iter().map(Target::describe).collect())
+}
+
+pub(super) async fn send_test(cx: Cx, view: &View) -> Result<Vec<api::AlertTestResp>, AdminError> {
+    let targets = read_targets(cx, view).await?;
+    if targets.is_empty() {
+        return Err(AdminError::invalid(
+            "alerts have no target; add one with `mews alert add URL`",
+        ));
+    }
+    let message = &Message::for_test(&cluster::read_status(cx).await?);
+    let tests = targets.iter().map(|target| async move {
+        let error = target.send_message(cx, message).await.err();
+        api::AlertTestResp { target: target.describe(), error }
+    });
+    Ok(join_all(tests.collect()).await)
+}
+
+fn guess_format(url: &Url) -> AlertFormat {
+    let (host, path) = (url.host.as_str(), url.target.split('?').next().unwrap_or_default());
+    if host.starts_with("ntfy.") {
+        AlertFormat::Ntfy
+    } else if host == "hooks.slack.com" || path.ends_with("/slack") {
+        AlertFormat::Slack
+    } else if host.ends_with("discord.com") || host.ends_with("discordapp.com") {
+        AlertFormat::Discord
+    } else if host == "hc-ping.com" || path.starts_with("/ping/") || path.contains("/api/push/") {
+        AlertFormat::Heartbeat
+    } else if path.ends_with("/message") {
+        AlertFormat::Gotify
+    } else {
+        AlertFormat::Json
+    }
+}
+
+fn parse_request(cx: Cx, request: api::AddAlertTargetRequest) -> Result<AlertTarget, AdminError> {
+    let api::AddAlertTargetRequest { url, format, auth } = request;
+    let parsed = url.parse::<Url>().ok().filter(|_| url.len() <= TEXT_MAX).ok_or_else(|| {
+        AdminError::invalid(format!(
+            "invalid URL: expected one such as https://ntfy.sh/TOPIC, of at most {TEXT_MAX} bytes, without spaces and without USER:PASSWORD@"
+        ))
+    })?;
+    let format = match format {
+        None => guess_format(&parsed),
+        Some(name) => {
+            AlertFormat::ALL.into_iter().find(|it| it.name() == name).ok_or_else(|| {
+                let names = AlertFormat::ALL.map(AlertFormat::name).join(", ");
+                AdminError::invalid(format!("unknown format `{name}`; choose one of {names}"))
+            })?
+        }
+    };
+    let is_valid = |token: &str| {
+        (1..=TEXT_MAX).contains(&token.len()) && token.bytes().all(|b| matches!(b, b' '..=b'~'))
+    };
+    if !auth.as_deref().is_none_or(is_valid) {
+        let message = format!("invalid token: expected 1 to {TEXT_MAX} visible ASCII characters");
+        return Err(AdminError::invalid(message));
+    }
+    let (id, authorization): ([u8; 4], _) =
+        (cx.random(), auth.as_deref().map(format_authorization));
+    let url = format!(
+        "http{}://{}{}",
+        if parsed.is_secure { "s" } else { "" },
+        parsed.authority,
+        parsed.target
+    );
+    Ok(AlertTarget { id: hex::encode(id), format, url, authorization })
+}
+
+pub(super) async fn add(
+    cx: Cx,
+    view: &View,
+    principal: &AdminPrincipal,
+    request: api::AddAlertTargetRequest,
+) -> Result<api::AlertTargetResp, AdminError> {
+    let target = parse_request(cx, request)?;
+    let change =
+        |targets: &mut Vec<AlertTarget>| match targets.iter_mut().find(|it| it.url == target.url) {
+            Some(known) => *known = target.clone(),
+            None => targets.push(target.clone()),
+        };
+    edit_targets(cx, view, principal, change).await?;
+    Ok(Target::Url(target).describe())
+}
+
+pub(super) async fn remove(
+    cx: Cx,
+    view: &View,
+    principal: &AdminPrincipal,
+    id: &str,
+) -> Result<api::Nothing, AdminError> {
+    let mut is_known = false;
+    let change = |targets: &mut Vec<AlertTarget>| {
+        is_known |= targets.iter().any(|target| target.id == id);
+        targets.retain(|target| target.id != id);
+    };
+    edit_targets(cx, view, principal, change).await?;
+    let message = "no URL has this ID; see `mews alert list`. To remove a command, edit the configuration file";
+    is_known
+        .then_some(api::Nothing)
+        .ok_or_else(|| AdminError::not_found("NoSuchAlertTarget", message))
+}
+
+async fn edit_targets(
+    cx: Cx,
+    view: &View,
+    principal: &AdminPrincipal,
+    mut change: impl FnMut(&mut Vec<AlertTarget>),
+) -> Result<(), AdminError> {
+    // A target makes every node send requests into its own network.
+    if !principal.has_full_access() {
+        return Err(AdminError::denied("only a token with the scope * may change alert targets"));
+    }
+    let change = |row: &mut SettingRow| {
+        let mut targets = parse_list(row)?;
+        change(&mut targets);
+        if targets.len() > TARGETS_MAX {
+            return Err(AdminError::invalid(format!(
+                "alerts have {TARGETS_MAX} targets, the maximum; remove one with `mews alert remove ID`"
+            )));
+        }
+        row.document.set(to_json(&targets), cx.now().wall);
+        Ok(())
+    };
+    let or_empty = |row: Option<SettingRow>| Ok(row.unwrap_or_default());
+    let edited = quorum::edit_row(cx, view, &targets_key(), or_empty, change).await?;
+    edited.map(drop).ok_or_else(|| domain::Error::Contended("alert targets".to_owned()).into())
+}

@@ -1,0 +1,223 @@
+//! Decides which problems are worth a message, and when.
+
+use std::time::Duration;
+
+use mews_base::{id::NodeId, time::Timestamp};
+use mews_cluster::{
+    alert::{Sighting, Sightings},
+    node::status::Status,
+    problem::{Code, Problem, Severity, Subject, code, format_id},
+};
+use mews_domain::alert::SentAlert;
+
+use super::message::{Message, clip_text};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Longer than a reboot.
+const BEGIN_DELAY: Duration = MINUTE.saturating_mul(3);
+
+/// A problem that comes back within this time has not ended.
+const END_DELAY: Duration = MINUTE.saturating_mul(2);
+
+/// A change of this age joins a message that is sent anyway. The problems of one fault begin and end seconds apart.
+const JOIN_DELAY: Duration = MINUTE;
+
+/// The most time that one look accounts for. A process that was suspended has seen nothing meanwhile.
+const STEP_MAX: Duration = Duration::from_secs(30);
+
+/// A node begins deliveries in the first half of its turn, so that they are recorded before the next turn.
+const TURN_SECONDS: u64 = 30;
+
+/// While clients write over slow lines, some copies are always under way.
+const LAG_BYTES_MIN: u64 = 256 << 20;
+
+/// The open problems of one code for a target. Many of one kind must not displace another kind.
+const SAME_CODE_MAX: usize = 8;
+
+/// The stored bytes of a problem's text.
+const SEEN_MAX: usize = 400;
+
+const LAG: &[Code] = &[code::MISSING_BLOCKS, code::MISSED_WRITES, code::WRITES_IN_ONE_ZONE];
+
+/// Normal for some hours.
+const WORK: &[Code] = &[code::KEPT_DATA, code::STAGED_LAYOUT, code::NODE_DRAINING];
+
+/// These follow from the outage of any node or disk.
+const SYMPTOMS: &[Code] = &[
+    code::FAILED_REQUESTS,
+    code::JOB_FAILING,
+    code::JOB_STALLED,
+    code::BLOCKED_LAYOUT,
+    code::ALERT_FAILING,
+];
+
+/// These follow from the outage of a disk of the same node.
+const DISK_SYMPTOMS: &[Code] = &[code::DISK_ERRORS, code::FAILED_BLOCKS, code::SNAPSHOT_FAILING];
+
+/// How long a problem must last for a message.
+fn choose_delay(problem: &Problem) -> Duration {
+    if problem.is_any(LAG) || problem.is_any(WORK) {
+        DAY / 4
+    } else if problem.is_any(SYMPTOMS)
+        || problem.is_any(&[code::FAILED_BLOCKS, code::SNAPSHOT_FAILING])
+    {
+        15 * MINUTE
+    } else {
+        BEGIN_DELAY
+    }
+}
+
+fn follows_from(problem: &Problem, cause: &Problem) -> bool {
+    let is_disk = matches!(cause.subject, Subject::Disk(_)) && cause.severity > Severity::Warning;
+    let is_general = problem.is_any(SYMPTOMS) || problem.is_any(LAG) || problem.is(code::KEPT_DATA);
+    (is_general && (is_disk || cause.is(code::NODE_DOWN)))
+        || (is_disk && problem.is_any(DISK_SYMPTOMS) && problem.node == cause.node)
+}
+
+/// One look at the cluster, in terms on which connected nodes agree.
+pub(crate) struct Survey {
+    pub status: Status,
+    /// The nodes with a role that are up.
+    pub senders: Vec<NodeId>,
+    /// The median of their clocks.
+    pub time: Timestamp,
+    problems: Vec<Problem>,
+}
+
+impl Survey {
+    pub fn new(mut status: Status) -> Self {
+        let members = status.history.members();
+        let up = status.nodes.iter().filter(|node| node.up && members.contains(&node.id));
+        let mut clocks: Vec<_> = up.map(|node| (node.clock_skew.unwrap_or(0), node.id)).collect();
+        let senders = clocks.iter().map(|(_, node)| *node).collect();
+        clocks.sort_unstable();
+        let (lead, timekeeper) = clocks.get(clocks.len() / 2).copied().unwrap_or((0, status.node));
+        // Otherwise, the node with the wrong clock would blame all others.
+        for node in &mut status.nodes {
+            let skew = if node.id == status.node { Some(0) } else { node.clock_skew };
+            node.clock_skew = skew.map(|skew| skew.saturating_sub(lead));
+        }
+        let is_lagging = status.nodes.iter().any(|it| status.count_lag_bytes(it) >= LAG_BYTES_MIN);
+        let mut problems = status.list_problems();
+        problems.retain(|it| !it.is_any(code::DELIBERATE) && (is_lagging || !it.is_any(LAG)));
+        for problem in &mut problems {
+            if problem.is_local || problem.is(code::ALERT_FAILING) {
+                problem.node = None;
+            }
+            // The reader has not chosen the node that speaks.
+            if problem.is_any(&[code::NO_QUORUM, code::NODE_DOWN, code::CLOCK_SKEW]) {
+                let name =
+                    format_id(if problem.is(code::CLOCK_SKEW) { timekeeper } else { status.node });
+                problem.seen = problem.seen.replace("This node", &name).replace("this node", &name);
+            } else if let Some(name) =
+                problem.node.map(format_id).filter(|it| !problem.seen.contains(it))
+            {
+                problem.seen = format!("{name}: {}", problem.seen);
+            }
+        }
+        problems.sort_by_cached_key(Problem::key);
+        problems.dedup_by_key(|problem| problem.key());
+        let time = Timestamp(status.now.wall.0.saturating_add_signed(lead));
+        Self { status, senders, time, problems }
+    }
+
+    pub fn has_turn(&self) -> bool {
+        let (turn, elapsed) =
+            (self.time.seconds() / TURN_SECONDS, self.time.seconds() % TURN_SECONDS);
+        let own = self.senders.iter().position(|node| *node == self.status.node);
+        own.is_some_and(|own| own as u64 == turn % self.senders.len() as u64)
+            && (elapsed < TURN_SECONDS / 2 || self.senders.len() == 1)
+    }
+
+    pub fn has_quorum(&self) -> bool {
+        !self.problems.iter().any(|problem| problem.is(code::NO_QUORUM))
+    }
+
+    pub fn update_sightings(&self, sightings: &mut Sightings) {
+        let now = self.status.now.mono;
+        let step = now.since(sightings.checked_at.replace(now).unwrap_or(now)).min(STEP_MAX);
+        sightings.watched += step;
+        sightings.problems.values_mut().for_each(|sighting| sighting.absent += step);
+        for problem in &self.problems {
+            let sighting = sightings.problems.entry(problem.key()).or_default();
+            *sighting = Sighting { present: sighting.present + step, absent: Duration::ZERO };
+            if self.problems.iter().any(|cause| follows_from(problem, cause)) {
+                sighting.present = sighting.present.min(JOIN_DELAY);
+            }
+        }
+        sightings.problems.retain(|_, sighting| sighting.absent < END_DELAY);
+    }
+
+    /// Either clock may have been wrong.
+    fn measure_age(&self, alert: &SentAlert) -> Duration {
+        Duration::from_millis(self.time.0.abs_diff(alert.sent_at.0))
+    }
+
+    /// Whether a problem has ended if this node does not see it.
+    fn can_judge(&self, alert: &SentAlert) -> bool {
+        let (own, problem) = (self.status.node, &alert.problem);
+        let is_away = |node| !self.status.is_up(node) && self.status.history.role(node).is_some();
+        if problem.node.is_some_and(is_away) {
+            return false;
+        }
+        // Nodes that see different things must not begin and end a problem in turn. So its sender decides, while it can.
+        NodeId::from_hex(&alert.sender).is_none_or(|sender| {
+            let is_disputed = problem.is(code::NO_QUORUM)
+                || (problem.is(code::NODE_DOWN) && problem.node == Some(own));
+            let decides = self.senders.contains(&sender) || (is_disputed && is_away(sender));
+            sender == own || !decides || self.measure_age(alert) >= 2 * DAY
+        })
+    }
+
+    fn record_alert(&self, problem: &Problem) -> SentAlert {
+        let (seen, advice) = (clip_text(&problem.seen, SEEN_MAX), String::new());
+        SentAlert {
+            problem: Problem { seen, advice, ..problem.clone() },
+            node: problem.node.map(|node| node.to_string()),
+            sender: self.status.node.to_string(),
+            sent_at: self.time,
+        }
+    }
+
+    /// The message that is due for a target that has received `sent`, and the list that replaces `sent` after it.
+    pub fn plan_message(
+        &self,
+        sightings: &Sightings,
+        sent: Vec<SentAlert>,
+    ) -> Option<(Message, Vec<SentAlert>)> {
+        let unseen = Sighting { present: Duration::ZERO, absent: sightings.watched };
+        let look_up = |it: &Problem| sightings.problems.get(&it.key()).copied().unwrap_or(unseen);
+        let (mut begun, mut ended, mut lasting, mut open) = (vec![], vec![], vec![], vec![]);
+        let mut is_due = false;
+        for mut alert in sent {
+            alert.problem.node = alert.node.as_deref().and_then(NodeId::from_hex);
+            let (key, absent) = (alert.problem.key(), look_up(&alert.problem).absent);
+            if let Some(problem) = self.problems.iter().find(|it| it.key() == key) {
+                is_due |= self.measure_age(&alert) >= DAY && look_up(problem).present >= JOIN_DELAY;
+                lasting.push(problem.clone());
+                open.push(self.record_alert(problem));
+            } else if absent >= JOIN_DELAY && self.can_judge(&alert) {
+                is_due |= absent >= END_DELAY;
+                ended.push(alert.problem);
+            } else {
+                lasting.push(alert.problem.clone());
+                open.push(alert);
+            }
+        }
+        for problem in &self.problems {
+            let (present, delay) = (look_up(problem).present, choose_delay(problem));
+            let alike = || open.iter().filter(|alert| alert.problem.code == problem.code);
+            if present + BEGIN_DELAY >= delay + JOIN_DELAY
+                && alike().count() < SAME_CODE_MAX
+                && alike().all(|alert| alert.problem.key() != problem.key())
+            {
+                is_due |= present >= delay;
+                begun.push(problem.clone());
+                open.push(self.record_alert(problem));
+            }
+        }
+        is_due.then(|| (Message::new(&self.status, [begun, ended, lasting]), open))
+    }
+}
