@@ -105,6 +105,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     result?;
     let inventory = Inventory::read(cx, view, authority).await?;
     report_first_expiry(cx, &inventory).await;
+    renewal::report_failures(cx, &inventory).await;
     if has_role {
         Box::pin(renewal::check_renewal_info(cx, view, &inventory)).await?;
     }

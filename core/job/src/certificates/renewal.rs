@@ -7,6 +7,7 @@ use mews_base::time::Timestamp;
 use mews_cluster::{
     acme::{AcmeCommand, AcmeErrorKind, AcmeReport, RenewalInfo},
     effect::PeerError,
+    problem::{self, Problem, Subject, code},
     task::Cx,
     view::View,
 };
@@ -17,7 +18,7 @@ use mews_domain::certificate::{
 use super::{
     DAY, HOUR, MINUTE, edit_setting,
     inventory::{CertificateSummary, DomainState, Inventory},
-    is_claimed, read_certificate, write_setting,
+    is_claimed, read_certificate, retry_delay, write_setting,
 };
 
 /// Clients that wait for a first certificate also wait for these checks.
@@ -73,6 +74,34 @@ pub(super) async fn check_renewal_info(
         }
     }
     Ok(())
+}
+
+/// Reports the renewals that have failed for a day: weeks before a certificate of 90 days is about to expire.
+pub(super) async fn report_failures(cx: Cx, inventory: &Inventory<'_>) {
+    let failing = inventory.domains.iter().filter_map(|(name, state)| {
+        let error = state.certificate.as_ref().and(state.order.error.as_ref())?;
+        let is_overdue = match inventory.renewal_time(state) {
+            // A requested renewal has no date, so estimate its age from its retries.
+            Timestamp(0) => {
+                let delays = (1..state.order.failures)
+                    .map(|it| retry_delay(it, inventory.is_configured(name)));
+                delays.sum::<Duration>() >= DAY
+            }
+            due => cx.now().wall >= due.after(DAY),
+        };
+        is_overdue.then(|| (name.clone(), error))
+    });
+    let (names, errors): (Vec<_>, Vec<_>) = failing.unzip();
+    let problem = errors.first().map(|error| {
+        let (names, error) = (problem::join_some(&names), error.replace('`', "'"));
+        let seen = format!("The renewal of the TLS certificate {names} keeps failing: {error}.");
+        let advice = "See `mews tls list`, correct the cause, then run `mews tls renew DOMAIN`.";
+        Problem {
+            is_local: true,
+            ..code::CERTIFICATE_RENEWAL.report(Subject::Cluster, seen, advice)
+        }
+    });
+    problem::report(cx, code::CERTIFICATE_RENEWAL, problem).await;
 }
 
 /// Whether to ask the authority again. An operator's plan stays until its certificate is replaced.

@@ -115,6 +115,21 @@ fn failed_orders_back_off_and_are_reported() {
     assert!(!host.authority.reported.as_ref().expect("it").needs_attention(host.now.wall));
 }
 
+#[test]
+fn a_renewal_that_fails_for_a_day_is_a_problem() {
+    let mut host = acme_host();
+    host.run(Job::Certificates);
+    let error = AcmeError::new(AcmeErrorKind::Refused, "no such host");
+    for (time, fails, is_problem) in
+        [(60 * DAY + DAY / 2, true, false), (DAY, true, true), (DAY, false, false)]
+    {
+        host.authority.order_error = fails.then(|| error.clone());
+        host.elapse(time);
+        host.run(Job::Certificates);
+        assert_eq!(host.problems.iter().any(|it| it.code == "certificate-renewal"), is_problem);
+    }
+}
+
 fn create_website(host: &mut Host, name: &str) {
     assert_eq!(host.send(Req::put(&format!("/{name}"), "")).status, 200);
     let row = host.store.get(Table::Alias, name.as_bytes()).expect("a map").expect("a row");
