@@ -20,6 +20,7 @@ const JOBS = {
   snapshot: "Copies the metadata",
   certificates: "Orders and renews TLS certificates",
   events: "Delivers events to webhooks",
+  alerts: "Sends alerts and heartbeats",
   watch: "Watches for lost data and jumps of the clock",
 };
 

@@ -15,6 +15,7 @@ const PAGES = {
   history: { title: "History", load: () => import("./history.js") },
   activity: { title: "Activity", load: () => import("./activity.js") },
   metrics: { title: "Metrics", load: () => import("./metrics.js") },
+  alerts: { title: "Alerts", load: () => import("./alerts.js") },
 };
 
 /** The pages of this session. An access key has no use for the others: the Admin API refuses it. */

@@ -113,7 +113,7 @@ async function createToken(context) {
     submit: ({ name, scope, days }) => {
       const reads = ["GetCurrentAdminTokenInfo", "GetClusterStatus", "GetClusterHealth", "GetClusterStatistics", "GetClusterLayout", "GetClusterLayoutHistory", "GetNodeInfo",
         "GetNodeStatistics", "GetNodeHistory", "ListWorkers", "ListBlockErrors", "ListBuckets", "ListBucketsInfo", "GetBucketInfo", "ListKeys", "ListKeysInfo",
-        "ListAdminTokens", "ListBackups", "GetWorkerVariable", "Metrics"];
+        "ListAdminTokens", "ListBackups", "ListAlertTargets", "GetWorkerVariable", "Metrics"];
       const names = scope === "read" ? reads : [scope];
       return post("CreateAdminToken", { name: name.trim() || "Unnamed token", scope: names, expiration: expiry(days) });
     },

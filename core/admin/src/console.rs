@@ -34,6 +34,7 @@ files! {
     "style.css" STYLE,
     "icon.svg" "image/svg+xml",
     "activity.js" SCRIPT,
+    "alerts.js" SCRIPT,
     "api.js" SCRIPT,
     "app.js" SCRIPT,
     "bucket.js" SCRIPT,
