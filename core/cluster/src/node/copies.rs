@@ -4,7 +4,10 @@
 //! A quorum has each acknowledged row. That is not true of blocks, which follow their rows: a new replica votes in
 //! quorums while it still fetches them. So data is readable only if one of the reached replicas also lacks no block.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use mews_base::id::NodeId;
 
@@ -149,20 +152,34 @@ impl Status {
 
     /// The availability at a node that reaches only some of the nodes that are up.
     pub fn assess_with(&self, is_reached: impl Fn(NodeId) -> bool) -> Availability {
+        self.assess_partitions(
+            0..self.history.current().map_or(0, |it| it.partitions()),
+            is_reached,
+        )
+    }
+
+    /// The same for some partitions.
+    pub fn assess_partitions(
+        &self,
+        partitions: Range<usize>,
+        is_reached: impl Fn(NodeId) -> bool,
+    ) -> Availability {
         let history = &self.history;
-        let Some(newest) = history.current() else { return Availability::default() };
+        if partitions.is_empty() {
+            return Availability::default();
+        }
         let reach = self.reach(is_reached);
         let can_change_buckets = history.active().all(|layout| {
             let storage: Vec<NodeId> = history.storage(layout).collect();
             reach.judge_set(&storage, layout.storage.len()).can_write
         });
         let mut total = Availability {
-            partitions: newest.partitions(),
+            partitions: partitions.len(),
             can_change_buckets,
             complete_copies: (usize::MAX, 0),
             ..Availability::default()
         };
-        for partition in 0..total.partitions {
+        for partition in partitions {
             let sets = self.list_replica_sets(partition);
             let able = sets.iter().fold(Abilities::ALL, |all, (layout, set)| {
                 all.and(reach.judge_set(set, layout.parameters.replication.into()))

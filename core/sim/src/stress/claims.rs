@@ -1,12 +1,21 @@
-//! Checks that a status claims no more copies and no more availability than the hosts really hold.
+//! Checks that a status claims no more copies than the hosts really hold, and exactly their availability.
+
+use std::collections::BTreeSet;
 
 use mews_core::{
     id::NodeId,
     node::{gossip::MissingBlocks, status::Status},
+    store::Table,
+    table::key,
 };
 
 use super::Stress;
-use crate::{copies, fault::PlantedFault};
+use crate::{
+    client::{ClientRequest, TestContent},
+    convergence::{decode_position, read_rows},
+    copies,
+    fault::PlantedFault,
+};
 
 impl Stress {
     /// Checks the claims of one host about all hosts that it reaches, and about the loss of each of them. The objects
@@ -30,6 +39,34 @@ impl Stress {
                     return Err(format!(
                         "without {without:?}, host {observer} claims {claimed} copies, but a block of {object:?} has {held}"
                     ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads and overwrites the small objects with this prefix at every host. Each request must succeed exactly if
+    /// the host's status says so for the object's partition.
+    pub(crate) fn check_availability_claims(&mut self, prefix: &str) -> Result<(), String> {
+        let mut row_keys = BTreeSet::new();
+        for host in 0..self.cluster.hosts.len() {
+            row_keys.extend(read_rows(&self.cluster, host, Table::Object)?.into_keys());
+        }
+        row_keys.retain(|row_key| key::parse_object_key(row_key).starts_with(prefix.as_bytes()));
+        assert!(!row_keys.is_empty(), "no object has the prefix {prefix}");
+        for host in 0..self.cluster.hosts.len() {
+            let status = self.read_claims(host).ok_or("a host is down")?;
+            let partitions = status.assess().partitions;
+            for row_key in &row_keys {
+                let partition = (usize::from(decode_position(row_key).0) * partitions) >> 16;
+                let claim = status.assess_partitions(partition..partition + 1, |_| true);
+                let name = String::from_utf8_lossy(key::parse_object_key(row_key)).into_owned();
+                let put = ClientRequest::Put(name.clone(), TestContent { number: 0, len: 9 });
+                for (request, works) in
+                    [(ClientRequest::Get(name), claim.readable), (put, claim.writable)]
+                {
+                    self.expect_status(host, &request, if works == 1 { 200 } else { 503 })
+                        .map_err(|error| format!("the status claims {claim:?}, but {error}"))?;
                 }
             }
         }

@@ -21,6 +21,9 @@ macro_rules! test_scenarios {
 }
 
 test_scenarios! {
+    alerts_despite_obstacles,
+    alerts_of_each_fault,
+    alerts_stay_silent,
     all_features,
     all_features_on_household_lines,
     asked_of_the_other_copy,
@@ -85,6 +88,7 @@ test_scenarios! {
     retention_set_by_a_slow_clock,
     rolled_back_soon_after_a_start,
     started_with_a_fast_clock,
+    status_of_each_split,
     timer_not_looked_at,
     upgraded_during_faults,
     upgraded_from_the_previous_release,

@@ -1,0 +1,200 @@
+//! What the cluster tells its operator: one alert at each end of a lasting fault, none otherwise, and a true status.
+
+use std::time::Duration;
+
+use mews_core::{
+    admin_api::call::Call,
+    alert::Delivery,
+    effect::{Effect, PeerEffect},
+};
+use serde_json::{Value, json};
+
+use super::{SECOND, ScriptFn, content_of_blocks, partition_hosts, release_effects, sites::wait};
+use crate::{
+    client::{ClientRequest, TestContent},
+    disk::DirFault,
+    host::Crash,
+    stress::Stress,
+};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
+    Some(match name {
+        "alert-each-fault" => alert_each_fault,
+        "alert-despite-obstacles" => alert_despite_obstacles,
+        "alert-nothing" => alert_nothing,
+        "split-in-every-way" => split_in_every_way,
+        _ => return None,
+    })
+}
+
+fn add_target(stress: &mut Stress, format: &str) -> Result<(), String> {
+    let body = json!({ "url": format!("http://receiver.test/{format}"), "format": format });
+    stress.call_admin(0, Call::AddAlertTarget, "", &body).map(drop)
+}
+
+/// Demands the beginnings of the titles since the last call, in alphabetical order.
+fn expect_titles(stress: &mut Stress, expected: &[&str]) -> Result<(), String> {
+    let titles = stress.cluster.world.alerts.drain(..).filter_map(|delivery| {
+        let Delivery::Http { body: Some(body), .. } = delivery else { return None };
+        let message: Value = serde_json::from_str(&body).expect("JSON");
+        Some(format!("{} {}", message["title"].as_str()?.strip_prefix("Mews ")?, message["text"]))
+    });
+    let mut titles: Vec<String> = titles.collect();
+    titles.sort();
+    let is_equal = titles.len() == expected.len()
+        && titles.iter().zip(expected).all(|(title, start)| title.starts_with(start));
+    is_equal
+        .then_some(())
+        .ok_or_else(|| format!("expected the alerts {expected:?}, not {titles:#?}"))
+}
+
+/// Writes an object of one block after each pause.
+fn write_for(
+    stress: &mut Stress,
+    host: usize,
+    time: Duration,
+    pause: Duration,
+) -> Result<(), String> {
+    let end = stress.cluster.world.now.after(time);
+    while stress.cluster.world.now < end {
+        let number = 2 * stress.cluster.world.true_time().0;
+        let content = TestContent { number, ..content_of_blocks(stress, 1) };
+        stress.expect_status(host, &ClientRequest::Put("steady".to_owned(), content), 200)?;
+        wait(stress, pause)?;
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Off(Crash),
+    Isolated,
+    OneWay,
+    Clock(i64),
+    Disk(DirFault),
+}
+
+fn alert_each_fault(stress: &mut Stress) -> Result<(), String> {
+    add_target(stress, "json")?;
+    for (fault, code) in [
+        (Fault::Off(Crash::Kill), "node-down"),
+        (Fault::Off(Crash::Power), "node-down"),
+        (Fault::Isolated, "node-down"),
+        (Fault::OneWay, "node-down"),
+        (Fault::Clock(-90_000), "clock-skew"),
+        (Fault::Disk(DirFault::Full), "disk-full"),
+        (Fault::Disk(DirFault::Hung), "disk-hung"),
+        (Fault::Disk(DirFault::Dead), "disk-unwritable"),
+        (Fault::Disk(DirFault::Vanished), "disk-missing"),
+        (Fault::Clock(400 * 86_400_000), "clock-skew"),
+    ] {
+        let host = stress.rng.index(3);
+        play_fault(stress, host, fault, code)
+            .map_err(|error| format!("{fault:?} at {host}: {error}"))?;
+    }
+    Ok(())
+}
+
+fn play_fault(stress: &mut Stress, host: usize, fault: Fault, code: &str) -> Result<(), String> {
+    let others = [(host + 1) % 3, (host + 2) % 3];
+    match fault {
+        Fault::Off(how) => stress.stop_host(host, how),
+        Fault::Isolated => partition_hosts(stress, &[host], &others),
+        Fault::OneWay => stress.cluster.net.cut(&mut stress.cluster.world, &[host], &others),
+        Fault::Clock(skew) => stress.cluster.hosts[host].set_skew(skew),
+        Fault::Disk(fault) => stress.cluster.hosts[host].disk().set_dir_fault("data", Some(fault)),
+    }
+    write_for(stress, others[0], 5 * MINUTE, 20 * SECOND)?;
+    // A node that is cut off speaks for itself.
+    let mut expected = Vec::from_iter(
+        matches!(fault, Fault::Isolated | Fault::OneWay).then_some("problem: no-quorum"),
+    );
+    let begun = format!("problem: {code} on host-{host}");
+    expected.push(&begun);
+    expect_titles(stress, &expected)?;
+    match fault {
+        Fault::Off(_) => stress.boot(host)?,
+        Fault::Isolated | Fault::OneWay => stress.cluster.net.heal(&mut stress.cluster.world),
+        Fault::Clock(_) => stress.cluster.hosts[host].set_skew(0),
+        Fault::Disk(_) => stress.cluster.hosts[host].disk().set_dir_fault("data", None),
+    }
+    write_for(stress, others[0], 6 * MINUTE, 20 * SECOND)?;
+    expect_titles(stress, &[&format!("resolved: {code} on host-{host}")])
+}
+
+fn alert_despite_obstacles(stress: &mut Stress) -> Result<(), String> {
+    add_target(stress, "json")?;
+    stress.cluster.world.offline_hosts = vec![0, 1];
+    stress.stop_host(2, Crash::Kill);
+    wait(stress, 5 * MINUTE)?;
+    let status = stress.call_admin(0, Call::GetClusterStatus, "", &Value::Null)?;
+    if !status["problems"].to_string().contains("alert-failing") {
+        return Err("the status hides that alerts fail".to_owned());
+    }
+    // The only host that reaches the receiver cannot write to its own disk.
+    stress.cluster.world.offline_hosts = vec![0];
+    stress.cluster.hosts[1].hold_effects(Some(
+        |effect, own| matches!(effect, Effect::At(at, PeerEffect::Commit(_)) if *at == own),
+    ));
+    wait(stress, 6 * MINUTE)?;
+    expect_titles(stress, &["problem: node-down on host-2"])?;
+    release_effects(stress);
+    stress.cluster.world.offline_hosts.clear();
+    // A restart of all nodes repeats nothing, and keeps the end.
+    for host in [0, 1] {
+        stress.stop_host(host, Crash::Power);
+        stress.boot(host)?;
+    }
+    wait(stress, 5 * MINUTE)?;
+    stress.boot(2)?;
+    wait(stress, 5 * MINUTE)?;
+    expect_titles(stress, &["resolved: node-down on host-2"])?;
+    add_target(stress, "heartbeat")?;
+    for (host, expected) in [(0, 2..=5), (1, 0..=0)] {
+        stress.stop_host(host, Crash::Kill);
+        wait(stress, MINUTE / 2)?;
+        stress.cluster.world.alerts.clear();
+        wait(stress, 2 * MINUTE)?;
+        let alerts = stress.cluster.world.alerts.iter();
+        let beats = alerts.filter(|it| matches!(it, Delivery::Http { body: None, .. })).count();
+        if !expected.contains(&beats) {
+            return Err(format!("{beats} heartbeats after the end of host {host}"));
+        }
+    }
+    Ok(())
+}
+
+/// An hour of writes, then a reboot of each host while they continue.
+fn alert_nothing(stress: &mut Stress) -> Result<(), String> {
+    add_target(stress, "json")?;
+    write_for(stress, 0, 60 * MINUTE, 2 * SECOND)?;
+    for host in 0..3 {
+        stress.stop_host(host, Crash::Kill);
+        write_for(stress, (host + 1) % 3, 2 * MINUTE, 2 * SECOND)?;
+        stress.boot(host)?;
+        write_for(stress, (host + 1) % 3, MINUTE, 2 * SECOND)?;
+    }
+    wait(stress, 5 * MINUTE)?;
+    expect_titles(stress, &[])
+}
+
+fn split_in_every_way(stress: &mut Stress) -> Result<(), String> {
+    let hosts = stress.cluster.hosts.len();
+    for number in 0..8 {
+        let put = ClientRequest::Put(format!("probe/{number}"), TestContent { number, len: 9 });
+        stress.expect_status(0, &put, 200)?;
+    }
+    for split in 0..1 << (hosts - 1) {
+        let (one, other): (Vec<_>, Vec<_>) = (0..hosts).partition(|host| split >> host & 1 == 1);
+        partition_hosts(stress, &one, &other);
+        wait(stress, MINUTE / 2)?;
+        stress
+            .check_availability_claims("probe/")
+            .map_err(|error| format!("without {one:?}: {error}"))?;
+        stress.cluster.net.heal(&mut stress.cluster.world);
+        stress.wait_until("no mesh", 2 * MINUTE, SECOND, Stress::check_mesh)?;
+    }
+    Ok(())
+}
