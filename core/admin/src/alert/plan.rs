@@ -47,6 +47,7 @@ const WORK: &[Code] = &[code::KEPT_DATA, code::STAGED_LAYOUT, code::NODE_DRAININ
 /// These follow from the outage of any node or disk.
 const SYMPTOMS: &[Code] = &[
     code::FAILED_REQUESTS,
+    code::SLOW_REQUESTS,
     code::JOB_FAILING,
     code::JOB_STALLED,
     code::BLOCKED_LAYOUT,
@@ -58,7 +59,10 @@ const DISK_SYMPTOMS: &[Code] = &[code::DISK_ERRORS, code::FAILED_BLOCKS, code::S
 
 /// How long a problem must last for a message.
 fn choose_delay(problem: &Problem) -> Duration {
-    if problem.is_any(LAG) || problem.is_any(WORK) {
+    if problem.is(code::SLOW_REQUESTS) {
+        // It stays for five minutes after a short stall. A household line holds up each large upload.
+        if problem.subject == Subject::Node { DAY / 4 } else { BEGIN_DELAY + 5 * MINUTE }
+    } else if problem.is_any(LAG) || problem.is_any(WORK) {
         DAY / 4
     } else if problem.is_any(SYMPTOMS)
         || problem.is_any(&[code::FAILED_BLOCKS, code::SNAPSHOT_FAILING])

@@ -78,6 +78,16 @@ fn only_a_large_and_long_lag_is_sent() {
 }
 
 #[test]
+fn a_slow_disk_is_sent_sooner_than_a_busy_line() {
+    for (subject, minutes) in [(Subject::Disk("data".to_owned()), 7), (Subject::Node, 359)] {
+        let mut watcher = Watcher::new();
+        watcher.status.nodes[1].problems.push(code::SLOW_REQUESTS.report(subject, "", ""));
+        assert_eq!(watcher.watch(minutes), "");
+        assert_eq!(watcher.watch(2), "Mews problem: slow-requests on cellar");
+    }
+}
+
+#[test]
 fn a_node_with_a_wrong_clock_blames_itself() {
     let mut watcher = Watcher::new();
     watcher.status.nodes[1..].iter_mut().for_each(|node| node.clock_skew = Some(90_000));
