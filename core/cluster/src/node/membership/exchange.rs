@@ -284,7 +284,7 @@ impl Membership {
         let entry = self.peers.get_mut(&peer)?;
         self.needs_sync |= gossip.missed_write;
         // Only on a new connection: a saturated line misses writes of objects all the time.
-        if gossip.missed_write && entry.gossiped_at.is_none() {
+        if gossip.missed_write && (entry.digest.is_none() || entry.gossiped_at.is_none()) {
             self.full_copy_sync = super::FullCopySync::Needed;
         }
         if !is_comparing && !entry.missed_write {
