@@ -31,10 +31,12 @@ async function signIn(given) {
   // A link of an earlier release has no parent, so its deletion below would end the session.
   const body = { name: "console", expiration, scope: current.scope, session: !isLink || Boolean(current.parent) };
   try {
-    const { secretToken } = await post("CreateAdminToken", body, {}, { as: given });
+    const create = (request) => post("CreateAdminToken", request, {}, { as: given });
+    // During an upgrade, a session cannot have a parent.
+    const { secretToken } = await create(body).catch((error) => (error.status === 501 ? create({ ...body, session: false }) : Promise.reject(error)));
     token.set(secretToken);
   } catch (error) {
-    // Before the first layout, and during an upgrade, no node can store a session. A token with a narrow scope may not create others.
+    // Before the first layout, no node can store a session. A token with a narrow scope may not create others.
     if (!(error instanceof ApiError) || error.status === 0) throw error;
     token.set(given);
     return;
