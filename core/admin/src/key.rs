@@ -187,6 +187,14 @@ pub(super) async fn rotate(
         return Err(AdminError::invalid("the overlap is longer than a year; choose a shorter one"));
     }
     let overlap_end = (!overlap.is_zero()).then(|| cx.now().wall.after(overlap));
+    // After a lost answer, a repeated call would end the only secret that clients have.
+    if overlap_end.is_some()
+        && key::get(cx, view, id).await?.previous_secret(cx.now().wall).is_some()
+    {
+        return Err(AdminError::invalid(
+            "the last overlap has not ended; `mews key info --show-secret` shows the new secret. A rotation without an overlap ends both at once",
+        ));
+    }
     let secret = KeyPair::from_random(cx.random()).secret;
     let key = key::rotate_secret(cx, view, id, &secret, overlap_end).await?;
     build_info(cx, view, id, &key, true).await

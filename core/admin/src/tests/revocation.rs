@@ -27,7 +27,9 @@ fn list_with_secret(cluster: &mut Cluster, secret: &str) -> u16 {
 #[test]
 fn rotated_secret_ends_with_its_overlap_or_the_next_rotation() {
     let cluster = &mut Cluster::replicated(3);
-    let secrets = [0, 60, 60].map(|overlap| rotate_key(cluster, overlap));
+    let secrets = [60, 0, 60].map(|overlap| rotate_key(cluster, overlap));
+    let repeated = json!({ "overlapSecs": 60 });
+    assert_eq!(cluster.admin(0, &format!("RotateKey?id={KEY_ID}"), &repeated).status, 400);
     assert_eq!(cluster.send(2, Req::get("/bucket")).outcome(), "403 SignatureDoesNotMatch");
     assert_eq!(secrets.each_ref().map(|it| list_with_secret(cluster, it)), [403, 200, 200]);
     cluster.elapse(Duration::from_secs(61));
