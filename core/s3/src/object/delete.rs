@@ -50,7 +50,7 @@ pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3E
     let is_sole = quorum::has_single_replica(&call.view, target.position);
     let reads_first = is_sole || target.event_context.is_some();
     if condition.is_none() && target.slot.is_none() && reads_first {
-        let stored = row::read(cx, &call.view, &target, false).await?;
+        let stored = row::read_from_write_quorum(cx, &call.view, &target).await?;
         let Some(StoredObject { row, .. }) = stored else { return Ok(Response::empty(204)) };
         if row.content.meta().is_none() {
             if !is_sole {
@@ -74,9 +74,15 @@ pub(super) async fn delete_current(
     condition: Option<&WriteCondition>,
 ) -> Result<Option<Version>, S3Error> {
     if !quota::admit_tombstones(cx, call, quota::weigh_tombstone(target)).await {
-        let stored = row::read(cx, &call.view, target, false).await?;
-        if stored.is_none_or(|stored| stored.row.content.meta().is_none()) {
+        // An earlier try may have reached too few replicas.
+        let stored = row::read_from_write_quorum(cx, &call.view, target).await?;
+        if stored.as_ref().is_none_or(|stored| stored.row.content.meta().is_none()) {
             condition.map_or(Ok(()), |condition| condition.check(target, None))?;
+            if let Some(stored) =
+                stored.filter(|_| !quorum::has_single_replica(&call.view, target.position))
+            {
+                event::report_change(cx, &call.view, target, &stored.row).await?;
+            }
             return Ok(None);
         }
     }

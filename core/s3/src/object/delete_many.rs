@@ -539,7 +539,8 @@ async fn find_existing<'a>(
     targets: &'a BTreeMap<Vec<u8>, Target>,
 ) -> Result<Vec<KeyedTarget<'a>>, S3Error> {
     let keys = targets.keys().map(|row_key| (Table::Object, row_key.clone())).collect();
-    let values = quorum::read(cx, view, position, Read::Get(keys)).await?.into_values();
+    let values =
+        quorum::read_from_write_quorum(cx, view, position, Read::Get(keys)).await?.into_values();
     let (mut live, mut deleted) = (Vec::with_capacity(values.len()), Vec::new());
     for (target, value) in targets.iter().zip(values) {
         let Some(value) = value else { continue };

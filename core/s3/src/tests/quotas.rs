@@ -286,6 +286,29 @@ fn delete_markers_are_bounded_and_no_deletion_is_refused() {
 }
 
 #[test]
+fn repeated_deletion_over_quota_needs_a_write_quorum() {
+    let mut cluster = Cluster::replicated(2);
+    let info = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
+    let update = format!("UpdateBucket?id={}", info["id"].as_str().expect("an id"));
+    cluster.admin(0, &update, &json!({ "quotas": { "maxSize": 1000 } })).ok();
+    let absent =
+        String::from_iter((0..900).map(|n| format!("<Object><Key>{n:01000}</Key></Object>")));
+    for req in [
+        put_versioning("Enabled"),
+        Req::put("/bucket/k", "1"),
+        delete_many(&format!("<Delete>{absent}</Delete>")),
+    ] {
+        assert_eq!(cluster.send(0, req).status, 200);
+    }
+    cluster.set_down(&[1]);
+    for _ in 0..2 {
+        assert_eq!(cluster.send(0, Req::new("DELETE", "/bucket/k")).status, 503);
+        let batch = delete_many("<Delete><Object><Key>k</Key></Object></Delete>");
+        assert!(cluster.send(0, batch).elements("Deleted").is_empty());
+    }
+}
+
+#[test]
 fn body_without_length_is_cut_off_at_the_quota() {
     let mut host = Host::new();
     set_quotas(&mut host, &json!({ "maxSize": 5000 }));
