@@ -168,10 +168,14 @@ pub(super) async fn add(
     principal: &AdminPrincipal,
     request: api::AddAlertTargetRequest,
 ) -> Result<api::AlertTargetResp, AdminError> {
-    let target = parse_request(cx, request)?;
+    let mut target = parse_request(cx, request)?;
     let change =
         |targets: &mut Vec<AlertTarget>| match targets.iter_mut().find(|it| it.url == target.url) {
-            Some(known) => *known = target.clone(),
+            Some(known) => {
+                // The ID names the alerts that it has received.
+                target.id.clone_from(&known.id);
+                *known = target.clone();
+            }
             None => targets.push(target.clone()),
         };
     edit_targets(cx, view, principal, change).await?;

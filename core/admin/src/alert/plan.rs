@@ -76,7 +76,7 @@ fn choose_delay(problem: &Problem) -> Duration {
 fn follows_from(problem: &Problem, cause: &Problem) -> bool {
     let is_disk = matches!(cause.subject, Subject::Disk(_)) && cause.severity > Severity::Warning;
     let is_general = problem.is_any(SYMPTOMS) || problem.is_any(LAG) || problem.is(code::KEPT_DATA);
-    (is_general && (is_disk || cause.is(code::NODE_DOWN)))
+    (is_general && (is_disk || cause.is_any(&[code::NODE_DOWN, code::NODE_BANNED])))
         || (is_disk && problem.is_any(DISK_SYMPTOMS) && problem.node == cause.node)
 }
 
@@ -88,6 +88,8 @@ pub(crate) struct Survey {
     /// The median of their clocks.
     pub time: Timestamp,
     problems: Vec<Problem>,
+    /// A smaller lag begins no alert, and ends none.
+    is_lagging: bool,
 }
 
 impl Survey {
@@ -105,7 +107,7 @@ impl Survey {
         }
         let is_lagging = status.nodes.iter().any(|it| status.count_lag_bytes(it) >= LAG_BYTES_MIN);
         let mut problems = status.list_problems();
-        problems.retain(|it| !it.is_any(code::DELIBERATE) && (is_lagging || !it.is_any(LAG)));
+        problems.retain(|it| !it.is_any(code::DELIBERATE));
         for problem in &mut problems {
             if problem.is_local || problem.is(code::ALERT_FAILING) {
                 problem.node = None;
@@ -124,7 +126,7 @@ impl Survey {
         problems.sort_by_cached_key(Problem::key);
         problems.dedup_by_key(|problem| problem.key());
         let time = Timestamp(status.now.wall.0.saturating_add_signed(lead));
-        Self { status, senders, time, problems }
+        Self { status, senders, time, problems, is_lagging }
     }
 
     pub fn has_turn(&self) -> bool {
@@ -147,7 +149,8 @@ impl Survey {
         for problem in &self.problems {
             let sighting = sightings.problems.entry(problem.key()).or_default();
             *sighting = Sighting { present: sighting.present + step, absent: Duration::ZERO };
-            if self.problems.iter().any(|cause| follows_from(problem, cause)) {
+            let is_small = problem.is_any(LAG) && !self.is_lagging;
+            if is_small || self.problems.iter().any(|cause| follows_from(problem, cause)) {
                 sighting.present = sighting.present.min(JOIN_DELAY);
             }
         }
@@ -163,7 +166,12 @@ impl Survey {
     fn can_judge(&self, alert: &SentAlert) -> bool {
         let (own, problem) = (self.status.node, &alert.problem);
         let is_away = |node| !self.status.is_up(node) && self.status.history.role(node).is_some();
-        if problem.node.is_some_and(is_away) {
+        // The reports of backups are in this node's database.
+        let is_own_fault = |it: &Problem| {
+            it.node == Some(own) && it.is_any(&[code::DISK_HUNG, code::DATABASE_DAMAGED])
+        };
+        let is_blind = problem.is(code::BACKUP_OVERDUE) && self.problems.iter().any(is_own_fault);
+        if is_blind || problem.node.is_some_and(is_away) {
             return false;
         }
         // Nodes that see different things must not begin and end a problem in turn. So its sender decides, while it can.

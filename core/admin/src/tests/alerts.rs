@@ -69,7 +69,7 @@ fn a_flapping_node_is_one_problem() {
 fn only_a_large_and_long_lag_is_sent() {
     let mut watcher = Watcher::new();
     for (queued, hours, titles) in
-        [(9, 30, ""), (900, 5, ""), (900, 2, "Mews problem: missing-blocks on shed")]
+        [(9, 30, ""), (900, 5, ""), (900, 2, "Mews problem: missing-blocks on shed"), (9, 1, "")]
     {
         watcher.status.nodes[2].missing =
             Some(MissingBlocks { version: 1, queued, failed: 0, bytes: queued << 20 });
@@ -172,4 +172,11 @@ fn only_a_full_administrator_changes_targets() {
         let removed = cluster.admin_as(&token, "RemoveAlertTarget?id=0", &Value::Null);
         assert_eq!([added.status, removed.status], statuses);
     }
+}
+
+#[test]
+fn a_target_that_is_added_again_keeps_its_id() {
+    let (mut cluster, body) = (Cluster::replicated(1), json!({ "url": "http://a.test" }));
+    let [first, second] = [(); 2].map(|()| cluster.admin(0, "AddAlertTarget", &body).ok());
+    assert_eq!(first["id"], second["id"]);
 }
