@@ -43,7 +43,11 @@ fn parse_settings(view: &View, update: UpdateKeyRequest) -> Result<KeySettings, 
     };
     let quotas =
         update.quotas.map(|it| Quotas { max_size: it.max_size, max_objects: it.max_objects });
-    if quotas.is_some() {
+    if let Some(Quotas { max_size, max_objects }) = quotas {
+        // Generated clients read them as signed numbers.
+        if max_size.max(max_objects).is_some_and(|max| i64::try_from(max).is_err()) {
+            return Err(AdminError::invalid("a quota must be below 2^63; use null for none"));
+        }
         view.check_level(Feature::KeyQuotas.level()).map_err(S3Error::from)?;
     }
     Ok(KeySettings { name: row::check_name(update.name)?, expiration, create_bucket, quotas })
