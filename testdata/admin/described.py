@@ -13,8 +13,8 @@ import urllib.request
 ENDPOINT = os.environ["ADMIN"]
 TOKEN = os.environ["TOKEN"]
 WORK = os.environ["WORK"]
-# This one would look for nodes wherever a made-up address points.
-LEFT_OUT = ["ConnectClusterNodes"]
+# These would connect to wherever a made-up address points.
+LEFT_OUT = ["ConnectClusterNodes", "AddAlertTarget"]
 # Not: that every request which follows the document is done. It cannot say which ids there are, or that two fields exclude each other.
 CHECKS = [
     "not_a_server_error",

@@ -201,6 +201,9 @@ def follow_cluster(folder, programs):
         home.run(f"{remove} --yes")
         wait_until("the layout change has ended", lambda: not home.query("GetClusterStatus")["waitingFor"])
         assert_three_copies(home)
+        # All connections on loopback come from 127.0.0.1, so nodes cannot see each other's addresses.
+        cellar.run(f"mews node connect {cabin.node_id}@cabin.example.org:3901")
+        wait_until("no relay is needed", lambda: not cellar.query("GetClusterStatus")["relayed"])
         # The object outlives the first three nodes.
         home.stop()
         home.run("aws --endpoint-url http://cellar.example.org:3900 s3 cp s3://photos/cat.jpg -", expect=PHOTO)
