@@ -1,13 +1,6 @@
 //! The data directories at a start: their locks, their contents, and the owner files that name their node and database.
 
-use std::{
-    collections::BTreeMap,
-    fs::{self, File},
-    io,
-    os::unix::fs::MetadataExt,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fs, io, os::unix::fs::MetadataExt, path::Path, sync::Arc};
 
 use mews_core::{
     block::{
@@ -33,7 +26,7 @@ use crate::{
     start::{
         machine::system_error,
         probe::{self, diagnose},
-        store_dir::{startup_error, try_lock_file, working_dir_disk},
+        store_dir::{DirLock, startup_error, try_lock_file, working_dir_disk},
     },
 };
 
@@ -45,7 +38,7 @@ pub(super) struct DataDirs {
     /// Nothing is written below these paths.
     left_out: BTreeMap<String, DirProblem>,
     /// They keep other daemons out, for as long as they are open.
-    locks: Vec<File>,
+    locks: Vec<DirLock>,
 }
 
 /// Why a directory was not locked.
@@ -165,7 +158,10 @@ fn refuse(path: &str, error: ClaimError) -> StartupError {
     error.into_refusal(path)
 }
 
-fn open_dir(dir: &DataDir, policy: DirPolicy) -> Result<(DataDirFacts, Option<File>), ClaimError> {
+fn open_dir(
+    dir: &DataDir,
+    policy: DirPolicy,
+) -> Result<(DataDirFacts, Option<DirLock>), ClaimError> {
     let path = &dir.path;
     let failed = |error| ClaimError::Unusable(diagnose(path, &error));
     let chosen = policy.choose_use(dir, probe::read_contents(path).map_err(ClaimError::Unusable)?);
@@ -180,7 +176,7 @@ fn open_dir(dir: &DataDir, policy: DirPolicy) -> Result<(DataDirFacts, Option<Fi
     }
     // Until a sync, the kernel's cache can answer for a dead or hung disk.
     if let Some(lock) = lock.as_ref().filter(|_| policy.has_other_copies && !dir.read_only)
-        && let Err(error) = lock.sync_all()
+        && let Err(error) = lock.0.sync_all()
         && !disk::is_full(&error)
     {
         return Err(failed(error));
@@ -202,7 +198,7 @@ fn open_dir(dir: &DataDir, policy: DirPolicy) -> Result<(DataDirFacts, Option<Fi
     Ok((facts, lock))
 }
 
-fn claim_dir(dir: &DataDir) -> Result<Option<File>, ClaimError> {
+fn claim_dir(dir: &DataDir) -> Result<Option<DirLock>, ClaimError> {
     let path = Path::new(&dir.path);
     if !dir.read_only {
         disk::create_dirs(path)

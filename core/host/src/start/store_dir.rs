@@ -68,8 +68,7 @@ pub struct StoreDir {
     /// Page cache misses of the database file.
     pub(crate) misses: Arc<PageCacheMisses>,
     pub(super) data: Mutex<DataDirs>,
-    /// The lock lasts as long as the file is open.
-    _lock: File,
+    _lock: DirLock,
 }
 
 /// The state and storage of a node after its directories were opened.
@@ -338,8 +337,20 @@ pub(crate) fn open_private_file(path: &Path) -> std::io::Result<File> {
     options.read(true).write(true).create(true).truncate(false).mode(plan::SECRET_MODE).open(path)
 }
 
+/// Ends on drop. Closing the file is not enough while a child process, such as `alert_command`, is being started.
+#[derive(Debug)]
+pub(super) struct DirLock(pub(super) File);
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        if let Err(error) = rustix::fs::flock(&self.0, FlockOperation::Unlock) {
+            log::warn!("cannot unlock a directory: {error}");
+        }
+    }
+}
+
 /// Takes the lock that keeps other daemons out.
-pub(super) fn try_lock_file(dir: &str, name: &str) -> Result<File, ClaimError> {
+pub(super) fn try_lock_file(dir: &str, name: &str) -> Result<DirLock, ClaimError> {
     let failed = |error| ClaimError::Unusable(diagnose(dir, &error));
     let mut file = open_private_file(&Path::new(dir).join(name)).map_err(failed)?;
     if let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -355,6 +366,6 @@ pub(super) fn try_lock_file(dir: &str, name: &str) -> Result<File, ClaimError> {
     match writeln!(file, "{}", std::process::id()) {
         // The number is only for messages, and a node with a full disk must start.
         Err(error) if !disk::is_full(&error) => Err(failed(error)),
-        Ok(()) | Err(_) => Ok(file),
+        Ok(()) | Err(_) => Ok(DirLock(file)),
     }
 }
