@@ -34,6 +34,9 @@ use super::{
     throttle::Throttle,
 };
 
+/// The first protocol version whose pongs have a time.
+const TIMED_PONG_VERSION: u8 = 4;
+
 /// A connection to one peer: encryption, streams, priorities, credit, keepalive. It uses no socket and no clock.
 pub struct Connection {
     is_dialer: bool,
@@ -65,6 +68,8 @@ struct Session {
     keepalive: Keepalive,
     rate_meter: RateMeter,
     throttle: Throttle,
+    /// When paced output can continue.
+    resume_at: Option<Instant>,
     /// At the dialer, the deadline for the peer's first record. Until then, it is unknown whether the peer accepts the
     /// secret.
     auth_deadline: Option<Instant>,
@@ -160,16 +165,14 @@ impl Connection {
         let ConnectionState::Open(session) = &mut self.state else { return false };
         let plain = out.len() - start - LENGTH_FIELD_LEN;
         let room = plain_max.saturating_sub(plain);
-        // The longest short frame, a credit, has a body of six bytes.
-        if room < FRAME_HEADER_LEN + 6 {
+        // The longest short frame, a pong, has a body of eight bytes.
+        if room < FRAME_HEADER_LEN + 8 {
             return false;
         }
-        if session.throttle.needs_ping() {
-            session.keepalive.schedule_ping();
-        }
-        if let Some(token) = session.keepalive.take_pong() {
-            put_pong(out, token);
-        } else if let Some(token) = session.keepalive.take_ping(now) {
+        let piece = session.throttle.find_piece(now.mono);
+        if let Some((token, arrived_at)) = session.keepalive.take_pong() {
+            put_pong(out, token, (session.version >= TIMED_PONG_VERSION).then_some(arrived_at));
+        } else if let Some(token) = session.keepalive.take_ping(now, session.throttle.sent_bytes) {
             put_ping(out, token);
         } else if let Some(rate) = session.rate_meter.take_report() {
             put_rate(out, rate);
@@ -183,10 +186,12 @@ impl Connection {
             }
         } else if let Some((kind, priority, bytes)) = self.windows.take_credit_update() {
             put_credit(out, kind, priority, bytes);
-        } else if let Some(written) =
-            self.outbox.write_frame(out, room, plain == 0, session.throttle.has_budget())
-        {
-            session.throttle.record_sent(written.throttled_bytes);
+        } else if let Some(written) = self.outbox.write_frame(out, room, plain == 0, piece.ok()) {
+            if written.throttled_bytes > 0
+                && session.throttle.record_sent(now.mono, written.throttled_bytes)
+            {
+                session.keepalive.schedule_extra_ping();
+            }
             self.outgoing.record_frame_sent(now, written.priority);
             if let Some(number) = written.wire_number {
                 self.outgoing.set_wire_number(written.stream, number);
@@ -201,6 +206,7 @@ impl Connection {
                 MessageKind::Request | MessageKind::Response => {}
             }
         } else {
+            session.resume_at = piece.err().filter(|_| self.outbox.has_background_blocks());
             return false;
         }
         true
@@ -313,7 +319,10 @@ impl Connection {
             ConnectionState::Open(session) => match session.auth_deadline {
                 Some(deadline) if now.mono >= deadline => Err(WireError::HandshakeTimedOut),
                 Some(_) => Ok(()),
-                None => session.keepalive.handle_timeout(now),
+                None => {
+                    session.resume_at.take_if(|at| *at <= now.mono);
+                    session.keepalive.handle_timeout(now)
+                }
             },
             ConnectionState::Ended(error) => Err(error.clone()),
         };
@@ -327,7 +336,10 @@ impl Connection {
             ConnectionState::Handshaking { deadline, .. } => (*deadline, Reason("handshake")),
             ConnectionState::Open(session) => match session.auth_deadline {
                 Some(deadline) => (deadline, Reason("handshake")),
-                None => session.keepalive.poll_timeout(),
+                None => match (session.resume_at, session.keepalive.poll_timeout()) {
+                    (Some(at), (ping, _)) if at < ping => (at, Reason("pacing")),
+                    (_, keepalive) => keepalive,
+                },
             },
             ConnectionState::Ended(_) => return None,
         };
@@ -387,6 +399,11 @@ impl Connection {
         self.session().map(|session| session.rate_meter.rates).unwrap_or_default()
     }
 
+    /// When background blocks last yielded to other traffic on the line.
+    pub fn yielded_at(&self) -> Option<Instant> {
+        self.session()?.throttle.yielded_at
+    }
+
     /// The peer's id, once it is authenticated.
     pub fn peer(&self) -> Option<NodeId> {
         self.session().map(|session| session.peer)
@@ -414,7 +431,11 @@ impl Connection {
             ConnectionState::Handshaking { .. } => {
                 size_of::<Handshaker>() + Handshaker::NOISE_STATE_BYTES
             }
-            ConnectionState::Open(_) => size_of::<Session>(),
+            ConnectionState::Open(session) => {
+                size_of::<Session>()
+                    + session.keepalive.memory_bytes()
+                    + session.throttle.memory_bytes()
+            }
             ConnectionState::Ended(_) => 0,
         };
         let queued = |queued: &QueuedEvent| match &queued.event {

@@ -22,6 +22,7 @@
 
 mod cipher;
 mod connection;
+mod delay;
 mod error;
 mod frame;
 #[cfg(feature = "fuzz")]
@@ -32,6 +33,7 @@ mod keepalive;
 pub mod limits;
 mod noise;
 mod outgoing;
+mod pacer;
 mod preamble;
 mod rate_meter;
 mod receive;

@@ -72,10 +72,10 @@ impl SizeLane {
                 message.len() > MEDIUM_MESSAGE_MAX
             }
         };
-        if message.len() <= SMALL_MESSAGE_MAX {
-            Self::Small
-        } else if is_long {
+        if is_long {
             Self::Long
+        } else if message.len() <= SMALL_MESSAGE_MAX {
+            Self::Small
         } else {
             Self::Medium
         }
@@ -200,6 +200,11 @@ impl Outbox {
         self.classes[priority as usize].unsent[kind as usize]
     }
 
+    pub fn has_background_blocks(&self) -> bool {
+        let lane = &self.classes[Priority::Background as usize].lanes[SizeLane::Long as usize];
+        lane.begun.is_some() || lane.waiting.iter().any(|queue| !queue.is_empty())
+    }
+
     /// Drops the unsent rest of a message.
     pub fn remove_message(&mut self, kind: MessageKind, priority: Priority, stream: u64) {
         let class = &mut self.classes[priority as usize];
@@ -247,19 +252,19 @@ impl Outbox {
 
     /// Appends the most urgent frame that has credit, of at most `room` bytes with its header. `None` if there is none,
     /// or if it fits better into the next record. `is_record_empty` means that this record is still empty. Background
-    /// blocks wait unless `is_throttle_open`.
+    /// blocks get a frame of at most `block_piece` bytes, and wait without one.
     pub fn write_frame(
         &mut self,
         out: &mut BytesMut,
         room: usize,
         is_record_empty: bool,
-        is_throttle_open: bool,
+        block_piece: Option<usize>,
     ) -> Option<WrittenFrame> {
         use Priority::{Background, Bulk, Control, Request};
         // Background messages that are not long take turns with uploads, or they would time out behind them.
         let early = self.was_bulk.then_some((Background, false));
         let order = [(Control, true), (Request, true)].into_iter().chain(early);
-        let mut order = order.chain([(Bulk, true), (Background, is_throttle_open)]);
+        let mut order = order.chain([(Bulk, true), (Background, block_piece.is_some())]);
         let peer = self.peer_limits.as_ref()?;
         let (priority, (mut message, charged)) = order.find_map(|(priority, may_be_long)| {
             let class = priority as usize;
@@ -291,7 +296,9 @@ impl Outbox {
             }
         }
         let before = message.remaining();
-        message.write(priority, out, room);
+        let is_throttled = priority == Background && message.lane == SizeLane::Long;
+        let piece = block_piece.filter(|_| is_throttled).unwrap_or(room);
+        message.write(priority, out, room.min(piece));
         class.unsent[message.kind as usize] -= before - message.remaining();
         match message.lane {
             SizeLane::Small => {}
@@ -302,7 +309,6 @@ impl Outbox {
             self.was_bulk = priority == Bulk;
         }
         let is_last = message.remaining() == 0;
-        let is_throttled = priority == Background && message.lane == SizeLane::Long;
         let throttled_bytes = if is_throttled { before - message.remaining() } else { 0 };
         let (kind, stream) = (message.kind, message.stream);
         let written =

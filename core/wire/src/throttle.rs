@@ -1,99 +1,153 @@
 //! Lets the blocks of background jobs yield to all other traffic on the line, like LEDBAT (RFC 6817).
 //!
-//! A window of bytes is sent for each round trip of a ping. The window follows the delay that queues add to the shortest
-//! round trip. Alone, it fills the line with a short queue. Ordinary TCP makes the queue longer, and the window shrinks.
+//! Blocks are paced at the rate at which they arrive: a little faster while the queue is below a target, and slower
+//! above it. Alone, they fill the line with a short queue. Ordinary TCP makes the queue longer, and the rate falls.
+//! There is no window, because that would make the rate depend on the return path.
 
 use std::time::Duration;
 
 use mews_base::time::Instant;
 
-use super::{Priority, limits::WINDOW_BYTES};
+use super::{
+    delay::{DelayFilter, LineState},
+    keepalive::Echo,
+    pacer::Pacer,
+};
 
-/// The queueing delay that background blocks may cause.
-const TARGET_DELAY: Duration = Duration::from_millis(50);
+/// In bytes per second. With a fiftieth of the highest rate, this keeps background work from starving.
+const RATE_MIN: f64 = 2000.0;
+const PEAK_SHARE_MIN: f64 = 0.02;
+const RATE_INITIAL: f64 = 50_000.0;
 
-/// Keeps background work from starving.
-const WINDOW_MIN: i64 = 8 << 10;
-const WINDOW_INITIAL: i64 = 64 << 10;
-const WINDOW_MAX: i64 = WINDOW_BYTES[Priority::Background as usize] as i64;
+/// A peer this near is not paced until a queue appears.
+const LOCAL_RTT: Duration = Duration::from_millis(2);
+const RATE_UNPACED: f64 = 1e15;
 
-/// The shortest round trip is that of the last one or two such periods, because routes change.
-const BASE_RTT_PERIOD: Duration = Duration::from_secs(300);
+/// Between pings, while blocks are sent.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// At the end of each period, all connections of a node slow down, or their own queue would become part of the base.
+const DRAIN_PERIOD_MILLIS: u64 = 30_000;
+const DRAIN_MILLIS: u64 = 800;
+
+/// Slow start sets in gradually between so many reaction times without a queue.
+const CALM_ROUNDS: (f64, f64) = (4.0, 8.0);
 
 pub(super) struct Throttle {
-    window: i64,
-    /// Bytes left for this round trip. Negative after a frame that was longer.
-    budget: i64,
-    /// The shortest round trips of the present period, and of the one before.
-    min_rtts: [Duration; 2],
-    period_start: Instant,
+    delays: DelayFilter,
+    pacer: Pacer,
+    /// What the line delivers, and the factor that brings the queue to its target.
+    rate: f64,
+    gain: f64,
+    peak_rate: f64,
+    /// For how many reaction times the rate was used without causing a queue.
+    calm_rounds: f64,
+    next_sample: Instant,
+    /// All bytes of blocks so far.
+    pub sent_bytes: u64,
+    /// When other traffic last held the rate near its minimum.
+    pub yielded_at: Option<Instant>,
 }
 
 impl Throttle {
-    pub fn new(now: Instant) -> Self {
-        let min_rtts = [Duration::MAX; 2];
-        Self { window: WINDOW_INITIAL, budget: WINDOW_INITIAL, min_rtts, period_start: now }
-    }
-
-    pub fn has_budget(&self) -> bool {
-        self.budget > 0
-    }
-
-    /// Whether a ping has to begin the next round.
-    pub fn needs_ping(&self) -> bool {
-        self.budget < self.window
-    }
-
-    pub fn record_sent(&mut self, bytes: usize) {
-        self.budget = self.budget.saturating_sub_unsigned(bytes as u64);
-    }
-
-    pub fn end_round(&mut self, now: Instant, rtt: Duration) {
-        if now >= self.period_start.after(BASE_RTT_PERIOD) {
-            (self.min_rtts, self.period_start) = ([rtt, self.min_rtts[0]], now);
+    pub fn new() -> Self {
+        Self {
+            delays: DelayFilter::new(),
+            pacer: Pacer::default(),
+            rate: RATE_INITIAL,
+            gain: 1.0,
+            peak_rate: 0.0,
+            calm_rounds: CALM_ROUNDS.1,
+            next_sample: Instant::default(),
+            sent_bytes: 0,
+            yielded_at: None,
         }
-        self.min_rtts[0] = self.min_rtts[0].min(rtt);
-        let target_rtt = self.min_rtts[0].min(self.min_rtts[1]) + TARGET_DELAY;
-        // An unused window proves nothing about a larger one.
-        let window_max = if self.has_budget() { self.window } else { self.window * 2 };
-        let fitting = u128::from(self.window.unsigned_abs()) * target_rtt.as_micros()
-            / rtt.as_micros().max(1);
-        // A third of the way, because a ping sees the queue of the round before. More would oscillate.
-        let scaled =
-            (2 * self.window).saturating_add(i64::try_from(fitting).unwrap_or(window_max)) / 3;
-        if self.needs_ping() {
-            self.window = scaled.min(window_max).clamp(WINDOW_MIN, WINDOW_MAX);
+    }
+
+    /// Whether the delay of the idle line is still unknown.
+    pub fn needs_samples(&self) -> bool {
+        !self.delays.has_base()
+    }
+
+    /// The length of the piece that may be sent now, or else when to ask again.
+    pub fn find_piece(&self, now: Instant) -> Result<usize, Instant> {
+        self.pacer.find_piece(now, self.compute_pace(now))
+    }
+
+    /// Returns whether a ping has to follow these bytes.
+    pub fn record_sent(&mut self, now: Instant, bytes: usize) -> bool {
+        self.pacer.record_sent(now, self.compute_pace(now), bytes);
+        self.sent_bytes += bytes as u64;
+        let is_ping_due = now >= self.next_sample;
+        if is_ping_due {
+            self.next_sample = now.after(SAMPLE_INTERVAL);
         }
-        self.budget = self.budget.min(0) + self.window;
+        is_ping_due
+    }
+
+    fn compute_pace(&self, now: Instant) -> u64 {
+        let factor = if self.needs_samples() || is_draining(now) {
+            0.3
+        } else {
+            let (from, to) = CALM_ROUNDS;
+            self.gain + 1.5 * ((self.calm_rounds - from) / (to - from)).clamp(0.0, 1.0).powi(2)
+        };
+        (self.rate * factor).max(self.compute_rate_min()) as u64
+    }
+
+    fn compute_rate_min(&self) -> f64 {
+        RATE_MIN.max(self.peak_rate * PEAK_SHARE_MIN)
+    }
+
+    /// The queue to aim at, in seconds: 24 ms at 1 Mbit/s, 15 ms at 100. So the slower of two connections catches up.
+    fn compute_target(&self) -> f64 {
+        (0.048 - 0.0015 * f64::from((self.rate as u64).max(1).ilog2())).max(0.015)
+    }
+
+    pub fn handle_echo(&mut self, now: Instant, echo: Echo) {
+        if echo.rtt < LOCAL_RTT && self.delays.min_rtt >= LOCAL_RTT {
+            self.rate = RATE_UNPACED;
+        }
+        let line = self.delays.add_sample(echo).filter(|line| line.delivery_rate > 0.0);
+        if let Some(line) =
+            line.filter(|line| !is_draining(line.since) && !is_draining(echo.sent_at))
+        {
+            self.adjust_rate(now, &line);
+        }
+    }
+
+    fn adjust_rate(&mut self, now: Instant, line: &LineState) {
+        let (target, rate_min) = (self.compute_target(), self.compute_rate_min());
+        if line.last_queue > target || line.queue > target / 2.0 {
+            self.calm_rounds = 0.0;
+        } else if line.delivery_rate > 0.6 * self.rate {
+            // An unused rate proves nothing about a higher one.
+            self.calm_rounds += (line.elapsed / line.reaction_time).min(1.0);
+        }
+        // A part of the way in each reaction time, or it would oscillate. A far longer queue is that of other traffic.
+        let change = 0.4 * (target - line.queue) - 0.6 * (line.queue - 2.0 * target).max(0.0);
+        self.gain = (1.0 + change / line.reaction_time).max(0.5);
+        self.peak_rate = self.peak_rate.max(line.delivery_rate);
+        if line.queue <= target / 2.0 {
+            let restart = if self.calm_rounds > CALM_ROUNDS.0 { RATE_INITIAL / 2.0 } else { 0.0 };
+            self.rate = self.rate.max(line.delivery_rate).max(restart);
+            return;
+        }
+        self.rate = line.delivery_rate.max(rate_min);
+        if line.delivery_rate < rate_min / 2.0 || line.queue > 1.0 {
+            // The line may have become slower than the minimum.
+            self.peak_rate *= 0.9;
+        }
+        if line.queue > target && self.rate < 2.0 * rate_min {
+            self.yielded_at = Some(now);
+        }
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.delays.memory_bytes()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The share of a line of 5 Mbit/s and 30 ms that background blocks take after a while, and the delay that they cause.
-    fn simulate_link(throttle: &mut Throttle, foreign_queue_millis: i64) -> (f64, i64) {
-        const BYTES_PER_MILLI: i64 = 625;
-        let (mut queue, mut share) = (0, 0.0);
-        for _ in 0..60 {
-            let (rtt, sent) = (30 + queue.max(foreign_queue_millis), throttle.budget);
-            throttle.record_sent(sent.unsigned_abs() as usize);
-            share = sent as f64 / (rtt * BYTES_PER_MILLI) as f64;
-            queue = (queue + sent / BYTES_PER_MILLI - rtt).max(0);
-            throttle.end_round(Instant(0), Duration::from_millis(rtt.unsigned_abs()));
-        }
-        (share, queue)
-    }
-
-    #[test]
-    fn throttle_fills_an_idle_link_and_yields_on_a_busy_one() {
-        let mut throttle = Throttle::new(Instant(0));
-        for _ in 0..2 {
-            let (share, queue) = simulate_link(&mut throttle, 0);
-            assert!(share > 0.9 && queue < 80, "{share}, {queue} ms");
-            let (share, _) = simulate_link(&mut throttle, 200);
-            assert!(share > 0.0 && share < 0.1, "{share}");
-        }
-    }
+fn is_draining(at: Instant) -> bool {
+    at.0 / 1_000_000 % DRAIN_PERIOD_MILLIS >= DRAIN_PERIOD_MILLIS - DRAIN_MILLIS
 }

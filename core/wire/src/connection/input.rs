@@ -78,7 +78,7 @@ impl Connection {
             self.events.push_back(Event::Established { peer, protocol: version }.into());
         }
         let auth_deadline = self.is_dialer.then_some(deadline);
-        let (rate_meter, throttle) = (RateMeter::default(), Throttle::new(now.mono));
+        let (rate_meter, throttle) = (RateMeter::default(), Throttle::new());
         let session = Session {
             peer,
             preferred_secret,
@@ -88,6 +88,7 @@ impl Connection {
             keepalive,
             rate_meter,
             throttle,
+            resume_at: None,
             auth_deadline,
         };
         self.state = ConnectionState::Open(Box::new(session));
@@ -131,12 +132,16 @@ impl Connection {
                 return is_valid.then_some(()).ok_or(WireError::Protocol("credit for nothing"));
             }
             Frame::Ping { token } => {
-                session.keepalive.handle_ping(token);
+                session.keepalive.handle_ping(now, token);
                 None
             }
-            Frame::Pong { token } => {
-                if let Some(rtt) = session.keepalive.handle_pong(now, token) {
-                    session.throttle.end_round(now.mono, rtt);
+            Frame::Pong { token, arrived_at } => {
+                if let Some(echo) = session.keepalive.handle_pong(now, token, arrived_at) {
+                    session.throttle.handle_echo(now.mono, echo);
+                    // Measure the line before uploads fill it.
+                    if arrived_at.is_some() && session.throttle.needs_samples() {
+                        session.keepalive.schedule_ping();
+                    }
                 }
                 None
             }

@@ -39,8 +39,8 @@ fn idle_connection_stays_alive_with_a_ping_every_five_seconds() {
             pair.dialer.handle_input(pair.now, &mut pair.to_dialer).expect("honest");
         }
     }
-    // Each way, a ping and a pong every five seconds, of 29 bytes each with their record.
-    assert!(bytes <= 720 * 4 * 29 + 200, "{bytes} bytes in an hour");
+    // Each way, a ping and a pong every five seconds, of 29 and 37 bytes with their record.
+    assert!(bytes <= 720 * 2 * (29 + 37) + 200, "{bytes} bytes in an hour");
     assert!(bytes >= 700 * 4 * 20, "pings must go on: {bytes} bytes in an hour");
     assert_eq!(pair.dialer.poll_event(), None);
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::*;
 use crate::{RequestTimeout, limits::QUEUE_WAIT_MAX};
 
-const STEP: Duration = Duration::from_millis(100);
-const BYTES_PER_STEP: usize = 12_500;
+const STEP: Duration = Duration::from_millis(10);
+const BYTES_PER_STEP: usize = 1250;
 const BLOCK_BYTES: usize = 1 << 20;
 
 /// The timeouts that nodes use.
@@ -51,7 +51,7 @@ impl SlowLink {
     }
 
     fn pass_seconds(&mut self, seconds: u64) {
-        for _ in 0..10 * seconds {
+        for _ in 0..100 * seconds {
             let ConnectionPair { dialer, acceptor, to_acceptor, to_dialer, now } = &mut self.pair;
             now.mono = now.mono.after(STEP);
             carry_bytes(*now, (dialer, to_acceptor), (acceptor, &mut self.arrived[0]));
