@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -79,10 +80,10 @@ class Node:
         if self.process and self.process.poll() is None:
             self.peak_mib = max(self.peak_mib, memory(self.process, "VmHWM"))
 
-    def stop(self) -> None:
+    def stop(self, is_graceful: bool = False) -> None:
         self.record_peak_memory()
         if self.process:
-            self.process.kill()
+            self.process.send_signal(signal.SIGTERM if is_graceful else signal.SIGKILL)
             self.process.wait()
         self.process = None
 

@@ -2,7 +2,7 @@
 
 The calling process is the router, so it needs network and mount namespaces of its own. A packet takes this path:
 
-  client -- LAN -- nodes -- uplink (tbf on a TUN device) -- forwarder (delay, loss) -- downlink (tbf) -- nodes
+  client -- LAN -- nodes -- uplink (tbf on a TUN device) -- forwarder (delay, jitter, loss) -- downlink (tbf) -- nodes
 
 Both queues are in the router. A queue on the sender's own interface would slow its sockets down, which a modem cannot do.
 The forwarder replaces netem, which many kernels lack.
@@ -10,6 +10,9 @@ The forwarder replaces netem, which many kernels lack.
 
 import ctypes
 import fcntl
+import heapq
+import itertools
+import json
 import multiprocessing
 import os
 import random
@@ -20,13 +23,12 @@ import struct
 import subprocess
 import threading
 import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-ONE_WAY_SECONDS, QUEUE_SECONDS = 0.015, 0.2
 LATE_SECONDS = 0.01
 # Bytes on the line for each byte of TCP payload.
 OVERHEAD = 1500 / 1448
@@ -38,10 +40,13 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 
 @dataclass(frozen=True)
 class Line:
-    """Rates are in Mbit/s."""
+    """Rates are in Mbit/s, and times in seconds. A packet has the delay of both its lines, and a random share of their jitter."""
 
     up: float
     down: float
+    delay: float = 0.0075
+    jitter: float = 0
+    queue: float = 0.2
 
 
 def run_batch(tool: str, commands: str, namespace: str | None = None) -> None:
@@ -127,7 +132,7 @@ class Network:
             for device, mbit in ((f"tun-{site}", line.up), (f"line-{site}", line.down)):
                 rate = mbit * 1e6 / 8
                 # A burst of 4 ms makes up for late timers.
-                burst, queue = max(3100, rate * 0.004), rate * QUEUE_SECONDS
+                burst, queue = max(3100, rate * 0.004), rate * line.queue
                 run_batch("tc", f"qdisc add dev {device} root tbf rate {rate * 8:.0f}bit burst {burst:.0f} limit {queue:.0f}")
             run_batch("ip", f"rule add iif line-{site} table {self.numbers[site]}")
 
@@ -144,6 +149,12 @@ class Network:
         fields = Path("/proc/thread-self/net/dev").read_text().split(f"tun-{site}:")[1].split()
         return int(fields[8]), int(fields[0])
 
+    def measure_queues(self) -> dict[str, tuple[float, float]]:
+        """The seconds that a packet would now wait at each site's uplink and downlink."""
+        queues = json.loads(subprocess.check_output(["tc", "-statistics", "-json", "qdisc", "show"]))
+        mbit = {queue["dev"]: queue["backlog"] * 8 / 1e6 for queue in queues if queue["kind"] == "tbf"}
+        return {site: (mbit[f"tun-{site}"] / line.up, mbit[f"line-{site}"] / line.down) for site, line in self.lines.items()}
+
     def measure_late_percent(self) -> float:
         """The share of packets that the forwarder delayed too long, because the machine was overloaded."""
         return float(100 * self.packets[1] / max(1, self.packets[0]))
@@ -152,8 +163,18 @@ class Network:
         # Busy nodes must not lengthen the round trip.
         with suppress(PermissionError):
             os.setpriority(os.PRIO_PROCESS, 0, -10)
-        tuns = list(self.tuns.values())
-        flying: deque[tuple[float, int, bytes]] = deque()
+        lines = {self.tuns[self.numbers[site]]: line for site, line in self.lines.items()}
+        tuns, order = list(lines), itertools.count()
+        flying: list[tuple[float, int, int, bytes]] = []
+        last_due = dict.fromkeys(itertools.product(tuns, tuns), 0.0)
+
+        def delay_packet(now: float, source: int, target: int, packet: bytes) -> None:
+            up, down = lines[source], lines[target]
+            due = now + up.delay + down.delay + random.random() * (up.jitter + down.jitter)
+            # A radio link keeps the order of packets. TCP would take a change of order for loss.
+            last_due[source, target] = due = max(due, last_due[source, target])
+            heapq.heappush(flying, (due, next(order), target, packet))
+
         while True:
             ready = select.select(tuns, [], [], max(0, flying[0][0] - time.monotonic()) if flying else None)[0]
             now = time.monotonic()
@@ -165,9 +186,9 @@ class Network:
                         target = packet[17]
                         refused = self.behind_cgnat[target] and packet[9] == socket.IPPROTO_TCP and packet[33] & (SYN | ACK) == SYN
                         if target in self.tuns and not refused and random.random() >= loss:
-                            flying.append((now + ONE_WAY_SECONDS, self.tuns[target], packet))
+                            delay_packet(now, tun, self.tuns[target], packet)
             while flying and flying[0][0] <= now:
-                due, tun, packet = flying.popleft()
+                due, _, tun, packet = heapq.heappop(flying)
                 os.write(tun, packet)
                 self.packets[0] += 1
                 self.packets[1] += now - due > LATE_SECONDS
