@@ -11,6 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use mews_daemon::connect::race_addresses;
 use mews_http::RequestHead;
 use smol::{
     Async, Timer,
@@ -20,7 +21,7 @@ use smol::{
 
 use super::tls;
 
-/// How long to try one address.
+/// How long to try the addresses of a server.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection, with or without TLS.
@@ -100,21 +101,15 @@ impl Endpoint {
         Self { blocking_timeout: Some(timeout), ..self.clone() }
     }
 
-    /// Connects to the first address that accepts within `timeout`. Fails with the error of the last one.
+    /// Connects to the first address that accepts within `timeout`.
     pub async fn dial(&self, timeout: Duration) -> io::Result<Async<TcpStream>> {
-        let mut last_error = io::Error::other("the host name has no address");
-        let preferred = self.preferred.load(Ordering::Relaxed);
-        for index in (preferred..self.addrs.len()).chain(0..preferred) {
-            let connecting = Async::<TcpStream>::connect(self.addrs[index]);
-            match with_timeout(timeout, "timed out", connecting).await {
-                Ok(socket) => {
-                    self.preferred.store(index, Ordering::Relaxed);
-                    return Ok(socket);
-                }
-                Err(error) => last_error = error,
-            }
-        }
-        Err(last_error)
+        let mut addrs = self.addrs.to_vec();
+        addrs.rotate_left(self.preferred.load(Ordering::Relaxed));
+        let (socket, reached) =
+            race_addresses(&addrs, timeout, Async::<TcpStream>::connect, Timer::after).await?;
+        let index = self.addrs.iter().position(|addr| *addr == reached);
+        self.preferred.store(index.unwrap_or(0), Ordering::Relaxed);
+        Ok(socket)
     }
 
     /// Begins TLS if the server uses it.
@@ -125,7 +120,7 @@ impl Endpoint {
 
     /// Opens a connection for many requests.
     pub(super) async fn connect(&self) -> io::Result<Box<dyn Stream>> {
-        // Without another address to try, only the caller's timeout applies.
+        // With one address, only the caller's timeout applies: a busy server may accept late.
         let timeout = if self.addrs.len() > 1 { CONNECT_TIMEOUT } else { Duration::MAX };
         let socket = self.dial(timeout).await?;
         socket.get_ref().set_nodelay(true)?;

@@ -10,6 +10,7 @@ pub mod buffers;
 pub mod cache_index;
 pub mod chunker;
 pub mod config;
+pub mod connect;
 pub mod export;
 pub mod identity;
 pub mod join;
