@@ -127,8 +127,10 @@ impl Runtime for Smol {
         Ok((Stream(Arc::new(stream)), peer))
     }
 
-    async fn connect(address: String) -> io::Result<Self::Stream> {
-        Ok(Stream(smol::net::TcpStream::connect(address).await?.into()))
+    async fn wait_for_connect(stream: TcpStream) -> io::Result<Self::Stream> {
+        let stream = Async::new_nonblocking(stream)?;
+        stream.writable().await?;
+        Ok(Stream(Arc::new(stream)))
     }
 
     fn socket_fd(stream: &Stream) -> BorrowedFd<'_> {

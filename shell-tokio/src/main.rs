@@ -1,6 +1,5 @@
 //! `mewsd`: the Mews daemon on tokio, for servers. It executes the core's effects and makes no decisions.
 
-mod names;
 mod runtime;
 
 use std::{process::ExitCode, time::Duration};

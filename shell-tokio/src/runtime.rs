@@ -27,8 +27,6 @@ use tokio::{
     time::{self, Sleep},
 };
 
-use crate::names;
-
 #[derive(Clone)]
 pub struct Tokio(pub Handle);
 
@@ -104,9 +102,10 @@ impl Runtime for Tokio {
         Ok((TokioIo::new(stream), peer))
     }
 
-    async fn connect(address: String) -> io::Result<Self::Stream> {
-        let addresses = names::resolve_address(address).await?;
-        Ok(TokioIo::new(TcpStream::connect(&addresses[..]).await?))
+    async fn wait_for_connect(stream: std::net::TcpStream) -> io::Result<Self::Stream> {
+        let stream = TcpStream::from_std(stream)?;
+        stream.writable().await?;
+        Ok(TokioIo::new(stream))
     }
 
     fn socket_fd(stream: &Self::Stream) -> BorrowedFd<'_> {

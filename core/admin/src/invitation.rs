@@ -167,7 +167,9 @@ fn describe_growth(growth: &Growth, status: &Status, stored_bytes: Option<u64>) 
         )
     };
     let with_plan = |text: &str, plan: &LayoutPlan| {
-        [vec![text.to_owned()], describe_plan(plan, status)].concat()
+        // The new node has not tried to reach the others yet.
+        let caveat = "If only one zone accepts connections, the others also depend on it as their relay. `mews status` shows what works without each zone.";
+        [vec![text.to_owned()], describe_plan(plan, status), vec![caveat.to_owned()]].concat()
     };
     match growth {
         Growth::Applied(plan) => with_plan("The store now makes three copies of each object:", plan),

@@ -31,6 +31,7 @@ use crate::{
     cluster::{self, describe_role, parse_node_id},
     error::AdminError,
     kept, usage,
+    zones::limit_tolerance,
 };
 
 pub(super) fn parse_role_change(change: RoleChange) -> Result<(NodeId, Option<Role>), AdminError> {
@@ -177,7 +178,7 @@ pub(super) async fn preview(
                 message,
                 new_layout: describe_layout(&History::default(), &layout.parameters, Some(&layout))
                     .into(),
-                plan: summarize_plan(&plan).into(),
+                plan: summarize_plan(plan, &status).into(),
             })
         }
         Err(error @ (ApplyError::NothingStaged | ApplyError::Unsolvable(_))) => {
@@ -207,7 +208,9 @@ fn describe_proposal(layout: &Layout) -> Option<String> {
 /// Describes a plan, and the nodes that it will wait for.
 pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     let names = NodeNames::from_status(status);
-    let mut lines = format_plan(plan, &names);
+    let mut limited = plan.clone();
+    let relayed = limit_tolerance(&mut limited, status);
+    let mut lines = format_plan(&limited, &names);
     let missing = plan.nodes.iter().map(|node| node.node).filter(|node| !status.is_up(*node));
     let missing = missing.map(|id| {
         let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
@@ -222,7 +225,8 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     let pending = is_pending.then(|| {
         "The layout survives these failures only once all copies are complete. Until `mews status` says so, keep all nodes and their disks.".to_owned()
     });
-    let notes: Vec<String> = pending.into_iter().chain(idle).chain(missing).collect();
+    let notes: Vec<String> =
+        relayed.into_iter().chain(pending).chain(idle).chain(missing).collect();
     if !notes.is_empty() {
         lines.push(String::new());
         lines.extend(notes.iter().map(|note| names.replace_ids(note)));
@@ -271,7 +275,8 @@ fn format_plan(plan: &LayoutPlan, names: &NodeNames) -> Vec<String> {
     summary.lines().chain([""]).map(str::to_owned).chain(rows).collect()
 }
 
-pub(super) fn summarize_plan(plan: &LayoutPlan) -> api::LayoutPlanResp {
+pub(super) fn summarize_plan(mut plan: LayoutPlan, status: &Status) -> api::LayoutPlanResp {
+    limit_tolerance(&mut plan, status);
     let failures = |failures: ToleratedFailures| api::LayoutFailures {
         zones: failures.zones,
         nodes: failures.nodes,
@@ -323,7 +328,7 @@ pub(super) async fn apply(
     Ok(api::ApplyClusterLayoutResponse {
         message: describe_plan(&plan, &status),
         layout,
-        plan: summarize_plan(&plan),
+        plan: summarize_plan(*plan, &status),
     })
 }
 

@@ -205,7 +205,7 @@ fn write_members(page: &mut MetricsPage, status: &Status) {
     }
     page.sample(&family::COPIES, &[], u64::from(layout.parameters.replication));
     page.sample(&family::COMPLETE_COPIES, &[], status.assess().complete_copies.0);
-    page.sample(&family::RELAYED_PAIRS, &[], crate::zones::list_relayed_pairs(status).len());
+    page.sample(&family::RELAYED_PAIRS, &[], status.list_relayed_pairs().len());
     let lines = crate::zones::list_lines(status);
     for ((from, to), line) in &lines {
         if let Some(micros) = line.rtt_micros {

@@ -4,7 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_admin_api::api;
 use mews_base::id::NodeId;
-use mews_cluster::node::{copies::Availability, status::Status};
+use mews_cluster::{
+    node::{copies::Availability, status::Status},
+    placement::explain::LayoutPlan,
+    problem::{format_id, format_ids},
+};
 
 /// The measurements from the nodes of one zone to those of another.
 #[derive(Clone, Copy, Default)]
@@ -45,13 +49,35 @@ pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
     list_lines(status).into_iter().map(describe).collect()
 }
 
-/// The pairs of nodes that talk through a third, with that relay.
-pub(super) fn list_relayed_pairs(status: &Status) -> BTreeSet<([NodeId; 2], NodeId)> {
-    let nodes = status.nodes.iter().filter(|node| node.up);
-    let lines = nodes.flat_map(|node| node.network.lines.iter().map(|line| (node.id, line)));
-    let relayed =
-        lines.filter_map(|(id, line)| Some(([id.min(line.peer), id.max(line.peer)], line.relay?)));
-    relayed.collect()
+/// Lowers the failures that a plan survives to those that leave a relay for each relayed pair. Returns the reason.
+pub(super) fn limit_tolerance(plan: &mut LayoutPlan, status: &Status) -> Option<String> {
+    let LayoutPlan { nodes, tolerance, .. } = plan;
+    let find_zone = |id| Some(&nodes.iter().find(|it| it.node == id)?.after.as_ref()?.zone);
+    let mut reason = None;
+    for (pair, relay) in status.list_relayed_pairs() {
+        let ends = pair.map(find_zone);
+        if ends.contains(&None) {
+            continue;
+        }
+        let relays = Vec::from_iter(status.list_possible_relays(pair, relay));
+        let zones: BTreeSet<_> = relays.iter().copied().map(find_zone).collect();
+        let before = *tolerance;
+        for failures in [&mut tolerance.reads, &mut tolerance.writes] {
+            failures.nodes = failures.nodes.min(relays.len() - 1);
+            failures.zones = failures.zones.min(failures.nodes);
+            // A zone that fails with one end leaves no pair to connect.
+            if !ends.iter().any(|zone| zones.contains(zone)) {
+                failures.zones = failures.zones.min(zones.len() - 1);
+            }
+        }
+        if *tolerance != before {
+            let ([one, other], relays) = (pair.map(format_id), format_ids(&relays));
+            reason = Some(format!(
+                "{one} and {other} reach each other only through {relays}, so the cluster survives fewer failures than its copies allow. Forward the port for other nodes, usually 3901, in one more zone."
+            ));
+        }
+    }
+    reason
 }
 
 pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
@@ -59,7 +85,7 @@ pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
         nodes: nodes.map(|node| node.to_string()).into(),
         relay: relay.to_string(),
     };
-    list_relayed_pairs(status).into_iter().map(describe).collect()
+    status.list_relayed_pairs().into_iter().map(describe).collect()
 }
 
 /// The availability at the best-connected node if this zone failed now.
@@ -67,10 +93,12 @@ fn availability_without(status: &Status, zone: &str) -> Availability {
     let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
     let left: BTreeSet<NodeId> =
         status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
-    // Assumes the worst case: no other relay takes over.
-    let relayed = list_relayed_pairs(status).into_iter();
+    let relayed = status.list_relayed_pairs().into_iter();
     let disconnected: BTreeSet<[NodeId; 2]> = relayed
-        .filter(|(_, relay)| find_zone(status, *relay) == Some(zone))
+        .filter(|(pair, relay)| {
+            let relays = status.list_possible_relays(*pair, *relay);
+            relays.into_iter().all(|relay| find_zone(status, relay) == Some(zone))
+        })
         .map(|(pair, _)| pair)
         .collect();
     let list_reached = |from: &NodeId| {
@@ -134,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    /// The advice for a cluster with one node for each letter, which is its zone. Capitals are gateways.
+    /// The advice and the plan for a cluster with one node for each letter, which is its zone. Capitals are gateways.
     fn advise_on(
         zones: &str,
         primary: Option<&str>,
@@ -161,15 +189,49 @@ mod tests {
         let parameters =
             Parameters { primary_zone: primary.map(str::to_owned), ..Parameters::default() };
         history.stage_parameters(parameters, Timestamp(1)).unwrap();
+        let plan = history.draft().unwrap().plan;
         history.apply(history.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
         status.history = Arc::new(history);
         change(&mut status.nodes);
-        format!("{:?}", crate::cluster::get_status(&status).advice)
+        let plan = crate::layout::describe_plan(&plan, &status);
+        format!("{:?} {plan:?}", crate::cluster::get_status(&status).advice)
     }
 
     fn line_to(peer: u8, relay: Option<u8>, missed_bytes: u64) -> Line {
         let relay = relay.map(|relay| NodeId([relay; 32]));
         Line { peer: NodeId([peer; 32]), rtt_micros: Some(30_000), rate: None, relay, missed_bytes }
+    }
+
+    #[test]
+    fn no_zone_may_fail_if_it_has_the_only_relay() {
+        let advise = |zones, second_relay| {
+            advise_on(zones, None, |nodes| {
+                nodes[1].network.lines = vec![line_to(2, Some(0), 0)];
+                nodes[3].network.lines = vec![line_to(1, None, 0), line_to(2, second_relay, 0)];
+            })
+        };
+        for (text, survives) in [
+            (advise("abcG", Some(0)), false),
+            (advise("abca", None), false),
+            (advise("abcG", None), true),
+        ] {
+            assert_eq!(text.contains("any 1 zone"), survives, "{text}");
+            assert_eq!(text.contains("reach each other only through"), !survives, "{text}");
+            assert!(
+                text.contains("With any 2 zones or any 2 nodes down, no data is lost"),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_relay_within_a_zone_is_a_problem() {
+        for (peer, is_problem) in [(1, true), (2, false)] {
+            let text = advise_on("aabc", None, |nodes| {
+                nodes[0].network.lines = vec![line_to(peer, Some(3), 0)]
+            });
+            assert_eq!(text.contains("mews node connect"), is_problem, "{text}");
+        }
     }
 
     #[test]

@@ -29,6 +29,8 @@ pub enum Feature {
     /// Copies that follow a write.
     FollowingCopies,
     Relays,
+    /// Requests that test the packet size and the rate of a path.
+    Probes,
     PrimaryZone,
     /// Condition keys such as `s3:object-lock-mode`.
     PolicyConditions,
@@ -72,6 +74,7 @@ impl Feature {
             | Self::DigestReads => Level(3),
             Self::Alerts
             | Self::Keyring
+            | Self::Probes
             | Self::KeyQuotas
             | Self::TypedProblems
             | Self::MachineIdentity

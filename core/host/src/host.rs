@@ -284,8 +284,8 @@ impl<R: Runtime> Host<R> {
                 let saver = self.saver.get().expect("the host is started");
                 saver.save(id, file, bytes);
             }
-            NodeEffect::Dial { link, address, expected, leg } => {
-                links::dial_peer(&host, link, address, expected, leg);
+            NodeEffect::Dial { link, address, expected, leg, segment_size } => {
+                links::dial_peer(&host, link, address, expected, leg, segment_size);
             }
             NodeEffect::Close { link } => self.links.close(link),
             NodeEffect::Call { link, priority, message, timeout } => {

@@ -5,6 +5,7 @@
 mod alert;
 mod buffers;
 mod clock;
+mod connect;
 mod db;
 mod disk;
 mod drive;

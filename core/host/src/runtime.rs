@@ -5,7 +5,7 @@
 use std::{
     future::{Future, poll_fn},
     io,
-    net::{SocketAddr, TcpListener},
+    net::{SocketAddr, TcpListener, TcpStream},
     os::fd::BorrowedFd,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::{Pin, pin},
@@ -78,8 +78,9 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         listener: &Self::Listener,
     ) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 
-    /// Connects to `HOST:PORT`.
-    fn connect(address: String) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+    /// Converts a non-blocking socket that has begun to connect, once it is writable: connected, or failed.
+    fn wait_for_connect(stream: TcpStream)
+    -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
     /// The file descriptor of a connection.
     fn socket_fd(stream: &Self::Stream) -> BorrowedFd<'_>;

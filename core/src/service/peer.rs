@@ -140,7 +140,7 @@ async fn handle_request(
         Request::Holds { blocks, .. } => Reply::Held(cx.has_blocks(at, blocks).await?),
         Request::Admin(call) => Reply::Admin(admin::handle_peer_call(cx, view, &call).await),
         // The node's machine answers these without a task.
-        Request::Gossip(_) | Request::Meet(_) | Request::Join(_) => {
+        Request::Gossip(_) | Request::Meet(_) | Request::Join(_) | Request::Probe(_) => {
             return Err(PeerError::Malformed);
         }
     };

@@ -6,6 +6,7 @@ use mews_base::{api::Api, id::NodeId, time::Now};
 use mews_wire::{Rates, WireError};
 
 use super::{Contact, LinkId, Node, Ticket};
+use crate::problem::code;
 
 impl Node {
     /// Reports a dialled connection to `address` whose handshake is done, with this peer at the other end.
@@ -62,7 +63,12 @@ impl Node {
     /// Reports the rates of a connection. Call this after each change.
     pub fn record_rates(&mut self, now: Now, link: LinkId, rates: Rates) {
         self.membership.record_rates(now.mono, link, rates);
+        self.membership.seek_better_path(now.mono, link);
         self.reconcile(now);
+    }
+
+    pub(super) fn report_black_holes(&mut self, now: Now) {
+        self.set_problems(now, code::MTU_BLACK_HOLE, self.membership.find_black_holes());
     }
 
     /// Reports a `HOST:PORT` at which other machines in this node's network reach it.

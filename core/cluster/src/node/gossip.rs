@@ -162,6 +162,13 @@ pub struct Line {
     pub missed_bytes: u64,
 }
 
+impl Line {
+    /// Whether the two nodes are connected without a relay.
+    pub fn is_direct(&self) -> bool {
+        self.rtt_micros.is_some() && self.relay.is_none()
+    }
+}
+
 /// A node's findings about its own data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notices {

@@ -21,6 +21,8 @@ pub(super) struct Link {
     /// `HOST:PORT` of the other end: the dialled address, or the source of the connection.
     pub(super) address: String,
     pub(super) since: Instant,
+    /// The TCP segment size, if this node has lowered it.
+    pub(super) segment_size: Option<u16>,
     /// The boot number of the peer's process, once received.
     pub(super) boot: Option<u64>,
     /// The process at the other end, once it has sent its number.
@@ -28,6 +30,8 @@ pub(super) struct Link {
     /// When the dialling end last showed that it uses this connection: when it was established, or at the peer's latest
     /// request.
     used_at: Instant,
+    /// When blocks last passed it, if it is relayed.
+    busy_at: Instant,
     /// When the latest request that the peer has answered was sent.
     answered_at: Option<Instant>,
 }
@@ -183,11 +187,19 @@ impl Links {
     }
 
     /// Records a request that came through `id`. If the peer has dialled this connection, it uses it, and so does this
-    /// node.
+    /// node. Of relayed connections, the newest counts: requests still arrive through a thin relay after a move.
     pub(super) fn record_request(&mut self, id: LinkId, now: Instant) {
-        if let Some(link) = self.by_id.get_mut(&id).filter(|link| !link.outbound) {
+        if let Some(link) =
+            self.by_id.get_mut(&id).filter(|link| !link.outbound && link.relay.is_none())
+        {
             link.used_at = now;
         }
+    }
+
+    /// Keeps a relayed connection open while blocks pass it. Returns whether it is relayed.
+    pub(super) fn record_relayed_blocks(&mut self, id: LinkId, now: Instant) -> bool {
+        let relayed = self.by_id.get_mut(&id).filter(|link| link.relay.is_some());
+        relayed.map(|link| link.busy_at = now).is_some()
     }
 
     /// Records the answer to a request that was sent through `id` at this time.
@@ -221,7 +233,10 @@ impl Links {
         before: Instant,
         handshake: Duration,
     ) -> Vec<LinkId> {
-        let candidates = self.by_id.iter().filter(|(_, link)| link.outbound && link.since < before);
+        let candidates = self
+            .by_id
+            .iter()
+            .filter(|(_, link)| link.outbound && link.since.max(link.busy_at) < before);
         let unused = candidates.filter(|(id, link)| {
             let chosen = self
                 .choose_link(me, link.peer)

@@ -26,6 +26,7 @@ mod problems;
 mod publish;
 mod ready;
 pub mod rebuild;
+mod relayed;
 mod revocations;
 mod schedule;
 mod service;
@@ -85,7 +86,7 @@ use uplink::Uplink;
 pub use condition::WatchReport;
 pub use growth::Growth;
 pub use links::LinkId;
-pub use membership::{Meeting, RelayLeg, Ticket};
+pub use membership::{Meeting, RelayLeg, SMALL_SEGMENT, Ticket};
 pub use service::{RefusalReason, Service};
 pub use setup::{Contact, SavedState, Setup, StateFile};
 pub use trust::{PeerAccess, TrustCommand, TrustReport};
@@ -118,6 +119,8 @@ pub enum NodeEffect {
         expected: Option<NodeId>,
         /// The address is that of a relay, and the node answers through it.
         leg: Option<RelayLeg>,
+        /// The TCP segment size, if the path drops large packets.
+        segment_size: Option<u16>,
     },
     /// Close a connection, or stop dialling it. The node has already forgotten it, so [`Node::handle_link_down`] is
     /// unnecessary, but harmless.
@@ -327,6 +330,7 @@ impl Node {
                 let reply = served.map_or_else(Reply::Failed, |()| Reply::Agreed);
                 return rpc::encode_reply(&reply, bytes::Bytes::new());
             }
+            Ok(Request::Probe(bytes)) => return membership::answer_probe(bytes),
             Ok(_) => return rpc::encode_error(PeerError::Malformed),
             Err(error) => return rpc::encode_error(error),
         };
@@ -499,6 +503,7 @@ impl Node {
     pub fn handle_timeout(&mut self, now: Now) {
         if self.membership.is_round_due(now) {
             self.membership.record_outlasted(self.layouts.working(), now);
+            self.report_black_holes(now);
         }
         self.membership.handle_timeout(now, self.layouts.summary(), &mut self.effects);
         self.metrics_history.handle_timeout(now, &self.view.metrics);
@@ -518,6 +523,7 @@ impl Node {
             NodeEvent::Answered(answer) => {
                 let (summary, effects) = (self.layouts.summary(), &mut self.effects);
                 self.membership.handle_meeting_reply(now, id, &answer, effects);
+                self.membership.handle_probe_reply(now, id, &answer, effects);
                 let received =
                     self.membership.handle_gossip_reply(now, id, answer, summary, effects);
                 if let Some(received) = received {

@@ -1,10 +1,10 @@
 //! The state of a peer, and its addresses.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use mews_base::{
     backoff::Backoff,
-    id::{ClusterId, Hash},
+    id::{ClusterId, Hash, NodeId},
     level::Level,
     seed::Seed,
     time::{Instant, Now, Timestamp},
@@ -13,7 +13,7 @@ use mews_wire::Rates;
 
 use super::{
     gossip::{HistoryDigest, NodeInfo},
-    membership::{PeerSide, Separation},
+    membership::{PathMtu, PeerSide, Separation},
     status::Machine,
 };
 use crate::{
@@ -131,6 +131,16 @@ pub(super) struct PeerState {
     /// When the next relay may be asked for a connection to it, and how many have been asked in this round.
     pub(super) relay_at: Instant,
     pub(super) relays_asked: usize,
+    /// The relay of the latest connection in use.
+    pub(super) relay: Option<NodeId>,
+    /// When a faster relay may be asked, and the number of recent attempts.
+    pub(super) move_at: Instant,
+    pub(super) moves: u32,
+    /// Its own speed as a relay, in bytes per second.
+    pub(super) relay_rate: Option<u64>,
+    pub(super) mtu: PathMtu,
+    /// The last error at each of its addresses, since its latest connection.
+    pub(super) dial_errors: BTreeMap<String, String>,
     /// When the latest gossip that it has answered was sent.
     pub(super) gossiped_at: Option<Instant>,
     /// Possible addresses, best first.
@@ -216,6 +226,11 @@ impl PeerState {
         if let Some(at) = self.addresses.iter().position(|known| known == address) {
             (self.address_index, self.backoff) = (at, DialBackoff::default());
         }
+    }
+
+    /// In the order of its addresses.
+    pub(super) fn list_dial_errors(&self) -> Vec<String> {
+        self.addresses.iter().filter_map(|address| self.dial_errors.get(address).cloned()).collect()
     }
 
     pub(super) fn next_address(&mut self) -> Option<String> {

@@ -237,6 +237,8 @@ pub struct NodeStatus {
     pub level: Option<Level>,
     /// Why it is refused as a peer, and what to do.
     pub refusal: Option<String>,
+    /// Why the queried node cannot connect to each of its addresses.
+    pub dial_errors: Vec<String>,
     /// The machines that run with its ID, if there are several. All are refused.
     pub duplicates: Vec<Machine>,
     /// It is connected, and follows another ban than the queried node.
@@ -401,6 +403,7 @@ impl Node {
                 has_rival_ban: peer.has_rival_ban,
                 duplicates: self.membership.list_duplicates(*id),
                 refusal: self.membership.explain_refusal(*id),
+                dial_errors: peer.list_dial_errors(),
                 last_seen: (!up && info.is_some()).then_some(peer.last_seen),
                 rtt: peer.rtt.filter(|_| up),
                 clock_skew: peer.clock_skew.filter(|_| up),

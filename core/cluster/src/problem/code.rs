@@ -27,6 +27,10 @@ codes! {
     FAILED_REQUESTS = "failed-requests" Error "Requests of clients have failed in the last minute.";
     SLOW_REQUESTS = "slow-requests" Warning "One disk, line or other node holds up many requests of a node.";
 
+    // Connections.
+    MTU_BLACK_HOLE = "mtu-black-hole" Warning "The path between two nodes drops large packets, so they send smaller ones.";
+    RELAYED_IN_ZONE = "relayed-in-zone" Warning "Two nodes of one zone talk through a relay.";
+
     // Loss.
     DAMAGED_ROWS = "damaged-rows" Critical "A node has damaged records that no other node can replace.";
     RECENT_WRITES_LOST = "recent-writes-lost" Warning "`mews layout recover` has given up nodes that may have had the only copies of recent writes.";

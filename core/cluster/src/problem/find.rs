@@ -31,6 +31,7 @@ impl Status {
                 ..problem.on(node.id)
             }));
         }
+        problems.extend(self.find_relayed_neighbours());
         problems.extend(super::ban::find_problems(self));
         problems.extend(super::fork::find_problems(self));
         for problem in &mut problems {
@@ -41,5 +42,13 @@ impl Status {
         }
         problems.sort_by_key(|problem| Reverse(problem.severity));
         problems
+    }
+}
+
+/// A sentence to append, with the errors of attempts to connect.
+fn describe_attempts(errors: &[String]) -> String {
+    match errors {
+        [] => String::new(),
+        _ => format!(" Last attempt to connect: {}.", super::join_some(errors)),
     }
 }

@@ -27,10 +27,10 @@ pub fn decode_reply(message: &Message) -> Result<Reply, PeerError> {
     decode_head(&message.head)
 }
 
-/// Whether a request is gossip or a meeting, which the node's state machine answers itself. Its first bytes tell: a map
+/// Whether a request is gossip, a probe or a meeting, which the node's state machine answers itself. Its first bytes tell: a map
 /// with one entry, and the entry's key.
 pub fn is_for_node(message: &Message) -> bool {
-    matches!(message.head[..], [FORMAT, 0xa1, 0x61, b'm' | b't', ..])
+    matches!(message.head[..], [FORMAT, 0xa1, 0x61, b'm' | b'p' | b't', ..])
 }
 
 fn encode_head<T: Serialize>(value: &T) -> Bytes {

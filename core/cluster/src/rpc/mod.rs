@@ -126,6 +126,9 @@ pub enum Request {
     Meet(Meeting),
     #[serde(rename = "j")]
     Join(JoinRequest),
+    /// Asks for a payload of this many bytes, to test the path. Both payloads are padding.
+    #[serde(rename = "p")]
+    Probe(u32),
 }
 
 impl Request {
@@ -139,7 +142,7 @@ impl Request {
             | Self::LoadBlock { request, .. }
             | Self::Holds { request, .. } => *request,
             Self::Admin(call) => call.request,
-            Self::Gossip(_) | Self::Meet(_) | Self::Join(_) => None,
+            Self::Gossip(_) | Self::Meet(_) | Self::Join(_) | Self::Probe(_) => None,
         }
     }
 
@@ -155,6 +158,7 @@ impl Request {
             Self::Admin(_) => "Ask",
             Self::Meet(_) => "Meet",
             Self::Join(_) => "Join",
+            Self::Probe(_) => "Probe",
         }
     }
 }
@@ -208,7 +212,7 @@ pub enum Reply {
     /// JSON, of the answer or of the error.
     #[serde(rename = "a")]
     Admin(Result<String, String>),
-    /// Answers [`Request::Meet`].
+    /// Answers [`Request::Meet`] and [`Request::Probe`].
     #[serde(rename = "t")]
     Agreed,
     /// The error is a message for the operator.
@@ -253,6 +257,8 @@ pub struct Call {
     pub memory: usize,
     /// The kind of answer to expect.
     pub expected: ExpectedReply,
+    /// It moves a block, and may be sent again through a better connection.
+    pub is_movable: bool,
 }
 
 /// The kind of [`Completion`] that answers a call.
@@ -323,7 +329,10 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
     };
     let message = encode_request(&request, payload);
     let memory = message.head.len() + message.payload.len().max(plain as usize);
-    Call { to, priority, timeout, message, memory, expected }
+    // Guards and object rows may give another outcome the second time.
+    let has_outcome = matches!(&request, Request::StoreBlock { then, .. }
+        if !then.guards.is_empty() || then.ops.iter().any(Op::is_object_write));
+    Call { to, priority, timeout, message, memory, expected, is_movable: blocks && !has_outcome }
 }
 
 /// Converts an answer to the completion of its effect. Verifies a block, which takes a millisecond for each MiB.

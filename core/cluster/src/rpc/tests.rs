@@ -101,6 +101,7 @@ fn sample_requests() -> BTreeMap<&'static str, Request> {
                 is_forwarded: true,
             }),
         ),
+        ("request probe", Request::Probe(9000)),
         ("request holds", Request::Holds { blocks: vec![HASH], request: None }),
         ("request gossip", Request::Gossip(Box::new(sample_gossip()))),
     ])
@@ -197,12 +198,12 @@ fn request_id_adds_at_most_sixteen_bytes() {
 }
 
 #[test]
-fn the_node_itself_answers_only_gossip_and_meetings() {
+fn the_node_itself_answers_only_gossip_meetings_and_probes() {
     for (name, request) in sample_requests() {
         let message = encode_request(&request, Bytes::new());
         assert_eq!(
             is_for_node(&message),
-            ["request gossip", "request meet"].contains(&name),
+            ["request gossip", "request meet", "request probe"].contains(&name),
             "{name}"
         );
     }
@@ -251,4 +252,15 @@ proptest! {
         let decoded = decode_request(&message);
         prop_assert!(!cut || decoded.is_err());
     }
+}
+
+#[test]
+fn only_blocks_without_guards_and_object_rows_are_sent_again() {
+    let is_movable = |effect| build_call(NODE, effect, Origin::default()).is_movable;
+    let block = encoding::encode_block(Bytes::from_static(b"block"), None);
+    let store = |then| PeerEffect::StoreBlock { block: block.clone(), then };
+    let plain = Batch::new(Timestamp(7), Vec::new());
+    assert!(is_movable(store(plain.clone())) && !is_movable(PeerEffect::Commit(plain)));
+    assert!(!is_movable(store(Batch { ops: Vec::new(), ..sample_batch() })));
+    assert!(!is_movable(store(Batch { guards: Vec::new(), ..sample_batch() })));
 }

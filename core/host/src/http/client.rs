@@ -17,6 +17,7 @@ use tokio_rustls::{
 };
 
 use crate::{
+    connect::connect_to_name,
     runtime::{Runtime, timeout},
     tls::crypto_provider,
 };
@@ -54,11 +55,12 @@ pub async fn open_connection<R: Runtime>(
     address: &str,
     tls: Option<&TlsConnector>,
 ) -> Result<SendRequest<String>, ClientError> {
-    let stream = R::connect(address.to_owned()).await?;
+    let (stream, reached) = connect_to_name::<R>(address.to_owned(), None).await?;
     let Some(tls) = tls else { return Ok(start_http(runtime, server, stream).await?) };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())?;
-    let stream = tls.connect(name, TokioIo::new(stream)).await?;
+    let stream = tls.connect(name, TokioIo::new(stream)).await;
+    let stream = stream.map_err(|error| format!("failed TLS handshake with {reached}: {error}"))?;
     Ok(start_http(runtime, server, TokioIo::new(stream)).await?)
 }
 

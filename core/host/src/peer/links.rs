@@ -1,5 +1,7 @@
 //! Connections to other nodes: a loop for each, and the requests through it.
 
+mod dial;
+
 use std::{
     collections::BTreeMap,
     convert::Infallible,
@@ -13,18 +15,18 @@ use std::{
 };
 
 use bytes::{Buf, BytesMut};
+use futures_util::FutureExt;
 use hyper::rt::Write;
 use mews_core::{
     daemon::{messages, startup::StartupError},
     effect::{Completion, PeerError},
     id::NodeId,
-    node::{LinkId, PeerAccess, PeerResponse, RelayLeg},
+    node::{LinkId, PeerAccess, PeerResponse},
     rpc::{self, Call, Origin, ReplySlot},
     seed::Seed,
     time::Instant,
     wire::{Connection, Message, PREAMBLE_LEN, Priority, RequestTimeout, StreamId, WireError},
 };
-use socket2::SockRef;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::{
@@ -45,6 +47,8 @@ use crate::{
     system::read_tcp_buffer_max,
 };
 
+pub(crate) use dial::dial_peer;
+
 /// A permit for one of [`ACCEPTED_LINKS_MAX`].
 type ConnectionPermit = OwnedSemaphorePermit;
 
@@ -57,12 +61,21 @@ pub struct Link<R: Runtime> {
     limiter: RequestLimiter,
     /// Wakes its loop.
     wake: Notify,
+    is_relayed: bool,
+    /// Tells its requests that the node uses another connection now.
+    replaced: Notify,
 }
 
 impl<R: Runtime> Link<R> {
     fn new(host: &Host<R>, connection: Connection) -> Self {
         let limiter = RequestLimiter::new(host.blocks.upload_bytes);
-        Self { connection: SharedConnection::new(connection), limiter, wake: Notify::new() }
+        Self {
+            connection: SharedConnection::new(connection),
+            limiter,
+            wake: Notify::new(),
+            is_relayed: false,
+            replaced: Notify::new(),
+        }
     }
 
     /// Makes its loop close the connection.
@@ -86,6 +99,10 @@ impl<R: Runtime> Links<R> {
         if let Some(link) = self.0.lock().remove(&link) {
             link.close();
         }
+    }
+
+    fn find_relayed(&self, link: LinkId) -> Option<Arc<Link<R>>> {
+        self.0.lock().get(&link).filter(|link| link.is_relayed).cloned()
     }
 
     /// Sends a request and waits for the response. Dropping the future cancels the request. While it still waits for
@@ -140,16 +157,32 @@ pub(crate) async fn call_peer<R: Runtime>(
     call: Call,
     abandoned: impl Future<Output = ()>,
 ) -> Completion {
-    let Call { to, priority, timeout, message, memory, expected } = call;
+    let Call { to, priority, timeout, message, memory, expected, is_movable } = call;
     let bytes = message.len();
-    let link = host.with_node(|node| node.link_to(to));
-    let answer = match link {
-        Some(link) => {
-            host.links
-                .send_request(host.clock, link, priority, (message, memory), timeout, abandoned)
-                .await
+    let mut abandoned = pin!(abandoned);
+    let answer = loop {
+        let Some(link) = host.with_node(|node| node.link_to(to)) else {
+            break Err(PeerError::Unreachable);
+        };
+        // Blocks may queue for minutes at a thin relay.
+        let relayed = if is_movable { host.links.find_relayed(link) } else { None };
+        let send = |message, abandoned| {
+            host.links.send_request(
+                host.clock,
+                link,
+                priority,
+                (message, memory),
+                timeout,
+                abandoned,
+            )
+        };
+        let Some(relayed) = relayed else { break send(message, abandoned.as_mut()).await };
+        let answered = send(message.clone(), abandoned.as_mut()).map(Some);
+        if let Some(answer) =
+            Box::pin(race(answered, relayed.replaced.notified().map(|()| None))).await
+        {
+            break answer;
         }
-        None => Err(PeerError::Unreachable),
     };
     let completion = match answer {
         // Verifies the block on a thread for blocking work.
@@ -166,60 +199,6 @@ pub(crate) async fn call_peer<R: Runtime>(
         host.wake_node.notify_one();
     }
     completion
-}
-
-/// Connects to another node and serves the connection to its end.
-pub(crate) fn dial_peer<R: Runtime>(
-    host: &Arc<Host<R>>,
-    id: LinkId,
-    address: String,
-    expected: Option<NodeId>,
-    leg: Option<RelayLeg>,
-) {
-    let now = host.clock.now();
-    let seed = match random_bytes() {
-        Ok(seed) => Seed::new(seed),
-        Err(error) => {
-            return host.with_node(|node| node.handle_link_down(now, id, &error.to_string()));
-        }
-    };
-    let identity = host.with_node(|node| node.complete_identity(&host.identity, false));
-    let connection = if leg.is_none_or(|leg| leg.is_dialer) {
-        Connection::dial(&identity, expected, seed, now)
-    } else {
-        Connection::accept(&identity, seed, now)
-    };
-    let link = Arc::new(Link::new(host, connection));
-    host.links.0.lock().insert(id, Arc::clone(&link));
-    let host = Arc::clone(host);
-    host.runtime.clone().spawn_connection(async move {
-        let mut run = LinkLoop::new(&host, &link, RuntimeLinkEnd::dialled(id, address));
-        if let Some(leg) = leg {
-            (run.output, run.prefix) =
-                (relay::encode_greeting(leg.ticket), LinkPrefix::RelayPreamble);
-        }
-        match run.connect().await {
-            Ok(mut stream) => {
-                report_local_address(&host, &stream);
-                run.run_until_closed(&mut stream).await;
-            }
-            Err(close_reason) => run.close_reason = close_reason,
-        }
-    });
-}
-
-/// Reports the local address of an outgoing connection to the node, if the node listens on it.
-fn report_local_address<R: Runtime>(host: &Arc<Host<R>>, stream: &R::Stream) {
-    let own =
-        SockRef::from(&R::socket_fd(stream)).local_addr().ok().and_then(|own| own.as_socket());
-    let listening = *host.rpc_address.lock();
-    let bound = listening.ip();
-    let ip =
-        if bound.is_unspecified() { own.map(|own| own.ip().to_canonical()) } else { Some(bound) };
-    if let Some(ip) = ip.filter(|ip| !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6())) {
-        let address = SocketAddr::new(ip, listening.port()).to_string();
-        host.with_node(|node| node.record_local_address(address));
-    }
 }
 
 /// Accepts connections of other nodes, for ever.
@@ -299,6 +278,8 @@ struct LinkLoop<'a, R: Runtime> {
     input: BytesMut,
     output: BytesMut,
     deadline: Deadline<R>,
+    /// The address that has accepted a dialled connection.
+    reached: Option<SocketAddr>,
     /// `None` before the handshake.
     peer: Option<NodeId>,
     /// How often the round-trip time was measured.
@@ -319,26 +300,9 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
             input,
             output,
             deadline,
+            reached: None,
             peer: None,
             rtt_samples: 0,
-        }
-    }
-
-    /// Opens the TCP connection. Fails if that takes longer than a handshake may, or if the connection is no longer
-    /// needed.
-    async fn connect(&mut self) -> Result<R::Stream, CloseReason> {
-        let mut connecting = pin!(R::connect(self.end.address().to_owned()));
-        loop {
-            let timeout = self.process_events()?;
-            let connected = async { Some(connecting.as_mut().await) };
-            let woken = async {
-                self.link.wake.notified().await;
-                None
-            };
-            let late = poll_fn(|cx| self.deadline.poll(cx, timeout).map(|()| None));
-            if let Some(stream) = race(connected, race(woken, late)).await {
-                return Ok(stream?);
-            }
         }
     }
 
@@ -493,7 +457,14 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
         let now = self.host.clock.now();
         let enter = |id| drop(self.host.links.0.lock().insert(id, Arc::clone(self.link)));
         self.host.with_node(|node| match node.screen_peer(now, peer, secret) {
-            PeerAccess::Member => self.end.report_up(node, now, peer, protocol, enter),
+            PeerAccess::Member => {
+                let before = node.link_to(peer);
+                self.end.report_up(node, now, peer, protocol, enter);
+                let old = before.filter(|old| node.link_to(peer) != Some(*old));
+                if let Some(old) = old.and_then(|old| self.host.links.find_relayed(old)) {
+                    old.replaced.notify_waiters();
+                }
+            }
             PeerAccess::Guest(id) => enter(*self.end.id.insert(id)),
             PeerAccess::LockedOut => self.link.close(),
         });
@@ -546,7 +517,10 @@ impl<R: Runtime> Drop for LinkLoop<'_, R> {
                 LinkEvent::Cancelled(serving) => drop(serving),
             }
         }
-        let reason = self.close_reason.describe(&closed);
+        let mut reason = self.close_reason.describe(&closed);
+        if let (Some(reached), None) = (self.reached, self.peer) {
+            reason = format!("failed handshake with {reached}: {reason}");
+        }
         if let Some(id) = self.end.id() {
             self.host.links.0.lock().remove(&id);
         }

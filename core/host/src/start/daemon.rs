@@ -62,7 +62,7 @@ pub async fn run<R: Runtime>(
     }
     let rpc = bind_listener::<R>(setup.rpc)?;
     let bound = BoundAddresses { rpc: rpc.1, apis, tls_apis };
-    let join = join::begin_join(setup)?;
+    let join = join::begin_join::<R>(setup).await?;
     let (host, database_failure) = start::start_host(runtime, &store_dir, setup, bounds, &bound)?;
     let tls = setup.tls.as_ref().map(|_| TlsAcceptor::new(&host, setup, certificates.clone()));
     let tls = tls.transpose()?;

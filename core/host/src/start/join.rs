@@ -2,8 +2,8 @@
 
 use std::{
     fs,
-    io::{ErrorKind, Read, Write},
-    net::{TcpStream, ToSocketAddrs},
+    io::{self, ErrorKind, Read, Write},
+    net::TcpStream,
     path::Path,
     sync::Arc,
 };
@@ -18,16 +18,17 @@ use mews_core::{
         startup::StartupError,
     },
     effect::PeerError,
-    node::{Contact, StateFile},
+    node::{Contact, SMALL_SEGMENT, StateFile},
     placement::history::History,
     rpc::{self, Reply, Request},
     seed::Seed,
     trust::{JoinRequest, JoinToken, Welcome},
-    wire::{Connection, Event, Identity, Priority, WireError, limits::HANDSHAKE_TIMEOUT},
+    wire::{Connection, Event, Identity, Priority, WireError},
 };
 
 use crate::{
     clock::Clock,
+    connect::{connect_to_any, resolve_address},
     disk::{if_found, state_files::StateFiles},
     drive::drive_task,
     host::Host,
@@ -50,7 +51,9 @@ fn read_text(path: &Path) -> Result<String, StartupError> {
 }
 
 /// Gets the secrets, unless the node has joined before. Blocks: no other task runs yet.
-pub(super) fn begin_join(setup: &Setup) -> Result<Option<PendingJoin<'_>>, StartupError> {
+pub(super) async fn begin_join<R: Runtime>(
+    setup: &Setup,
+) -> Result<Option<PendingJoin<'_>>, StartupError> {
     let Some(options) = &setup.join else { return Ok(None) };
     let meta = Path::new(&setup.metadata_dir);
     let joined = read_text(&meta.join(plan::JOINED_FILE))?;
@@ -63,7 +66,7 @@ pub(super) fn begin_join(setup: &Setup) -> Result<Option<PendingJoin<'_>>, Start
         log::info!("this node has joined before, and keeps its name and role");
         return Ok(None);
     };
-    match fetch_secrets(setup, options, token) {
+    match fetch_secrets::<R>(setup, options, token).await {
         // A member must start even if its environment has the token of another node by now.
         Err(error) if !joined.is_empty() && !options.exits => {
             log::warn!("{error} This node has joined before, so it starts unchanged");
@@ -73,7 +76,7 @@ pub(super) fn begin_join(setup: &Setup) -> Result<Option<PendingJoin<'_>>, Start
     }
 }
 
-fn fetch_secrets(
+async fn fetch_secrets<R: Runtime>(
     setup: &Setup,
     options: &JoinOptions,
     token: &JoinToken,
@@ -99,7 +102,7 @@ fn fetch_secrets(
         ..Identity::new(key.to_bytes(), token.secret.0, machine::has_aes())
     };
     let seed = Seed::new(random_bytes()?);
-    let welcome = connect_to(&token.address).and_then(|stream| {
+    let welcome = connect_to::<R>(&token.address).await.and_then(|stream| {
         let connection = Connection::dial(&identity, Some(token.node), seed, clock.now());
         request_welcome(stream, connection, &request, clock)
     });
@@ -133,17 +136,21 @@ fn store_secrets(setup: &Setup, welcome: &Welcome) -> Result<(), StartupError> {
     if keys.is_empty() { Ok(()) } else { write_if_changed(&path, &keys) }
 }
 
-fn connect_to(address: &str) -> Result<TcpStream, JoinError> {
-    let found = address.to_socket_addrs().map_err(|error| JoinError::Lookup(error.to_string()))?;
-    let mut errors = Vec::new();
-    for address in found {
-        let stream = TcpStream::connect_timeout(&address, HANDSHAKE_TIMEOUT);
-        match stream.and_then(|it| it.set_read_timeout(Some(RETRY_DELAY)).map(|()| it)) {
-            Ok(stream) => return Ok(stream),
-            Err(error) => errors.push(format!("{}: {error}", address.ip())),
-        }
-    }
-    Err(JoinError::Connect(errors.join("; ")))
+async fn connect_to<R: Runtime>(address: &str) -> Result<TcpStream, JoinError> {
+    let found = resolve_address(address.to_owned()).await;
+    let found = found.map_err(|error| JoinError::Lookup(error.to_string()))?;
+    // A join must also pass a path that drops large packets. Other systems refuse the option.
+    let segment_size = cfg!(target_os = "linux").then_some(SMALL_SEGMENT);
+    let connected = connect_to_any::<R>(&found, segment_size).await;
+    let stream = connected.and_then(|(stream, _)| clone_as_blocking::<R>(&stream));
+    stream.map_err(|error| JoinError::Connect(error.to_string()))
+}
+
+fn clone_as_blocking<R: Runtime>(stream: &R::Stream) -> io::Result<TcpStream> {
+    let stream = TcpStream::from(R::socket_fd(stream).try_clone_to_owned()?);
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(Some(RETRY_DELAY))?;
+    Ok(stream)
 }
 
 /// Asks until the inviting node has saved that this one is admitted.

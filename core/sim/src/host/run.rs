@@ -179,7 +179,7 @@ impl Host {
                     self.run_task(world, job, TaskKind::Job(id));
                 }
                 NodeEffect::Stop(run) => self.abort_job(world, run),
-                NodeEffect::Dial { link, address, expected, leg } => {
+                NodeEffect::Dial { link, address, expected, leg, segment_size: _ } => {
                     let host = self.number;
                     world.net_output.push_back(NetOutput::Dial(DialAttempt {
                         host,

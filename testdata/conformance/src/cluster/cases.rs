@@ -155,6 +155,7 @@ fn a_node_with_another_rpc_secret_is_refused() {
     let stranger = cluster.add_with_wrong_secret(&programs::mewsd_smol());
     for (node, text) in [
         (0, "has a different rpc_secret"),
+        (stranger, "failed handshake with 127."),
         (stranger, "check that both nodes have the same rpc_secret"),
     ] {
         cluster.wait_until(|| {

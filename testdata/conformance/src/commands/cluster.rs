@@ -43,7 +43,11 @@ fn node_commands_stage_changes_and_refuse_bad_targets(binary: &Path) {
     let id = node_id(cli);
     cli.expect(&["node", "id"], &format!("{id}@127.0.0.1:"));
     let asked = Instant::now();
-    cli.expect_err(&["node", "connect", ":1"], 1, "127.0.0.1:1: Connection refused");
+    cli.expect_err(
+        &["node", "connect", ":1"],
+        1,
+        "no TCP connection to 127.0.0.1:1: Connection refused",
+    );
     assert!(asked.elapsed() < Duration::from_secs(4), "it waits for what has failed");
     let unknown = "0".repeat(64);
     cli.expect_err(&["node", "replace", &id[..8], &unknown], 1, "0000");

@@ -24,6 +24,13 @@ pub(super) struct Bootstrap {
     pub(super) dialling: bool,
 }
 
+impl ContactStatus {
+    /// Its error, unless the address is that of this node: all nodes may have the same list.
+    pub(crate) fn failure(&self) -> Option<String> {
+        self.error.clone().filter(|error| error != OWN_ADDRESS_ERROR)
+    }
+}
+
 impl Membership {
     /// Looks for a node at this address from now on. The first attempt is made at once, even during a backoff.
     pub(in crate::node) fn add_contact(&mut self, contact: Contact, now: Now) {

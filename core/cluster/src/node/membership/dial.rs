@@ -36,6 +36,7 @@ pub(super) struct DialAttempt {
     pub(super) target: DialTarget,
     pub(super) address: String,
     pub(super) deadline: Instant,
+    segment_size: Option<u16>,
 }
 
 impl Membership {
@@ -68,15 +69,13 @@ impl Membership {
                 bootstrap.error = None;
             }
             DialTarget::Relayed { relay, leg, .. } => {
-                if !self.links.is_up(peer) {
-                    log::info!("node {peer} is reached through node {relay}");
-                }
                 let mut relayed = Link::new(peer, protocol, leg.is_dialer, address, now.mono);
-                relayed.relay = Some(relay);
+                (relayed.relay, relayed.segment_size) = (Some(relay), attempt.segment_size);
                 return self.insert_link(link, relayed, now, effects);
             }
         }
-        let state = Link::new(peer, protocol, true, address.clone(), now.mono);
+        let mut state = Link::new(peer, protocol, true, address.clone(), now.mono);
+        state.segment_size = attempt.segment_size;
         self.insert_link(link, state, now, effects);
         if self.peers.get_mut(&peer).is_some_and(|peer| peer.confirm_address(&address)) {
             self.save_soon(now);
@@ -105,11 +104,14 @@ impl Membership {
             DialTarget::Peer(id) => {
                 let Some(peer) = self.peers.get_mut(&id) else { return };
                 peer.dialling = false;
+                peer.dial_errors.insert(attempt.address.clone(), reason.to_owned());
+                peer.dial_errors.retain(|address, _| peer.addresses.contains(address));
                 let round = peer.addresses.len();
                 peer.backoff.record_failure(now.mono, round, &mut self.seed);
                 if peer.backoff.failures == FAILURES_UNTIL_DOWN && !peer.is_admitted {
                     let tried = peer.addresses.join(", ");
-                    log::warn!("cannot reach node {id} ({tried}): {reason}; retrying");
+                    let reasons = peer.list_dial_errors().join("; ");
+                    log::warn!("cannot reach node {id} ({tried}): {reasons}; retrying");
                 }
                 self.record_contact_error(id, &attempt.address, reason);
             }
@@ -177,8 +179,10 @@ impl Membership {
         let link = self.links.allocate_id();
         let deadline = now.mono.after(DIAL_TIMEOUT);
         let leg = if let DialTarget::Relayed { leg, .. } = target { Some(leg) } else { None };
-        self.attempts.insert(link, DialAttempt { target, address: address.clone(), deadline });
-        effects.push(NodeEffect::Dial { link, address, expected, leg });
+        let segment_size = self.choose_segment_size(&target);
+        self.attempts
+            .insert(link, DialAttempt { target, address: address.clone(), deadline, segment_size });
+        effects.push(NodeEffect::Dial { link, address, expected, leg, segment_size });
     }
 
     pub(super) fn find_next_dial(&self) -> Option<Instant> {

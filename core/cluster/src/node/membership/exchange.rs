@@ -248,6 +248,8 @@ impl Membership {
         }
         for dead in self.links.record_boot(link, gossip.info.boot) {
             effects.push(NodeEffect::Close { link: dead });
+            self.path_probes.retain(|_, probed| *probed != dead);
+            self.track_relay(peer);
         }
         let guess = gossip.info.port.filter(|_| !outbound && relay.is_none()).and_then(|port| {
             let (host, _) = from.rsplit_once(':')?;

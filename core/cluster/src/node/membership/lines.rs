@@ -23,7 +23,7 @@ const ASSUMED_RATE: u64 = 2_500_000;
 const SLOW_RATE_TTL: Duration = Duration::from_secs(60);
 
 /// The number of lines in a node's description.
-const LINES_MAX: usize = 8;
+pub(super) const LINES_MAX: usize = 8;
 
 /// One for IPv4, one for IPv6.
 const LOCAL_ADDRESSES_MAX: usize = 2;

@@ -13,8 +13,10 @@ mod keyring;
 mod lines;
 mod news;
 mod peers_file;
+mod probe;
 mod progress;
 mod relay;
+mod relay_choice;
 mod sides;
 
 use std::{
@@ -29,9 +31,12 @@ use dial::{DIAL_TIMEOUT, DialAttempt, DialTarget};
 pub(super) use exchange::ReceivedGossip;
 pub(super) use keyring::KeyringState;
 use news::Announcement;
+pub use probe::SMALL_SEGMENT;
+pub(super) use probe::{PathMtu, answer_probe};
 use progress::ProgressCounter;
 use relay::Relays;
 pub use relay::{Meeting, RelayLeg, Ticket};
+use relay_choice::RelaySurvey;
 pub(super) use sides::{PeerSide, Separation};
 
 use super::{
@@ -130,6 +135,9 @@ pub(super) struct Membership {
     local_addresses: Vec<String>,
     pub(super) links: Links,
     relays: Relays,
+    survey: RelaySurvey,
+    /// The first probe of each open connection, until its answer.
+    path_probes: BTreeMap<EffectId, LinkId>,
     pub(super) keyring: KeyringState,
     announcement: Announcement,
     pub(super) peers: BTreeMap<NodeId, PeerState>,
@@ -173,6 +181,8 @@ impl Membership {
             local_addresses: Vec::new(),
             links: Links::default(),
             relays: Relays::default(),
+            survey: RelaySurvey::default(),
+            path_probes: BTreeMap::new(),
             keyring: KeyringState::default(),
             announcement: Announcement::default(),
             peers: BTreeMap::new(),
@@ -324,11 +334,13 @@ impl Membership {
         let was_up = self.links.is_up(peer);
         if link.relay.is_none() && !self.links.is_direct(peer) {
             self.restart_relay_search();
+            self.peers.entry(peer).and_modify(|peer| peer.relay_rate = None);
         }
         log::debug!("connected to {peer} at {}", link.address);
         self.links.insert(id, link);
         let entry = self.peers.entry(peer).or_insert_with(|| PeerState::new(now));
         (entry.address_index, entry.relays_asked, entry.gossiped_at) = (0, 0, None);
+        entry.dial_errors.clear();
         let expected =
             self.bootstrap.iter_mut().filter(|bootstrap| bootstrap.expected == Some(peer));
         expected.for_each(|bootstrap| bootstrap.error = None);
@@ -340,6 +352,8 @@ impl Membership {
             self.record_level(peer, level, now);
         }
         self.urgent_peers.insert(peer);
+        self.track_relay(peer);
+        self.probe_path(id, effects);
     }
 
     /// How long this node has been disconnected from `id`, or has known it without ever being connected.
@@ -356,9 +370,10 @@ impl Membership {
             log::debug!("cannot connect to {}: {reason}", attempt.address);
             self.handle_dial_failure(now, attempt, reason);
         }
-        let Some(Link { peer, address, since, relay, .. }) = self.links.remove(link) else {
-            return;
-        };
+        let Some(ended) = self.links.remove(link) else { return };
+        self.detect_stall(link, &ended, now);
+        let Link { peer, address, since, relay, .. } = ended;
+        self.track_relay(peer);
         log::debug!("connection to {peer} at {address} closed: {reason}");
         let Some(entry) = self.peers.get_mut(&peer) else { return };
         let is_up = self.links.is_up(peer);
@@ -443,6 +458,7 @@ impl Membership {
             self.increment_progress(now);
             self.classify_lines(now.mono);
             self.search_relays(now, summary, effects);
+            self.improve_relays(now, summary, effects);
             self.probe_processes(now, summary, effects);
             let due = self.list_outdated_peers(now, summary);
             for peer in self.sample_peers(due, GOSSIP_FANOUT) {

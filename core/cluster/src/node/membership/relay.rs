@@ -7,7 +7,7 @@
 //! The handshake is between the two ends, so the relay can neither read nor forge anything. Direct attempts go on, and
 //! a direct connection replaces the relayed one.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use mews_base::{
@@ -35,6 +35,9 @@ const RELAY_DELAY: Duration = Duration::from_secs(2);
 
 /// Relays that are asked for one peer, one each second, before a pause.
 const RELAYS_PER_ROUND: usize = 8;
+
+/// 20 Mbit/s: the rank of a relay without a measurement.
+const UNMEASURED_RATE: u64 = 2_500_000;
 
 /// Tickets that wait for their legs.
 const TICKETS_MAX: usize = 256;
@@ -94,26 +97,47 @@ impl Membership {
         if due.is_empty() {
             return;
         }
-        // A gateway usually has the best line.
-        let mut relays: Vec<_> = self
-            .up_peers()
-            .filter_map(|(id, peer)| Some((id, peer.rtt, self.find_link_for_meetings(id)?)))
-            .collect();
-        relays.sort_by_key(|(id, rtt, _)| (!summary.gateways.contains(id), *rtt));
-        relays.truncate(RELAYS_PER_ROUND);
+        let relays = self.rank_relays(summary, |_| true);
         for id in due {
             let peer = self.peers.get_mut(&id).expect("it is due");
-            let Some((relay, _, link)) = relays.get(peer.relays_asked).or(relays.first()) else {
+            let Some(relay) = relays.get(peer.relays_asked).or(relays.first()) else {
                 return;
             };
             peer.relays_asked += 1;
             if peer.relays_asked >= relays.len() {
                 (peer.relays_asked, peer.relay_at) = (0, now.mono.after(DIAL_BACKOFF.max));
             }
-            let meeting =
-                Meeting { ticket: Ticket(self.seed.bytes()), peer: id, is_forwarded: false };
-            self.relays.pending.insert(send_meeting(*link, meeting, effects), (*relay, meeting));
+            self.ask_relay(*relay, id, effects);
         }
+    }
+
+    /// The best relays first. Without a measurement, a gateway usually has the best line.
+    pub(super) fn rank_relays(
+        &self,
+        summary: &HistorySummary,
+        is_wanted: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, LinkId)> {
+        let mut peers: Vec<_> = self.up_peers().filter(|(id, _)| is_wanted(*id)).collect();
+        peers.sort_by_key(|(id, peer)| {
+            (
+                Reverse(peer.relay_rate.unwrap_or(UNMEASURED_RATE)),
+                !summary.gateways.contains(id),
+                peer.rtt,
+            )
+        });
+        let relays =
+            peers.iter().filter_map(|(id, _)| Some((*id, self.find_link_for_meetings(*id)?)));
+        relays.take(RELAYS_PER_ROUND).collect()
+    }
+
+    pub(super) fn ask_relay(
+        &mut self,
+        (relay, link): (NodeId, LinkId),
+        peer: NodeId,
+        effects: &mut Effects,
+    ) {
+        let meeting = Meeting { ticket: Ticket(self.seed.bytes()), peer, is_forwarded: false };
+        self.relays.pending.insert(send_meeting(link, meeting, effects), (relay, meeting));
     }
 
     /// A new connection may lead to the missing peers.
@@ -121,7 +145,7 @@ impl Membership {
         self.peers.values_mut().for_each(|peer| peer.relay_at = Instant(0));
     }
 
-    fn is_relay_pending(&self, id: NodeId) -> bool {
+    pub(super) fn is_relay_pending(&self, id: NodeId) -> bool {
         let mut attempts = self.attempts.values();
         attempts
             .any(|attempt| matches!(attempt.target, DialTarget::Relayed { peer, .. } if peer == id))
@@ -129,7 +153,7 @@ impl Membership {
     }
 
     /// The connection to a peer, if it is direct and the peer knows of relays.
-    fn find_link_for_meetings(&self, peer: NodeId) -> Option<LinkId> {
+    pub(super) fn find_link_for_meetings(&self, peer: NodeId) -> Option<LinkId> {
         let id = self.link_to(peer).filter(|_| self.is_up(peer))?;
         let link = self.links.get(id)?;
         let needed = Feature::Relays.level();

@@ -17,6 +17,7 @@ use crate::{
     effect::{EffectId, PeerError},
     node::{
         Contact, LinkId, Node, NodeEffect, NodeEvent, PeerResponse, SavedState, Setup, StateFile,
+        Ticket,
     },
     view::Config,
 };
@@ -38,6 +39,7 @@ pub(super) type LinkEnd = (usize, LinkId);
 
 enum NetEvent {
     Dialled { from: LinkEnd, address: String, expected: Option<NodeId> },
+    LegsJoined { ends: [LinkEnd; 2] },
     Request { to: LinkEnd, back: (usize, EffectId), message: Message },
     Answered { to: (usize, EffectId), answer: Result<Message, PeerError> },
     Saved { to: (usize, EffectId), file: StateFile, bytes: Vec<u8> },
@@ -63,6 +65,8 @@ pub(super) struct TestMachine {
     pub(super) sync_hangs: bool,
     /// Its jobs end only when they are cancelled.
     pub(super) jobs_hang: bool,
+    /// Delays its replies.
+    pub(super) uplink_mbit: Option<u64>,
     boot: u64,
     /// The layout version that it is syncing.
     syncing: Option<u64>,
@@ -84,6 +88,13 @@ pub(super) struct Net {
     /// How many messages have been sent, and their bytes.
     pub(super) sent: (u64, u64),
     pub(super) dials: u64,
+    /// Otherwise, legs fail, because the relay is not the expected node.
+    pub(super) has_relays: bool,
+    /// The latest leg of each ticket, and the address of its relay.
+    legs: BTreeMap<Ticket, (LinkEnd, String)>,
+    /// A larger TCP segment stalls its connection.
+    pub(super) segment_max: Option<u16>,
+    segment_sizes: BTreeMap<LinkEnd, u16>,
 }
 
 pub(super) fn host_id(number: usize) -> NodeId {
@@ -106,6 +117,7 @@ impl Net {
                 hangs_up: false,
                 sync_hangs: false,
                 jobs_hang: false,
+                uplink_mbit: None,
                 boot: 0,
                 syncing: None,
                 node: None,
@@ -121,6 +133,10 @@ impl Net {
             cut_pairs: BTreeSet::new(),
             sent: (0, 0),
             dials: 0,
+            has_relays: false,
+            legs: BTreeMap::new(),
+            segment_max: None,
+            segment_sizes: BTreeMap::new(),
         }
     }
 
@@ -172,7 +188,8 @@ impl Net {
         self.machines[host].node = None;
         self.events.retain(|_, (_, of, _)| *of != host);
         let ends: Vec<LinkEnd> = self.wires.keys().filter(|(of, _)| *of == host).copied().collect();
-        for end in ends {
+        let relayed = self.legs.values().filter(|(_, relay)| *relay == self.machines[host].address);
+        for end in relayed.map(|(end, _)| *end).chain(ends).collect::<Vec<_>>() {
             self.hang_up(end);
         }
     }
@@ -282,8 +299,18 @@ impl Net {
                 NodeEffect::Stop(run) => {
                     self.schedule_event(Duration::ZERO, host, NetEvent::Done { to: (host, run) });
                 }
-                // A leg fails here, because the relay is not the expected node. The simulator has relays.
-                NodeEffect::Dial { link, address, expected, leg: _ } => {
+                NodeEffect::Dial { link, address, leg: Some(leg), .. } if self.has_relays => {
+                    if let Some((first, _)) = self.legs.insert(leg.ticket, ((host, link), address))
+                    {
+                        self.schedule_event(
+                            LATENCY * 4,
+                            host,
+                            NetEvent::LegsJoined { ends: [first, (host, link)] },
+                        );
+                    }
+                }
+                NodeEffect::Dial { link, address, expected, segment_size, .. } => {
+                    self.segment_sizes.extend(segment_size.map(|size| ((host, link), size)));
                     self.dials += 1;
                     let from = (host, link);
                     // A name that stands for several is looked up first.
@@ -295,6 +322,15 @@ impl Net {
                     self.sent.0 += 1;
                     self.sent.1 += message.len() as u64;
                     match self.wires.get(&(host, link)).copied() {
+                        Some(end) if self.drops_message([(host, link), end], &message) => {
+                            for end in [(host, link), end] {
+                                self.schedule_event(
+                                    SILENCE_TIMEOUT,
+                                    end.0,
+                                    NetEvent::Silent { end },
+                                );
+                            }
+                        }
                         Some(end) => {
                             let request = NetEvent::Request { to: end, back: to, message };
                             self.schedule_event(LATENCY, end.0, request);
@@ -328,6 +364,11 @@ impl Net {
                 NetEvent::Synced { host, version, acknowledged },
             );
         }
+    }
+
+    fn drops_message(&self, ends: [LinkEnd; 2], message: &Message) -> bool {
+        let size = ends.iter().find_map(|end| self.segment_sizes.get(end)).unwrap_or(&u16::MAX);
+        self.segment_max.is_some_and(|max| *size > max && message.len() > max.into())
     }
 
     fn hang_up(&mut self, end: LinkEnd) {
@@ -383,7 +424,8 @@ impl Net {
         let (name, _) = self.machines[from.0].address.rsplit_once(':').unwrap();
         let seen = format!("{name}:50000");
         let protocol = self.machines[host].level.min(self.machines[from.0].level).protocol();
-        let link = self.with_node(host, |node, now| node.accept_link(now, me, protocol, seen));
+        let now = self.clock(host);
+        let link = self.machines[host].node.as_mut().unwrap().accept_link(now, me, protocol, seen);
         self.wires.insert(from, (host, link));
         self.wires.insert((host, link), from);
         self.perform_effects(host);
@@ -403,12 +445,23 @@ impl Net {
             NetEvent::Dialled { from, address, expected } => {
                 self.handle_dial(from, &address, expected)
             }
+            NetEvent::LegsJoined { ends: [one, other] } => {
+                self.wires.extend([(one, other), (other, one)]);
+                for ((host, link), peer) in [(one, other.0), (other, one.0)] {
+                    let (peer, protocol) = (self.machines[peer].id, Level::CURRENT.protocol());
+                    self.with_node(host, |node, now| {
+                        node.handle_link_up(now, link, peer, protocol, "relay:1".to_owned())
+                    });
+                }
+            }
             NetEvent::Request { to, back, message } => {
                 match self.with_node(to.0, |node, now| node.serve_peer(now, to.1, message)) {
                     PeerResponse::Reply(reply) => {
                         self.sent.1 += reply.len() as u64;
+                        let uplink = self.machines[to.0].uplink_mbit;
+                        let micros = uplink.map_or(0, |mbit| reply.len() as u64 * 8 / mbit);
                         self.schedule_event(
-                            LATENCY,
+                            LATENCY + Duration::from_micros(micros),
                             back.0,
                             NetEvent::Answered { to: back, answer: Ok(reply) },
                         );

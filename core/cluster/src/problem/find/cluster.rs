@@ -5,7 +5,10 @@ use std::collections::BTreeSet;
 use mews_base::id::NodeId;
 
 use crate::{
-    node::{copies::Availability, status::Status},
+    node::{
+        copies::Availability,
+        status::{ContactStatus, Status},
+    },
     placement::explain::BinarySize,
     problem::{Problem, Subject, code, format_ids},
     view::Consistency,
@@ -31,8 +34,11 @@ fn list_down(status: &Status, nodes: BTreeSet<NodeId>) -> Vec<NodeId> {
 
 fn find_no_layout(status: &Status) -> Option<Problem> {
     let advice = "Assign roles with `mews layout assign`, then run `mews layout apply`.";
-    (status.history.version() == 0)
-        .then(|| code::NO_LAYOUT.report(Subject::Cluster, "No layout exists.", advice))
+    (status.history.version() == 0).then(|| {
+        let errors = status.contacts.iter().filter_map(ContactStatus::failure);
+        let advice = advice.to_owned() + &super::describe_attempts(&errors.collect::<Vec<_>>());
+        code::NO_LAYOUT.report(Subject::Cluster, "No layout exists.", advice)
+    })
 }
 
 fn find_no_quorum(status: &Status, availability: Availability) -> Option<Problem> {

@@ -74,6 +74,7 @@ impl CheckedNode<'_> {
                 true => format!("Start or reconnect it. If it is permanently lost, replace it with `mews node replace {name} NEW`."),
                 false => "Start or reconnect it.".to_owned(),
             };
+            let advice = advice + &super::describe_attempts(&node.dial_errors);
             code::NODE_DOWN.report(Subject::Node, seen, advice).since(node.last_seen)
         })
     }
