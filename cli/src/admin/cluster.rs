@@ -182,7 +182,8 @@ fn show_zone_links(lines: Vec<ZoneLineResp>) -> Page {
         let rtt = or_dash(line.rtt_millis.map(|millis| format!("{millis:.0} ms")));
         let rate =
             line.bytes_per_second.map_or("not measured yet".to_owned(), rate::format_rounded);
-        [line.from, line.to, rtt, rate]
+        let note = if line.yielding { ", copies yield to other traffic" } else { "" };
+        [line.from, line.to, rtt, rate + note]
     });
     Page::new().table(["from zone", "to zone", "round trip", "rate"], rows).blank_line()
 }

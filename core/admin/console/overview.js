@@ -93,7 +93,8 @@ const LINE_COLUMNS = [
   { label: "From", cell: ({ from }) => from },
   { label: "To", cell: ({ to }) => to },
   { label: "Round trip", cell: ({ rttMillis }) => millis(rttMillis) },
-  { label: "Rate", cell: ({ bytesPerSecond }) => (bytesPerSecond === null ? "not measured yet" : formatRate(bytesPerSecond)) },
+  { label: "Rate", cell: ({ bytesPerSecond, yielding }) =>
+    (bytesPerSecond === null ? "not measured yet" : formatRate(bytesPerSecond)) + (yielding ? ", copies yield to other traffic" : "") },
 ];
 
 function backupState({ overdue, failure, lastRun }) {

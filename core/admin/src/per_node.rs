@@ -20,6 +20,7 @@ pub(super) async fn fan_out(
     selector: Option<&str>,
     body: &[u8],
 ) -> Result<api::PerNode<Value>, AdminError> {
+    let began = cx.now().wall;
     let status = cluster::read_status(cx).await?;
     let nodes: Vec<NodeId> = match selector.unwrap_or("self") {
         "self" => vec![view.node],
@@ -69,6 +70,12 @@ pub(super) async fn fan_out(
             Ok(answer) => drop(success.insert(node.to_string(), answer)),
             Err(message) => drop(failed.insert(node.to_string(), message)),
         }
+    }
+    if call == Call::SetWorkerVariable
+        && selector == Some("*")
+        && success.contains_key(&view.node.to_string())
+    {
+        Box::pin(worker::share_variable(cx, view, parse_body(body)?, began, &mut failed)).await?;
     }
     Ok(api::PerNode { success, error: failed })
 }

@@ -9,7 +9,10 @@ use mews_admin_api::{
     },
     value::format_duration,
 };
-use mews_base::time::{Instant, Timestamp};
+use mews_base::{
+    level::Feature,
+    time::{Instant, Timestamp},
+};
 use mews_cluster::{
     effect::PeerError,
     node::{control::Command, pace::PaceStatus, status::JobError},
@@ -264,21 +267,35 @@ pub(super) async fn set_variable(
     request: SetVariableRequest,
 ) -> Result<api::LocalSetWorkerVariableResponse, AdminError> {
     let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
-    let tuning =
+    let removed =
         variables::set(cx, view, variable, &request.value).await.map_err(|error| match error {
             SetError::Value(reason) => AdminError::invalid(reason),
             SetError::Failed(reason) => AdminError::internal(reason),
         })?;
-    let removed = snapshot::apply_settings(cx, view, tuning).await?;
-    if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
-        // The job ends its problem, or makes the first daily snapshot.
-        cx.control(Command::Start(Job::Snapshot)).await?;
-    }
     Ok(api::LocalSetWorkerVariableResponse {
         variable: variable.name().to_owned(),
         value: request.value,
         removed_snapshots: removed.into_iter().map(snapshots::format_name).collect(),
     })
+}
+
+/// Keeps a value that was set for all nodes, for those that have `failed` and those that join later.
+pub(super) async fn share_variable(
+    cx: Cx,
+    view: &View,
+    request: SetVariableRequest,
+    set_at: Timestamp,
+    failed: &mut BTreeMap<String, String>,
+) -> Result<(), AdminError> {
+    let outlook = if view.supports(Feature::SharedVariables) {
+        let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
+        variables::share_value(cx, view, variable, request.value, set_at).await?;
+        "; it gets the setting when it is back"
+    } else {
+        "; repeat this when it is back"
+    };
+    failed.values_mut().for_each(|message| message.push_str(outlook));
+    Ok(())
 }
 
 pub(super) async fn take_snapshot(

@@ -17,6 +17,7 @@ pub(super) struct ZoneLine {
     pub rtt_micros: Option<u64>,
     /// The greatest, in bytes per second. Connections that share the line measure less.
     pub rate: Option<u64>,
+    pub is_yielding: bool,
 }
 
 fn find_zone(status: &Status, node: NodeId) -> Option<&str> {
@@ -33,6 +34,10 @@ pub(super) fn list_lines(status: &Status) -> BTreeMap<(&str, &str), ZoneLine> {
                 let known = lines.entry(zones).or_default();
                 known.rtt_micros = known.rtt_micros.into_iter().chain(line.rtt_micros).min();
                 known.rate = known.rate.max(line.rate);
+                if line.is_yielding {
+                    // The sender reports this, and the receiver the rest.
+                    lines.entry((zones.1, zones.0)).or_default().is_yielding = true;
+                }
             }
         }
     }
@@ -45,6 +50,7 @@ pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
         to: to.to_owned(),
         rtt_millis: line.rtt_micros.map(|micros| micros as f64 / 1000.0),
         bytes_per_second: line.rate,
+        yielding: line.is_yielding,
     };
     list_lines(status).into_iter().map(describe).collect()
 }
@@ -168,6 +174,16 @@ mod tests {
         primary: Option<&str>,
         change: impl FnOnce(&mut [NodeStatus]),
     ) -> String {
+        let (status, plan) = build_status(zones, primary, change);
+        format!("{:?} {plan}", crate::cluster::get_status(&status).advice)
+    }
+
+    /// Also returns the description of the plan.
+    fn build_status(
+        zones: &str,
+        primary: Option<&str>,
+        change: impl FnOnce(&mut [NodeStatus]),
+    ) -> (Status, String) {
         let setup = Setup::single_node(NodeId([0; 32]), 1, Config::default(), Seed::new([1; 32]));
         let node =
             Node::new(setup, Arc::new(mews_core::service::Service::default()), Now::default())
@@ -194,12 +210,33 @@ mod tests {
         status.history = Arc::new(history);
         change(&mut status.nodes);
         let plan = crate::layout::describe_plan(&plan, &status);
-        format!("{:?} {plan:?}", crate::cluster::get_status(&status).advice)
+        (status, format!("{plan:?}"))
     }
 
     fn line_to(peer: u8, relay: Option<u8>, missed_bytes: u64) -> Line {
         let relay = relay.map(|relay| NodeId([relay; 32]));
-        Line { peer: NodeId([peer; 32]), rtt_micros: Some(30_000), rate: None, relay, missed_bytes }
+        Line {
+            peer: NodeId([peer; 32]),
+            rtt_micros: Some(30_000),
+            rate: None,
+            relay,
+            missed_bytes,
+            is_yielding: false,
+        }
+    }
+
+    #[test]
+    fn yielding_is_shown_in_its_direction_and_is_no_problem() {
+        let [calm, yielding] = [false, true].map(|is_yielding| {
+            let line = Line { is_yielding, ..line_to(1, None, 0) };
+            let (status, _) =
+                build_status("abc", None, |nodes| nodes[0].network.lines = vec![line]);
+            crate::cluster::get_status(&status)
+        });
+        let lines: Vec<_> =
+            yielding.lines.iter().map(|line| (&*line.from, line.yielding)).collect();
+        assert_eq!(lines, [("a", true), ("b", false)]);
+        assert_eq!(yielding.problems.len(), calm.problems.len());
     }
 
     #[test]

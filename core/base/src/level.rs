@@ -50,6 +50,10 @@ pub enum Feature {
     MachineIdentity,
     /// Admin tokens that end with another one.
     TokenSessions,
+    /// Gossip about lines on which a node yields.
+    Yielding,
+    /// Rows with the values of variables for all nodes.
+    SharedVariables,
     /// Gossip with bans and encryption keys.
     Keyring,
     /// Gossip with the state of each disk.
@@ -76,6 +80,8 @@ impl Feature {
             | Self::Keyring
             | Self::Probes
             | Self::KeyQuotas
+            | Self::Yielding
+            | Self::SharedVariables
             | Self::TypedProblems
             | Self::MachineIdentity
             | Self::DiskStates => Level(4),

@@ -65,6 +65,7 @@ pub struct Host<R: Runtime> {
     /// The listening address for connections of other nodes.
     pub rpc_address: Mutex<std::net::SocketAddr>,
     pub relay: Relay<R>,
+    pub traffic: Arc<Mutex<mews_core::wire::TrafficSchedule>>,
     pub cache: BlockCache,
     pub webhooks: Webhooks,
     /// The node's keys, for connections to other nodes.

@@ -94,6 +94,7 @@ pub fn start_host<R: Runtime>(
         links: Links::default(),
         rpc_address: Mutex::new(bound.rpc),
         relay: Relay::default(),
+        traffic: Arc::default(),
         cache,
         webhooks,
         identity: Identity::new(key.to_bytes(), secret, has_aes()),

@@ -1,21 +1,29 @@
 //! Settings of background jobs that an operator can change while the node runs. They are stored in a row, and survive a
 //! restart.
 
+mod shared;
+
 use std::{collections::BTreeMap, time::Duration};
 
-use mews_base::{rate, span, spelling};
+use mews_base::{rate, span, spelling, time::Stamp};
 use mews_cluster::{
-    effect::PeerError,
-    node::control::{Command, CommandError},
+    effect::{PeerError, SnapshotId},
+    node::control::Command,
     task::Cx,
     view::{DailyHours, Pace, Tuning, View},
 };
 use mews_store::{Snapshot, StoreError, Table, table};
 
-use crate::{block::scrub, commit_if, get_value, meta_guard, set_meta_op};
+pub use self::shared::{adopt_shared_values, share_value};
+use crate::{
+    Job, block::scrub, commit_if, get_value, meta_guard, read_meta, set_meta_op, snapshot,
+};
 
 /// The key of the row in [`Table::Meta`] with all changed settings, as they were entered: name → value.
 const VARIABLES_KEY: &[u8] = b"variables";
+
+/// The key of the row in [`Table::Meta`] with the time of each of these changes.
+const STAMPS_KEY: &[u8] = b"variable-stamps";
 
 type SavedVariables = BTreeMap<String, String>;
 
@@ -26,7 +34,10 @@ const ANY: &str = "any";
 const NEVER: &str = "never";
 
 /// 100 kbit/s: about a gigabyte a day.
-const RATE_MIN: u64 = 12_500;
+const BACKGROUND_RATE_MIN: u64 = 12_500;
+
+/// 500 kbit/s: a block takes 17 s, and clients give up after a minute without progress.
+const TRAFFIC_RATE_MIN: u64 = 62_500;
 
 mews_base::named_enum! {
     /// A setting, or a value that can only be read. Names are those of Garage, where it has the same.
@@ -48,10 +59,14 @@ mews_base::named_enum! {
         SnapshotHold = "metadata-snapshot-hold",
         /// The maximum share of orphaned blocks, in percent. If there are more, none is deleted.
         OrphansMax = "orphans-max-percent",
-        /// The rate limit for blocks that this node sends for the repairs and rebalancing of others.
+        /// The rate limit for blocks that this node sends for third copies, repairs and rebalancing.
         BackgroundRate = "background-rate",
         /// When that limit is lifted.
         BackgroundHours = "background-hours",
+        /// The rate limit for all that this node sends to other zones.
+        TrafficRate = "traffic-rate",
+        /// When that limit is lifted.
+        TrafficHours = "traffic-hours",
     }
 }
 
@@ -68,6 +83,10 @@ impl Variable {
 
     pub async fn get(self, cx: Cx, view: &View) -> Result<String, PeerError> {
         let tuning = view.config.tuning;
+        let format_limit =
+            |limit: Option<u64>| limit.map_or(UNLIMITED.to_owned(), rate::format_exact);
+        let format_hours =
+            |hours: Option<DailyHours>| hours.map_or(NEVER.to_owned(), |hours| hours.to_string());
         Ok(match self {
             Self::Pace => tuning.pace.name().to_owned(),
             Self::ScrubInterval => span::format_duration(tuning.scrub_interval),
@@ -79,12 +98,10 @@ impl Variable {
             Self::SnapshotsKept => tuning.snapshots_kept.to_string(),
             Self::SnapshotHold => span::format_duration(tuning.snapshot_hold),
             Self::OrphansMax => tuning.orphans_max.to_string(),
-            Self::BackgroundRate => {
-                tuning.background_rate.map_or_else(|| UNLIMITED.to_owned(), rate::format_exact)
-            }
-            Self::BackgroundHours => {
-                tuning.background_hours.map_or_else(|| NEVER.to_owned(), |hours| hours.to_string())
-            }
+            Self::BackgroundRate => format_limit(tuning.background_rate),
+            Self::BackgroundHours => format_hours(tuning.background_hours),
+            Self::TrafficRate => format_limit(tuning.traffic_rate),
+            Self::TrafficHours => format_hours(tuning.traffic_hours),
         })
     }
 
@@ -103,6 +120,13 @@ impl Variable {
                 "{name} must be {unset}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
             );
             (value != unset).then(|| DailyHours::parse(value).ok_or(wrong)).transpose()
+        };
+        let limit = |least: u64| {
+            let rate = rate::parse(value).filter(|rate| *rate >= least);
+            let least = rate::format_exact(least);
+            let wrong =
+                format!("{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit");
+            (value != UNLIMITED).then(|| rate.ok_or(wrong)).transpose()
         };
         match self {
             Self::Pace => {
@@ -129,16 +153,10 @@ impl Variable {
                 tuning.orphans_max =
                     percent.ok_or_else(|| format!("{name} must be a number from 0 to 100"))?;
             }
-            Self::BackgroundRate if value == UNLIMITED => tuning.background_rate = None,
-            Self::BackgroundRate => {
-                let rate = rate::parse(value).filter(|rate| *rate >= RATE_MIN);
-                let least = rate::format_exact(RATE_MIN);
-                let wrong = format!(
-                    "{name} must be {UNLIMITED}, or a rate of at least {least}, such as 5Mbit"
-                );
-                tuning.background_rate = Some(rate.ok_or(wrong)?);
-            }
+            Self::BackgroundRate => tuning.background_rate = limit(BACKGROUND_RATE_MIN)?,
             Self::BackgroundHours => tuning.background_hours = hours(NEVER)?,
+            Self::TrafficRate => tuning.traffic_rate = limit(TRAFFIC_RATE_MIN)?,
+            Self::TrafficHours => tuning.traffic_hours = hours(NEVER)?,
         }
         Ok(())
     }
@@ -161,35 +179,52 @@ impl From<PeerError> for SetError {
     }
 }
 
-impl From<StoreError> for SetError {
-    fn from(error: StoreError) -> Self {
-        Self::Failed(error.to_string())
-    }
-}
-
-impl From<CommandError> for SetError {
-    fn from(refusal: CommandError) -> Self {
-        Self::Failed(refusal.to_string())
-    }
-}
-
-/// Sets a variable at once, and stores it for later starts.
-pub async fn set(cx: Cx, view: &View, variable: Variable, value: &str) -> Result<Tuning, SetError> {
+/// Sets a variable at once, and stores it for later starts. Returns the snapshots that this has removed.
+pub async fn set(
+    cx: Cx,
+    view: &View,
+    variable: Variable,
+    value: &str,
+) -> Result<Vec<SnapshotId>, SetError> {
     let mut tuning = view.config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
+    let stamp = Stamp::later_than(cx.now().wall, shared::read_stamp(cx, view, variable).await?);
+    Ok(store_value(cx, view, variable, value, |_| Some(stamp)).await?.unwrap_or_default())
+}
+
+/// Like [`set`], for a valid value. `choose_stamp` gets the stamp of the present value, and keeps that value by `None`.
+async fn store_value(
+    cx: Cx,
+    view: &View,
+    variable: Variable,
+    value: &str,
+    choose_stamp: impl Fn(Stamp) -> Option<Stamp>,
+) -> Result<Option<Vec<SnapshotId>>, PeerError> {
+    let mut tuning = view.config.tuning;
     loop {
         let before = get_value(cx, view, Table::Meta, VARIABLES_KEY).await?;
         let mut row: SavedVariables =
             table::decode_optional(Table::Meta, before.as_ref())?.unwrap_or_default();
         row.insert(variable.name().to_owned(), value.to_owned());
-        let ops = vec![set_meta_op(VARIABLES_KEY, &row)];
+        let mut stamps: BTreeMap<String, Stamp> =
+            read_meta(cx, view, STAMPS_KEY).await?.flatten().unwrap_or_default();
+        let stamp = stamps.entry(variable.name().to_owned()).or_default();
+        let Some(chosen) = choose_stamp(*stamp) else { return Ok(None) };
+        *stamp = chosen;
+        let ops = vec![set_meta_op(VARIABLES_KEY, &row), set_meta_op(STAMPS_KEY, &stamps)];
         // It is refused if another variable was set concurrently.
         if commit_if(cx, view, ops, meta_guard(VARIABLES_KEY, before)).await? {
             apply_saved(&row, &mut tuning);
-            cx.control(Command::Tune(tuning)).await?;
-            return Ok(tuning);
+            break;
         }
     }
+    cx.control(Command::Tune(tuning)).await.expect("the node refuses no tuning");
+    let removed = snapshot::apply_settings(cx, view, tuning).await?;
+    if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
+        // The job ends its problem, or makes the first daily snapshot.
+        cx.control(Command::Start(Job::Snapshot)).detach();
+    }
+    Ok(Some(removed))
 }
 
 /// Applies the settings that earlier runs of the process have stored.
@@ -239,6 +274,7 @@ mod tests {
             (Variable::SnapshotsKept, "-1", "0 to 1000"),
             (Variable::BackgroundRate, "5", "such as 5Mbit"),
             (Variable::BackgroundRate, "0Mbit", "at least 100kbit"),
+            (Variable::TrafficRate, "100kbit", "at least 500kbit"),
             (Variable::BackgroundHours, "night", "which is in UTC"),
             (Variable::ScrubCorruptions, "0", "read-only"),
         ] {

@@ -219,6 +219,8 @@ pub struct Net {
     gossip_traffic: Traffic,
     /// Pairs of hosts whose messages are slower by this factor.
     slowdowns: BTreeMap<(usize, usize), u32>,
+    /// By host.
+    schedules: BTreeMap<usize, mews_core::wire::TrafficSchedule>,
     next_id: u64,
 }
 
@@ -248,6 +250,7 @@ impl Net {
             task_traffic: Traffic::default(),
             gossip_traffic: Traffic::default(),
             slowdowns: BTreeMap::new(),
+            schedules: BTreeMap::new(),
             next_id: 0,
         }
     }

@@ -9,10 +9,6 @@ use crate::{
     block::{Payload, encoding},
     effect::PeerError,
     id::{Hash, NodeId},
-    node::{
-        control::{Command, Report},
-        uplink::Admission,
-    },
     quorum,
     rpc::{BlockHead, Reply, ReplySlot, Request, decode_request, encode_reply},
     seed::Seed,
@@ -20,7 +16,7 @@ use crate::{
         Answer, Batch, Op, Outcome, Read, Table,
         digest::{CompareQuery, CompareResult},
     },
-    task::{Cx, Reason, Task},
+    task::{Cx, Task},
     view::View,
     wire::Message,
 };
@@ -126,14 +122,8 @@ async fn handle_request(
             let outcome = cx.store_block(at, block, with_local_time(cx, then)).await?;
             Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
         }
-        Request::LoadBlock { hash, is_new, request } => {
-            let is_limited =
-                request.is_none() && !is_new && view.config.tuning.background_rate.is_some();
-            let block = if is_limited {
-                load_within_limit(cx, view, hash).await?
-            } else {
-                load_block(cx, view, hash).await?
-            };
+        Request::LoadBlock { hash, .. } => {
+            let block = load_block(cx, view, hash).await?;
             let (head, bytes) = BlockHead::split_block(&block);
             return Ok((Reply::Block(head), bytes));
         }
@@ -154,22 +144,6 @@ async fn load_block(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerErro
         quorum::queue_block_repair(cx, view, hash).await;
     }
     loaded
-}
-
-/// Loads a block for a peer's background job, once `background-rate` allows that.
-async fn load_within_limit(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerError> {
-    let block = load_block(cx, view, hash).await?;
-    match cx.control(Command::AdmitBackground(block.stored_bytes().1.len() as u64)).await {
-        Ok(Report::Admission(Admission::Now)) => Ok(block),
-        Ok(Report::Admission(Admission::After(wait))) => {
-            // Requests of clients need its memory meanwhile.
-            drop(block);
-            cx.sleep(wait, Reason("the limit of background traffic")).await;
-            load_block(cx, view, hash).await
-        }
-        Ok(Report::Admission(Admission::Refused)) => Err(PeerError::Busy),
-        other => panic!("asked when to send a block, the node answered {other:?}"),
-    }
 }
 
 /// The table whose rows another replica requests because they differ.

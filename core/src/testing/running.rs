@@ -365,13 +365,15 @@ impl Host {
                 self.problems.extend(problems);
                 Report::Done
             }
+            Command::Tune(tuning) => {
+                self.view_mut().config.tuning = tuning;
+                Report::Done
+            }
             Command::DiskErrors(stored) => Report::DiskErrors(stored),
             Command::Rest(ask) => {
                 Report::Rest(self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, ask))
             }
-            Command::TakeTurn(_) | Command::AdmitBackground(_) => {
-                Report::Admission(crate::node::uplink::Admission::Now)
-            }
+            Command::TakeTurn(_) => Report::Admission(crate::node::uplink::Admission::Now),
             Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
             Command::View => Report::View(Arc::clone(&self.view)),
             Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,

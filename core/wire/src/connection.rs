@@ -30,8 +30,9 @@ use super::{
     outgoing::OutgoingRequests,
     rate_meter::{RateMeter, Rates},
     receive::ReceiveWindows,
-    send::Outbox,
+    send::{Cargo, Outbox},
     throttle::Throttle,
+    traffic::{RateLimits, TrafficSchedule, TrafficShare},
 };
 
 /// The first protocol version whose pongs have a time.
@@ -46,6 +47,7 @@ pub struct Connection {
     outgoing: OutgoingRequests,
     incoming: IncomingRequests,
     outbox: Outbox,
+    share: TrafficShare,
     windows: ReceiveWindows,
     /// Short frames about single streams. The number of open streams bounds them: each frame ends a stream, and no
     /// other begins in its place before these frames are written.
@@ -124,6 +126,7 @@ impl Connection {
             outgoing: OutgoingRequests::new(is_dialer),
             incoming: IncomingRequests::new(),
             outbox: Outbox::new(is_dialer),
+            share: TrafficShare::default(),
             windows: ReceiveWindows::new(),
             control_frames: VecDeque::new(),
             events: VecDeque::new(),
@@ -132,6 +135,21 @@ impl Connection {
 
     /// Appends encrypted records to `out`, up to 64 KiB. False if there is nothing to send now.
     pub fn poll_output(&mut self, now: Now, out: &mut BytesMut) -> bool {
+        self.poll_limited_output(now, out, &mut TrafficSchedule::default())
+    }
+
+    /// Sets the limits for [`Connection::poll_limited_output`].
+    pub fn set_limits(&mut self, limits: RateLimits) {
+        self.share.limits = limits;
+    }
+
+    /// Like [`Connection::poll_output`], for a connection with limits. All connections of a node share `schedule`.
+    pub fn poll_limited_output(
+        &mut self,
+        now: Now,
+        out: &mut BytesMut,
+        schedule: &mut TrafficSchedule,
+    ) -> bool {
         let before = out.len();
         out.extend_from_slice(&self.handshake_output);
         self.handshake_output = BytesMut::new();
@@ -142,7 +160,7 @@ impl Connection {
         while out.len() < before + OUTPUT_BYTES_MAX {
             let start = out.len();
             out.extend_from_slice(&[0; LENGTH_FIELD_LEN]);
-            while self.write_frame(now, out, start, plain_max) {}
+            while self.write_frame(now, out, start, plain_max, schedule) {}
             if out.len() == start + LENGTH_FIELD_LEN {
                 out.truncate(start);
                 break;
@@ -161,6 +179,7 @@ impl Connection {
         out: &mut BytesMut,
         start: usize,
         plain_max: usize,
+        schedule: &mut TrafficSchedule,
     ) -> bool {
         let ConnectionState::Open(session) = &mut self.state else { return false };
         let plain = out.len() - start - LENGTH_FIELD_LEN;
@@ -169,7 +188,8 @@ impl Connection {
         if room < FRAME_HEADER_LEN + 8 {
             return false;
         }
-        let piece = session.throttle.find_piece(now.mono);
+        let pieces = self.share.find_pieces(now.mono, session.throttle.find_piece(now.mono));
+        let (frame_start, mut cargo) = (out.len(), Cargo::Urgent);
         if let Some((token, arrived_at)) = session.keepalive.take_pong() {
             put_pong(out, token, (session.version >= TIMED_PONG_VERSION).then_some(arrived_at));
         } else if let Some(token) = session.keepalive.take_ping(now, session.throttle.sent_bytes) {
@@ -186,9 +206,10 @@ impl Connection {
             }
         } else if let Some((kind, priority, bytes)) = self.windows.take_credit_update() {
             put_credit(out, kind, priority, bytes);
-        } else if let Some(written) = self.outbox.write_frame(out, room, plain == 0, piece.ok()) {
-            if written.throttled_bytes > 0
-                && session.throttle.record_sent(now.mono, written.throttled_bytes)
+        } else if let Some(written) = self.outbox.write_frame(out, room, plain == 0, pieces) {
+            cargo = written.cargo;
+            if cargo == Cargo::BackgroundBlock
+                && session.throttle.record_sent(now.mono, out.len() - frame_start)
             {
                 session.keepalive.schedule_extra_ping();
             }
@@ -206,9 +227,13 @@ impl Connection {
                 MessageKind::Request | MessageKind::Response => {}
             }
         } else {
-            session.resume_at = piece.err().filter(|_| self.outbox.has_background_blocks());
+            let waiting = || self.outbox.list_waiting();
+            session.resume_at = waiting().filter_map(|cargo| pieces.get(cargo).err()).min();
+            self.share.record_waiting_rows(now.mono, waiting().any(|cargo| cargo == Cargo::Rows));
             return false;
         }
+        let overhead = if plain == 0 { LENGTH_FIELD_LEN + TAG_LEN } else { 0 };
+        self.share.record_frame(now.mono, schedule, cargo, out.len() - frame_start + overhead);
         true
     }
 
@@ -396,12 +421,8 @@ impl Connection {
     }
 
     pub fn rates(&self) -> Rates {
-        self.session().map(|session| session.rate_meter.rates).unwrap_or_default()
-    }
-
-    /// When background blocks last yielded to other traffic on the line.
-    pub fn yielded_at(&self) -> Option<Instant> {
-        self.session()?.throttle.yielded_at
+        let Some(session) = self.session() else { return Rates::default() };
+        Rates { yielded_at: session.throttle.yielded_at, ..session.rate_meter.rates }
     }
 
     /// The peer's id, once it is authenticated.

@@ -42,6 +42,7 @@ mod send;
 mod tests;
 mod throttle;
 mod timeout;
+mod traffic;
 
 use std::fmt;
 
@@ -55,6 +56,7 @@ pub use noise::Cipher;
 pub use preamble::{PREAMBLE_LEN, PROTOCOL_VERSIONS};
 pub use rate_meter::{Rate, Rates};
 pub use timeout::RequestTimeout;
+pub use traffic::{RateLimits, TrafficSchedule, TrafficShare};
 
 /// Priority classes for sending. They are strict: less urgent classes wait as long as a more urgent one has data to
 /// send and credit for it. A response has the priority of its request.

@@ -14,16 +14,18 @@ const CATCH_UP_MAX: Duration = Duration::from_millis(15);
 const PACKET_BYTES: u64 = 1350;
 const PIECE_MIN: u64 = 400;
 
+/// The length of the piece that may be sent now, or else when to ask again.
+pub(super) type Piece = Result<usize, Instant>;
+
 /// Rates are in bytes per second.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pacer {
     /// When the bytes so far have had their time.
-    free_at: Instant,
+    pub free_at: Instant,
 }
 
 impl Pacer {
-    /// The length of the piece that may be sent now, or else when to ask again.
-    pub fn find_piece(self, now: Instant, rate: u64) -> Result<usize, Instant> {
+    pub fn find_piece(self, now: Instant, rate: u64) -> Piece {
         if self.free_at > now {
             return Err(self.free_at.max(now.after(WAIT_MIN)));
         }

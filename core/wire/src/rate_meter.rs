@@ -28,6 +28,8 @@ pub struct Rates {
     pub incoming: Option<Rate>,
     /// Peers of release 0.2.0 do not report it.
     pub outgoing: Option<Rate>,
+    /// When outgoing background blocks last yielded to other traffic on the line.
+    pub yielded_at: Option<Instant>,
 }
 
 #[derive(Clone, Copy, Default)]

@@ -8,6 +8,7 @@ use super::{
     Message, Priority,
     frame::{BEGIN_FIELDS_LEN, FRAME_HEADER_LEN, Hello, MessageKind, put_begin, put_continuation},
     limits::{MEDIUM_MESSAGE_MAX, SMALL_MESSAGE_MAX},
+    pacer::Piece,
     receive::credit_cost,
 };
 
@@ -82,6 +83,45 @@ impl SizeLane {
     }
 }
 
+/// What a message carries, for its pacing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Cargo {
+    Urgent,
+    Rows,
+    ClientBlock,
+    BackgroundBlock,
+}
+
+impl Cargo {
+    fn of(priority: Priority, lane: SizeLane) -> Self {
+        match (priority, lane) {
+            (Priority::Control, _) | (_, SizeLane::Small) => Self::Urgent,
+            (Priority::Bulk, _) => Self::ClientBlock,
+            (Priority::Background, SizeLane::Long) => Self::BackgroundBlock,
+            (Priority::Request | Priority::Background, _) => Self::Rows,
+        }
+    }
+}
+
+/// What may be sent now.
+#[derive(Clone, Copy)]
+pub(super) struct Pieces {
+    pub rows: Piece,
+    pub client_blocks: Piece,
+    pub background_blocks: Piece,
+}
+
+impl Pieces {
+    pub fn get(self, cargo: Cargo) -> Piece {
+        match cargo {
+            Cargo::Urgent => Ok(usize::MAX),
+            Cargo::Rows => self.rows,
+            Cargo::ClientBlock => self.client_blocks,
+            Cargo::BackgroundBlock => self.background_blocks,
+        }
+    }
+}
+
 /// Messages that are sent one after the other. If they took turns, they would all end late together.
 #[derive(Default)]
 struct LaneQueue {
@@ -129,8 +169,7 @@ pub(super) struct WrittenFrame {
     pub wire_number: Option<u64>,
     /// Whether it was the message's last frame.
     pub is_last: bool,
-    /// The bytes of a background block in it.
-    pub throttled_bytes: usize,
+    pub cargo: Cargo,
 }
 
 /// All queues of messages to be sent.
@@ -200,9 +239,16 @@ impl Outbox {
         self.classes[priority as usize].unsent[kind as usize]
     }
 
-    pub fn has_background_blocks(&self) -> bool {
-        let lane = &self.classes[Priority::Background as usize].lanes[SizeLane::Long as usize];
-        lane.begun.is_some() || lane.waiting.iter().any(|queue| !queue.is_empty())
+    /// The cargo of each lane with messages that are not small.
+    pub fn list_waiting(&self) -> impl Iterator<Item = Cargo> {
+        let classes = Priority::ALL.into_iter().zip(&self.classes);
+        classes.filter(|(_, class)| class.unsent != [0; 2]).flat_map(|(priority, class)| {
+            [SizeLane::Medium, SizeLane::Long].into_iter().filter_map(move |lane| {
+                let LaneQueue { begun, waiting, .. } = &class.lanes[lane as usize];
+                let is_used = begun.is_some() || waiting.iter().any(|queue| !queue.is_empty());
+                is_used.then(|| Cargo::of(priority, lane))
+            })
+        })
     }
 
     /// Drops the unsent rest of a message.
@@ -251,20 +297,19 @@ impl Outbox {
     }
 
     /// Appends the most urgent frame that has credit, of at most `room` bytes with its header. `None` if there is none,
-    /// or if it fits better into the next record. `is_record_empty` means that this record is still empty. Background
-    /// blocks get a frame of at most `block_piece` bytes, and wait without one.
+    /// or if it fits better into the next record. `is_record_empty` means that this record is still empty.
     pub fn write_frame(
         &mut self,
         out: &mut BytesMut,
         room: usize,
         is_record_empty: bool,
-        block_piece: Option<usize>,
+        pieces: Pieces,
     ) -> Option<WrittenFrame> {
         use Priority::{Background, Bulk, Control, Request};
         // Background messages that are not long take turns with uploads, or they would time out behind them.
         let early = self.was_bulk.then_some((Background, false));
         let order = [(Control, true), (Request, true)].into_iter().chain(early);
-        let mut order = order.chain([(Bulk, true), (Background, block_piece.is_some())]);
+        let mut order = order.chain([(Bulk, true), (Background, true)]);
         let peer = self.peer_limits.as_ref()?;
         let (priority, (mut message, charged)) = order.find_map(|(priority, may_be_long)| {
             let class = priority as usize;
@@ -273,7 +318,9 @@ impl Outbox {
                 windows: peer.windows.map(|windows| windows[class]),
                 may_open_stream: self.open_streams[class] < peer.streams[class],
             };
-            Some((priority, self.classes[class].take_next(allowance, may_be_long)?))
+            let is_open = |lane| pieces.get(Cargo::of(priority, lane)).is_ok();
+            let open_lanes = (is_open(SizeLane::Medium), may_be_long && is_open(SizeLane::Long));
+            Some((priority, self.classes[class].take_next(allowance, open_lanes)?))
         })?;
         let class = &mut self.classes[priority as usize];
         let whole = FRAME_HEADER_LEN + BEGIN_FIELDS_LEN + message.remaining();
@@ -296,9 +343,8 @@ impl Outbox {
             }
         }
         let before = message.remaining();
-        let is_throttled = priority == Background && message.lane == SizeLane::Long;
-        let piece = block_piece.filter(|_| is_throttled).unwrap_or(room);
-        message.write(priority, out, room.min(piece));
+        let cargo = Cargo::of(priority, message.lane);
+        message.write(priority, out, room.min(pieces.get(cargo).unwrap_or(room)));
         class.unsent[message.kind as usize] -= before - message.remaining();
         match message.lane {
             SizeLane::Small => {}
@@ -309,10 +355,8 @@ impl Outbox {
             self.was_bulk = priority == Bulk;
         }
         let is_last = message.remaining() == 0;
-        let throttled_bytes = if is_throttled { before - message.remaining() } else { 0 };
         let (kind, stream) = (message.kind, message.stream);
-        let written =
-            WrittenFrame { kind, priority, stream, wire_number, is_last, throttled_bytes };
+        let written = WrittenFrame { kind, priority, stream, wire_number, is_last, cargo };
         if !is_last {
             class.put_back(message);
         }
@@ -325,7 +369,7 @@ impl PriorityClass {
     fn take_next(
         &mut self,
         allowance: SendAllowance,
-        may_be_long: bool,
+        (may_be_medium, may_be_long): (bool, bool),
     ) -> Option<(QueuedMessage, u32)> {
         let [small, medium, long] = &mut self.lanes;
         if let Some(next) = small.take_next(allowance) {
@@ -338,11 +382,12 @@ impl PriorityClass {
                 left.credit[first.kind as usize] = 0;
             }
         }
+        let mut take_medium = || may_be_medium.then(|| medium.take_next(left)).flatten();
         let mut take_long = || may_be_long.then(|| long.take_next(allowance)).flatten();
         if self.medium_frames >= MEDIUM_FRAMES_PER_LONG {
-            take_long().or_else(|| medium.take_next(left))
+            take_long().or_else(take_medium)
         } else {
-            medium.take_next(left).or_else(take_long)
+            take_medium().or_else(take_long)
         }
     }
 

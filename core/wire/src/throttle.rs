@@ -11,7 +11,7 @@ use mews_base::time::Instant;
 use super::{
     delay::{DelayFilter, LineState},
     keepalive::Echo,
-    pacer::Pacer,
+    pacer::{Pacer, Piece},
 };
 
 /// In bytes per second. With a fiftieth of the highest rate, this keeps background work from starving.
@@ -45,7 +45,7 @@ pub(super) struct Throttle {
     next_sample: Instant,
     /// All bytes of blocks so far.
     pub sent_bytes: u64,
-    /// When other traffic last held the rate near its minimum.
+    /// When other traffic last held the rate down, to the second.
     pub yielded_at: Option<Instant>,
 }
 
@@ -69,8 +69,7 @@ impl Throttle {
         !self.delays.has_base()
     }
 
-    /// The length of the piece that may be sent now, or else when to ask again.
-    pub fn find_piece(&self, now: Instant) -> Result<usize, Instant> {
+    pub fn find_piece(&self, now: Instant) -> Piece {
         self.pacer.find_piece(now, self.compute_pace(now))
     }
 
@@ -96,7 +95,8 @@ impl Throttle {
     }
 
     fn compute_rate_min(&self) -> f64 {
-        RATE_MIN.max(self.peak_rate * PEAK_SHARE_MIN)
+        // Bounded, because the line may have become much slower since its peak.
+        (self.peak_rate * PEAK_SHARE_MIN).clamp(RATE_MIN, 16.0 * RATE_MIN)
     }
 
     /// The queue to aim at, in seconds: 24 ms at 1 Mbit/s, 15 ms at 100. So the slower of two connections catches up.
@@ -134,11 +134,9 @@ impl Throttle {
             return;
         }
         self.rate = line.delivery_rate.max(rate_min);
-        if line.delivery_rate < rate_min / 2.0 || line.queue > 1.0 {
-            // The line may have become slower than the minimum.
-            self.peak_rate *= 0.9;
-        }
-        if line.queue > target && self.rate < 2.0 * rate_min {
+        let is_low = self.rate < (self.peak_rate / 4.0).max(2.0 * RATE_MIN);
+        let is_news = self.yielded_at.is_none_or(|at| now.since(at).as_secs() > 0);
+        if line.queue > 1.5 * target && is_low && is_news {
             self.yielded_at = Some(now);
         }
     }

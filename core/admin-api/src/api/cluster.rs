@@ -113,6 +113,9 @@ pub struct ZoneLineResp {
     pub to: String,
     pub rtt_millis: Option<f64>,
     pub bytes_per_second: Option<u64>,
+    /// Whether copies are slowed down in favour of other traffic on the line.
+    #[serde(default)]
+    pub yielding: bool,
 }
 
 /// Two nodes that talk through a third.

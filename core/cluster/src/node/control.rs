@@ -97,8 +97,6 @@ pub enum Command {
     TakeTurn(UplinkTurn),
     /// That block has arrived, or has failed → [`Report::Done`].
     EndTurn(UplinkTurn),
-    /// Return when to send a block of this size for another node's background job → [`Report::Admission`].
-    AdmitBackground(u64),
     /// Return the latest measurements of the line to a peer → [`Report::Rates`].
     Rates(NodeId),
     /// Return the newest view, only to learn the state of the lines from it → [`Report::View`].
@@ -247,10 +245,6 @@ impl Node {
                 return Ok(Report::Admission(self.uplink.take_turn(now.mono, turn)));
             }
             Command::EndTurn(turn) => self.uplink.end_turn(turn),
-            Command::AdmitBackground(bytes) => {
-                let tuning = &self.view.config.tuning;
-                return Ok(Report::Admission(self.uplink.admit_background(now, tuning, bytes)));
-            }
             Command::Rates(peer) => {
                 let rates = self.membership.peers.get(&peer).map(|peer| peer.rates);
                 return Ok(Report::Rates(rates.unwrap_or_default()));

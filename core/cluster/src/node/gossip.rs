@@ -160,6 +160,9 @@ pub struct Line {
     /// The bytes of this process's writes that have not reached the peer, until it has caught up.
     #[serde(rename = "m", default, skip_serializing_if = "is_default")]
     pub missed_bytes: u64,
+    /// Whether background blocks for the peer yield to other traffic on the line.
+    #[serde(rename = "y", default, skip_serializing_if = "is_default")]
+    pub is_yielding: bool,
 }
 
 impl Line {

@@ -36,6 +36,7 @@ mod slowness;
 pub mod status;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod trust;
 pub mod turnover;
 mod upgrade;

@@ -1,4 +1,4 @@
-//! Shares a slow uplink: among uploads, and with repairs and rebalancing of other nodes.
+//! Shares a slow uplink among uploads.
 //!
 //! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about
 //! two seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and
@@ -10,10 +10,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mews_base::{
     id::{RequestId, Tenant},
-    time::{Instant, Now},
+    time::Instant,
 };
-
-use crate::view::Tuning;
 
 /// The seconds of the line that may be under way, and the least number of blocks. With fewer, the line would idle while
 /// a holder syncs its disk.
@@ -27,9 +25,6 @@ const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
 /// A new upload is refused if one block of each waiting upload of its tenant takes this many seconds.
 /// Any client times out by then.
 const WAITING_SECONDS_MAX: u64 = 300;
-
-/// The longest wait of a block for the limit of background traffic. Its request times out after a minute.
-const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(45);
 
 /// An upload's request to send a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +42,7 @@ pub struct UplinkTurn {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     Now,
-    /// An upload asks again after this time. A background block is sent then.
+    /// An upload asks again after this time.
     After(Duration),
     Refused,
 }
@@ -79,8 +74,6 @@ pub struct Uplink {
     tenants: BTreeMap<Tenant, TenantState>,
     /// The bytes that a tenant would have sent if it had always been waiting.
     virtual_time: u64,
-    /// When the background blocks that were admitted so far are within the limit.
-    background_free_at: Instant,
 }
 
 impl Uplink {
@@ -135,21 +128,6 @@ impl Uplink {
         {
             self.tenants.remove(&ended.tenant);
         }
-    }
-
-    /// Admits a block for another node's background job, within the operator's limit.
-    pub fn admit_background(&mut self, now: Now, tuning: &Tuning, bytes: u64) -> Admission {
-        let is_lifted = tuning.background_hours.is_some_and(|hours| hours.contains(now.wall));
-        let Some(rate) = tuning.background_rate.filter(|_| !is_lifted) else {
-            return Admission::Now;
-        };
-        let wait = self.background_free_at.since(now.mono);
-        if wait > BACKGROUND_WAIT_MAX {
-            return Admission::Refused;
-        }
-        let share = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate.max(1));
-        self.background_free_at = now.mono.after(wait + share);
-        if wait.is_zero() { Admission::Now } else { Admission::After(wait) }
     }
 }
 

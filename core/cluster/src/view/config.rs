@@ -24,10 +24,14 @@ pub struct Tuning {
     /// The highest percentage of blocks that may be orphans for their deletion. Above it, the database is probably the
     /// wrong one.
     pub orphans_max: u8,
-    /// The bytes per second that this node may send for repairs and rebalancing of other nodes.
+    /// The bytes per second that this node may send in blocks of background jobs.
     pub background_rate: Option<u64>,
     /// When that limit is lifted.
     pub background_hours: Option<DailyHours>,
+    /// The bytes per second that this node may send to other zones.
+    pub traffic_rate: Option<u64>,
+    /// When that limit is lifted.
+    pub traffic_hours: Option<DailyHours>,
 }
 
 impl Default for Tuning {
@@ -43,6 +47,8 @@ impl Default for Tuning {
             orphans_max: 50,
             background_rate: None,
             background_hours: None,
+            traffic_rate: None,
+            traffic_hours: None,
         }
     }
 }

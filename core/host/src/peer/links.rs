@@ -36,7 +36,9 @@ use crate::{
     http::unproven::{UnprovenEntry, UnprovenLimiter},
     mutex::Mutex,
     peer::{
-        self, ACCEPTED_LINKS_MAX, CloseReason, HANDSHAKES_MAX, record_call_failure,
+        self, ACCEPTED_LINKS_MAX, CloseReason, HANDSHAKES_MAX,
+        rate_limits::LimitsPoller,
+        record_call_failure,
         relay::{self, Greeting},
         request_limiter::RequestLimiter,
         response_or_busy,
@@ -241,7 +243,7 @@ fn accept_peer<R: Runtime>(
         let CloseReason::RelayLeg(ticket) = run.close_reason else { return };
         let leg = relay::Leg { stream, unsent: std::mem::take(&mut run.input) };
         drop(run);
-        if let Err(error) = host.relay.join_leg(host.clock, ticket, leg).await {
+        if let Err(error) = host.relay.join_leg(&host, ticket, leg).await {
             log::debug!("the relayed connection of {peer} has ended: {error}");
         }
     });
@@ -284,6 +286,7 @@ struct LinkLoop<'a, R: Runtime> {
     peer: Option<NodeId>,
     /// How often the round-trip time was measured.
     rtt_samples: u32,
+    limits: LimitsPoller,
 }
 
 impl<'a, R: Runtime> LinkLoop<'a, R> {
@@ -303,6 +306,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
             reached: None,
             peer: None,
             rtt_samples: 0,
+            limits: LimitsPoller::default(),
         }
     }
 
@@ -400,6 +404,9 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
     /// Runs timeouts and handles events. Returns the next deadline.
     fn process_events(&mut self) -> Result<Option<Instant>, WireError> {
         let (clock, link) = (self.host.clock, self.link);
+        if let Some(limits) = self.peer.and_then(|peer| self.limits.poll(self.host, Some(peer))) {
+            link.connection.set_limits(limits, &self.host.traffic);
+        }
         let mut output = std::mem::take(&mut self.output);
         let timeout = link.connection.process_events(
             || clock.now(),

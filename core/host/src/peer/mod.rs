@@ -1,6 +1,7 @@
 //! The node's side of connections to other nodes, independent of the runtime.
 
 pub(crate) mod links;
+mod rate_limits;
 pub(crate) mod relay;
 pub(crate) mod request_limiter;
 pub(crate) mod shared_connection;

@@ -8,6 +8,7 @@ use std::{
     future::poll_fn,
     io::{self, ErrorKind},
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -16,14 +17,19 @@ use bytes::{Buf, BytesMut};
 use hyper::rt::Write;
 use mews_core::{
     node::Ticket,
-    wire::limits::{HANDSHAKE_TIMEOUT, PING_INTERVAL, PONG_TIMEOUT},
+    time::Instant,
+    wire::{
+        TrafficShare,
+        limits::{HANDSHAKE_TIMEOUT, PING_INTERVAL, PONG_TIMEOUT},
+    },
 };
 use socket2::SockRef;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::{
-    clock::Clock,
+    host::Host,
     mutex::Mutex,
+    peer::rate_limits::LimitsPoller,
     runtime::{Deadline, Runtime, timeout, yield_now},
 };
 
@@ -82,7 +88,12 @@ impl<R: Runtime> Default for Relay<R> {
 
 impl<R: Runtime> Relay<R> {
     /// Joins an admitted leg with the other one. The task of the first one moves the bytes, until either leg ends.
-    pub async fn join_leg(&self, clock: Clock, ticket: Ticket, leg: Leg<R>) -> io::Result<()> {
+    pub async fn join_leg(
+        &self,
+        host: &Arc<Host<R>>,
+        ticket: Ticket,
+        leg: Leg<R>,
+    ) -> io::Result<()> {
         let (sender, second) = oneshot::channel();
         {
             let mut waiting = self.waiting.lock();
@@ -98,27 +109,42 @@ impl<R: Runtime> Relay<R> {
             .permits
             .try_acquire()
             .map_err(|_| io::Error::other("too many relayed connections"))?;
-        forward_bytes::<R>(clock, [leg, second]).await
+        forward_bytes::<R>(host, [leg, second]).await
     }
 }
 
-async fn forward_bytes<R: Runtime>(clock: Clock, mut legs: [Leg<R>; 2]) -> io::Result<()> {
+async fn forward_bytes<R: Runtime>(host: &Arc<Host<R>>, mut legs: [Leg<R>; 2]) -> io::Result<()> {
     for leg in &legs {
         let socket = R::socket_fd(&leg.stream);
-        SockRef::from(&socket).set_recv_buffer_size(RECEIVE_BUFFER)?;
         // No message may outlive its connection, so the end discards what is queued.
         SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
     }
-    let mut deadline = Deadline::<R>::new(clock);
+    let (mut deadline, mut poller) = (Deadline::<R>::new(host.clock), LimitsPoller::default());
+    let mut shares: [TrafficShare; 2] = Default::default();
     loop {
-        let until = clock.mono().after(IDLE_TIMEOUT);
+        if let Some(limits) = poller.poll(host, None) {
+            // Under a limit, a quarter of a second.
+            let buffer = limits.total.and_then(|rate| usize::try_from(rate / 4).ok());
+            let buffer = buffer.map_or(RECEIVE_BUFFER, |bytes| bytes.min(RECEIVE_BUFFER));
+            for (leg, share) in legs.iter().zip(&mut shares) {
+                share.limits = limits;
+                SockRef::from(&R::socket_fd(&leg.stream)).set_recv_buffer_size(buffer)?;
+            }
+        }
+        let until = host.clock.mono().after(IDLE_TIMEOUT);
         let step = poll_fn(|cx| {
-            let [one, other] = &mut legs;
-            let (there, back) = (poll_direction(cx, one, other)?, poll_direction(cx, other, one)?);
+            let ([one, other], mut wake_at) = (&mut legs, until);
+            let there = poll_direction(cx, host, (one, other), &mut shares[0], &mut wake_at)?;
+            let back = poll_direction(cx, host, (other, one), &mut shares[1], &mut wake_at)?;
             if there.is_ready() || back.is_ready() {
                 Poll::Ready(Ok(()))
-            } else if deadline.has_passed(cx, until) {
-                Poll::Ready(Err(io::Error::from(ErrorKind::TimedOut)))
+            } else if deadline.has_passed(cx, wake_at) {
+                let is_idle = wake_at == until;
+                Poll::Ready(if is_idle {
+                    Err(io::Error::from(ErrorKind::TimedOut))
+                } else {
+                    Ok(())
+                })
             } else {
                 Poll::Pending
             }
@@ -128,18 +154,29 @@ async fn forward_bytes<R: Runtime>(clock: Clock, mut legs: [Leg<R>; 2]) -> io::R
     }
 }
 
-/// Ready if any bytes were moved.
+/// Ready if any bytes were moved. Lowers `wake_at` if bytes wait for the limit.
 fn poll_direction<R: Runtime>(
     cx: &mut Context<'_>,
-    from: &mut Leg<R>,
-    to: &mut Leg<R>,
+    host: &Host<R>,
+    (from, to): (&mut Leg<R>, &mut Leg<R>),
+    share: &mut TrafficShare,
+    wake_at: &mut Instant,
 ) -> Poll<io::Result<()>> {
     if from.unsent.is_empty() {
         from.unsent = BytesMut::new();
         let count = ready!(R::poll_read(&from.stream, cx, &mut from.unsent))?;
         return Poll::Ready(if count == 0 { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) });
     }
-    let count = ready!(Pin::new(&mut to.stream).poll_write(cx, &from.unsent))?;
+    let now = host.clock.mono();
+    let piece = match share.find_piece(now) {
+        Ok(len) => &from.unsent[..len.min(from.unsent.len())],
+        Err(at) => {
+            *wake_at = at.min(*wake_at);
+            return Poll::Pending;
+        }
+    };
+    let count = ready!(Pin::new(&mut to.stream).poll_write(cx, piece))?;
+    share.record_sent(now, &mut host.traffic.lock(), count);
     from.unsent.advance(count);
     Poll::Ready(Ok(()))
 }

@@ -1,13 +1,16 @@
 //! A connection to a peer, shared by the tasks that send and serve requests and the loop that moves its bytes.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use mews_core::{
     effect::PeerError,
     id::NodeId,
     time::{Instant, Now},
-    wire::{Connection, Event, Message, Priority, Rates, RequestTimeout, StreamId, WireError},
+    wire::{
+        Connection, Event, Message, Priority, RateLimits, Rates, RequestTimeout, StreamId,
+        TrafficSchedule, WireError,
+    },
 };
 
 use crate::mutex::Mutex;
@@ -24,6 +27,8 @@ struct ConnectionState<W, S> {
     /// Bounded by the connection, too. `None` until the task is set.
     serving: BTreeMap<StreamId, Option<S>>,
     closing: bool,
+    /// The node's, while limits apply. Other connections do not contend for its lock.
+    schedule: Option<Arc<Mutex<TrafficSchedule>>>,
     /// The last measurements reported.
     rtt: Option<Duration>,
     rates: Rates,
@@ -52,7 +57,8 @@ impl<W, S> SharedConnection<W, S> {
     pub fn new(connection: Connection) -> Self {
         let (waiting, serving) = (BTreeMap::new(), BTreeMap::new());
         let (closing, rtt, rates) = (false, None, Rates::default());
-        let state = ConnectionState { connection, waiting, serving, closing, rtt, rates };
+        let state =
+            ConnectionState { connection, waiting, serving, closing, schedule: None, rtt, rates };
         Self { state: Mutex::new(state) }
     }
 
@@ -69,6 +75,12 @@ impl<W, S> SharedConnection<W, S> {
         let stream = state.connection.request(now, priority, message, timeout)?;
         state.waiting.insert(stream, waiter);
         Ok(stream)
+    }
+
+    pub fn set_limits(&self, limits: RateLimits, schedule: &Arc<Mutex<TrafficSchedule>>) {
+        let mut state = self.state.lock();
+        state.connection.set_limits(limits);
+        state.schedule = (limits != RateLimits::default()).then(|| Arc::clone(schedule));
     }
 
     /// See [`Connection::last_progress`].
@@ -138,7 +150,11 @@ impl<W, S> SharedConnection<W, S> {
         // More output stays in the connection, where urgent messages can still overtake it.
         if output.is_empty() {
             // One call is enough: the rest is polled once this output is written.
-            let _ = state.connection.poll_output(now, output);
+            let ConnectionState { connection, schedule, .. } = &mut *state;
+            match schedule {
+                Some(schedule) => connection.poll_limited_output(now, output, &mut schedule.lock()),
+                None => connection.poll_output(now, output),
+            };
         }
         let timeout = state.connection.poll_timeout().map(|(at, _reason)| at);
         Ok((events, timeout))

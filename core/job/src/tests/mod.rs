@@ -22,6 +22,7 @@ mod repair;
 mod request_crashes;
 mod returning_node;
 mod scrub;
+mod shared_variables;
 mod snapshot;
 mod sync;
 mod tombstones;

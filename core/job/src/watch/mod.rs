@@ -1,5 +1,6 @@
 //! Reports what the rows of this node say about its data: known loss, unreadable versions, rows that are held back, the
-//! encryption keys in use, and a jump of its clock. Also stores the errors of its disks.
+//! encryption keys in use, and a jump of its clock. Also stores the errors of its disks, and adopts the values of
+//! variables that were set for all nodes.
 
 mod clock;
 mod disks;
@@ -21,7 +22,7 @@ use mews_store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use};
 
 use crate::{
     JobOutcome, PAGE_ROWS, commit_local, get_value, keep, read_meta, remove_op, repair, scan_meta,
-    set_meta_op, sync::held_rows,
+    set_meta_op, sync::held_rows, variables,
 };
 
 /// The key in [`Table::Meta`] of the time at which this node gave up nodes that may have had the only copies of recent
@@ -105,6 +106,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         .await;
     reported.expect("the node refuses no report");
     disks::store_errors(cx, view).await?;
+    variables::adopt_shared_values(cx, view).await?;
     Ok(JobOutcome::Done)
 }
 

@@ -98,6 +98,11 @@ impl Host {
         }
     }
 
+    pub fn find_rate_limits(&self, world: &World, peer: NodeId) -> mews_core::wire::RateLimits {
+        let node = self.process.as_ref().map(|process| &process.node);
+        node.map(|node| node.find_rate_limits(self.now(world), Some(peer))).unwrap_or_default()
+    }
+
     pub fn record_local_address(&mut self, address: String) {
         self.process().node.record_local_address(address);
     }

@@ -121,7 +121,11 @@ impl Net {
             end.rtt = Some(rtt);
             let link = end.link;
             let rate = Some(Rate { bytes_per_second: FAST_RATE, at: hosts[host].now(world).mono });
-            hosts[host].record_rates(world, link, Rates { incoming: rate, outgoing: rate });
+            hosts[host].record_rates(
+                world,
+                link,
+                Rates { incoming: rate, outgoing: rate, yielded_at: None },
+            );
             hosts[host].record_rtt(world, link, rtt);
         }
         hosts[host].handle_peer_reply(world, peer, open.caller, open.expect, result);

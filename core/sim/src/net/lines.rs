@@ -129,7 +129,11 @@ impl Net {
         conn: u64,
         end: usize,
     ) {
+        let Some(ends) = self.conns.get(&conn).map(|conn| &conn.ends) else { return };
+        let limits =
+            hosts[ends[end].host].find_rate_limits(world, self.node_ids[ends[1 - end].host]);
         let Some(wire) = self.find_wire(conn, end) else { return };
+        wire.connection.set_limits(limits);
         if let Err(error) = wire.connection.handle_timeout(read_clock(world)) {
             assert!(matches!(error, WireError::Silent | WireError::HandshakeTimedOut), "{error}");
             return self.report_broken(world, hosts, conn, end);
@@ -206,9 +210,10 @@ impl Net {
             .filter(|_| far_hops > 0)
             .map_or(LOCAL_WINDOW, |rate| rate * micros / 1_000_000);
         let mut output = BytesMut::new();
+        let mut schedule = self.schedules.remove(&hops[0].0).unwrap_or_default();
         while let Some(wire) = self.find_wire(conn, end)
             && wire.bytes_in_flight < window
-            && wire.connection.poll_output(read_clock(world), &mut output)
+            && wire.connection.poll_limited_output(read_clock(world), &mut output, &mut schedule)
         {
             wire.bytes_in_flight += output.len() as u64;
             while !output.is_empty() {
@@ -216,6 +221,7 @@ impl Net {
                 self.enter_hop(world, conn, end, 0, piece);
             }
         }
+        self.schedules.insert(hops[0].0, schedule);
     }
 
     fn enter_hop(&mut self, world: &mut World, number: u64, from: usize, hop: usize, piece: Bytes) {

@@ -73,7 +73,7 @@ impl_decode! {
 // Local rows without a type of their own.
 impl_decode! {
     (), u64, String, Timestamp, ByteBuf, (ByteBuf, Option<ByteBuf>), (u64, Vec<String>), BTreeMap<String, String>,
-    BTreeSet<String>, IgnoredAny,
+    BTreeMap<String, mews_base::time::Stamp>, BTreeSet<String>, IgnoredAny,
 }
 
 /// Decodes a row. `table` is named in the error.

@@ -201,5 +201,6 @@ fn idle_connection_uses_less_than_8_kib() {
 fn outbox_sends_nothing_before_the_handshake() {
     let mut outbox = Outbox::new(true);
     outbox.push(MessageKind::Request, 1, Priority::Control, new_message(b"early", 0));
-    assert_eq!(outbox.write_frame(&mut BytesMut::new(), RECORD_MAX, true, Some(RECORD_MAX)), None);
+    let pieces = crate::TrafficShare::default().find_pieces(Instant(0), Ok(RECORD_MAX));
+    assert_eq!(outbox.write_frame(&mut BytesMut::new(), RECORD_MAX, true, pieces), None);
 }

@@ -7,6 +7,7 @@ mod hostile;
 mod keepalive;
 mod slow_line;
 mod streams;
+mod traffic;
 mod yielding;
 
 use std::time::Duration;

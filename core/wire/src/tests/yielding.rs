@@ -146,12 +146,12 @@ fn blocks_of_any_size_yield_to_an_upload_with_peers_of_any_release() {
         let mut line =
             Line { block: new_message(b"", len), ..Line::new(mbits, 30) }.connect(version);
         line.pass_seconds(4.0);
-        assert_eq!(line.flows[0].pair.acceptor.yielded_at(), None);
+        assert_eq!(line.flows[0].pair.acceptor.rates().yielded_at, None);
         line.foreign_queue_millis = 100;
         line.pass_seconds(5.0);
         let Usage(share, _) = line.pass_seconds(10.0);
         assert!((0.01..0.05).contains(&share), "{mbits} Mbit/s: {share}");
-        assert!(line.flows[0].pair.acceptor.yielded_at().is_some());
+        assert!(line.flows[0].pair.acceptor.rates().yielded_at.is_some());
         line.foreign_queue_millis = 0;
         line.pass_seconds(4.0);
         line.assert_filled(2.0);

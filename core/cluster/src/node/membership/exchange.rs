@@ -179,6 +179,9 @@ impl Membership {
             info.downgrade_problems();
             info.filled_version = 0;
         }
+        if level < Feature::Yielding.level() {
+            info.network.lines.iter_mut().for_each(|line| line.is_yielding = false);
+        }
         if level < Feature::DiskStates.level() {
             info.disks.clear();
         }

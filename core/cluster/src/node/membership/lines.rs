@@ -22,6 +22,9 @@ const ASSUMED_RATE: u64 = 2_500_000;
 /// A slow line gets fewer blocks, and so fewer measurements. So a slow measurement expires after this time.
 const SLOW_RATE_TTL: Duration = Duration::from_secs(60);
 
+/// How long the status says that a node yields. An ordinary upload leaves short gaps.
+const YIELDING_TTL: Duration = Duration::from_secs(10);
+
 /// The number of lines in a node's description.
 pub(super) const LINES_MAX: usize = 8;
 
@@ -48,6 +51,7 @@ impl Membership {
         if let Some(PeerState { rates: known, .. }) = self.find_peer_using(link) {
             known.incoming = rates.incoming.or(known.incoming);
             known.outgoing = rates.outgoing.or(known.outgoing);
+            known.yielded_at = rates.yielded_at;
             self.classify_lines(now);
         }
     }
@@ -69,6 +73,7 @@ impl Membership {
         let is_fast_in = is_any_fast(|rates| rates.incoming);
         let is_fast_out = is_any_fast(|rates| rates.outgoing);
         for peer in self.peers.values_mut() {
+            peer.rates.yielded_at.take_if(|at| now >= at.after(YIELDING_TTL));
             let is_far = is_far(peer);
             let fast = if is_far { FAST_RATE } else { FAST_LOCAL_RATE };
             let classify = |rate: Option<Rate>, is_own_fast: bool, before: Option<u64>| {
@@ -97,11 +102,15 @@ impl Membership {
             rate: peer.rates.incoming.map(|rate| rate.bytes_per_second),
             relay: self.link_to(*id).and_then(|link| self.links.get(link)?.relay),
             missed_bytes: peer.missed_bytes,
+            is_yielding: peer.rates.yielded_at.is_some(),
         });
         let mut lines: Vec<Line> = lines.collect();
         // Each node begins with its successors, so that all nodes together cover the pairs of zones.
         lines.sort_by_key(|line| {
-            (Reverse((line.missed_bytes > 0, line.relay.is_some())), line.peer < self.me)
+            (
+                Reverse((line.missed_bytes > 0, line.relay.is_some(), line.is_yielding)),
+                line.peer < self.me,
+            )
         });
         lines.truncate(LINES_MAX);
         lines

@@ -1,7 +1,4 @@
-use mews_base::time::Timestamp;
-
 use super::*;
-use crate::view::DailyHours;
 
 const BLOCK: u64 = 1 << 20;
 
@@ -83,20 +80,4 @@ fn one_long_upload_gets_as_many_turns_as_eight_short_ones_of_another_tenant() {
         winner == 9
     });
     assert_eq!(won.count(), 20);
-}
-
-#[test]
-fn background_blocks_keep_to_the_limit_except_during_its_hours() {
-    let (background_rate, background_hours) = (Some(BLOCK / 20), DailyHours::parse("1-7"));
-    let tuning = Tuning { background_rate, background_hours, ..Tuning::default() };
-    let mut uplink = Uplink::default();
-    let mut admit = |hour: u64| {
-        let now = Now { mono: Instant(0), wall: Timestamp(hour * 3_600_000) };
-        match uplink.admit_background(now, &tuning, BLOCK) {
-            Admission::Now => Some(0),
-            Admission::After(wait) => Some(wait.as_secs()),
-            Admission::Refused => None,
-        }
-    };
-    assert_eq!([0, 0, 0, 0, 1].map(&mut admit), [Some(0), Some(20), Some(40), None, Some(0)]);
 }
