@@ -129,6 +129,20 @@ fn write_beside_a_down_or_late_replica_is_decided_without_it() {
     }
 }
 
+/// The replicas may have forgotten by then that a reader has seen the write.
+#[test]
+fn superseded_write_is_not_repeated_after_late_answers() {
+    for (seconds, last) in [(9, "new"), (11, "ahead")] {
+        let mut cluster = Cluster::replicated(3);
+        cluster.skew[1] = 600_000;
+        put_object(&mut cluster, 1, "k", "ahead");
+        cluster.set_network(move |_| Delivery::Slow(Duration::from_secs(seconds)));
+        let status = cluster.send(0, Req::put("/bucket/k", "new")).status;
+        assert_eq!(status, if last == "new" { 200 } else { 503 });
+        assert_eq!(get_object(&mut cluster, 0, "k"), Ok(last.into()));
+    }
+}
+
 /// The writer lacks the latest row, and its reads would ask only itself.
 #[test]
 fn write_beside_a_late_replica_keeps_its_order_without_read_quorums() {

@@ -2,7 +2,7 @@
 //!
 //! A reader may write a version back to this node before the writer's own message arrives. If a later version has
 //! replaced it by then, the writer must be told: clients may have seen the version, so it must not be written again
-//! over the later one. Messages outlive neither their connection nor the writer's timeout. So this set is kept in
+//! over the later one. Messages do not outlive their connection, and writers distrust late answers. So this set is kept in
 //! memory for a while, and begins empty with each process.
 
 use std::{
@@ -19,7 +19,7 @@ use mews_base::{
 /// a superseded writer may not learn whether its version had been seen.
 const REMEMBERED_VERSIONS_MAX: usize = 1 << 16;
 
-/// How long a version is remembered at least, if there is room: longer than a writer waits for an answer.
+/// How long a version is remembered at least, if there is room: longer than a writer trusts an answer.
 pub const VERSION_RETENTION: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default)]

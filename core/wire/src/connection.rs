@@ -23,8 +23,8 @@ use super::{
     incoming::IncomingRequests,
     keepalive::Keepalive,
     limits::{
-        HANDSHAKE_TIMEOUT, LENGTH_FIELD_LEN, MESSAGE_MAX, OUTPUT_BYTES_MAX, QUEUE_WINDOWS,
-        RECORD_MAX, STREAMS_MAX, WINDOW_BYTES,
+        HANDSHAKE_TIMEOUT, LENGTH_FIELD_LEN, MESSAGE_MAX, QUEUE_WINDOWS, RECORD_MAX, STREAMS_MAX,
+        WINDOW_BYTES,
     },
     noise::Cipher,
     outgoing::OutgoingRequests,
@@ -157,7 +157,7 @@ impl Connection {
             return out.len() > before;
         }
         let plain_max = self.outbox.record_capacity(RECORD_MAX, LENGTH_FIELD_LEN + TAG_LEN);
-        while out.len() < before + OUTPUT_BYTES_MAX {
+        while out.len() < before + self.rates().limit_unsent_bytes() {
             let start = out.len();
             out.extend_from_slice(&[0; LENGTH_FIELD_LEN]);
             while self.write_frame(now, out, start, plain_max, schedule) {}

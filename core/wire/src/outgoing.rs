@@ -165,6 +165,7 @@ impl OutgoingRequests {
             let request = self.open.get_mut(&stream)?;
             let progress = match request.sent_at {
                 None => moved,
+                Some(_) if matches!(request.timeout, RequestTimeout::Stretched { .. }) => moved,
                 Some(sent) if request.has_payload => sent,
                 Some(sent) => sent.max(self.block_received_at),
             };

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use mews_base::time::Instant;
 
+use super::limits::{OUTPUT_BYTES_MAX, RECORD_MAX};
+
 /// A sample has this many bytes, or takes [`SAMPLE_TIME`].
 const SAMPLE_BYTES: u64 = 256 << 10;
 const SAMPLE_TIME: Duration = Duration::from_millis(250);
@@ -30,6 +32,16 @@ pub struct Rates {
     pub outgoing: Option<Rate>,
     /// When outgoing background blocks last yielded to other traffic on the line.
     pub yielded_at: Option<Instant>,
+}
+
+impl Rates {
+    /// The size of each buffer between the connection and its line. Urgent frames cannot overtake these bytes.
+    pub fn limit_unsent_bytes(self) -> usize {
+        /// 8 Mbit/s.
+        const THIN_RATE: u64 = 1_000_000;
+        let is_thin = self.outgoing.is_some_and(|rate| rate.bytes_per_second < THIN_RATE);
+        if is_thin { RECORD_MAX } else { OUTPUT_BYTES_MAX }
+    }
 }
 
 #[derive(Clone, Copy, Default)]

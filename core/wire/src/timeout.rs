@@ -12,6 +12,8 @@ pub enum RequestTimeout {
     Total(Duration),
     /// Counts only time without progress. A block that waits behind others on a slow line has not failed.
     Idle(Duration),
+    /// Like `Total(usual)`, but up to `most` while blocks move. Those in the kernels' buffers cannot be overtaken.
+    Stretched { usual: Duration, most: Duration },
 }
 
 impl RequestTimeout {
@@ -20,6 +22,9 @@ impl RequestTimeout {
         match self {
             Self::Total(time) => began.after(time),
             Self::Idle(time) => began.max(progress).after(time).min(began.after(QUEUE_WAIT_MAX)),
+            Self::Stretched { usual, most } => {
+                began.max(progress).after(usual).min(began.after(most))
+            }
         }
     }
 
@@ -29,12 +34,16 @@ impl RequestTimeout {
         match self {
             Self::Total(time) => Self::Total(time.saturating_sub(waited)),
             Self::Idle(_) => self,
+            Self::Stretched { usual, most } => Self::Stretched {
+                usual: usual.saturating_sub(waited),
+                most: most.saturating_sub(waited),
+            },
         }
     }
 
     /// The time limit on a connection without other traffic.
     pub fn duration(self) -> Duration {
-        let (Self::Total(time) | Self::Idle(time)) = self;
+        let (Self::Total(time) | Self::Idle(time) | Self::Stretched { usual: time, .. }) = self;
         time
     }
 }

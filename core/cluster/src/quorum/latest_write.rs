@@ -22,6 +22,7 @@ use super::{
 };
 use crate::{
     effect::PeerError,
+    rpc::RPC_TIMEOUT,
     task::Cx,
     view::{Replicas, View},
 };
@@ -117,10 +118,22 @@ pub async fn write_each_as_latest(
     let is_decided =
         |answers: &[(NodeId, Applied)]| !of_each(answers).contains(&LatestWrite::Undecided);
     let mut answers = Vec::new();
+    let began = cx.now().mono;
     let call = |node| cx.commit(node, batch.clone());
     Ok(match write_until_decided(&sets, &[], call, is_decided, &mut answers).await? {
         Outcome::Refused { guard } => vec![LatestWrite::Refused { guard }; rows.len()],
-        Outcome::Applied(_) => of_each(&answers),
+        Outcome::Applied(_) => {
+            // By then, a replica may have forgotten that it once had the row (`store::replaced`).
+            let is_late = cx.now().mono.since(began) > RPC_TIMEOUT;
+            let distrust = |outcome| {
+                if is_late && outcome != LatestWrite::Done {
+                    LatestWrite::Undecided
+                } else {
+                    outcome
+                }
+            };
+            of_each(&answers).into_iter().map(distrust).collect()
+        }
     })
 }
 

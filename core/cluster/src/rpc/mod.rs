@@ -39,7 +39,11 @@ pub type ReplySlot = Arc<OnceLock<Message>>;
 /// Timeout of requests without a block.
 pub const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 
-// Replicas remember replaced versions for longer than that.
+/// Timeout of a client's reads and commits while blocks move on their connection. When a line drops from 50 to 1 Mbit/s,
+/// the bytes that TCP has already taken need longer than [`RPC_TIMEOUT`].
+pub const RPC_TIMEOUT_MAX: Duration = Duration::from_secs(20);
+
+// Replicas remember replaced versions for longer than `quorum::latest_write` trusts their answers.
 const _: () = assert!(RPC_TIMEOUT.as_secs() < VERSION_RETENTION.as_secs());
 
 /// How long a request with a block may make no progress. The rows that go with a block rely on no time limit: a late
@@ -322,8 +326,15 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
         }
     };
     let blocks = matches!(request, Request::StoreBlock { .. } | Request::LoadBlock { .. });
+    // The promises of conditional writes expire, so these keep the fixed timeout.
+    let may_stretch = matches!(
+        request,
+        Request::Read { .. } | Request::Holds { .. } | Request::Commit { vouched: None, .. }
+    );
     let timeout = if blocks {
         RequestTimeout::Idle(BLOCK_STALL_TIMEOUT)
+    } else if may_stretch && !origin.background {
+        RequestTimeout::Stretched { usual: RPC_TIMEOUT, most: RPC_TIMEOUT_MAX }
     } else {
         RequestTimeout::Total(RPC_TIMEOUT)
     };

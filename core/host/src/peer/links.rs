@@ -25,7 +25,9 @@ use mews_core::{
     rpc::{self, Call, Origin, ReplySlot},
     seed::Seed,
     time::Instant,
-    wire::{Connection, Message, PREAMBLE_LEN, Priority, RequestTimeout, StreamId, WireError},
+    wire::{
+        Connection, Message, PREAMBLE_LEN, Priority, Rates, RequestTimeout, StreamId, WireError,
+    },
 };
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
 
@@ -264,9 +266,6 @@ enum LinkPrefix {
 /// cipher, the socket never makes it wait.
 const STEPS_PER_YIELD: usize = 16;
 
-/// What the kernel buffers beside the bytes in flight. Urgent frames cannot overtake it.
-const UNSENT_BYTES_MAX: u32 = 64 << 10;
-
 /// Requests up to this size begin in the connection's loop. Longer ones would delay it, to verify a block or decode rows.
 const INLINE_REQUEST_MAX: usize = 2 << 10;
 
@@ -287,6 +286,7 @@ struct LinkLoop<'a, R: Runtime> {
     /// How often the round-trip time was measured.
     rtt_samples: u32,
     limits: LimitsPoller,
+    rates: Rates,
 }
 
 impl<'a, R: Runtime> LinkLoop<'a, R> {
@@ -307,6 +307,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
             peer: None,
             rtt_samples: 0,
             limits: LimitsPoller::default(),
+            rates: Rates::default(),
         }
     }
 
@@ -316,9 +317,13 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
     }
 
     async fn run(&mut self, stream: &mut R::Stream) -> Result<Infallible, CloseReason> {
-        configure_socket(&R::socket_fd(stream), UNSENT_BYTES_MAX)?;
+        let mut configured = 0;
         loop {
             for _ in 0..STEPS_PER_YIELD {
+                let unsent = u32::try_from(self.rates.limit_unsent_bytes()).unwrap_or(u32::MAX);
+                if std::mem::replace(&mut configured, unsent) != unsent {
+                    configure_socket(&R::socket_fd(stream), unsent)?;
+                }
                 self.step(stream).await?;
             }
             yield_now().await;
@@ -436,6 +441,7 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
                 }
             }
             LinkEvent::RatesChanged(rates) => {
+                self.rates = rates;
                 if let Some(id) = self.end.id() {
                     self.host.with_node_now(|node, now| node.record_rates(now, id, rates));
                 }

@@ -29,7 +29,7 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError,
     node::pace::WorkKind,
-    rpc::RPC_TIMEOUT,
+    rpc::{RPC_TIMEOUT, RPC_TIMEOUT_MAX},
     task::Reason,
     view::{Consistency, View},
 };
@@ -230,7 +230,7 @@ impl SyncRun<'_> {
             return Ok(());
         }
         // A write in flight may have reached this node first.
-        self.cx.sleep(RPC_TIMEOUT * 2, Reason("writes under way")).await;
+        self.cx.sleep(RPC_TIMEOUT_MAX + RPC_TIMEOUT, Reason("writes under way")).await;
         let (mut removed, mut held) = (0, 0);
         for chunk in
             suspects.chunk_by(|a, b| a.range == b.range).flat_map(|rows| rows.chunks(PAGE_ROWS))

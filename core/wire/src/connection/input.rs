@@ -147,6 +147,8 @@ impl Connection {
             }
             Frame::Rate { bytes_per_second } => {
                 session.rate_meter.handle_report(now.mono, bytes_per_second);
+                // Frames that the kernel took long ago are still arriving.
+                self.outgoing.record_frame_sent(now, crate::Priority::Bulk);
                 None
             }
             Frame::Unknown => None,

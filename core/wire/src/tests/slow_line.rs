@@ -152,6 +152,29 @@ fn unanswered_block_download_times_out_when_idle_or_at_the_wait_limit() {
 }
 
 #[test]
+fn stretched_timeout_grows_only_while_blocks_move() {
+    let [usual, most] = [10, 20].map(Duration::from_secs);
+    for (blocks, limit) in [(0, 10), (5, 20)] {
+        let mut line = SlowLink::new();
+        line.store_blocks(blocks);
+        let timeout = RequestTimeout::Stretched { usual, most };
+        let hanging = line.send_request(Priority::Request, b"hang", 0, timeout);
+        line.pass_seconds(21);
+        assert_eq!(line.results[&hanging], (Err(PeerError::TimedOut), limit));
+    }
+}
+
+#[test]
+fn a_thin_line_gets_one_record_at_a_time() {
+    let mut line = SlowLink::new();
+    line.store_blocks(1);
+    line.pass_seconds(2);
+    let mut output = BytesMut::new();
+    line.pair.dialer.poll_output(line.pair.now, &mut output);
+    assert_eq!(output.len(), crate::limits::RECORD_MAX);
+}
+
+#[test]
 fn total_request_timeout_includes_queueing_time() {
     let mut line = SlowLink::new();
     let ask = |_| line.send_request(Priority::Request, b"commit", BLOCK_BYTES, ROW_TIMEOUT);
