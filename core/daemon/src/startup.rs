@@ -118,7 +118,7 @@ pub enum StartupError {
     OtherKey { dir: String, former_owner: NodeId },
     /// A data directory belongs to another node or database.
     #[error(
-        "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory, start once with --adopt-data. {UNKNOWN_BLOCKS}."
+        "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory, such as a copy that is to fill this node, start once with --adopt-data. {UNKNOWN_BLOCKS}."
     )]
     ForeignDataDir {
         dir: String,
@@ -207,7 +207,7 @@ fn describe_no_database(meta: &str, data: &str, former_owner: Option<NodeId>) ->
             "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database instead, start once with --adopt-data: a node of a cluster fetches its rows from the others, but a single node loses all its objects."
         ),
         Some(node) => format!(
-            "{meta} has no metadata, but {data} has blocks of node {node}. Check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty database instead, start once with --adopt-data. In a cluster, then replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
+            "{meta} has no metadata, but {data} has blocks of node {node}. If you have copied them to fill a new node, join or start once with --adopt-data: it then fetches only the blocks that it lacks. Otherwise, check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty database instead, start once with --adopt-data. In a cluster, then replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
         ),
     }
 }

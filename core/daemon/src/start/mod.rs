@@ -221,10 +221,12 @@ impl Planner<'_> {
             self.log(Level::Warn, messages::blocks_adopted(&facts.snapshots));
             return Ok(());
         }
+        // A join has already created the key of the new node.
+        let owner = dir.owner.map(|owner| owner.node);
         Err(StartupError::NoDatabase {
             meta: facts.meta_dir.clone(),
             data: dir.path.clone(),
-            former_owner: dir.owner.filter(|_| !facts.has_key).map(|owner| owner.node),
+            former_owner: owner.filter(|owner| !facts.has_key || *owner != facts.node),
         })
     }
 

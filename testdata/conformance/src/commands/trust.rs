@@ -13,6 +13,7 @@ use mews_core::{id::NodeId, trust::JoinToken};
 use super::CliRunner;
 use crate::{
     daemon::Daemon,
+    metrics::read_metric,
     programs,
     signed::{self, SignedSession},
 };
@@ -113,6 +114,33 @@ fn two_joins_give_three_copies_and_a_ban_locks_one_out() {
     parents.run_ok(&["layout", "skip-dead-nodes", "--node", "office", "--yes"]);
     cabin.wait_for_object("rotated");
     wait_until("no problem is left", || home.json(&["status"])["problems"][0].is_null());
+}
+
+#[test]
+fn a_copied_data_directory_fills_a_new_node() {
+    let home = CliRunner::start(&programs::mewsd());
+    let put = |key: &str| signed::put(&home.daemon, key, key.repeat(100_000).as_bytes()).status;
+    assert_eq!([put("first"), put("second")], [200; 2]);
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let copied =
+        Command::new("cp").arg("-a").arg(home.daemon.dir().join("data")).arg(dir.path()).status();
+    assert!(copied.expect("it runs").success());
+    assert_eq!(put("later"), 200);
+
+    let token = home.create_token();
+    let join = |flag| build_args(dir.path(), &["join", &token, "--name", "parents", flag]);
+    let refused =
+        Command::new(programs::mewsd()).args(join("--no-serve")).output().expect("it runs");
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && error.contains("to fill a new node"), "{error}");
+    let args = join("--adopt-data");
+    let parents = CliRunner {
+        daemon: Daemon::launch_with(&programs::mewsd(), Arc::new(dir), args, Vec::new()),
+    };
+    let _office = launch_node(&programs::mewsd(), &["join", &token, "--name", "office"], &[]);
+    wait_until("three copies", || home.json(&["status"])["completeCopies"] == 3);
+    let fetched = read_metric(&parents.daemon, "block_resync_recv_counter");
+    assert!(fetched < 2.0, "it has fetched {fetched} blocks, and lacked one");
 }
 
 #[test]
