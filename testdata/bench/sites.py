@@ -34,7 +34,7 @@ LATE_SECONDS = 0.01
 OVERHEAD = 1500 / 1448
 
 CLONE_NEWNET, TUNSETIFF, IFF_TUN_NO_PI, SO_ATTACH_FILTER, ETH_P_ALL = 0x40000000, 0x400454CA, 0x1001, 26, 3
-FIN, SYN, RST, ACK = 0x01, 0x02, 0x04, 0x10
+FIN, SYN, RST, PSH, ACK = 0x01, 0x02, 0x04, 0x08, 0x10
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
@@ -202,11 +202,11 @@ class RequestCounter:
     def __init__(self, site: str, port: int) -> None:
         self.port, self.requests = port, 0
         self.failures: Counter[str] = Counter()
-        # Classic BPF: keep the packets that end a connection, or that begin a request or a response.
+        # Classic BPF: keep the packets that end a connection or a write, or that begin a request or a response.
         words = [int.from_bytes(word) for word in (b"HTTP", b"PUT ", b"POST", b"GET ", b"HEAD", b"DELE")]
         code = [
             (0x30, 0, 0, 33),  # ldb: TCP flags
-            (0x45, len(words) + 5, 0, FIN | RST),  # jset
+            (0x45, len(words) + 5, 0, FIN | RST | PSH),  # jset
             (0x30, 0, 0, 32),  # ldb: TCP header length
             (0x74, 0, 0, 2),  # rsh
             (0x54, 0, 0, 0x3C),  # and
@@ -239,7 +239,8 @@ class RequestCounter:
                 seen.add((client, sequence))
                 waiting.add(client)
                 self.requests += 1
-            elif client in waiting and (status := re.match(rb"(?:HTTP/1\.1 100 .*?\r\n\r\n)?HTTP/1\.1 ([2-5]\d\d)", payload)):
+            # Mews may have sent the beginning of a status line ahead, as heartbeats.
+            elif source == self.port and client in waiting and (status := re.match(rb"(?:.*100 Continue\r\n\r\n)?[HTP/1. ]*([2-5]\d\d) ", payload)):
                 waiting.remove(client)
                 # Clients provoke 403, 404 and 409 when they probe for buckets and objects.
                 if int(status[1]) >= 400 and int(status[1]) not in (403, 404, 409):

@@ -94,6 +94,12 @@ impl<R: Runtime> Host<R> {
         Completion::Committed(outcome)
     }
 
+    pub(crate) fn is_uplink_slow(self: &Arc<Self>) -> bool {
+        self.with_node(|node| {
+            node.view().peers.values().any(|peer| peer.slow_rates.outgoing.is_some())
+        })
+    }
+
     /// Performs an effect on this node or on another one. At a busy node, it is given up when `abandoned` is ready.
     pub async fn perform_at(
         self: &Arc<Self>,

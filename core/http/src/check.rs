@@ -178,7 +178,7 @@ fn parse_content_length(value: &[u8]) -> Option<u64> {
 }
 
 /// Other expectations are ignored, as on AWS.
-fn expects_continue(head: &RequestHead) -> bool {
+pub(crate) fn expects_continue(head: &RequestHead) -> bool {
     head.get_all("expect").any(|value| value.eq_ignore_ascii_case(b"100-continue"))
 }
 

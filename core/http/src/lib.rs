@@ -10,6 +10,7 @@ pub mod check;
 pub mod decode;
 pub mod host;
 pub mod limits;
+pub mod patience;
 pub mod reject;
 
 use std::borrow::Cow;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mews_base::{checksum::Algorithm, time::Timestamp};
-use mews_cluster::{task::Cx, view::View};
+use mews_base::{checksum::Algorithm, id::Position, time::Timestamp};
+use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain::{
     bucket::find::ResolvedBucket,
     data::Target,
@@ -12,7 +12,7 @@ use mews_domain::{
     object::row::StoredObject,
     policy::STEPS_MAX,
 };
-use mews_http::{HeaderName, ResponseHead};
+use mews_http::{HeaderName, ResponseHead, patience::is_patient};
 use mews_store::table::access::AccessKeyRow;
 use serde::{Deserialize, Serialize};
 
@@ -166,6 +166,13 @@ impl S3Call {
         }
         cx.open_body(decoder);
         Ok(())
+    }
+
+    /// Delays the `100 Continue` of a patient client while earlier uploads fill a slow uplink.
+    pub(super) async fn wait_for_uplink(&self, cx: Cx, position: Position) {
+        if is_patient(&self.request.head) {
+            Box::pin(quorum::wait_for_uplink(cx, &self.view, position)).await;
+        }
     }
 
     /// Reads the XML document in the request's body.

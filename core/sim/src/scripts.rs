@@ -9,6 +9,7 @@ pub(crate) mod growth;
 pub(crate) mod lines;
 pub(crate) mod seams;
 pub(crate) mod sites;
+mod uploads;
 
 use std::time::Duration;
 

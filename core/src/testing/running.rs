@@ -373,7 +373,10 @@ impl Host {
             Command::Rest(ask) => {
                 Report::Rest(self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, ask))
             }
-            Command::TakeTurn(_) => Report::Admission(crate::node::uplink::Admission::Now),
+            Command::Deliver(_) => Report::Stalled(Vec::new()),
+            Command::AdmitUpload(_) | Command::TakeTurn(_) => {
+                Report::Admission(crate::node::uplink::Admission::Now)
+            }
             Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
             Command::View => Report::View(Arc::clone(&self.view)),
             Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,

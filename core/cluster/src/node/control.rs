@@ -12,6 +12,7 @@ use mews_wire::Rates;
 
 use super::{
     Contact, Growth, Node, TrustCommand, TrustReport, WatchReport,
+    deliveries::DeliveryStep,
     gossip::CertificateInfo,
     lookups::LookupDecision,
     metrics_history::MetricsSample,
@@ -93,6 +94,10 @@ pub enum Command {
     Rest(RestQuery),
     /// Return whether a request may run on a crowded node → [`Report::Admission`].
     TakeShare(RequestId, Tenant),
+    /// Record a step of a block on a slow line → [`Report::Stalled`].
+    Deliver(DeliveryStep),
+    /// Return whether an upload should ask its client for the body → [`Report::Admission`].
+    AdmitUpload(UplinkTurn),
     /// Return whether an upload may send its next block over a slow line → [`Report::Admission`].
     TakeTurn(UplinkTurn),
     /// That block has arrived, or has failed → [`Report::Done`].
@@ -147,6 +152,7 @@ pub enum Report {
     Growth(Growth),
     Trust(Box<TrustReport>),
     Rest(RestAdvice),
+    Stalled(Vec<NodeId>),
     Admission(Admission),
     Rates(Rates),
     View(Arc<View>),
@@ -240,6 +246,10 @@ impl Node {
             Command::TakeShare(request, tenant) => {
                 let admission = self.shares.admit_request(request, tenant, self.requests);
                 return Ok(Report::Admission(admission));
+            }
+            Command::Deliver(step) => return Ok(Report::Stalled(self.record_delivery(now, step))),
+            Command::AdmitUpload(turn) => {
+                return Ok(Report::Admission(self.uplink.admit_upload(now.mono, turn)));
             }
             Command::TakeTurn(turn) => {
                 return Ok(Report::Admission(self.uplink.take_turn(now.mono, turn)));

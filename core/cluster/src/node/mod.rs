@@ -7,6 +7,7 @@ mod condition;
 mod connections;
 pub mod control;
 pub mod copies;
+pub mod deliveries;
 mod disk_report;
 mod disks;
 mod effects;
@@ -193,6 +194,7 @@ pub struct Node {
     schedule: Schedule,
     pacer: Pacer,
     uplink: Uplink,
+    deliveries: deliveries::Deliveries,
     shares: shares::RequestShares,
     commits: CommitWatch,
     slowness: Slowness,
@@ -257,6 +259,7 @@ impl Node {
             schedule,
             pacer: Pacer::new(now.mono),
             uplink: Uplink::default(),
+            deliveries: deliveries::Deliveries::default(),
             shares: shares::RequestShares::default(),
             commits: CommitWatch::default(),
             slowness: Slowness::default(),

@@ -2,7 +2,7 @@
 //!
 //! If ten uploads shared it equally, all would end late together, and their clients would have given up. So only about
 //! two seconds of blocks are under way, and the upload with the least left goes first. The others get a block now and
-//! then, so that their clients see progress.
+//! then, so that their clients see progress. Clients that can wait for longer do so before they send their body.
 //!
 //! That order holds within a tenant. Between tenants, the bytes are shared equally (start-time fair queueing).
 
@@ -21,6 +21,12 @@ const BLOCKS_IN_FLIGHT: u64 = 3;
 /// An upload that has waited this long goes first. Most clients give up after 60 s, and notice progress only once their
 /// kernel has sent a block or two.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// An upload that has not had to wait for this long is limited by its client. No other one waits for it.
+const CONTENTION_PERIOD: Duration = Duration::from_secs(1);
+
+/// No upload waits for the end of one that is this many times longer.
+const LENGTH_RATIO_MAX: u64 = 4;
 
 /// A new upload is refused if one block of each waiting upload of its tenant takes this many seconds.
 /// Any client times out by then.
@@ -65,6 +71,9 @@ struct UploadState {
     sending: u64,
     /// Its last turn, or its arrival.
     since: Instant,
+    arrived_at: Instant,
+    /// When it last had to wait, or was admitted.
+    contended_at: Instant,
 }
 
 #[derive(Default)]
@@ -76,7 +85,42 @@ pub struct Uplink {
     virtual_time: u64,
 }
 
+fn limit_in_flight(rate: u64, block: u64) -> u64 {
+    (rate * SECONDS_IN_FLIGHT).max(block * BLOCKS_IN_FLIGHT)
+}
+
 impl Uplink {
+    fn register_upload(&mut self, now: Instant, turn: UplinkTurn) -> &mut UploadState {
+        let UplinkTurn { request, tenant, unread, .. } = turn;
+        self.tenants.entry(tenant).or_default();
+        self.uploads.entry(request).or_insert(UploadState {
+            tenant,
+            unread,
+            waiting: 0,
+            sending: 0,
+            since: now,
+            arrived_at: now,
+            contended_at: now,
+        })
+    }
+
+    /// Admits an upload once the earlier ones of its tenant have only just enough left to keep the line busy.
+    pub fn admit_upload(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
+        let upload = self.register_upload(now, turn);
+        (upload.since, upload.contended_at) = (now, now);
+        let own = (upload.arrived_at, turn.request);
+        let mut ahead = self.uploads.iter().filter(|(id, other)| {
+            other.tenant == turn.tenant
+                && (other.arrived_at, **id) < own
+                && other.unread / LENGTH_RATIO_MAX < turn.unread
+                && now < other.contended_at.after(CONTENTION_PERIOD)
+        });
+        let room = ahead.try_fold(limit_in_flight(turn.rate, turn.bytes), |room, (_, other)| {
+            room.checked_sub(other.unread.saturating_add(other.waiting))
+        });
+        if room.is_some() { Admission::Now } else { ASK_AGAIN }
+    }
+
     pub fn take_turn(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
         let UplinkTurn { request, tenant, bytes, unread, rate } = turn;
         let of_tenant = self.uploads.values().filter(|upload| upload.tenant == tenant);
@@ -85,9 +129,7 @@ impl Uplink {
         if !self.uploads.contains_key(&request) && waiting > rate * WAITING_SECONDS_MAX {
             return Admission::Refused;
         }
-        self.tenants.entry(tenant).or_default();
-        let new = UploadState { tenant, unread, waiting: 0, sending: 0, since: now };
-        let upload = self.uploads.entry(request).or_insert(new);
+        let upload = self.register_upload(now, turn);
         (upload.unread, upload.waiting) = (unread, bytes);
         let rank = |upload: &UploadState| {
             let state = &self.tenants[&upload.tenant];
@@ -103,8 +145,8 @@ impl Uplink {
             upload.sending + if (rank(upload), *id) < own { upload.waiting } else { 0 }
         });
         let block = self.uploads.values().map(|upload| upload.waiting).fold(bytes, u64::max);
-        let limit = (rate * SECONDS_IN_FLIGHT).max(block * BLOCKS_IN_FLIGHT);
-        if ahead.sum::<u64>() + bytes > limit {
+        if ahead.sum::<u64>() + bytes > limit_in_flight(rate, block) {
+            self.register_upload(now, turn).contended_at = now;
             return ASK_AGAIN;
         }
         let ((start, unread_if_in_order, _), _) = own;

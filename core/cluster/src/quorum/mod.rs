@@ -43,6 +43,7 @@ pub use repair::build_object_ops;
 pub use restore::{record_damage, restore_local_rows};
 pub use slow_lines::{
     UplinkFull, end_uplink_turn, is_behind_slow_lines, refresh_line_rates, take_uplink_turn,
+    wait_for_uplink,
 };
 pub use usage::{BucketUsage, read_usage, read_usage_nearby};
 pub use write::write;

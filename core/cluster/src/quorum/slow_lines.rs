@@ -8,6 +8,7 @@ use std::{cmp::Reverse, time::Duration};
 use mews_base::{
     id::{Hash, NodeId, Position},
     level::Feature,
+    time::Instant,
 };
 use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
 use mews_wire::{Rate, Rates};
@@ -22,6 +23,7 @@ use crate::{
     flow::{Either, either},
     node::{
         control::{Command, Report},
+        deliveries::DeliveryStep,
         uplink::{Admission, UplinkTurn},
     },
     task::{Cx, Reason, Wait},
@@ -31,6 +33,8 @@ use crate::{
 /// How long nothing may move on a slow line, in addition to its round trips: TCP's wait after a loss, and a disk's
 /// sync.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long the own disk may take before another copy is worth the uplink.
 const LOCAL_STALL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -148,6 +152,48 @@ pub(super) async fn wait_for_stall(cx: Cx, view: &View, node: NodeId) {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UplinkFull;
 
+const UPLINK_BUSY: Reason = Reason("other uploads have the uplink");
+
+/// The turn for `len` bytes at `position`. `None` if its quorum needs no slow line.
+fn plan_turn(cx: Cx, view: &View, position: Position, len: usize) -> Option<UplinkTurn> {
+    view.peers.values().find_map(|peer| peer.slow_rates.outgoing)?;
+    let holders = view.ring.holders(position).into_iter();
+    let rate = holders.filter_map(|node| view.slow_rates(node).outgoing).max()?;
+    let is_fast = |node: &&NodeId| view.is_up(**node) && view.slow_rates(**node).outgoing.is_none();
+    let sets = view.ring.write_sets(position);
+    let lacking = sets
+        .iter()
+        .map(|set| set.write_quorum().saturating_sub(set.nodes.iter().filter(is_fast).count()));
+    let copies = lacking.fold(0, usize::max);
+    (copies > 0 && view.supports(Feature::FollowingCopies)).then(|| UplinkTurn {
+        request: cx.request_id(),
+        tenant: cx.tenant(),
+        bytes: (copies * len) as u64,
+        unread: cx.count_unread().unwrap_or(u64::MAX),
+        rate,
+    })
+}
+
+/// Waits until an upload that has not begun would soon get its turns. Its blocks are still unknown, so the `position` of
+/// its rows stands in for theirs.
+pub async fn wait_for_uplink(cx: Cx, view: &View, position: Position) {
+    let block_size = view.config.block_size;
+    if cx.count_unread().is_none_or(|unread| unread <= block_size.into()) {
+        return;
+    }
+    let mut refreshed: Option<Box<View>> = None;
+    loop {
+        let view = refreshed.as_deref().unwrap_or(view);
+        let Some(turn) = plan_turn(cx, view, position, block_size as usize) else { return };
+        match cx.control(Command::AdmitUpload(turn)).await {
+            Ok(Report::Admission(Admission::Now)) => return,
+            Ok(Report::Admission(Admission::After(wait))) => cx.sleep(wait, UPLINK_BUSY).await,
+            other => panic!("asked to admit an upload, the node answered {other:?}"),
+        }
+        refreshed = refresh_line_rates(cx, view).await.or(refreshed);
+    }
+}
+
 /// Waits until an upload may store its next block. `None` if its quorum needs no slow line. Otherwise, call
 /// [`end_uplink_turn`] once it is stored.
 ///
@@ -158,31 +204,12 @@ pub async fn take_uplink_turn(
     view: &View,
     block: &Payload,
 ) -> Result<Option<UplinkTurn>, UplinkFull> {
-    let slow = list_slow_holders(view, block);
-    let Some(rate) = slow.iter().map(|(_, rate)| *rate).max() else { return Ok(None) };
-    let is_fast = |node: &&NodeId| view.is_up(**node) && view.slow_rates(**node).outgoing.is_none();
-    let sets = view.ring.write_sets(Position::of_block(block.hash()));
-    let lacking = sets
-        .iter()
-        .map(|set| set.write_quorum().saturating_sub(set.nodes.iter().filter(is_fast).count()));
-    let copies = lacking.fold(0, usize::max);
-    if copies == 0 || !is_large_block(view, block.len()) {
-        return Ok(None);
-    }
-    let bytes = (copies * block.stored_bytes().1.len()) as u64;
-    let turn = UplinkTurn {
-        request: cx.request_id(),
-        tenant: cx.tenant(),
-        bytes,
-        unread: cx.count_unread().unwrap_or(u64::MAX),
-        rate,
-    };
+    let turn = plan_turn(cx, view, Position::of_block(block.hash()), block.stored_bytes().1.len());
+    let Some(turn) = turn.filter(|_| is_large_block(view, block.len())) else { return Ok(None) };
     loop {
         match cx.control(Command::TakeTurn(turn)).await {
             Ok(Report::Admission(Admission::Now)) => return Ok(Some(turn)),
-            Ok(Report::Admission(Admission::After(wait))) => {
-                cx.sleep(wait, Reason("other uploads have the uplink")).await;
-            }
+            Ok(Report::Admission(Admission::After(wait))) => cx.sleep(wait, UPLINK_BUSY).await,
             Ok(Report::Admission(Admission::Refused)) => return Err(UplinkFull),
             other => panic!("asked for a turn, the node answered {other:?}"),
         }
@@ -193,6 +220,13 @@ pub async fn end_uplink_turn(cx: Cx, turn: UplinkTurn) {
     cx.control(Command::EndTurn(turn)).await.expect("the end of a turn is never refused");
 }
 
+async fn record_step(cx: Cx, step: DeliveryStep) -> Vec<NodeId> {
+    match cx.control(Command::Deliver(step)).await {
+        Ok(Report::Stalled(holders)) => holders,
+        other => panic!("asked for stalled holders, the node answered {other:?}"),
+    }
+}
+
 /// A block on its way to a write quorum.
 struct BlockDelivery<'a> {
     cx: Cx,
@@ -201,7 +235,7 @@ struct BlockDelivery<'a> {
     then: Batch,
     /// Holders behind slow lines that have not been asked.
     spare: Vec<NodeId>,
-    pending: PendingCalls<NodeId, PendingCommit>,
+    pending: PendingCalls<(NodeId, Instant), PendingCommit>,
     /// The nodes that have stored it, or probably will.
     counted: Vec<NodeId>,
 }
@@ -209,7 +243,21 @@ struct BlockDelivery<'a> {
 impl BlockDelivery<'_> {
     fn send_to(&mut self, node: NodeId) {
         self.counted.push(node);
-        self.pending.push(node, self.cx.store_block(node, self.block.clone(), self.then.clone()));
+        let call = self.cx.store_block(node, self.block.clone(), self.then.clone());
+        self.pending.push((node, self.cx.now().mono), call);
+    }
+
+    /// Stops counting on the holders that have stalled. Their answers still count if they come.
+    async fn discount_stalled(&mut self, own: NodeId, timeout: Duration) {
+        let awaited = self.pending.keys().filter(|(node, _)| self.counted.contains(node));
+        let (local, holders): (Vec<_>, Vec<_>) =
+            awaited.copied().partition(|(node, _)| *node == own);
+        let step = DeliveryStep::Wait { holders, spare: self.spare.clone(), timeout };
+        let mut stalled = record_step(self.cx, step).await;
+        if local.iter().any(|(_, began)| self.cx.now().mono.since(*began) >= LOCAL_STALL_TIMEOUT) {
+            stalled.push(own);
+        }
+        self.counted.retain(|node| !stalled.contains(node));
     }
 
     /// Sends to spare holders until each set has enough pending or finished writes for a quorum.
@@ -234,9 +282,11 @@ pub(super) async fn store_on_quorum(
     view: &View,
     block: Payload,
     then: Batch,
-    spare: Vec<NodeId>,
+    mut spare: Vec<NodeId>,
 ) -> Result<Outcome, PeerError> {
-    let (hash, began) = (block.hash(), cx.now().mono);
+    let avoided = record_step(cx, DeliveryStep::Begin).await;
+    spare.sort_by_key(|node| avoided.contains(node));
+    let hash = block.hash();
     let holders = view.ring.holders(Position::of_block(hash));
     let timeout = STALL_TIMEOUT + hedge_delay(view, holders.iter().copied());
     let fast_holders: Vec<NodeId> =
@@ -248,36 +298,32 @@ pub(super) async fn store_on_quorum(
     let (mut answers, mut stored, mut refused, mut failure) = (Vec::new(), Vec::new(), None, None);
     while !delivery.sets.iter().all(|set| set.has_write_quorum(&stored)) {
         delivery.send_to_spares();
+        let awaited = delivery.pending.keys().map(|(node, _)| node);
         let possible: Vec<NodeId> =
-            stored.iter().chain(delivery.pending.keys()).chain(&delivery.spare).copied().collect();
+            stored.iter().chain(awaited).chain(&delivery.spare).copied().collect();
         if !delivery.sets.iter().all(|set| set.has_write_quorum(&possible)) {
             let refused = refused.map(|guard| Outcome::Refused { guard });
             return refused.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable));
         }
-        let stall = cx.sleep(timeout, Reason("a block on a slow line"));
-        match either(delivery.pending.next(), stall).await {
-            Either::Left((node, Ok(Outcome::Applied(applied)))) => {
+        let check = cx.sleep(STALL_CHECK_INTERVAL, Reason("a block on a slow line"));
+        let Either::Left(((node, _), answer)) = either(delivery.pending.next(), check).await else {
+            delivery.discount_stalled(view.node, timeout).await;
+            continue;
+        };
+        record_step(cx, DeliveryStep::End { holder: node, has_failed: answer.is_err() }).await;
+        match answer {
+            Ok(Outcome::Applied(applied)) => {
                 stored.push(node);
                 delivery.counted.push(node);
                 answers.push((node, applied));
             }
-            Either::Left((node, Ok(Outcome::Refused { guard }))) => {
+            Ok(Outcome::Refused { guard }) => {
                 refused.get_or_insert(guard);
                 delivery.counted.retain(|other| *other != node);
             }
-            Either::Left((node, Err(error))) => {
+            Err(error) => {
                 failure = Some(prefer_temporary(failure.take(), error));
                 delivery.counted.retain(|other| *other != node);
-            }
-            Either::Right(()) => {
-                for node in delivery.pending.keys().copied().collect::<Vec<_>>() {
-                    let is_working = if node == view.node {
-                        cx.now().mono.since(began) < LOCAL_STALL_TIMEOUT
-                    } else {
-                        is_transferring(cx, node, |rates| rates.outgoing, timeout).await
-                    };
-                    delivery.counted.retain(|other| is_working || *other != node);
-                }
             }
         }
     }

@@ -23,9 +23,11 @@ use mews_core::{
         RequestHead, ResponseHead,
         check::{Framing, ParsedHead, RequestMeta, Version, check_head},
         limits::Limits,
+        patience::{FIRST_HEARTBEAT, HEARTBEAT_INTERVAL, is_patient},
         reject::Reject,
     },
     node::Api,
+    time::Instant,
 };
 use tokio::sync::oneshot;
 
@@ -37,7 +39,7 @@ use crate::{
         body_reader::BodyReader,
         request_client::{ConnectionSlot, RequestClient, TaskResponse, TaskResponseBody},
     },
-    runtime::{Runtime, poll_catching_panic},
+    runtime::{Deadline, Runtime, poll_catching_panic},
 };
 
 /// Serves the requests of one connection.
@@ -76,6 +78,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
                     busy,
                     response,
                     serving: None,
+                    heartbeat: None,
                     has_body: false,
                     drains: false,
                     spare_headers,
@@ -92,6 +95,10 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
             Framing::Length(len) if len <= self.limits.drain_bytes => len,
             Framing::None | Framing::Length(_) | Framing::Chunked => 0,
         };
+        let heartbeat = (meta.expects_continue && is_patient(&head)).then(|| {
+            let clock = self.host.clock;
+            Box::new((Deadline::new(clock), clock.mono().after(FIRST_HEARTBEAT)))
+        });
         let (reply, response) = oneshot::channel();
         let ConnectionMemory { upload, download } = self.memory.clone();
         let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
@@ -105,6 +112,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
             busy: Some(busy),
             response: Ok(response),
             serving,
+            heartbeat,
             has_body: meta.framing != Framing::None,
             drains: drain > 0,
             spare_headers,
@@ -162,6 +170,8 @@ pub struct ResponseFuture<R: Runtime> {
     response: Result<oneshot::Receiver<TaskResponse>, Reject>,
     /// The work, while it runs in the connection's task.
     serving: Option<RequestFuture>,
+    /// For a patient client: when its next heartbeat is due.
+    heartbeat: Option<Box<(Deadline<R>, Instant)>>,
     has_body: bool,
     /// Whether an unread rest of the request's body is read at the end.
     drains: bool,
@@ -192,6 +202,15 @@ impl<R: Runtime> ResponseFuture<R> {
         }
     }
 
+    fn schedule_heartbeat(&mut self, cx: &mut Context<'_>) {
+        if let (Some((timer, due)), Some(busy)) = (self.heartbeat.as_deref_mut(), &self.busy) {
+            while timer.has_passed(cx, *due) {
+                *due = busy.host.clock.mono().after(HEARTBEAT_INTERVAL);
+                busy.idle.set_heartbeat_due(busy.host.is_uplink_slow());
+            }
+        }
+    }
+
     /// Lets unfinished work go on to its end in a task of its own.
     fn detach_serving(&mut self) {
         if let (Some(serving), Some(busy)) = (self.serving.take(), &self.busy) {
@@ -212,6 +231,7 @@ impl<R: Runtime> Future for ResponseFuture<R> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         self.advance_serving(cx);
+        self.schedule_heartbeat(cx);
         if self.busy.as_ref().is_some_and(|busy| busy.idle.unsent_continue().is_some()) {
             return Poll::Pending;
         }
@@ -221,6 +241,7 @@ impl<R: Runtime> Future for ResponseFuture<R> {
         };
         self.detach_serving();
         let busy = self.busy.take().expect("polled after its end");
+        busy.idle.set_heartbeat_due(false);
         // A task that ends without a response has panicked.
         let answer = answer.unwrap_or_else(|| reject_response(messages::INTERNAL_ERROR));
         let fields = std::mem::take(&mut self.spare_headers);

@@ -172,12 +172,7 @@ impl<R: Runtime> Server<R> {
 
     fn prepare_socket(&self, stream: &R::Stream, peer: SocketAddr) -> std::io::Result<()> {
         let socket = R::socket_fd(stream);
-        let is_uplink_slow = || {
-            self.host.with_node(|node| {
-                node.view().peers.values().any(|peer| peer.slow_rates.outgoing.is_some())
-            })
-        };
-        if buffers::is_nearby(peer.ip()) && is_uplink_slow() {
+        if buffers::is_nearby(peer.ip()) && self.host.is_uplink_slow() {
             socket2::SockRef::from(&socket)
                 .set_recv_buffer_size(buffers::SLOW_UPLINK_RECV_BUFFER)?;
         }

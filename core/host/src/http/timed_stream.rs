@@ -14,7 +14,10 @@ use std::{
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
 use mews_core::{
-    http::limits::{Limits, ProgressDeadline},
+    http::{
+        limits::{Limits, ProgressDeadline},
+        patience::Heartbeats,
+    },
     time::Instant,
 };
 
@@ -37,6 +40,7 @@ struct IdleState {
     writing: AtomicBool,
     /// The unsent bytes of [`CONTINUE_RESPONSE`].
     continue_left: AtomicUsize,
+    is_heartbeat_due: AtomicBool,
 }
 
 impl IdleTracker {
@@ -45,7 +49,8 @@ impl IdleTracker {
     /// A connection that waits for its first request.
     pub fn new(now: Instant) -> Self {
         let (since, writing) = (AtomicU64::new(now.0), AtomicBool::new(false));
-        Self(Arc::new(IdleState { since, writing, continue_left: AtomicUsize::new(0) }))
+        let (continue_left, is_heartbeat_due) = (AtomicUsize::new(0), AtomicBool::new(false));
+        Self(Arc::new(IdleState { since, writing, continue_left, is_heartbeat_due }))
     }
 
     /// A request has arrived.
@@ -63,6 +68,11 @@ impl IdleTracker {
     pub fn unsent_continue(&self) -> Option<&'static [u8]> {
         let left = self.0.continue_left.load(Ordering::Relaxed);
         (left > 0).then(|| &CONTINUE_RESPONSE[CONTINUE_RESPONSE.len() - left..])
+    }
+
+    /// Makes the stream send one of its [`Heartbeats`]. Withdraw it before hyper gets the response.
+    pub fn set_heartbeat_due(&self, is_due: bool) {
+        self.0.is_heartbeat_due.store(is_due, Ordering::Relaxed);
     }
 
     /// The request was answered.
@@ -102,6 +112,7 @@ pub struct TimedStream<R: Runtime> {
     /// When the first bytes of the next head arrived, and the idle period that this ended.
     head_start: Option<(Instant, Instant)>,
     write_pace: ProgressDeadline,
+    heartbeats: Heartbeats,
     /// The memory of the responses.
     memory: PoolClient,
     read_deadline: Deadline<R>,
@@ -131,6 +142,7 @@ impl<R: Runtime> TimedStream<R> {
             idle,
             head_start,
             write_pace,
+            heartbeats: Heartbeats::default(),
             memory,
             read_deadline,
             write_deadline,
@@ -248,6 +260,9 @@ impl<R: Runtime> Write for TimedStream<R> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if let Some(count) = self.heartbeats.take_overlap() {
+            return Poll::Ready(Ok(count));
+        }
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.track_write(cx, written)
     }
@@ -257,6 +272,9 @@ impl<R: Runtime> Write for TimedStream<R> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if let Some(count) = self.heartbeats.take_overlap() {
+            return Poll::Ready(Ok(count));
+        }
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.track_write(cx, written)
     }
@@ -274,6 +292,14 @@ impl<R: Runtime> Write for TimedStream<R> {
             }
             // The waiting response belongs to the same task.
             cx.waker().wake_by_ref();
+        }
+        if self.idle.0.is_heartbeat_due.load(Ordering::Relaxed)
+            && let Some(byte) = self.heartbeats.next_byte()
+        {
+            let written = Pin::new(&mut self.stream).poll_write(cx, &[byte]);
+            let count = ready!(self.track_write(cx, written))?;
+            self.heartbeats.record_sent(count);
+            self.idle.set_heartbeat_due(false);
         }
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         if let MaybeTlsStream::Plain(_) = self.stream {

@@ -43,6 +43,7 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     // The completion needs this checksum, even if the client does not send it.
     let algorithm = checksum_kind.map(|kind| kind.algorithm);
     call.open_object_body(cx, encryptor.as_ref(), algorithm, room)?;
+    call.wait_for_uplink(cx, upload.target.position).await;
     let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
     let view = &call.view;
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;

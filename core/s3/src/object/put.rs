@@ -58,6 +58,7 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let encryptor = sse::new_encryptor(cx, call)?;
     let (condition, encryptor) = (condition.as_ref(), encryptor.as_ref());
     call.open_object_body(cx, encryptor, None, room)?;
+    call.wait_for_uplink(cx, target.position).await;
 
     let (form, tags) = (call.request.form.as_deref(), options.marks.tags.clone());
     let mut put = ObjectPut {

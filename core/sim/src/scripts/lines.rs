@@ -27,6 +27,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "upload-once" => upload_once,
         "crowd-the-uplink" => saturate_uplink,
         "lose-the-chosen-holder" => lose_the_chosen_holder,
+        "hang-a-holders-disk" => super::uploads::hang_a_holders_disk,
         "download-at-a-gateway" => download_at_a_gateway,
         "heal-a-node" => heal_a_node,
         "write-behind-nat" => write_behind_nat,
@@ -38,7 +39,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     })
 }
 
-fn check_at_most(what: &str, found: f64, most: f64) -> Result<(), String> {
+pub(super) fn check_at_most(what: &str, found: f64, most: f64) -> Result<(), String> {
     if found <= most { Ok(()) } else { Err(format!("{what}: {found:.2}, but at most {most:.2}")) }
 }
 
@@ -56,7 +57,7 @@ fn read_status(stress: &Stress, host: usize) -> Result<Status, String> {
 }
 
 /// A PUT of bytes that do not compress.
-fn build_put(number: u64, len: usize) -> ClientRequest {
+pub(super) fn build_put(number: u64, len: usize) -> ClientRequest {
     ClientRequest::Put(format!("key/{number}"), TestContent { number: 2 * (1_000 + number), len })
 }
 
@@ -79,13 +80,17 @@ fn time_requests(stress: &mut Stress, left: usize) -> Result<f64, String> {
     check_at_most("answers of 503", stress.clients.unavailable as f64, 0.0).map(|()| took)
 }
 
-fn time_request(stress: &mut Stress, host: usize, request: ClientRequest) -> Result<f64, String> {
+pub(super) fn time_request(
+    stress: &mut Stress,
+    host: usize,
+    request: ClientRequest,
+) -> Result<f64, String> {
     send_request(stress, host, request);
     time_requests(stress, 0)
 }
 
 /// The seconds until host 0 claims health with all copies in place.
-fn time_health(stress: &mut Stress) -> Result<f64, String> {
+pub(super) fn time_health(stress: &mut Stress) -> Result<f64, String> {
     time_until(stress, "the cluster is not healthy", |stress| {
         let status = read_status(stress, 0)?;
         if !admin::is_healthy(&status, Consistency::Consistent) {

@@ -53,6 +53,7 @@ test_scenarios! {
     left_behind_by_a_layout,
     line_without_its_intent,
     lines_behind_nat,
+    lines_chosen_disk_hangs,
     lines_chosen_holder_hangs,
     lines_crowded_uplink,
     lines_download_at_a_gateway,

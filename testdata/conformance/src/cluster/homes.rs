@@ -1,6 +1,11 @@
 //! Homes behind NAT, and a gateway behind a slow line.
 
-use std::thread;
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    thread,
+    time::Duration,
+};
 
 use super::Cluster;
 use crate::{metrics, programs, signed};
@@ -49,5 +54,33 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
         ["mews_line_bytes_per_second{from_zone=", "mews_line_round_trip_seconds{from_zone="]
     {
         assert!(String::from_utf8_lossy(&page).contains(series), "{series}");
+    }
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn botocore_gets_heartbeats_behind_a_slow_uplink() {
+    let (tokio, smol) = (programs::mewsd, programs::mewsd_smol);
+    let cluster = Cluster::start(&[(tokio(), "a"), (smol(), "b"), (tokio(), "c")]);
+    (0..3).for_each(|node| cluster.net.slow_down(node));
+    let body: Vec<u8> =
+        (0..OBJECT_SIZE / 1000).flat_map(|_| super::random_bytes::<1000>()).collect();
+    for node in &cluster.nodes[..2] {
+        assert_eq!(signed::put(node, "measures-the-line", &body).status, 200);
+        let (target, host) = (signed::presign_target(node, "PUT", "part", &[]), node.s3());
+        let mut stream = TcpStream::connect(host).expect("it listens");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+        let head = format!(
+            "PUT {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {OBJECT_SIZE}\r\nConnection: close\r\nExpect: 100-continue\r\nUser-Agent: Botocore/1.40.0\r\n\r\n"
+        );
+        stream.write_all(head.as_bytes()).expect("it reads");
+        // The 25 bytes of the interim response, and a heartbeat.
+        let mut answer = vec![0; 26];
+        stream.read_exact(&mut answer).expect("a heartbeat");
+        stream.write_all(&body).expect("it reads");
+        stream.read_to_end(&mut answer).expect("a response");
+        let answer = String::from_utf8_lossy(&answer);
+        let words: Vec<_> = answer.split_whitespace().take(5).collect();
+        assert_eq!(words, ["HTTP/1.1", "100", "Continue", "HTTP/1.1", "200"]);
     }
 }

@@ -50,6 +50,42 @@ fn shortest_upload_goes_first_without_starving_the_others() {
     assert_eq!(winners, [3, 1, 3, 2, 3, 3]);
 }
 
+/// Ten parts of eight blocks. A client may notice only every second block, and gives up after a minute.
+#[test]
+fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
+    const TICKS_PER_BLOCK: u64 = 42;
+    let (mut uplink, mut line) = (Uplink::default(), std::collections::VecDeque::new());
+    let mut parts = [(8, None); 10];
+    for tick in 0..80 * TICKS_PER_BLOCK {
+        let now = Instant(0).after(Duration::from_millis(100 * tick));
+        for (part, (left, moved_at)) in (0..).zip(&mut parts).filter(|(_, (left, _))| *left > 0) {
+            let turn = |unread| UplinkTurn { rate: 250_000, ..build_turn(part, unread) };
+            let Some(at) = *moved_at else {
+                *moved_at = (uplink.admit_upload(now, turn(8)) == Admission::Now).then_some(now);
+                continue;
+            };
+            assert!(now.since(at) < Duration::from_secs(25), "part {part} at {now:?}");
+            if uplink.take_turn(now, turn(*left - 1)) == Admission::Now {
+                (*left, *moved_at) = (*left - 1, Some(now));
+                line.push_back(turn(*left));
+            }
+        }
+        if (tick + 1) % TICKS_PER_BLOCK == 0 {
+            uplink.end_turn(line.pop_front().expect("the line is never idle"));
+        }
+    }
+}
+
+#[test]
+fn admission_waits_for_no_other_tenant_no_far_longer_upload_and_no_slow_client() {
+    let admit = |second, turn| fill_uplink().admit_upload(after_seconds(second), turn);
+    let similar = build_turn(1, 40);
+    assert_eq!(admit(0, similar), ASK_AGAIN);
+    assert_eq!(admit(0, UplinkTurn { tenant: Tenant::of("other"), ..similar }), Admission::Now);
+    assert_eq!(admit(0, build_turn(1, 8)), Admission::Now);
+    assert_eq!(admit(1, similar), Admission::Now);
+}
+
 #[test]
 fn a_request_that_has_ended_frees_its_turns() {
     let mut uplink = fill_uplink();
