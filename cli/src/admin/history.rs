@@ -43,6 +43,9 @@ pub struct HistoryArgs {
     /// latest time, in the same form
     #[argh(option, from_str_fn(parse_time))]
     until: Option<String>,
+    /// continue with older entries, at the cursor that ends a shortened list
+    #[argh(option)]
+    before: Option<String>,
     /// number of newest entries to show (default 100, at most 2000)
     #[argh(option)]
     limit: Option<u32>,
@@ -58,8 +61,9 @@ fn parse_time(text: &str) -> Result<String, String> {
 
 /// `mews history`.
 pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure> {
-    let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, limit } = args;
-    let request = api::ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, limit };
+    let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, before, limit } = args;
+    let request =
+        api::ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit };
     let json = client.post(Call::ListHistory, &request)?;
     let answer: api::ListHistoryResponse = parse_answer(&json)?;
     // Lines instead of a table, which would shorten keys and details.
@@ -67,7 +71,7 @@ pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure
     let page = match answer.entries.first() {
         None => page.line("No entries match."),
         Some(first) if answer.has_more => {
-            page.line(format!("For older entries, raise --limit, or add --until {}.", first.time))
+            page.line(format!("For older entries, add: --before {}", first.cursor))
         }
         Some(_) => page,
     };

@@ -22,6 +22,8 @@ pub struct ListHistoryRequest {
     pub since: Option<String>,
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub until: Option<String>,
+    /// The `cursor` of an entry: only earlier entries match.
+    pub before: Option<String>,
     /// The most entries; by default 100.
     #[cfg_attr(test, schemars(range(min = 1, max = ListHistoryRequest::LIMIT_MAX)))]
     pub limit: Option<u32>,
@@ -38,7 +40,7 @@ impl ListHistoryRequest {
 pub struct ListHistoryResponse {
     /// The newest matches, oldest first.
     pub entries: Vec<HistoryEntry>,
-    /// Whether older entries match, too. Continue with the time of the first entry as `until`.
+    /// Whether older entries match, too. Continue with the `cursor` of the first entry as `before`.
     pub has_more: bool,
     /// The nodes whose entries are missing, with the reason.
     pub missing_nodes: BTreeMap<String, String>,
@@ -52,6 +54,8 @@ pub struct ListHistoryResponse {
 pub struct HistoryEntry {
     #[cfg_attr(test, schemars(extend("format" = "date-time")))]
     pub time: String,
+    /// Its place in the list, also among entries of the same time.
+    pub cursor: String,
     /// The ID of the node that has served the request.
     pub node: String,
     pub node_name: String,

@@ -2,20 +2,25 @@
 
 pub(super) mod change;
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use mews_admin_api::{
     api::{self, ListHistoryRequest, ListHistoryResponse},
     call::Call,
     node_names::NodeNames,
 };
-use mews_base::{date, id::BucketId};
+use mews_base::{
+    date,
+    id::{BucketId, NodeId},
+    time::Timestamp,
+};
 use mews_cluster::{
     flow::{Either, either},
     history::{
         EntryKind,
         search::{Entry, Filter},
     },
+    problem::format_id,
     rpc::RPC_TIMEOUT,
     task::{Cx, Reason},
     view::View,
@@ -27,8 +32,26 @@ use crate::{cluster, error::AdminError, json_body::parse_body, per_node};
 
 const DEFAULT_LIMIT: u32 = 100;
 
-fn parse_filter(body: &[u8]) -> Result<Filter, AdminError> {
-    let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, limit } =
+/// Cursors sort as texts.
+fn format_cursor(entry: &Entry, node: &str) -> String {
+    format!("{}/{node:.16}/{:08x}", date::to_iso8601(entry.at), entry.number)
+}
+
+/// The time and the number before which the entries of the node `own` precede a cursor.
+fn parse_cursor(cursor: &str, own: NodeId) -> Option<(Timestamp, u64)> {
+    let (time, rest) = cursor.split_once('/')?;
+    let (node, number) = rest.split_once('/')?;
+    let number = u64::from_str_radix(number, 16).ok()?;
+    let number = match format_id(own).as_str().cmp(node) {
+        Ordering::Less => u64::MAX,
+        Ordering::Equal => number,
+        Ordering::Greater => 0,
+    };
+    Some((date::parse_iso8601(time.as_bytes())?, number))
+}
+
+fn parse_filter(body: &[u8], own: NodeId) -> Result<Filter, AdminError> {
+    let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit } =
         parse_body::<Option<_>>(body)?.unwrap_or_default();
     let parse_kind = |name: String| {
         EntryKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
@@ -45,6 +68,10 @@ fn parse_filter(body: &[u8]) -> Result<Filter, AdminError> {
     if !(1..=max).contains(&limit) {
         return Err(AdminError::invalid(format!("`limit` must be from 1 to {max}")));
     }
+    let invalid = || AdminError::invalid("invalid `before`; use the cursor of an entry");
+    let before = before.map(|cursor| parse_cursor(&cursor, own).ok_or_else(invalid)).transpose()?;
+    let until = until.map(parse_time).transpose()?.map(|time| (time, u64::MAX));
+    let (until, before_number) = until.into_iter().chain(before).min().unzip();
     Ok(Filter {
         kind: kind.map(parse_kind).transpose()?,
         bucket_id: bucket.as_deref().and_then(BucketId::from_hex),
@@ -53,7 +80,8 @@ fn parse_filter(body: &[u8]) -> Result<Filter, AdminError> {
         prefix,
         actor,
         since: since.map(parse_time).transpose()?,
-        until: until.map(parse_time).transpose()?,
+        until,
+        before_number,
         limit: limit as usize,
     })
 }
@@ -64,7 +92,7 @@ pub(super) async fn list_own_entries(
     view: &View,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
-    let (mut filter, node) = (parse_filter(body)?, view.node.to_string());
+    let (mut filter, node) = (parse_filter(body, view.node)?, view.node.to_string());
     if let (Some(name), None) = (&filter.bucket, filter.bucket_id) {
         filter.bucket_id = find_bucket_locally(cx, view, name).await?.map(|bucket| bucket.id);
     }
@@ -93,6 +121,7 @@ fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEn
     let known = |text: String| Some(text).filter(|text| !text.is_empty());
     api::HistoryEntry {
         time: date::to_iso8601(entry.at),
+        cursor: format_cursor(&entry, node),
         node: node.to_owned(),
         node_name: names.get(node),
         kind: entry.section.kind.name().to_owned(),
@@ -116,7 +145,7 @@ pub(super) async fn list_entries(
     view: &View,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
-    let limit = parse_filter(body)?.limit;
+    let limit = parse_filter(body, view.node)?.limit;
     let answers = per_node::fan_out(cx, view, Call::ListNodeHistory, Some("*"), body).await?;
     let names = NodeNames::from_status(&cluster::read_status(cx).await?);
     Ok(merge_answers(answers, limit, &names))
@@ -134,15 +163,15 @@ pub(super) fn merge_answers(
         match serde_json::from_value::<ListHistoryResponse>(answer) {
             Ok(answer) => {
                 let first = answer.entries.first().filter(|_| answer.has_more);
-                complete_since = complete_since.max(first.map(|entry| entry.time.clone()));
+                complete_since = complete_since.max(first.map(|entry| entry.cursor.clone()));
                 merged.entries.extend(answer.entries);
                 merged.warnings.extend(answer.warnings);
             }
             Err(error) => drop(merged.missing_nodes.insert(node, error.to_string())),
         }
     }
-    merged.entries.retain(|entry| Some(&entry.time) >= complete_since.as_ref());
-    merged.entries.sort_by(|a, b| a.time.cmp(&b.time));
+    merged.entries.retain(|entry| Some(&entry.cursor) >= complete_since.as_ref());
+    merged.entries.sort_by(|a, b| a.cursor.cmp(&b.cursor));
     merged.has_more = complete_since.is_some() || merged.entries.len() > limit;
     merged.entries.drain(..merged.entries.len().saturating_sub(limit));
     for (node, reason) in &merged.missing_nodes {

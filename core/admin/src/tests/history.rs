@@ -48,6 +48,23 @@ fn deletions_name_the_access_key_and_the_real_client() {
 }
 
 #[test]
+fn pages_continue_within_a_batch_of_long_keys() {
+    let host = &mut Host::new();
+    let keys: Vec<_> = (0..600).map(|number| format!("{number:01000}")).collect();
+    host.send(delete_quietly(&keys.iter().map(String::as_str).collect::<Vec<_>>()));
+    let mut list = |before: Option<&str>, field| {
+        list_fields(host, json!({ "kind": "deletion", "limit": 2000, "before": before }), field)
+    };
+    let (cursor, newer) = (list(None, "cursor").remove(0), list(None, "key"));
+    // The cursors of a lesser and a greater node.
+    let time = cursor.split('/').next().unwrap();
+    assert!(list(Some(&format!("{time}/0/ffffffff")), "key").is_empty());
+    assert_eq!(list(Some(&format!("{time}/g/0")), "key"), newer);
+    assert!(newer.len() < keys.len());
+    assert_eq!([list(Some(&cursor), "key"), newer].concat(), keys);
+}
+
+#[test]
 fn a_failed_deletion_is_recorded_because_it_may_have_taken_effect() {
     for req in [delete_quietly(&["a"]), Req::new("DELETE", "/bucket/a")] {
         let host = &mut Host::new();
@@ -126,7 +143,7 @@ fn only_slow_uploads_are_recorded() {
 fn a_merged_history_has_no_holes_and_names_missing_nodes() {
     let answer = |times: [&str; 2], has_more| {
         let entries =
-            times.map(|time| api::HistoryEntry { time: time.to_owned(), ..Default::default() });
+            times.map(|time| api::HistoryEntry { cursor: time.to_owned(), ..Default::default() });
         json!(api::ListHistoryResponse { entries: entries.into(), has_more, ..Default::default() })
     };
     let names = NodeNames::from_status(&single_node().1);
@@ -139,7 +156,7 @@ fn a_merged_history_has_no_holes_and_names_missing_nodes() {
         let answers =
             api::PerNode { success: success.into(), error: [("c".into(), "down".into())].into() };
         let merged = crate::history::merge_answers(answers, limit, &names);
-        let times: String = merged.entries.iter().map(|entry| &*entry.time).collect();
+        let times: String = merged.entries.iter().map(|entry| &*entry.cursor).collect();
         assert_eq!((&*times, merged.has_more), (expected, expected.len() < 4));
         assert_eq!(merged.warnings, ["The entries of c are missing: down."]);
     }

@@ -23,6 +23,8 @@ pub struct Filter {
     pub actor: Option<String>,
     pub since: Option<Timestamp>,
     pub until: Option<Timestamp>,
+    /// At the time `until`, only entries with a lesser [`Entry::number`] match.
+    pub before_number: Option<u64>,
     pub limit: usize,
 }
 
@@ -31,6 +33,8 @@ pub struct Filter {
 pub struct Entry<T = String> {
     pub section: Section,
     pub at: Timestamp,
+    /// Orders the entries of one time. It only falls when files rotate, so a page may repeat entries, but skips none.
+    pub number: u64,
     pub request: T,
     pub bucket_id: Option<BucketId>,
     pub operation: T,
@@ -45,6 +49,7 @@ pub struct Entry<T = String> {
 
 fn parse_line<'a, T>(
     section: Section,
+    number: u64,
     line: &'a str,
     decode: fn(&'a str) -> T,
 ) -> Option<Entry<T>> {
@@ -52,6 +57,7 @@ fn parse_line<'a, T>(
     let entry = Entry {
         section,
         at: Timestamp(fields.next()?.parse().ok()?),
+        number,
         request: decode(fields.next()?),
         bucket_id: BucketId::from_hex(fields.next()?),
         operation: decode(fields.next()?),
@@ -85,12 +91,13 @@ pub struct SearchResult {
 pub struct Search {
     /// Its texts are escaped, so that lines need no decoding.
     filter: Filter,
-    /// By time and line number.
+    /// By time and number.
     found: BTreeMap<(Timestamp, u64), (Section, String)>,
     found_bytes: usize,
     /// The newest match that found no room.
     omitted: Option<(Timestamp, u64)>,
-    lines: u64,
+    /// The latest number in each section. Each has its own range, so that new entries renumber no others.
+    numbers: BTreeMap<Section, u64>,
     result: SearchResult,
 }
 
@@ -102,7 +109,7 @@ impl Search {
             push_escaped(text, &plain);
         }
         let (found, result) = Default::default();
-        Self { filter, found, found_bytes: 0, omitted: None, lines: 0, result }
+        Self { filter, found, found_bytes: 0, omitted: None, numbers: BTreeMap::new(), result }
     }
 
     pub fn needs_section(&self, section: Section) -> bool {
@@ -112,15 +119,18 @@ impl Search {
     /// Takes the lines of each needed section, oldest first. `is_rotated`: the section has filled a file.
     pub fn add_line(&mut self, section: Section, is_rotated: bool, line: &[u8]) {
         let line = std::str::from_utf8(line).unwrap_or_default();
-        let Some(entry) = parse_line(section, line, |field| field) else {
+        let find_range =
+            || (Section::list_all().take_while(|it| *it != section).count() as u64) << 24;
+        let number = self.numbers.entry(section).or_insert_with(find_range);
+        *number += 1;
+        let Some(entry) = parse_line(section, *number, line, |field| field) else {
             self.result.damaged_lines += 1;
             return;
         };
         if is_rotated {
             self.result.beginnings.entry(section).or_insert(entry.at);
         }
-        self.lines += 1;
-        let place = (entry.at, self.lines);
+        let place = (entry.at, entry.number);
         if Some(place) < self.omitted || !self.matches_entry(&entry) {
             return;
         }
@@ -137,7 +147,8 @@ impl Search {
     fn matches_entry(&self, entry: &Entry<&str>) -> bool {
         let Filter { bucket, bucket_id, key, prefix, actor, since, until, .. } = &self.filter;
         let has_id = bucket_id.is_some() && *bucket_id == entry.bucket_id;
-        let is_wanted = until.is_none_or(|until| entry.at <= until)
+        let before = self.filter.before_number.unwrap_or(u64::MAX);
+        let is_wanted = until.is_none_or(|until| (entry.at, entry.number) < (until, before))
             && bucket.as_ref().is_none_or(|name| has_id || name == entry.bucket)
             && key.as_ref().is_none_or(|key| key == entry.key)
             && prefix.as_ref().is_none_or(|prefix| entry.key.starts_with(prefix))
@@ -148,8 +159,10 @@ impl Search {
 
     pub fn finish(mut self) -> SearchResult {
         self.result.beginnings.retain(|_, at| Some(*at) >= self.filter.since);
-        let decode = |(section, line): &(_, String)| parse_line(*section, line, unescape_field);
-        let entries = self.found.values().filter_map(decode).collect();
+        let decode = |((_, number), (section, line)): (_, (_, String))| {
+            parse_line(section, number, &line, unescape_field)
+        };
+        let entries = self.found.into_iter().filter_map(decode).collect();
         SearchResult { entries, has_more: self.omitted.is_some(), ..self.result }
     }
 }
