@@ -55,7 +55,8 @@ const SYMPTOMS: &[Code] = &[
 ];
 
 /// These follow from the outage of a disk of the same node.
-const DISK_SYMPTOMS: &[Code] = &[code::DISK_ERRORS, code::FAILED_BLOCKS, code::SNAPSHOT_FAILING];
+const DISK_SYMPTOMS: &[Code] =
+    &[code::DISK_ERRORS, code::DISK_SLOW, code::FAILED_BLOCKS, code::SNAPSHOT_FAILING];
 
 /// How long a problem must last for a message.
 fn choose_delay(problem: &Problem) -> Duration {
@@ -78,6 +79,7 @@ fn follows_from(problem: &Problem, cause: &Problem) -> bool {
     let is_general = problem.is_any(SYMPTOMS) || problem.is_any(LAG) || problem.is(code::KEPT_DATA);
     (is_general && (is_disk || cause.is_any(&[code::NODE_DOWN, code::NODE_BANNED])))
         || (is_disk && problem.is_any(DISK_SYMPTOMS) && problem.node == cause.node)
+        || (problem.is(code::SLOW_REQUESTS) && cause.is_any(&[code::DISK_SLOW, code::LINE_SLOW]))
 }
 
 /// One look at the cluster, in terms on which connected nodes agree.

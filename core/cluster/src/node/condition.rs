@@ -50,6 +50,7 @@ impl Node {
     pub fn record_disks(&mut self, now: Now, disks: DiskReport) {
         self.publish_faulty_dirs(now, &disks.disks);
         self.record_disk_states(now, disks.disks);
+        self.slowness.count_syncs(disks.syncs);
         let info = &mut self.membership.info;
         info.disk = disks.data.or(info.disk);
         info.condition.metadata = disks.metadata.or(info.condition.metadata);

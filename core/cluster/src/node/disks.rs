@@ -1,5 +1,7 @@
 //! The state of each disk: the host's observations, with the errors since the operator last cleared them.
 
+use std::time::Duration;
+
 use mews_base::{id::NodeId, time::Now};
 use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
 
@@ -18,6 +20,9 @@ const GOSSIP_DISKS_MAX: usize = 32;
 /// The bytes of a path or a cause in gossip.
 const TEXT_LEN_MAX: usize = 200;
 
+/// Includes a regular round of gossip, for the peers with an exchange in progress.
+const ANNOUNCEMENT_TIME: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 pub(super) struct Disks {
     /// The host's last report.
@@ -25,6 +30,8 @@ pub(super) struct Disks {
     record: ErrorRecord,
     /// The record includes the errors of earlier processes.
     is_loaded: bool,
+    /// Why the database rejects writes. The file system may still look sound.
+    database_failure: Option<String>,
 }
 
 impl Disks {
@@ -37,6 +44,10 @@ impl Disks {
 
     fn describe_disk(&self, disk: &DiskStatus) -> DiskStatus {
         let errors = self.record.get(&disk.path).copied().unwrap_or_default();
+        if disk.is_metadata && self.database_failure.is_some() {
+            let seen = self.database_failure.clone();
+            return DiskStatus { state: DiskState::Failing, errors, seen, ..disk.clone() };
+        }
         let seen = disk.seen.clone().filter(|_| disk.state.is_faulty() || !errors.is_empty());
         DiskStatus { errors, seen, ..disk.clone() }
     }
@@ -55,6 +66,13 @@ impl Node {
         }
         self.disks.observed = observed;
         self.publish_disks(now);
+    }
+
+    /// Tells the peers why this node is about to stop. Returns how long it should keep running for that.
+    pub fn announce_database_failure(&mut self, now: Now, reason: String) -> Duration {
+        self.disks.database_failure = Some(reason);
+        self.publish_disks(now);
+        self.membership.up_peers().next().map_or(Duration::ZERO, |_| ANNOUNCEMENT_TIME)
     }
 
     /// See [`Command::DiskErrors`](super::control::Command::DiskErrors).
@@ -130,6 +148,10 @@ impl NodeStatus {
             DiskState::Failing => disk.errors.read > 0,
             DiskState::Ok | DiskState::Full => false,
         })
+    }
+
+    pub fn find_faulty_metadata_disk(&self) -> Option<&DiskStatus> {
+        self.disks.iter().find(|disk| disk.is_metadata && disk.state.is_faulty())
     }
 
     /// Whether it has used up its space for metadata, or for data. A faulty disk has no space either, but is not full.

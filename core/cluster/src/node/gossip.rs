@@ -7,7 +7,10 @@ use mews_base::{
     level::Level,
     time::Timestamp,
 };
-use mews_store::block::{disk, status::DiskStatus};
+use mews_store::block::{
+    disk,
+    status::{DiskStatus, SyncCounts},
+};
 use serde::{Deserialize, Serialize};
 
 use super::status::Machine;
@@ -313,6 +316,8 @@ pub struct DiskReport {
     pub unwritable: u64,
     /// Whether a directory has no inodes left but the reserve.
     pub lacks_inodes: bool,
+    /// The syncs in each directory since the last report.
+    pub syncs: Vec<(String, SyncCounts)>,
 }
 
 /// Blocks with references on a node, but perhaps without a file. Counted every few seconds.

@@ -17,6 +17,7 @@ mod growth;
 mod jobs;
 mod lag;
 pub mod layouts;
+mod line_watch;
 mod links;
 pub mod lookups;
 mod membership;

@@ -1,4 +1,4 @@
-//! Concludes that one disk or one other node holds this node's requests up.
+//! Concludes that one disk or one other node holds this node's requests up, or that a disk is slow by itself.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,11 +9,12 @@ use mews_base::{
     rate,
     time::{Instant, Now},
 };
+use mews_store::block::status::SyncCounts;
 
-use super::Node;
+use super::{Node, line_watch::LineWatch};
 use crate::{
     history::WaitCause,
-    problem::{Problem, Subject, code, format_id},
+    problem::{Problem, Subject, code, format_id, join_some},
     view::{Peer, View},
 };
 
@@ -32,19 +33,28 @@ const SHARE_DIVISOR: u64 = 10;
 const SLOW_RTT: Duration = Duration::from_millis(200);
 
 /// Below these bytes per second, each transfer is slow. The rate that is assumed before a measurement is higher.
-const SLOW_RATE: u64 = 1 << 20;
+pub(super) const SLOW_RATE: u64 = 1 << 20;
+
+/// Syncs are judged over a minute.
+const SYNC_PERIODS: usize = 6;
+
+/// Fewer slow syncs are chance, too.
+const SLOW_SYNCS_MIN: u64 = 3;
 
 #[derive(Default)]
-struct RequestCounts {
+struct PeriodCounts {
     all: u64,
     held_up: BTreeMap<WaitCause, u64>,
+    /// By directory.
+    syncs: BTreeMap<String, SyncCounts>,
 }
 
 #[derive(Default)]
 pub(super) struct Slowness {
-    current: RequestCounts,
+    current: PeriodCounts,
     began: Instant,
-    past: VecDeque<RequestCounts>,
+    past: VecDeque<PeriodCounts>,
+    pub(super) lines: LineWatch,
 }
 
 impl Slowness {
@@ -57,6 +67,32 @@ impl Slowness {
         if cause != WaitCause::Client {
             *self.current.held_up.entry(cause).or_default() += 1;
         }
+    }
+
+    pub(super) fn count_syncs(&mut self, syncs: Vec<(String, SyncCounts)>) {
+        for (dir, counts) in syncs {
+            self.current.syncs.entry(dir).or_default().merge(counts);
+        }
+    }
+
+    /// One problem for all directories, because they often share a disk.
+    fn find_slow_disks(&self) -> Option<Problem> {
+        let mut sums: BTreeMap<&String, SyncCounts> = BTreeMap::new();
+        for (dir, counts) in self.past.iter().take(SYNC_PERIODS).flat_map(|period| &period.syncs) {
+            sums.entry(dir).or_default().merge(*counts);
+        }
+        sums.retain(|_, sum| sum.slow >= SLOW_SYNCS_MIN && 3 * sum.slow >= 2 * sum.all);
+        let dirs: Vec<String> = sums.into_keys().cloned().collect();
+        (!dirs.is_empty()).then(|| {
+            code::DISK_SLOW.report(
+                Subject::Disk(String::new()),
+                format!(
+                    "A disk is slow: most writes to {} take about a second or more.",
+                    join_some(&dirs)
+                ),
+                "Check its load with `iostat -x 1`, and its health with `smartctl` and `dmesg`.",
+            )
+        })
     }
 
     fn find_problem(&self, view: &View) -> Option<Problem> {
@@ -116,12 +152,14 @@ fn describe_slow_line(peer: &Peer) -> Option<String> {
 impl Node {
     /// Needs no timeout of its own, because jobs wake the node every second.
     pub(super) fn report_slowness_if_due(&mut self, now: Now) {
-        let Slowness { current, began, past } = &mut self.slowness;
+        let Slowness { current, began, past, .. } = &mut self.slowness;
         if now.mono >= began.after(PERIOD) {
             *began = now.mono;
             past.push_front(std::mem::take(current));
             past.truncate(PERIODS_MAX);
             self.set_problems(now, code::SLOW_REQUESTS, self.slowness.find_problem(&self.view));
+            self.set_problems(now, code::DISK_SLOW, self.slowness.find_slow_disks());
+            self.report_worse_lines(now);
         }
     }
 }
@@ -155,7 +193,8 @@ mod tests {
             );
         }
         let conclude = |all, held_up: &[(WaitCause, u64)]| {
-            let past = [RequestCounts { all, held_up: held_up.iter().copied().collect() }].into();
+            let held_up = held_up.iter().copied().collect();
+            let past = [PeriodCounts { all, held_up, ..PeriodCounts::default() }].into();
             Slowness { past, ..Slowness::default() }.find_problem(&view).map(|it| it.text())
         };
         let (disk, peer) = (WaitCause::DataDisk, |id| WaitCause::Peer(node_id(id)));

@@ -24,6 +24,8 @@ codes! {
     NO_QUORUM = "no-quorum" Critical "Too few nodes are reachable to serve some data.";
     UNREACHABLE_BLOCKS = "unreachable-blocks" Critical "No reachable node is known to have all blocks of some data.";
     NODE_DOWN = "node-down" Error "A storage node is not connected.";
+    LINE_CUT = "line-cut" Warning "Two nodes have lost their direct connection, and use a relay.";
+    LINE_SLOW = "line-slow" Warning "The local network of a node has become slow, or loses packets.";
     FAILED_REQUESTS = "failed-requests" Error "Requests of clients have failed in the last minute.";
     SLOW_REQUESTS = "slow-requests" Warning "One disk, line or other node holds up many requests of a node.";
 
@@ -49,6 +51,7 @@ codes! {
     // Disks.
     DISK_FULL = "disk-full" Error "A disk is full, and rejects writes.";
     DISK_HUNG = "disk-hung" Error "A disk does not answer.";
+    DISK_SLOW = "disk-slow" Warning "Most writes to a disk take about a second or more.";
     DISK_MISSING = "disk-missing" Error "A data disk is not mounted, or the node has started without it.";
     DISK_ERRORS = "disk-errors" Warning "A disk has had read, write or checksum errors since the last `mews disk clear`.";
     DISK_UNWRITABLE = "disk-unwritable" Error "A disk is read-only or failing.";

@@ -2,7 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use mews_core::block::status::SyncCounts;
+
 use crate::mutex::Mutex;
+
+const SLOW_COMMIT: Duration = Duration::from_secs(1);
 
 /// The durations of the writer's commits.
 #[derive(Debug, Default)]
@@ -14,6 +18,7 @@ struct CommitTimes {
     began: Option<Instant>,
     /// The longest commit that has ended since the last call of [`CommitTimer::take_longest`].
     longest: Duration,
+    syncs: SyncCounts,
 }
 
 impl CommitTimer {
@@ -25,6 +30,15 @@ impl CommitTimer {
         let mut state = self.0.lock();
         let took = state.began.take().map_or(Duration::ZERO, |began| now - began);
         state.longest = state.longest.max(took);
+    }
+
+    /// Counts a commit that has changed something. Others need no sync.
+    pub fn count_sync(&self, took: Duration) {
+        self.0.lock().syncs.count_sync(took >= SLOW_COMMIT);
+    }
+
+    pub fn take_sync_counts(&self) -> SyncCounts {
+        std::mem::take(&mut self.0.lock().syncs)
     }
 
     /// The longest commit since the last call, the one in progress included.

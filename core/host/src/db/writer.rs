@@ -128,10 +128,14 @@ fn run_writer(
         let committed = db.commit_with_blocks(group.batches(), &blocks);
         drop(blocks);
         commits.end(Instant::now());
-        store::count_commit(db.metrics(), group.batches(), began.elapsed());
+        let took = began.elapsed();
+        store::count_commit(db.metrics(), group.batches(), took);
         let waiters = group.take_waiters();
         match committed {
             Ok(outcomes) => {
+                if outcomes.iter().any(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))) {
+                    commits.count_sync(took);
+                }
                 for (waiter, outcome) in waiters.into_iter().zip(outcomes) {
                     waiter.complete(outcome);
                 }

@@ -129,7 +129,9 @@ impl DiskMonitor {
                 room.set(space.available, space.total);
             }
         }
-        report
+        let mut syncs = self.files.take_sync_counts();
+        syncs.push((self.meta.clone(), self.commits.take_sync_counts()));
+        DiskReport { syncs, ..report }
     }
 
     fn measure_metadata(&self, now: Timestamp) {

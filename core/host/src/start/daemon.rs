@@ -26,7 +26,7 @@ use crate::{
     host::Host,
     http::serve::Server,
     peer::links,
-    runtime::{Runtime, race},
+    runtime::{Runtime, race, sleep},
     start::{self, join, late_disks, listen, machine::system_error, process, store_dir::StoreDir},
     system,
     tls::{TlsAcceptor, certificate_files::FileCertificate},
@@ -123,6 +123,13 @@ pub async fn run<R: Runtime>(
         has_new_disk = true;
     };
     race(&mut signalled, race(database_ended, disk_found)).await;
+    if let Some(error) = &failed {
+        let end = host.with_node_now(|node, now| {
+            now.mono.after(node.announce_database_failure(now, error.to_string()))
+        });
+        host.wake_node.notify_one();
+        sleep::<R>(host.clock, Some(end)).await;
+    }
     let restarts = has_new_disk || rebuild.is_some();
     store_dir.ballast.allow_waiting(false);
     if !restarts {

@@ -8,7 +8,7 @@ use super::{
     dirs::BlockDir,
     disk::{Disk, DiskError, Space},
     files::BlockStore,
-    status::{DiskErrors, DiskState, DiskStatus},
+    status::{DiskErrors, DiskState, DiskStatus, SyncCounts},
     watch::{Access, DiskCall},
 };
 
@@ -88,6 +88,12 @@ impl BlockStore {
     /// The data directories in the order of the configuration, with their last measurements. Never waits for a disk.
     pub fn list_disks(&self) -> Vec<(DiskStatus, Option<FileSystemInfo>)> {
         self.dirs.dirs.iter().map(|dir| self.describe_dir(dir)).collect()
+    }
+
+    /// The syncs in each data directory since the last call.
+    pub fn take_sync_counts(&self) -> Vec<(String, SyncCounts)> {
+        let take = |dir: &BlockDir| (dir.path.clone(), std::mem::take(&mut dir.watch.lock().syncs));
+        self.dirs.dirs.iter().map(take).collect()
     }
 
     fn describe_dir(&self, dir: &BlockDir) -> (DiskStatus, Option<FileSystemInfo>) {

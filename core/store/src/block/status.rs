@@ -59,6 +59,24 @@ impl DiskErrors {
     }
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SyncCounts {
+    pub all: u64,
+    /// Those that took about a second or more.
+    pub slow: u64,
+}
+
+impl SyncCounts {
+    pub fn count_sync(&mut self, is_slow: bool) {
+        self.merge(Self { all: 1, slow: is_slow.into() });
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        self.all += other.all;
+        self.slow += other.slow;
+    }
+}
+
 /// The errors of a node's directories since they were last cleared, by path.
 pub type ErrorRecord = BTreeMap<String, DiskErrors>;
 

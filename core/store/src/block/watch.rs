@@ -13,7 +13,7 @@ use mews_base::time::Timestamp;
 use super::{
     dirs::MARKER_FILE,
     disk::{DirEntry, Disk, DiskError, Space},
-    status::DiskErrors,
+    status::{DiskErrors, SyncCounts},
 };
 
 /// Seconds after which a call is slow, and other directories take over. That is no fault: the disk may be spinning up.
@@ -45,6 +45,7 @@ pub(super) struct Observations {
     /// A write has failed, and no sync has succeeded since.
     pub(super) is_failing: bool,
     pub(super) errors: DiskErrors,
+    pub(super) syncs: SyncCounts,
     pub(super) last_error: Option<String>,
     pub(super) verified_at: Option<Timestamp>,
 }
@@ -253,8 +254,16 @@ impl Disk for WatchedDisk {
 
     fn sync(&self, paths: &[String]) -> Result<(), DiskError> {
         let Some(first) = paths.first() else { return Ok(()) };
+        let dir = self.find_dir(first);
+        let began = dir.lock().seconds;
         self.finish(first, |disk| disk.sync(paths))?;
-        self.find_dir(first).lock().is_failing = false;
+        let mut seen = dir.lock();
+        seen.is_failing = false;
+        // A sound disk takes long for many files, too. A fast sync spans a tick only by chance.
+        let is_slow = seen.seconds > began;
+        if !is_slow || (paths.len() == 1 && seen.calls.is_empty()) {
+            seen.syncs.count_sync(is_slow);
+        }
         Ok(())
     }
 

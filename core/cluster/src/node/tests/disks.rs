@@ -87,3 +87,21 @@ fn gossip_about_many_disks_is_bounded_and_has_the_faulty_ones() {
     assert_eq!(disks[0].state, DiskState::Missing);
     assert!(crate::cbor::append_encoded(Vec::new(), &disks).len() < 16 << 10);
 }
+
+#[test]
+fn a_node_says_why_it_stops() {
+    let mut net = super::slowness::start_three_members();
+    let time = net.with_node(2, |node, now| {
+        let sound = || report(DiskStatus { is_metadata: true, ..create_disk("/meta") });
+        node.record_disks(now, sound());
+        let time = node.announce_database_failure(now, "IO error".to_owned());
+        node.record_disks(now, sound());
+        time
+    });
+    net.run_for(time);
+    net.stop(2);
+    net.run_for(20 * SECOND);
+    let problems = net.node(0).status(net.clock(0)).list_problems();
+    let seen = &problems.iter().find(|it| it.code == "node-down").unwrap().seen;
+    assert!(seen.contains("metadata disk /meta") && seen.ends_with("IO error."), "{seen}");
+}

@@ -14,4 +14,5 @@ mod paths;
 mod ready;
 mod recovering;
 mod schedule;
+mod slowness;
 mod trust;

@@ -75,6 +75,12 @@ impl CheckedNode<'_> {
                 false => "Start or reconnect it.".to_owned(),
             };
             let advice = advice + &super::describe_attempts(&node.dial_errors);
+            // A node outlives its data disks, but not this one.
+            let disk = node.find_faulty_metadata_disk();
+            let (seen, advice) = match disk.and_then(|disk| describe_state(name, disk)) {
+                Some(last) => (format!("{seen} Its last report: {}", last.seen), format!("Check that disk first. {advice}")),
+                None => (seen, advice),
+            };
             code::NODE_DOWN.report(Subject::Node, seen, advice).since(node.last_seen)
         })
     }
