@@ -35,6 +35,8 @@ pub struct Outage {
     /// A clause for each disk that is full or faulty.
     pub disks: Vec<String>,
     pub is_forked: bool,
+    /// Reads of recent writes wait for a faulty metadata disk.
+    pub has_stalled_reads: bool,
     /// The copies of each object; `None` during a layout change.
     pub copies: Option<u16>,
     /// See [`Availability::complete_copies`](mews_cluster::node::copies::Availability::complete_copies).
@@ -88,6 +90,9 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
         }
         "degraded" if health.partitions_lacking_blocks > 0 => warning(format!(
             "Some objects may be unreadable, because no reachable node is known to have all their blocks: {nodes}."
+        )),
+        "degraded" if outage.has_stalled_reads => warning(format!(
+            "Some data cannot be written, and recent objects may be unreadable: {nodes}."
         )),
         "degraded" if health.unwritable_directories > 0 && !outage.disks.is_empty() => {
             warning(match health.partitions_writable < all {

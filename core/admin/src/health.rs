@@ -95,8 +95,10 @@ fn find_outage(status: &Status) -> Outage {
     let (history, names) = (&status.history, NodeNames::from_status(status));
     let layout = history.current().filter(|_| history.active().count() == 1);
     let copies = layout.map(|layout| layout.parameters.replication);
+    let availability = status.assess();
     let mut outage =
-        Outage { copies, complete_copies: status.assess().complete_copies, ..Outage::default() };
+        Outage { copies, complete_copies: availability.complete_copies, ..Outage::default() };
+    outage.has_stalled_reads = availability.stalled > 0;
     outage.is_forked = status.fork.is_some();
     for id in status.list_storage_nodes() {
         let (name, node) = (names.get(&id.to_string()), status.nodes.iter().find(|it| it.id == id));

@@ -19,7 +19,10 @@ use mews_core::{
 
 use crate::fault::PlantedFault;
 
-/// A lasting fault of one data directory.
+/// The directory of the database. It can be full or hung; a dead one ends the process.
+pub const METADATA_DIR: &str = "meta";
+
+/// A lasting fault of one directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirFault {
     /// The host holds back the work that would hang, until the block store skips the directory.

@@ -22,6 +22,8 @@ pub struct Availability {
     pub readable: usize,
     /// With a read quorum, but perhaps without some blocks.
     pub lacking_blocks: usize,
+    /// With a read quorum, but the repair of a stale row would wait for a faulty metadata disk.
+    pub stalled: usize,
     /// With the quorums for reads and writes.
     pub with_quorum: usize,
     /// Those whose write quorum also has free disk space.
@@ -46,17 +48,29 @@ struct Abilities {
     can_read: bool,
     has_quorum: bool,
     can_write: bool,
+    /// Rows of buckets and keys need no data disk, and may use the reserve of a full metadata disk.
+    can_commit: bool,
+    can_repair: bool,
     has_all: bool,
 }
 
 impl Abilities {
-    const ALL: Self = Self { can_read: true, has_quorum: true, can_write: true, has_all: true };
+    const ALL: Self = Self {
+        can_read: true,
+        has_quorum: true,
+        can_write: true,
+        can_commit: true,
+        can_repair: true,
+        has_all: true,
+    };
 
     fn and(self, other: Self) -> Self {
         Self {
             can_read: self.can_read && other.can_read,
             has_quorum: self.has_quorum && other.has_quorum,
             can_write: self.can_write && other.can_write,
+            can_commit: self.can_commit && other.can_commit,
+            can_repair: self.can_repair && other.can_repair,
             has_all: self.has_all && other.has_all,
         }
     }
@@ -101,8 +115,15 @@ impl Reach<'_> {
         // A recovering node accepts writes, while others answer reads for it.
         let readers = reached().filter(|node| !node.recovering).count();
         let can_read = readers >= needed.read;
+        let sound = || reached().filter(|node| node.find_faulty_metadata_disk().is_none());
+        let with_space = sound().filter(|node| !node.has_used_up_space(true));
         Abilities {
             can_read,
+            can_commit: can_read && sound().count() >= needed.write,
+            // A single answer needs no repair, and a read skips one that only full disks refuse.
+            can_repair: needed.read == 1
+                || sound().count() == reached().count()
+                || with_space.count() >= needed.write,
             has_quorum: can_read && reached().count() >= needed.write,
             can_write: can_read && reached().filter(|node| !node.is_full()).count() >= needed.write,
             has_all: readers == set.len(),
@@ -171,7 +192,7 @@ impl Status {
         let reach = self.reach(is_reached);
         let can_change_buckets = history.active().all(|layout| {
             let storage: Vec<NodeId> = history.storage(layout).collect();
-            reach.judge_set(&storage, layout.storage.len()).can_write
+            reach.judge_set(&storage, layout.storage.len()).can_commit
         });
         let mut total = Availability {
             partitions: partitions.len(),
@@ -185,7 +206,8 @@ impl Status {
                 all.and(reach.judge_set(set, layout.parameters.replication.into()))
             });
             let is_readable = able.can_read && reach.has_blocks(partition, &sets);
-            total.readable += usize::from(is_readable);
+            total.readable += usize::from(is_readable && able.can_repair);
+            total.stalled += usize::from(able.can_read && !able.can_repair);
             total.lacking_blocks += usize::from(able.can_read && !is_readable);
             total.with_quorum += usize::from(able.has_quorum);
             total.writable += usize::from(able.can_write);

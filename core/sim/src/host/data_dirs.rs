@@ -4,18 +4,23 @@ use std::{sync::Arc, time::Duration};
 
 use mews_core::{
     block::{
-        checks::FileSystemInfo,
-        disk::Disk,
+        checks::{FileSystemInfo, describe_metadata_dir},
+        disk::{Disk, Space},
         files::DataDir,
         watch::{Access, DiskCall},
     },
-    effect::{Effect, LocalEffect, PeerEffect},
+    effect::{Effect, LocalEffect, PeerEffect, PeerError},
     node::gossip::DiskReport,
+    store::{Batch, reserve::SpaceReserve},
     time::Instant,
 };
 
 use super::{Host, HostEvent};
-use crate::{database::Database, disk::DirFault, world::World};
+use crate::{
+    database::Database,
+    disk::{DirFault, METADATA_DIR},
+    world::World,
+};
 
 #[derive(Default)]
 pub(super) struct DirMonitor {
@@ -63,15 +68,36 @@ impl Host {
                     })
                 });
             }
-            report = DiskReport::summarize(process.files.list_disks());
+            let mut disks = process.files.list_disks();
+            let fault = disk.find_dir_fault(METADATA_DIR);
+            let available = if fault == Some(DirFault::Full) { 0 } else { 1 << 40 };
+            let space = Space { total: 1 << 40, available };
+            let info = FileSystemInfo { device: 0, space, writable: true, lacks_inodes: false };
+            let is_hung = fault == Some(DirFault::Hung);
+            disks.push((
+                describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, is_hung),
+                Some(info),
+            ));
+            report = DiskReport::summarize(disks);
         }
         process.node.record_disks(now, report);
+    }
+
+    /// Refuses the batches that the daemons refuse on a full metadata disk.
+    pub(super) fn admit_batch(&self, batch: &Batch) -> Result<(), PeerError> {
+        if self.disk.find_dir_fault(METADATA_DIR) != Some(DirFault::Full) {
+            return Ok(());
+        }
+        SpaceReserve::new(self.disk(), METADATA_DIR, None).admit(batch)
     }
 
     /// The worst case of a hung directory: it holds up all work on block files, until the block store skips it.
     pub(super) fn is_held_up_by_disk(&mut self, event: &HostEvent) -> bool {
         if self.options.data_dirs.is_none() {
             return false;
+        }
+        if matches!(event, HostEvent::CommitBatches) {
+            return self.disk.find_dir_fault(METADATA_DIR) == Some(DirFault::Hung);
         }
         let mut dirs = self.list_data_dirs().into_iter().map(|dir| dir.path);
         let Some(dir) = dirs.find(|dir| self.disk.find_dir_fault(dir) == Some(DirFault::Hung))

@@ -281,6 +281,12 @@ impl Host {
         if let Some(fault) = self.options.fault {
             fault_injection::corrupt_batch(fault, &mut batch);
         }
+        if let Err(error) = self.admit_batch(&batch) {
+            self.process().node.record_failed_store();
+            let refused = Completion::Committed(Err(error));
+            return self
+                .schedule_soon(world, HostEvent::Complete(waiter.task, waiter.effect, refused));
+        }
         let process = self.process();
         process.commit_queue.push_back((batch, waiter));
         if !std::mem::replace(&mut process.is_committing, true) {

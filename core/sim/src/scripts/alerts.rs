@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{SECOND, ScriptFn, content_of_blocks, partition_hosts, release_effects, sites::wait};
 use crate::{
     client::{ClientRequest, TestContent},
-    disk::DirFault,
+    disk::{DirFault, METADATA_DIR},
     host::Crash,
     stress::Stress,
 };
@@ -25,6 +25,7 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "alert-despite-obstacles" => alert_despite_obstacles,
         "alert-nothing" => alert_nothing,
         "split-in-every-way" => split_in_every_way,
+        "fail-in-every-way" => fail_in_every_way,
         _ => return None,
     })
 }
@@ -72,8 +73,11 @@ enum Fault {
     Off(Crash),
     Isolated,
     OneWay,
+    /// Only the line to the next host.
+    CutPair,
     Clock(i64),
     Disk(DirFault),
+    Metadata(DirFault),
 }
 
 fn alert_each_fault(stress: &mut Stress) -> Result<(), String> {
@@ -83,6 +87,7 @@ fn alert_each_fault(stress: &mut Stress) -> Result<(), String> {
         (Fault::Off(Crash::Power), "node-down"),
         (Fault::Isolated, "node-down"),
         (Fault::OneWay, "node-down"),
+        (Fault::CutPair, "line-cut"),
         (Fault::Clock(-90_000), "clock-skew"),
         (Fault::Disk(DirFault::Full), "disk-full"),
         (Fault::Disk(DirFault::Hung), "disk-hung"),
@@ -97,31 +102,50 @@ fn alert_each_fault(stress: &mut Stress) -> Result<(), String> {
     Ok(())
 }
 
-fn play_fault(stress: &mut Stress, host: usize, fault: Fault, code: &str) -> Result<(), String> {
+fn begin_fault(stress: &mut Stress, host: usize, fault: Fault) {
     let others = [(host + 1) % 3, (host + 2) % 3];
     match fault {
         Fault::Off(how) => stress.stop_host(host, how),
         Fault::Isolated => partition_hosts(stress, &[host], &others),
         Fault::OneWay => stress.cluster.net.cut(&mut stress.cluster.world, &[host], &others),
+        Fault::CutPair => partition_hosts(stress, &[host], &others[..1]),
+        Fault::Metadata(fault) => {
+            stress.cluster.hosts[host].disk().set_dir_fault(METADATA_DIR, Some(fault))
+        }
         Fault::Clock(skew) => stress.cluster.hosts[host].set_skew(skew),
         Fault::Disk(fault) => stress.cluster.hosts[host].disk().set_dir_fault("data", Some(fault)),
     }
+}
+
+fn end_fault(stress: &mut Stress, host: usize, fault: Fault) -> Result<(), String> {
+    match fault {
+        Fault::Off(_) => stress.boot(host)?,
+        Fault::Isolated | Fault::OneWay | Fault::CutPair => {
+            stress.cluster.net.heal(&mut stress.cluster.world)
+        }
+        Fault::Metadata(_) => stress.cluster.hosts[host].disk().set_dir_fault(METADATA_DIR, None),
+        Fault::Clock(_) => stress.cluster.hosts[host].set_skew(0),
+        Fault::Disk(_) => stress.cluster.hosts[host].disk().set_dir_fault("data", None),
+    }
+    Ok(())
+}
+
+fn play_fault(stress: &mut Stress, host: usize, fault: Fault, code: &str) -> Result<(), String> {
+    let others = [(host + 1) % 3, (host + 2) % 3];
+    begin_fault(stress, host, fault);
     write_for(stress, others[0], 5 * MINUTE, 20 * SECOND)?;
     // A node that is cut off speaks for itself.
     let mut expected = Vec::from_iter(
         matches!(fault, Fault::Isolated | Fault::OneWay).then_some("problem: no-quorum"),
     );
-    let begun = format!("problem: {code} on host-{host}");
+    let is_greater = stress.cluster.hosts[host].node > stress.cluster.hosts[others[0]].node;
+    let named = if matches!(fault, Fault::CutPair) && is_greater { others[0] } else { host };
+    let begun = format!("problem: {code} on host-{named}");
     expected.push(&begun);
     expect_titles(stress, &expected)?;
-    match fault {
-        Fault::Off(_) => stress.boot(host)?,
-        Fault::Isolated | Fault::OneWay => stress.cluster.net.heal(&mut stress.cluster.world),
-        Fault::Clock(_) => stress.cluster.hosts[host].set_skew(0),
-        Fault::Disk(_) => stress.cluster.hosts[host].disk().set_dir_fault("data", None),
-    }
+    end_fault(stress, host, fault)?;
     write_for(stress, others[0], 6 * MINUTE, 20 * SECOND)?;
-    expect_titles(stress, &[&format!("resolved: {code} on host-{host}")])
+    expect_titles(stress, &[&format!("resolved: {code} on host-{named}")])
 }
 
 fn alert_despite_obstacles(stress: &mut Stress) -> Result<(), String> {
@@ -195,6 +219,46 @@ fn split_in_every_way(stress: &mut Stress) -> Result<(), String> {
             .map_err(|error| format!("without {one:?}: {error}"))?;
         stress.cluster.net.heal(&mut stress.cluster.world);
         stress.wait_until("no mesh", 2 * MINUTE, SECOND, Stress::check_mesh)?;
+    }
+    Ok(())
+}
+
+/// Each fault of a host or a disk: alone, and with each other one at a second host, which has newer objects.
+fn fail_in_every_way(stress: &mut Stress) -> Result<(), String> {
+    const FAULTS: [Fault; 6] = [
+        Fault::Off(Crash::Power),
+        Fault::Disk(DirFault::Full),
+        Fault::Disk(DirFault::Dead),
+        Fault::Disk(DirFault::Hung),
+        Fault::Metadata(DirFault::Full),
+        Fault::Metadata(DirFault::Hung),
+    ];
+    let create_content = |stress: &Stress| TestContent {
+        number: 2 * stress.cluster.world.true_time().0,
+        ..content_of_blocks(stress, 2)
+    };
+    let check_fault = |stress: &mut Stress, host, fault| {
+        let large = create_content(stress);
+        for (key, content) in [("large", large), ("small", TestContent { len: 9, ..large })] {
+            stress.expect_status(2, &ClientRequest::Put(key.to_owned(), content), 200)?;
+        }
+        wait(stress, SECOND)?;
+        begin_fault(stress, host, fault);
+        // A disk shows its fault only when it is used. Until then, the status cannot know the outcome.
+        drop(stress.call(2, &ClientRequest::Put("first".to_owned(), create_content(stress))));
+        wait(stress, 40 * SECOND)?;
+        (0..3).try_for_each(|host| stress.check_request_claims(host, create_content(stress)))
+    };
+    for (index, first) in FAULTS.into_iter().enumerate() {
+        check_fault(stress, 0, first).map_err(|error| format!("{first:?}: {error}"))?;
+        for second in FAULTS.into_iter().take(index + 1) {
+            check_fault(stress, 1, second)
+                .map_err(|error| format!("{first:?}, then {second:?}: {error}"))?;
+            end_fault(stress, 1, second)?;
+            wait(stress, 20 * SECOND)?;
+        }
+        end_fault(stress, 0, first)?;
+        wait(stress, MINUTE)?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use mews_core::{
+    admin_api::call::Call,
     id::NodeId,
     node::{gossip::MissingBlocks, status::Status},
     store::Table,
@@ -69,6 +70,47 @@ impl Stress {
                         .map_err(|error| format!("the status claims {claim:?}, but {error}"))?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Checks each kind of request at a host, in a cluster whose hosts all hold everything. Reads the objects `large` and
+    /// `small`, and writes others.
+    pub(crate) fn check_request_claims(
+        &mut self,
+        host: usize,
+        large: TestContent,
+    ) -> Result<(), String> {
+        let Some(status) = self.read_claims(host) else { return Ok(()) };
+        let claim = status.assess();
+        let (can_read, can_write) = (claim.readable > 0, claim.writable > 0);
+        let has_rows = can_read || claim.lacking_blocks > 0;
+        let may_read = has_rows || claim.stalled > 0;
+        let put = |content| ClientRequest::Put(format!("new-{}", large.number), content);
+        for (request, must_work, may_work) in [
+            (ClientRequest::Get("small".to_owned()), has_rows, may_read),
+            (ClientRequest::Get("large".to_owned()), can_read, may_read),
+            // It needs no data disk.
+            (put(TestContent { len: 9, ..large }), can_write, claim.with_quorum > 0),
+            (put(large), can_write, can_write),
+        ] {
+            // A request that needs a hung disk may get no answer in time.
+            let answer = self.call(host, &request).map(|it| (it.head.status, it.complete));
+            let is_true = if matches!(answer, Ok((..300, true))) { may_work } else { !must_work };
+            if !is_true {
+                return Err(format!(
+                    "host {host} claims {claim:?}, but {request:?} got {answer:?}"
+                ));
+            }
+        }
+        // The change waits for every reachable node, and a commit on the own disk has no timeout.
+        let own = status.nodes.iter().find(|node| node.id == status.node);
+        if own.is_some_and(|node| node.find_faulty_metadata_disk().is_some()) {
+            return Ok(());
+        }
+        let created = self.call_admin(host, Call::CreateKey, "", &serde_json::json!({}));
+        if created.is_ok() != claim.can_change_buckets {
+            return Err(format!("host {host} claims {claim:?}, but CreateKey got {created:?}"));
         }
         Ok(())
     }
