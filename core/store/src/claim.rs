@@ -19,7 +19,7 @@ use crate::table::{
     object::{Content, ObjectRow, WriteOrder},
 };
 
-/// Longer than any conditional write takes: 20 s until its last claim, and 10 s for each of its last four answers. After
+/// Longer than any conditional write takes: 20 s until its last claim, 30 s for that and its reads, and 10 s for its proposal. After
 /// this time, a lost promise does no harm, and another writer may complete a proposal.
 pub const WRITE_DURATION_MAX: Duration = Duration::from_secs(60);
 

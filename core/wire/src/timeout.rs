@@ -34,10 +34,9 @@ impl RequestTimeout {
         match self {
             Self::Total(time) => Self::Total(time.saturating_sub(waited)),
             Self::Idle(_) => self,
-            Self::Stretched { usual, most } => Self::Stretched {
-                usual: usual.saturating_sub(waited),
-                most: most.saturating_sub(waited),
-            },
+            Self::Stretched { usual, most } => {
+                Self::Stretched { usual, most: most.saturating_sub(waited) }
+            }
         }
     }
 

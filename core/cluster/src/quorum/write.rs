@@ -85,7 +85,9 @@ pub(super) async fn write_or_give_up(
                 refused.get_or_insert(guard);
             }
             // It takes precedence over an absent node, because it lets a read go on without its repair.
-            Err(PeerError::MetadataFull) => failure = Some(PeerError::MetadataFull),
+            Err(PeerError::MetadataFull) if failure == Some(PeerError::Unreachable) => {
+                failure = Some(PeerError::MetadataFull);
+            }
             Err(error) => failure = Some(prefer_temporary(failure.take(), error)),
         }
         for tally in tallies.iter_mut().filter(|tally| tally.set.nodes.contains(&node)) {

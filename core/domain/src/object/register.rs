@@ -16,6 +16,7 @@ use mews_cluster::{
 };
 use mews_store::{
     Guard, Op, Read, Table,
+    claim::WRITE_DURATION_MAX,
     table::{
         key,
         object::{Content, ObjectRow},
@@ -33,7 +34,7 @@ use crate::{
 pub const ROUNDS_MAX: u32 = 24;
 
 /// A write claims nothing later than this. Its client has probably given up, and must not take a lock afterwards.
-/// Replicas that have lost their promises rely on it, too ([`WRITE_DURATION_MAX`](mews_store::claim::WRITE_DURATION_MAX)).
+/// Replicas that have lost their promises rely on it, too ([`WRITE_DURATION_MAX`]).
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
@@ -90,6 +91,8 @@ impl RowRegister<'_> {
     ) -> Result<Option<ClaimResult>, ObjectError> {
         let Self { cx, view, target, .. } = *self;
         let (position, key) = (target.position, &target.row_key);
+        // Reads on a crowded line may take longer than a promise is relied on. Then the writer claims again.
+        let deadline = cx.now().mono.after(WRITE_DURATION_MAX / 2);
         let claim = quorum::claim_key(cx, view, position, key, ballot, grant, guards.clone());
         let granted = match claim.await? {
             ClaimOutcome::Granted(granted) => *granted,
@@ -112,15 +115,23 @@ impl RowRegister<'_> {
         let guards = row::write_back_guards(target.bucket);
         if proposal.is_some()
             || row_stands
-            || quorum::write_back_latest(cx, view, position, key, rows, &guards).await?
+            || Box::pin(quorum::write_back_latest(cx, view, position, key, rows, &guards)).await?
         {
-            return Ok(Some(ClaimResult { current: row, proposal, abandoned }));
+            return Ok((cx.now().mono <= deadline).then_some(ClaimResult {
+                current: row,
+                proposal,
+                abandoned,
+            }));
         }
         // The row is replaced, the bucket is sealed, or the row is so old that a tombstone may have replaced it.
-        let current = row::read(cx, view, target, false).await?.map(|stored| stored.row);
+        let current = Box::pin(row::read(cx, view, target, false)).await?.map(|stored| stored.row);
         let place = |row: &Option<ObjectRow>| row.as_ref().map(ObjectRow::write_order);
         let is_same = place(&current) == place(&row);
-        Ok(is_same.then_some(ClaimResult { current, proposal: None, abandoned: false }))
+        Ok((is_same && cx.now().mono <= deadline).then_some(ClaimResult {
+            current,
+            proposal: None,
+            abandoned: false,
+        }))
     }
 
     pub async fn propose(
