@@ -40,6 +40,8 @@ pub enum Feature {
     EncryptionOptions,
     /// Digests in place of a second answer.
     DigestReads,
+    /// Connections have room for many background blocks beside rows.
+    WideFetches,
     /// Quotas of access keys.
     KeyQuotas,
     /// Gossip with typed problems, and with the layout whose data a node holds.
@@ -79,6 +81,7 @@ impl Feature {
             Self::Alerts
             | Self::Keyring
             | Self::Probes
+            | Self::WideFetches
             | Self::KeyQuotas
             | Self::Yielding
             | Self::SharedVariables

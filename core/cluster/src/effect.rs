@@ -75,11 +75,7 @@ pub enum PeerEffect {
         then: Batch,
     },
     /// Load a block, verified against its hash → [`Completion::Loaded`].
-    LoadBlock {
-        hash: Hash,
-        /// The load completes the copies of a new write, so it has the write's priority, not that of background jobs.
-        is_new: bool,
-    },
+    LoadBlock { hash: Hash },
     /// Ask which of these blocks a node has files of. It verifies only those that no acknowledged write has stored → [`Completion::Held`].
     Holds(Vec<Hash>),
     /// Make a call of the Admin API at the node that it is about → [`Completion::Asked`].

@@ -206,12 +206,7 @@ impl Cx {
 
     /// See [`PeerEffect::LoadBlock`].
     pub fn load_block(self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
-        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash, is_new: false }))
-    }
-
-    /// [`Cx::load_block`] for the remaining copy of a new write.
-    pub fn load_new_block(self, at: NodeId, hash: Hash) -> Wait<Result<Payload, PeerError>> {
-        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash, is_new: true }))
+        self.issue(Effect::At(at, PeerEffect::LoadBlock { hash }))
     }
 
     /// See [`PeerEffect::Holds`].

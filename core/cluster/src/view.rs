@@ -4,6 +4,7 @@ mod clocks;
 mod config;
 mod encryption_key;
 mod hours;
+mod lines;
 mod pace;
 mod quorums;
 mod sites;
@@ -18,6 +19,7 @@ pub use clocks::{CLOCK_JUMP_MAX, PeerClock};
 pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, WebConfig};
 pub use encryption_key::EncryptionKey;
 pub use hours::DailyHours;
+pub use lines::{FAST_RATE, SlowRates};
 pub use pace::Pace;
 pub use quorums::{Consistency, Quorums, Replicas};
 pub use sites::Site;
@@ -176,10 +178,6 @@ impl View {
     }
 
     /// The rates of the slow line to a peer. The own node has none.
-    pub fn slow_rates(&self, node: NodeId) -> SlowRates {
-        self.peers.get(&node).map(|peer| peer.slow_rates).unwrap_or_default()
-    }
-
     /// Whether the absence of a row on this node proves that it never existed. The reader knows that all storage nodes
     /// of layout `version` have vouched for its data.
     ///
@@ -214,15 +212,10 @@ pub struct Peer {
     /// The number of the start of its process; 0 if that is unknown.
     pub boot: u64,
     pub slow_rates: SlowRates,
+    /// The node through which the connection goes.
+    pub relay: Option<NodeId>,
     /// Whether it has last reported rows that may be the only copies, and wait for the operator.
     pub holds_rows_back: bool,
-}
-
-/// The bytes per second of the line to a peer, in each direction in which it is a bottleneck.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SlowRates {
-    pub incoming: Option<u64>,
-    pub outgoing: Option<u64>,
 }
 
 /// The nodes that hold each position.

@@ -3,7 +3,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use mews_base::time::Instant;
+use mews_base::{id::Position, time::Instant};
 use mews_cluster::{
     effect::{ClientGone, PeerError},
     flow::{Either, Window, either},
@@ -14,7 +14,7 @@ use mews_cluster::{
 use mews_domain::{
     encryption::Decryptor,
     object::{
-        in_flight::BlockTiming,
+        in_flight::{BLOCKS_IN_FLIGHT_MAX, BlockTiming},
         row::damaged_error,
         slices::{BlockSlice, BlockSlices, load_slice},
     },
@@ -26,9 +26,6 @@ use crate::error::S3Error;
 /// Prefetched blocks: while one is sent to the client, the next is read from disk. Only [distant](mews_domain::object::in_flight) nodes
 /// need more.
 const PREFETCH_BLOCKS: usize = 2;
-
-/// Enough to keep the slow uplinks of several holders busy.
-const SLOW_LINE_PREFETCH_BLOCKS: usize = 5;
 
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
@@ -96,10 +93,12 @@ impl BodyStream {
                     break;
                 }
                 next = None;
-                if quorum::is_behind_slow_lines(&view, slice.block) {
-                    min_window = SLOW_LINE_PREFETCH_BLOCKS;
-                    window.resize(window.max().max(min_window));
-                }
+                let holders = view.ring.replicas(Position::of_block(slice.block)).nodes;
+                let for_lines = quorum::size_load_window(&view, holders, view.config.block_size);
+                // Shrinks slowly, because the next block may have other holders.
+                min_window =
+                    for_lines.max(min_window - 1).clamp(PREFETCH_BLOCKS, BLOCKS_IN_FLIGHT_MAX);
+                window.resize(window.max().max(min_window));
                 let timing = BlockTiming::begin(cx, quorum::load_rtt(&view, slice.block));
                 window.push(async move { (timing, load_slice(cx, &view, slice, decryptor).await) });
             }

@@ -189,6 +189,7 @@ impl Cluster {
             let clock = Some(PeerClock::new(self.now.wall, self.now.mono));
             let peer = Peer {
                 holds_rows_back: false,
+                relay: None,
                 up: true,
                 rtt: Some(RTT),
                 clock,

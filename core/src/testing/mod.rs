@@ -32,7 +32,7 @@ use crate::{
     block::{disk::MemDisk, files::BlockStore},
     effect::PeerError,
     id::NodeId,
-    node::{lookups::LookupLimiter, pace::Pacer, turnover::TurnoverLimiter},
+    node::{loads::LoadScheduler, lookups::LookupLimiter, pace::Pacer, turnover::TurnoverLimiter},
     s3::serve,
     seed::Seed,
     store::{Batch, Op, Outcome, Table, apply, map::MapStore},
@@ -84,6 +84,7 @@ pub struct Host {
     lookups: LookupLimiter,
     turnover: TurnoverLimiter,
     pacer: Pacer,
+    load_scheduler: LoadScheduler,
 }
 
 /// Injected faults. Numbers count down to the effect that fails; it fails once.
@@ -146,6 +147,7 @@ impl Host {
             seed,
             lookups: LookupLimiter::default(),
             turnover: TurnoverLimiter::default(),
+            load_scheduler: LoadScheduler::default(),
             pacer: Pacer::new(Instant(0)),
         };
         host.elapse(Duration::ZERO);

@@ -377,9 +377,15 @@ impl Host {
             Command::AdmitUpload(_) | Command::TakeTurn(_) => {
                 Report::Admission(crate::node::uplink::Admission::Now)
             }
-            Command::Rates(_) => Report::Rates(crate::wire::Rates::default()),
             Command::View => Report::View(Arc::clone(&self.view)),
             Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,
+            Command::ChooseSource(query) => {
+                Report::Source(self.load_scheduler.choose_source(now, &self.view, |_| None, &query))
+            }
+            Command::EndLoad { block, from, has_arrived } => {
+                self.load_scheduler.end_load(now, block, from, has_arrived);
+                Report::Done
+            }
             Command::Start(_) | Command::FullCopiesSynced => Report::Done,
             // A host has no `Node`, so this is the status of a new single node with its ID.
             Command::Status => {

@@ -23,7 +23,8 @@ fn cluster_with_slow_lines() -> Cluster {
 
 pub(super) fn slow_down_lines(cluster: &mut Cluster) {
     for peer in cluster.hosts.iter_mut().flat_map(|host| host.view_mut().peers.values_mut()) {
-        peer.slow_rates = SlowRates { incoming: Some(625_000), outgoing: Some(625_000) };
+        peer.slow_rates =
+            SlowRates { incoming: Some(625_000), outgoing: Some(625_000), uplink: None };
     }
 }
 
@@ -56,7 +57,7 @@ fn slow_lines_defer_third_copy_to_background_fetch() {
         cluster.run(node, Job::Fetch);
     }
     assert_eq!(count_queued(&cluster), 0);
-    assert!(cluster.traffic.blocks.keys().all(|(source, _)| *source != 0));
+    assert!(cluster.hosts.iter().all(|host| host.blocks().len() == 3));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 //! | what | bound |
 //! |---|---|
 //! | before it has proven that it knows the secret | one handshake message ([`HANDSHAKE_MAX`]) and 3 KiB of key state, for [`HANDSHAKE_TIMEOUT`] |
-//! | its requests, from their first byte until they are answered | the windows: 25 MiB, or one message of [`MESSAGE_MAX`] in a class if that is more |
+//! | its requests, from their first byte until they are answered | the windows: 37 MiB, or one message of [`MESSAGE_MAX`] in a class if that is more |
 //! | its responses, from their first byte until they are taken | the same once more, and only for requests of this node |
 //! | streams | [`STREAMS_MAX`] in each class |
 //! | responses that it does not read | no request is handed out while a window of them is unsent in its class |
@@ -49,15 +49,15 @@ pub const MESSAGE_MAX: usize = BLOCK_MAX as usize + (4 << 20);
 /// - Control: gossip of a few KiB, sometimes a layout of 4096 partitions (under 100 KiB).
 /// - Request: a PUT's row with an inline payload is at most some 20 KiB, a listing's page 1 MiB.
 /// - Bulk: at 100 ms of round trip and 30 ms for a sync of the disk, 16 MiB carry 130 MB/s, more than a gigabit line.
-/// - Background: less, as no client waits.
-pub const WINDOW_BYTES: [u32; 4] = [1 << 20, 4 << 20, 16 << 20, 4 << 20];
+/// - Background: more than a fetch asks for, so that rows pass its blocks.
+pub const WINDOW_BYTES: [u32; 4] = [1 << 20, 4 << 20, 16 << 20, 16 << 20];
 
 /// The smallest window that a peer may announce.
 pub(super) const WINDOW_MIN: u32 = 64 << 10;
 
-/// Open requests in each class with one peer. Request: 256 at 50 ms are 5000 a second. The others: more than messages
-/// of 512 KiB need to fill their windows.
-pub const STREAMS_MAX: [u16; 4] = [32, 256, 32, 32];
+/// Open requests in each class with one peer. Request: 256 at 50 ms are 5000 a second. Background: the 128 small blocks of a
+/// fetch, and rows. The others: as many as messages of 512 KiB need to fill their windows.
+pub const STREAMS_MAX: [u16; 4] = [32, 256, 32, 160];
 
 /// How many windows, and how many times its open streams, a class may queue at the sender. One in flight and one behind
 /// it keep the network busy. More would only hide from callers that the peer is slow.

@@ -3,17 +3,17 @@
 use std::{sync::Arc, time::Duration};
 
 use mews_base::{
-    id::{ClusterId, NodeId, RequestId, Tenant},
+    id::{ClusterId, Hash, NodeId, RequestId, Tenant},
     level::{Feature, LevelTooLow},
     time::Now,
 };
 use mews_store::block::status::ErrorRecord;
-use mews_wire::Rates;
 
 use super::{
     Contact, Growth, Node, TrustCommand, TrustReport, WatchReport,
     deliveries::DeliveryStep,
     gossip::CertificateInfo,
+    loads::SourceQuery,
     lookups::LookupDecision,
     metrics_history::MetricsSample,
     pace::{RestAdvice, RestQuery},
@@ -102,10 +102,12 @@ pub enum Command {
     TakeTurn(UplinkTurn),
     /// That block has arrived, or has failed → [`Report::Done`].
     EndTurn(UplinkTurn),
-    /// Return the latest measurements of the line to a peer → [`Report::Rates`].
-    Rates(NodeId),
     /// Return the newest view, only to learn the state of the lines from it → [`Report::View`].
     View,
+    /// Return the holder that a load should ask next → [`Report::Source`].
+    ChooseSource(SourceQuery),
+    /// That holder has answered → [`Report::Done`].
+    EndLoad { block: Hash, from: NodeId, has_arrived: bool },
     /// Show this count of the running [`Job::Fetch`] in the status → [`Report::Done`].
     Missing(FetchProgress),
     /// Return whether to ask the other nodes about an unknown access key, or about a request without a key →
@@ -154,8 +156,8 @@ pub enum Report {
     Rest(RestAdvice),
     Stalled(Vec<NodeId>),
     Admission(Admission),
-    Rates(Rates),
     View(Arc<View>),
+    Source(Option<NodeId>),
     Lookup(LookupDecision),
     UsedUp(Allowance),
     Names(Vec<String>),
@@ -255,12 +257,18 @@ impl Node {
                 return Ok(Report::Admission(self.uplink.take_turn(now.mono, turn)));
             }
             Command::EndTurn(turn) => self.uplink.end_turn(turn),
-            Command::Rates(peer) => {
-                let rates = self.membership.peers.get(&peer).map(|peer| peer.rates);
-                return Ok(Report::Rates(rates.unwrap_or_default()));
-            }
             Command::View => return Ok(Report::View(Arc::clone(&self.view))),
             Command::Missing(missing) => self.record_interim_count(missing),
+            Command::ChooseSource(query) => {
+                let measured =
+                    |peer| query.lane.select_rate(self.membership.peers.get(&peer)?.rates);
+                let chosen = self.loads.choose_source(now.mono, &self.view, measured, &query);
+                return Ok(Report::Source(chosen));
+            }
+            Command::EndLoad { block, from, has_arrived } => {
+                self.loads.end_load(now.mono, block, from, has_arrived);
+                return Ok(Report::Done);
+            }
             Command::LookUp(key) => {
                 let key = key.as_deref().map(str::as_bytes);
                 return Ok(Report::Lookup(self.lookups.admit_lookup(now.mono, key)));

@@ -19,6 +19,7 @@ mod lag;
 pub mod layouts;
 mod line_watch;
 mod links;
+pub mod loads;
 pub mod lookups;
 mod membership;
 pub mod metrics_history;
@@ -193,6 +194,7 @@ pub struct Node {
     upgrade: Upgrade,
     trust: trust::Trust,
     schedule: Schedule,
+    loads: loads::LoadScheduler,
     pacer: Pacer,
     uplink: Uplink,
     deliveries: deliveries::Deliveries,
@@ -258,6 +260,7 @@ impl Node {
             upgrade: Upgrade { own_level: setup.level, exempt: BTreeSet::new() },
             trust: trust::Trust::default(),
             schedule,
+            loads: loads::LoadScheduler::default(),
             pacer: Pacer::new(now.mono),
             uplink: Uplink::default(),
             deliveries: deliveries::Deliveries::default(),

@@ -35,6 +35,7 @@ impl Node {
                 && old.boot == peer.boot()
                 && old.holds_rows_back == peer.holds_rows_back()
                 && old.slow_rates == peer.slow_rates
+                && old.relay == peer.relay
                 && !differs(old.rtt, peer.rtt)
         };
         let mut up = self.membership.up_peers();
@@ -82,13 +83,14 @@ impl Node {
             clock: None,
             boot: 0,
             slow_rates: SlowRates::default(),
+            relay: None,
             holds_rows_back: self.membership.peers.get(id).is_some_and(PeerState::holds_rows_back),
         };
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down(id))).collect();
         peers.extend(self.membership.up_peers().map(|(id, peer)| {
-            let PeerState { rtt, clock, slow_rates, .. } = *peer;
+            let PeerState { rtt, clock, slow_rates, relay, .. } = *peer;
             let (boot, holds_rows_back) = (peer.boot(), peer.holds_rows_back());
-            (id, Peer { up: true, rtt, clock, boot, slow_rates, holds_rows_back })
+            (id, Peer { up: true, rtt, clock, boot, slow_rates, relay, holds_rows_back })
         }));
         let distance = |id: NodeId| {
             let micros = match peers.get(&id) {

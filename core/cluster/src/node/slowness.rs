@@ -185,10 +185,12 @@ mod tests {
                     clock: None,
                     boot: 0,
                     slow_rates: crate::view::SlowRates {
+                        uplink: None,
                         incoming: None,
                         outgoing: Some(2_500_000),
                     },
                     holds_rows_back: false,
+                    relay: None,
                 },
             );
         }

@@ -1,4 +1,4 @@
-//! Blocks: stored on a write quorum of their position, loaded from any node with a good copy.
+//! Blocks: stored on a write quorum of their position.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use mews_store::{
 
 use super::{
     get_local,
-    hedged::{PendingCalls, ReadPlan, hedged_read, max_rtt, order_for_read},
+    hedged::{PendingCalls, max_rtt, order_for_read},
     slow_lines,
     write::{write_or_give_up, write_to_sets},
 };
@@ -23,12 +23,6 @@ use crate::{
     task::{Cx, Wait},
     view::View,
 };
-
-/// The maximum number of concurrent loads of a block: one, and a hedged one if it is slow. More would only hold memory.
-const CONCURRENT_LOADS_MAX: usize = 2;
-
-/// The expected transfer time of a block on a fast line, in addition to its round trips.
-const BLOCK_TRANSFER_TIME: Duration = Duration::from_millis(100);
 
 /// After this time, a check of files is hedged.
 const SLOW_CHECK_TIME: Duration = Duration::from_millis(500);
@@ -41,7 +35,7 @@ pub async fn store_block(
     block: Payload,
     then: Batch,
 ) -> Result<Outcome, PeerError> {
-    let slow = slow_lines::list_slow_holders(view, &block);
+    let slow = slow_lines::list_slow_holders(cx, view, &block);
     if !slow.is_empty() {
         let spare = slow.into_iter().map(|(node, _)| node).collect();
         return Box::pin(slow_lines::store_on_quorum(cx, view, block, then, spare)).await;
@@ -57,7 +51,7 @@ pub fn store_rtt(view: &View, hash: Hash) -> Duration {
     max_rtt(view, nearest.copied())
 }
 
-/// The round-trip time of [`load_block`]: to the node that it asks first.
+/// The round-trip time of [`load_block`](super::load_block): to the nearest source.
 pub fn load_rtt(view: &View, hash: Hash) -> Duration {
     let sources = order_for_read(view, &view.ring.sources(Position::of_block(hash)));
     max_rtt(view, sources.into_iter().take(1))
@@ -136,48 +130,6 @@ pub async fn write_references(
     }
     let short = blocks.iter().zip(&complete).filter(|(_, nodes)| is_short(nodes));
     Ok((outcome, short.map(|(block, _)| *block).collect()))
-}
-
-/// Fetches a block of `len` bytes from the nearest node with a good copy: a replica of any layout in force, or a past
-/// one. The next source is asked in place of a failed one, and in addition to a slow one.
-///
-/// # Errors
-/// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
-pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Payload, PeerError> {
-    let mut sources = view.ring.sources(Position::of_block(hash));
-    if let [node] = sources[..] {
-        let loaded = cx.load_block(node, hash).await;
-        if node == view.node && loaded.as_ref().is_err_and(is_block_lost) {
-            queue_block_repair(cx, view, hash).await;
-        }
-        return loaded;
-    }
-    // A node that is recovering its metadata may well have the file.
-    let fetching = sources.contains(&view.node) && view.recovering;
-    sources = order_for_read(view, &sources);
-    slow_lines::choose_source(view, hash, len, &mut sources);
-    if fetching {
-        sources.push(view.node);
-    }
-    let plan = ReadPlan {
-        order: sources,
-        needed: 1,
-        in_flight_max: CONCURRENT_LOADS_MAX,
-        block_time: Some(BLOCK_TRANSFER_TIME),
-    };
-    let mut lost_here = false;
-    let failed = |node, error: &PeerError| lost_here |= node == view.node && is_block_lost(error);
-    let loaded = hedged_read(cx, view, plan, |node| cx.load_block(node, hash), failed).await;
-    if lost_here {
-        queue_block_repair(cx, view, hash).await;
-    }
-    let (_, block) = loaded?.pop().expect("one was needed");
-    Ok(block)
-}
-
-/// Whether this error means that the node must fetch the block from another one.
-fn is_block_lost(error: &PeerError) -> bool {
-    matches!(error, PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_))
 }
 
 /// Queues the check of a block whose file the own node could not read. If the block is needed, it is then fetched from

@@ -8,7 +8,7 @@ use mews_store::{
 
 use super::{
     has_single_full_copy,
-    hedged::{ReadPlan, hedged_read, order_for_read},
+    hedged::hedged_read_of_sets,
     read::{check_answer, merge_replica_answers},
     repair,
     restore::{check_intact, is_damaged_row_error, restore_rows},
@@ -119,18 +119,14 @@ pub async fn scan_confirmed(
 
 async fn read_from_quorum(cx: Cx, view: &View, read: &Read) -> Result<Vec<Answer>, PeerError> {
     let replicas = view.ring.full_copy();
-    let plan = ReadPlan {
-        order: order_for_read(view, replicas.nodes),
-        needed: replicas.read_quorum(),
-        in_flight_max: replicas.nodes.len(),
-        block_time: None,
-    };
     let mut damaged = Vec::new();
     let failed =
         |node, error: &PeerError| damaged.extend(is_damaged_row_error(error).then_some(node));
     let call =
         |node| Box::pin(async move { check_intact(read, cx.read(node, read.clone()).await?) });
-    let answers = hedged_read(cx, view, plan, call, failed).await?;
+    let answers =
+        hedged_read_of_sets(cx, view, (replicas, replicas.read_quorum()), &[], call, failed)
+            .await?;
     let answers: Vec<Answer> = answers
         .into_iter()
         .map(|(_, answer)| check_answer(read, answer))

@@ -9,7 +9,7 @@ use std::{
 
 use mews_base::id::NodeId;
 
-use super::{prefer_temporary, slow_lines::wait_for_stall};
+use super::prefer_temporary;
 use crate::{
     effect::PeerError,
     flow::{Either, either},
@@ -49,18 +49,6 @@ pub(super) fn max_rtt(view: &View, nodes: impl Iterator<Item = NodeId>) -> Durat
         None => ASSUMED_RTT,
     };
     nodes.map(rtt).max().unwrap_or_default()
-}
-
-/// Parameters of [`hedged_read`].
-pub(super) struct ReadPlan {
-    /// The nodes to ask, in this order.
-    pub order: Vec<NodeId>,
-    /// The number of answers needed.
-    pub needed: usize,
-    /// The maximum number of concurrent calls.
-    pub in_flight_max: usize,
-    /// If the answers are blocks: their time on a fast line, in addition to the round trips.
-    pub block_time: Option<Duration>,
 }
 
 /// Calls in flight, each with a key.
@@ -110,72 +98,6 @@ where
         })
         .await
     }
-}
-
-/// Enough answers, in order of arrival, or the error that made them impossible. Calls still open are dropped, which
-/// cancels them. `on_failure` is called for each failure.
-pub(super) async fn hedged_read<T, F>(
-    cx: Cx,
-    view: &View,
-    plan: ReadPlan,
-    call: impl Fn(NodeId) -> F,
-    mut on_failure: impl FnMut(NodeId, &PeerError),
-) -> Result<Vec<(NodeId, T)>, PeerError>
-where
-    F: Future<Output = Result<T, PeerError>> + Unpin,
-{
-    let ReadPlan { order, needed, in_flight_max, block_time } = plan;
-    if needed == 0 || order.len() < needed {
-        return Err(if view.recovering { PeerError::Syncing } else { PeerError::Unreachable });
-    }
-    let mut others = order.into_iter();
-    let mut pending = PendingCalls::new();
-    for node in others.by_ref().take(needed) {
-        pending.push(node, call(node));
-    }
-    let (mut answers, mut failure) = (Vec::with_capacity(needed), None);
-    while answers.len() < needed {
-        let left = others.len();
-        let event = if left > 0 && pending.len() < in_flight_max {
-            let delay = hedge_delay(view, pending.keys().copied()) + block_time.unwrap_or_default();
-            let is_on_slow_line = |node: &NodeId| view.slow_rates(*node).incoming.is_some();
-            let on_slow_line =
-                block_time.and_then(|_| pending.keys().copied().find(is_on_slow_line));
-            let slow = async {
-                match on_slow_line {
-                    Some(node) => Box::pin(wait_for_stall(cx, view, node)).await,
-                    None => {
-                        cx.sleep(delay, Reason("asking another replica beside a slow one")).await
-                    }
-                }
-            };
-            either(pending.next(), slow).await
-        } else {
-            Either::Left(pending.next().await)
-        };
-        match event {
-            Either::Left((node, Ok(answer))) => answers.push((node, answer)),
-            Either::Left((node, Err(error))) => {
-                on_failure(node, &error);
-                let error = prefer_temporary(failure.take(), error);
-                if left == 0 && pending.len() + answers.len() < needed {
-                    return Err(error);
-                }
-                failure = Some(error);
-                if pending.len() + answers.len() < needed
-                    && let Some(node) = others.next()
-                {
-                    pending.push(node, call(node));
-                }
-            }
-            Either::Right(()) => {
-                if let Some(node) = others.next() {
-                    pending.push(node, call(node));
-                }
-            }
-        }
-    }
-    Ok(answers)
 }
 
 /// A replica set in a [`hedged_read_of_sets`], with the number of answers wanted from it.

@@ -13,6 +13,7 @@ mod full_copy;
 mod hedged;
 mod latest_write;
 mod list;
+mod load;
 mod pages;
 mod read;
 mod repair;
@@ -22,9 +23,7 @@ mod usage;
 mod write;
 
 pub use ballot::{NameChange, ROUND_BACKOFF, change_alias, finish_alias_change, release_alias};
-pub use blocks::{
-    load_block, load_rtt, queue_block_repair, store_block, store_rtt, write_references,
-};
+pub use blocks::{load_rtt, queue_block_repair, store_block, store_rtt, write_references};
 pub use claim::{
     ClaimOutcome, ClaimQuorum, GrantedClaim, Proposal, ProposalOutcome, claim_key, propose_row,
     write_back_latest,
@@ -38,12 +37,12 @@ pub use latest_write::{
     LatestWrite, has_late_replica, read_stamps, write_as_latest, write_each_as_latest,
 };
 pub use list::{list_among, list_bucket};
+pub use load::{load_block, load_from_sources, size_load_window};
 pub use read::{read, read_from_write_quorum, read_guarded};
 pub use repair::build_object_ops;
 pub use restore::{record_damage, restore_local_rows};
 pub use slow_lines::{
-    UplinkFull, end_uplink_turn, is_behind_slow_lines, refresh_line_rates, take_uplink_turn,
-    wait_for_uplink,
+    UplinkFull, end_uplink_turn, refresh_line_rates, take_uplink_turn, wait_for_uplink,
 };
 pub use usage::{BucketUsage, read_usage, read_usage_nearby};
 pub use write::write;

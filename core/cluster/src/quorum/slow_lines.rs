@@ -1,7 +1,7 @@
 //! Blocks on slow lines: each crosses a line once.
 //!
 //! A writer sends a block over slow lines only as often as a write quorum needs. The other holders then get its rows,
-//! and fetch it from a holder other than the writer. A second node is asked only if nothing moves to or from the first.
+//! and fetch it. A second node gets it only if nothing moves to the first.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -11,7 +11,6 @@ use mews_base::{
     time::Instant,
 };
 use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
-use mews_wire::{Rate, Rates};
 
 use super::{
     hedged::{PendingCalls, hedge_delay},
@@ -44,9 +43,12 @@ pub(super) fn is_large_block(view: &View, len: u32) -> bool {
     len > view.config.block_size / 4
 }
 
-/// A pseudorandom number from a block's hash, independent of the block's position.
-fn hash_to_random(hash: Hash) -> u64 {
-    u64::from_be_bytes(*hash.0.last_chunk().expect("a hash has 32 bytes"))
+/// A number that counts up with the blocks of an upload. Random ones would leave each line idle now and then.
+fn count_turn(cx: Cx, view: &View, hash: Hash) -> u64 {
+    match cx.transferred().received {
+        0 => u64::from(hash.0[31]),
+        received => u64::from(cx.request_id().0[0]) + received / u64::from(view.config.block_size),
+    }
 }
 
 /// A copy of `view` with the present rates of its lines, if these have changed. An upload may outlast the measurements
@@ -72,80 +74,24 @@ pub async fn refresh_line_rates(cx: Cx, view: &View) -> Option<Box<View>> {
 }
 
 /// The holders behind slow lines, with their rates, in the order in which a block goes to them.
-pub(super) fn list_slow_holders(view: &View, block: &Payload) -> Vec<(NodeId, u64)> {
+pub(super) fn list_slow_holders(cx: Cx, view: &View, block: &Payload) -> Vec<(NodeId, u64)> {
     let is_any_slow = view.peers.values().any(|peer| peer.slow_rates.outgoing.is_some());
     if !is_any_slow || !view.supports(Feature::FollowingCopies) {
         return Vec::new();
     }
-    let holders = view.ring.holders(Position::of_block(block.hash())).into_iter();
+    let holders = view.ring.holders(Position::of_block(block.hash()));
     let mut slow: Vec<_> =
-        holders.filter_map(|node| Some((node, view.slow_rates(node).outgoing?))).collect();
+        holders.iter().filter_map(|node| Some((*node, view.slow_rates(*node).outgoing?))).collect();
     if is_large_block(view, block.len()) && !slow.is_empty() {
         // Similar lines take turns, so that their holders share the work of passing the blocks on.
         let best = slow.iter().map(|(_, rate)| *rate).fold(0, u64::max);
-        let first = hash_to_random(block.hash()) % slow.len() as u64;
+        let first = count_turn(cx, view, block.hash()) % slow.len() as u64;
         slow.rotate_left(usize::try_from(first).unwrap_or(0));
-        slow.sort_by_key(|(_, rate)| Reverse((*rate).min(best / 3)));
+        let keeps_up = |node| view.slow_rates(node).uplink >= Some(best / 3 * 2);
+        slow.sort_by_key(|(node, rate)| (Reverse((*rate).min(best / 3)), !keeps_up(*node)));
     }
-    slow.sort_by_key(|(node, _)| view.is_late(*node));
+    slow.sort_by_key(|(node, _)| (view.is_late(*node), view.is_relayed_by(*node, &holders)));
     slow
-}
-
-/// Moves the source to ask first to the front: one on a fast line if any. Otherwise, the long blocks of a download are
-/// spread over the slow lines by their rates, because their uplinks add up.
-pub(super) fn choose_source(view: &View, hash: Hash, len: u32, sources: &mut [NodeId]) {
-    let is_holder =
-        |node: NodeId| view.ring.replicas(Position::of_block(hash)).nodes.contains(&node);
-    let count = sources.iter().take_while(|node| is_holder(**node) && view.is_up(**node)).count();
-    let holders = &mut sources[..count];
-    let rate = |node: &NodeId| view.slow_rates(*node).incoming;
-    holders.sort_by_key(|node| rate(node).is_some());
-    if !is_large_block(view, len) || holders.first().and_then(rate).is_none() {
-        return;
-    }
-    // In a fixed order, so that readers of the same block choose the same node, and share one load.
-    holders.sort_unstable();
-    let total: u64 = holders.iter().filter_map(rate).sum();
-    let mut point =
-        u64::try_from((u128::from(hash_to_random(hash)) * u128::from(total)) >> 64).unwrap_or(0);
-    let chosen = holders.iter().filter_map(rate).position(|rate| {
-        let is_hit = point < rate;
-        point = point.saturating_sub(rate);
-        is_hit
-    });
-    holders.rotate_left(chosen.unwrap_or(0));
-}
-
-/// Whether a block can only be loaded over slow lines.
-pub fn is_behind_slow_lines(view: &View, hash: Hash) -> bool {
-    let holders = view.ring.replicas(Position::of_block(hash)).nodes;
-    holders.iter().all(|node| view.slow_rates(*node).incoming.is_some())
-}
-
-/// Whether blocks have moved in one direction between this node and `node` within `time`.
-async fn is_transferring(
-    cx: Cx,
-    node: NodeId,
-    direction: fn(Rates) -> Option<Rate>,
-    time: Duration,
-) -> bool {
-    match cx.control(Command::Rates(node)).await {
-        Ok(Report::Rates(rates)) => {
-            direction(rates).is_some_and(|rate| cx.now().mono.since(rate.at) < time)
-        }
-        other => panic!("asked for the rates of a line, the node answered {other:?}"),
-    }
-}
-
-/// Waits until nothing arrives any more from a node behind a slow line.
-pub(super) async fn wait_for_stall(cx: Cx, view: &View, node: NodeId) {
-    let timeout = STALL_TIMEOUT + hedge_delay(view, [node].into_iter());
-    loop {
-        cx.sleep(timeout, Reason("a block on a slow line")).await;
-        if !is_transferring(cx, node, |rates| rates.incoming, timeout).await {
-            return;
-        }
-    }
 }
 
 /// So many uploads wait for the uplink that a further one would time out.

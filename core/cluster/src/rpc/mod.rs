@@ -104,6 +104,7 @@ pub enum Request {
     LoadBlock {
         #[serde(rename = "h")]
         hash: Hash,
+        /// Release 0.3.0 marks third copies with it.
         #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
         is_new: bool,
         /// The client's request that caused this one, if any.
@@ -311,10 +312,9 @@ pub fn build_call(to: NodeId, effect: PeerEffect, origin: Origin) -> Call {
             let request = Request::StoreBlock { layout, block, then, request: id };
             (request, bytes, bulk, ExpectedReply::Committed)
         }
-        PeerEffect::LoadBlock { hash, is_new } => {
-            let request = Request::LoadBlock { hash, is_new, request: id };
-            let priority = if is_new { Priority::Bulk } else { bulk };
-            (request, Bytes::new(), priority, ExpectedReply::Loaded(hash))
+        PeerEffect::LoadBlock { hash } => {
+            let request = Request::LoadBlock { hash, is_new: false, request: id };
+            (request, Bytes::new(), bulk, ExpectedReply::Loaded(hash))
         }
         PeerEffect::Holds(blocks) => {
             let expected = ExpectedReply::Held(blocks.len());

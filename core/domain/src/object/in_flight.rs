@@ -12,7 +12,7 @@ use mews_wire::{Priority, limits::WINDOW_BYTES};
 const RTT_MAX: Duration = Duration::from_millis(300);
 
 /// The maximum number of blocks in flight of one stream. It matters for small blocks only.
-const BLOCKS_IN_FLIGHT_MAX: usize = 32;
+pub const BLOCKS_IN_FLIGHT_MAX: usize = 32;
 
 /// A block in flight.
 #[derive(Clone, Copy, Debug)]

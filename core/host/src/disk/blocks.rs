@@ -37,6 +37,9 @@ use crate::{
 /// Blocks up to this size are hashed on the calling thread: that is cheaper than passing them to another one.
 const HASH_INLINE_MAX: usize = 16 << 10;
 
+/// A heal needs many such blocks under way, so none keeps the memory of a full one. Their streams bound them.
+const UNCOUNTED_BLOCK_MAX: u32 = 32 << 10;
+
 const PIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 const ABANDON_INTERVAL: Duration = Duration::from_millis(250);
@@ -180,7 +183,9 @@ impl<R: Runtime> Blocks<R> {
             None
         };
         let permit = self.memory.reserve_for_load(self.block_max).await;
-        Ok(attach_permit(self.load_reserved(hash).await?, (share, permit)))
+        let block = self.load_reserved(hash).await?;
+        let is_counted = !is_background || block.len() > UNCOUNTED_BLOCK_MAX;
+        Ok(if is_counted { attach_permit(block, (share, permit)) } else { block })
     }
 
     /// Like [`Blocks::load`], but into memory that the response to a client has reserved.

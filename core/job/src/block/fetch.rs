@@ -5,6 +5,7 @@
 //! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour. A block that
 //! this node cannot store stays in the queue, because operators take an error for a possible loss.
 
+mod feed;
 mod sources;
 
 use std::{sync::OnceLock, time::Duration};
@@ -12,7 +13,7 @@ use std::{sync::OnceLock, time::Duration};
 use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
-    flow::{Either, Window, either},
+    flow::{Either, either},
     node::{control::Command, pace::WorkKind},
     problem::format_duration,
     quorum,
@@ -21,32 +22,24 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Rows, Table,
+    Batch, Guard, Op, Outcome, Read, Table,
     block::{
         Payload,
         chore::{BlockChore, BlockHealth, ChoreReport},
         encoding,
     },
     is_damaged,
-    table::{
-        self,
-        block::{BlockErrorRow, FetchRow},
-        key,
-        queue::QueueItem,
-    },
+    table::{self, block::BlockErrorRow, key, queue::QueueItem},
 };
 use serde::{Deserialize, Serialize};
-use sources::{BlockSources, FetchError};
+use sources::FetchError;
 
 use crate::{
-    JobOutcome, TimeSlice, block::inspect, commit_local, get_value, is_referenced, keep::catch_up,
-    load_progress_row, merge_op, parse_block, remove_op, repair, rest_after_page, set_meta_op,
+    JobOutcome, TimeSlice, block::inspect, commit_local, get_value, is_referenced,
+    load_progress_row, merge_op, parse_block, remove_op, rest_after_page,
 };
 
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
-
-/// Blocks between two rests, and between two commits of the progress.
-const PAGE_BLOCKS: usize = 64;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,10 +51,6 @@ const FAILED_FOLDERS_MAX: usize = 2;
 
 /// The reason in the row of a block that this node no longer holds.
 const MOVED: &str = "its partition moved to other nodes; it is removed here once they have it";
-
-/// Blocks in flight for each holder behind a slow line, and for all of them.
-const FETCHES_PER_SLOW_LINE: usize = 2;
-const SLOW_FETCHES_MAX: usize = 8;
 
 /// The key of the [`FetchedRow`] in [`Table::Meta`].
 pub(crate) const PROGRESS_KEY: &[u8] = b"fetched";
@@ -88,7 +77,6 @@ struct FetchRun<'a> {
     cx: Cx,
     view: &'a View,
     slice: TimeSlice,
-    sources: BlockSources,
     /// It is not specific to any block, so the remaining ones stay in the queue.
     stop_reason: OnceLock<PeerError>,
     /// Folders that have rejected a block, by the first byte of its hash. Their other blocks are not worth a transfer.
@@ -100,42 +88,20 @@ struct FetchRun<'a> {
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let slice = TimeSlice::begin(cx, view);
     requeue_failed(cx, view).await?;
-    let mut progress = load_progress(cx, view).await?;
-    let sources = BlockSources::new(view);
     let (stop_reason, failed_folders) = Default::default();
-    let run = FetchRun { cx, view, slice, sources, stop_reason, failed_folders };
-    let end = || {
-        let rejection = run.failed_folders[0].get().map(|(_, error)| error);
-        run.stop_reason.get().or(rejection).cloned().map_or(Ok(()), Err)
-    };
-    let mut round = catch_up::Step::begin_fetch(cx, view).await?;
-    let range = (round.first_key(), None);
-    let mut pager = Pager::local(cx, view, Table::Fetch, range).limit(PAGE_BLOCKS);
-    while let Some(rows) = pager.next_page().await? {
-        let keys = rows.iter().map(|(row_key, _)| row_key.clone()).collect();
-        if !rows.is_empty() {
-            if progress.checked == 0 {
-                progress.since = cx.now().wall;
-            }
-            let work = run.process_page(rows, &mut progress);
-            let (Either::Left(worked) | Either::Right(worked)) =
-                either(work, report_counts(cx, view)).await;
-            let ops = vec![set_meta_op(PROGRESS_KEY, &progress), repair::request_sample_op()];
-            commit_local(cx, view, ops).await?;
-            worked?;
-        }
-        round.end_page(cx, view, keys, pager.next.clone()).await?;
-        if pager.has_more() && slice.is_over(cx) {
-            return end().map(|()| JobOutcome::Paused);
-        }
-        rest_after_page(&pager, WorkKind::Recovery).await;
+    let run = FetchRun { cx, view, slice, stop_reason, failed_folders };
+    let (Either::Left(worked) | Either::Right(worked)) =
+        either(feed::process_queue(&run), report_counts(cx, view)).await;
+    worked?;
+    let rejection = run.failed_folders[0].get().map(|(_, error)| error);
+    if let Some(obstacle) = run.stop_reason.get().or(rejection) {
+        return Err(obstacle.clone());
     }
-    end()?;
-    reset_progress_if_done(cx, view, progress).await?;
-    Ok(JobOutcome::Done)
+    reset_progress_if_done(cx, view).await?;
+    Ok(if slice.is_over(cx) { JobOutcome::Paused } else { JobOutcome::Done })
 }
 
-/// Keeps the status current during a long page. Ends only with an error.
+/// Keeps the status current during a long run. Ends only with an error.
 async fn report_counts(cx: Cx, view: &View) -> Result<(), PeerError> {
     loop {
         cx.sleep(REPORT_INTERVAL, Reason("counting the missing blocks")).await;
@@ -145,15 +111,10 @@ async fn report_counts(cx: Cx, view: &View) -> Result<(), PeerError> {
 }
 
 /// Once the queue is empty, logs the counts and resets them.
-async fn reset_progress_if_done(
-    cx: Cx,
-    view: &View,
-    progress: FetchedRow,
-) -> Result<(), PeerError> {
+async fn reset_progress_if_done(cx: Cx, view: &View) -> Result<(), PeerError> {
+    let FetchedRow { checked, fetched, bytes, .. } = load_progress(cx, view).await?;
     let counts = Read::Count(vec![Table::Fetch]);
-    let left = quorum::read_local(cx, view, counts).await?.into_counts();
-    let FetchedRow { checked, fetched, bytes, .. } = progress;
-    if checked == 0 || left != [0] {
+    if checked == 0 || quorum::read_local(cx, view, counts).await?.into_counts() != [0] {
         return Ok(());
     }
     log::info!("fetch: checked {checked} blocks, fetched {fetched} ({bytes} bytes)");
@@ -224,46 +185,16 @@ impl FetchRun<'_> {
         FetchOutcome::Postponed
     }
 
-    async fn process_page(&self, rows: Rows, progress: &mut FetchedRow) -> Result<(), PeerError> {
-        let Self { cx, view, slice, .. } = *self;
-        let lines = view.peers.values().filter(|peer| peer.slow_rates.incoming.is_some()).count();
-        let for_lines = if slice.blocks_in_flight() > 1 {
-            (lines * FETCHES_PER_SLOW_LINE).min(SLOW_FETCHES_MAX)
-        } else {
-            0
-        };
-        let mut window = Window::new(slice.blocks_in_flight().max(for_lines));
-        let mut count = |outcome: FetchOutcome| {
-            progress.checked += u64::from(!matches!(outcome, FetchOutcome::Postponed));
-            if let FetchOutcome::Fetched { len } = outcome {
-                progress.fetched += 1;
-                progress.bytes += u64::from(len);
-            }
-        };
-        for (row_key, value) in rows {
-            if window.is_full() {
-                count(window.next_ready().await.expect("a full window is not empty")?);
-            }
-            if slice.is_over(cx) {
-                break;
-            }
-            window.push(self.process_block(row_key, value));
-        }
-        while let Some(outcome) = window.next_ready().await {
-            count(outcome?);
-        }
-        Ok(())
-    }
-
     /// Checks a block and removes it from the queue. If the database or the disk fails, so does the run: blocks that cannot
     /// be stored are not worth a transfer each.
     async fn process_block(
         &self,
-        row_key: Vec<u8>,
+        block: Hash,
         value: Vec<u8>,
+        expected_bytes: u32,
     ) -> Result<FetchOutcome, PeerError> {
         let Self { cx, view, .. } = *self;
-        let block = parse_block(Table::Fetch, &row_key)?;
+        let row_key = key::block_count(block);
         let folder = block.0[0];
         if self.failed_folders.iter().filter_map(OnceLock::get).any(|it| it.0 == folder)
             && is_referenced(cx, view, block).await?
@@ -271,7 +202,7 @@ impl FetchRun<'_> {
             return Ok(FetchOutcome::Postponed);
         }
         let began = cx.now().mono;
-        let outcome = self.verify_or_fetch(block, &value).await?;
+        let outcome = self.verify_or_fetch(block, &value, expected_bytes).await?;
         record_metrics(view, &outcome, cx.now().mono.since(began));
         match &outcome {
             FetchOutcome::NotNeeded | FetchOutcome::Sound => {
@@ -296,7 +227,12 @@ impl FetchRun<'_> {
         Ok(outcome)
     }
 
-    async fn verify_or_fetch(&self, block: Hash, value: &[u8]) -> Result<FetchOutcome, PeerError> {
+    async fn verify_or_fetch(
+        &self,
+        block: Hash,
+        value: &[u8],
+        expected_bytes: u32,
+    ) -> Result<FetchOutcome, PeerError> {
         let Self { cx, view, .. } = *self;
         if !is_referenced(cx, view, block).await? {
             return Ok(FetchOutcome::NotNeeded);
@@ -317,9 +253,7 @@ impl FetchRun<'_> {
         if self.stop_reason.get().is_some() {
             return Ok(FetchOutcome::Postponed);
         }
-        // A damaged row only loses this hint.
-        let writer = table::decode::<FetchRow>(Table::Fetch, value).ok().and_then(|row| row.writer);
-        let payload = match self.sources.load_block(cx, view, block, writer).await {
+        let payload = match sources::load_block(cx, view, (block, expected_bytes)).await {
             Ok(payload) => payload,
             Err(FetchError::Busy) => {
                 cx.sleep(BUSY_WAIT, Reason("the holders are busy")).await;

@@ -157,6 +157,7 @@ fn fetches_spread_over_remote_holders_unless_one_is_local() {
         let mut cluster = lose_blocks(20);
         for (peer, rtt) in cluster.hosts[0].view_mut().peers.values_mut().zip(rtts) {
             peer.rtt = Some(Duration::from_millis(rtt));
+            peer.slow_rates.incoming = (rtt > 1).then_some(100);
         }
         assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
         let traffic = &cluster.traffic.blocks;

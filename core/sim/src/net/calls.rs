@@ -124,7 +124,7 @@ impl Net {
             hosts[host].record_rates(
                 world,
                 link,
-                Rates { incoming: rate, outgoing: rate, yielded_at: None },
+                Rates { incoming: rate, outgoing: rate, ..Rates::default() },
             );
             hosts[host].record_rtt(world, link, rtt);
         }

@@ -54,13 +54,16 @@ impl Connection {
                 }
                 self.handle_frame(now, frame)?;
             }
-            let is_more_due = last_piece.is_some_and(|(kind, stream)| match kind {
-                MessageKind::Request => self.incoming.is_arriving(stream),
+            let incomplete = last_piece.and_then(|(kind, stream)| match kind {
+                MessageKind::Request => self
+                    .incoming
+                    .find_priority(stream)
+                    .filter(|_| self.incoming.is_arriving(stream)),
                 // A complete response has ended its request.
-                MessageKind::Response => self.outgoing.find_priority(stream).is_some(),
+                MessageKind::Response => self.outgoing.find_priority(stream),
             });
             if let ConnectionState::Open(session) = &mut self.state {
-                session.rate_meter.record_arrival(now.mono, LENGTH_FIELD_LEN + len, is_more_due);
+                session.rate_meter.record_arrival(now.mono, LENGTH_FIELD_LEN + len, incomplete);
             }
             input.advance(LENGTH_FIELD_LEN + len);
         }

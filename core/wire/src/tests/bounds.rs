@@ -30,7 +30,7 @@ fn receive_window_admits_its_size_or_one_oversized_message() {
     }
     let all = WINDOW_BYTES.iter().sum::<u32>();
     assert_eq!(windows.held(), all, "half of all windows, twice");
-    assert_eq!(all, 25 << 20, "as the table in the room's documentation says");
+    assert_eq!(all, 37 << 20, "as the table in the room's documentation says");
 }
 
 #[test]

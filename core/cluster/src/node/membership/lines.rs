@@ -1,17 +1,14 @@
 //! The lines to peers: their round trips and rates, and which of them are bottlenecks.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use mews_base::time::Instant;
+use mews_base::{id::NodeId, time::Instant};
 use mews_wire::{Rate, Rates};
 
 use crate::{
     node::{gossip::Line, links::LinkId, membership::Membership, peers::PeerState},
-    view::{LOCAL_RTT, SlowRates},
+    view::{FAST_RATE, LOCAL_RTT, SlowRates},
 };
-
-/// 100 Mbit/s. On a faster line, a further copy of each block costs less than fetching it later.
-const FAST_RATE: u64 = 12_500_000;
 
 /// 32 Mbit/s. In a local network, busy connections and processors measure far less than it carries.
 const FAST_LOCAL_RATE: u64 = 4_000_000;
@@ -19,7 +16,7 @@ const FAST_LOCAL_RATE: u64 = 4_000_000;
 /// 20 Mbit/s, for a distant peer without a measurement. The first blocks correct that within a second.
 const ASSUMED_RATE: u64 = 2_500_000;
 
-/// A slow line gets fewer blocks, and so fewer measurements. So a slow measurement expires after this time.
+/// In a local network, a slow measurement is mostly due to load, and expires. Those of distant lines are kept.
 const SLOW_RATE_TTL: Duration = Duration::from_secs(60);
 
 /// How long the status says that a node yields. An ordinary upload leaves short gaps.
@@ -30,6 +27,11 @@ pub(super) const LINES_MAX: usize = 8;
 
 /// One for IPv4, one for IPv6.
 const LOCAL_ADDRESSES_MAX: usize = 2;
+
+/// Each change of a rate costs a new view.
+fn keep_if_similar(old: Option<u64>, new: Option<u64>) -> Option<u64> {
+    new.map(|new| old.filter(|old| old.abs_diff(new) < old / 4).unwrap_or(new))
+}
 
 impl Membership {
     /// The peer to which requests go through this connection.
@@ -50,6 +52,7 @@ impl Membership {
     pub(in crate::node) fn record_rates(&mut self, now: Instant, link: LinkId, rates: Rates) {
         if let Some(PeerState { rates: known, .. }) = self.find_peer_using(link) {
             known.incoming = rates.incoming.or(known.incoming);
+            known.background = rates.background.or(known.background);
             known.outgoing = rates.outgoing.or(known.outgoing);
             known.yielded_at = rates.yielded_at;
             self.classify_lines(now);
@@ -72,26 +75,48 @@ impl Membership {
         };
         let is_fast_in = is_any_fast(|rates| rates.incoming);
         let is_fast_out = is_any_fast(|rates| rates.outgoing);
-        for peer in self.peers.values_mut() {
+        let uplinks = self.estimate_uplinks();
+        for (id, peer) in &mut self.peers {
             peer.rates.yielded_at.take_if(|at| now >= at.after(YIELDING_TTL));
             let is_far = is_far(peer);
             let fast = if is_far { FAST_RATE } else { FAST_LOCAL_RATE };
             let classify = |rate: Option<Rate>, is_own_fast: bool, before: Option<u64>| {
                 let slow = match rate {
                     Some(rate) if rate.bytes_per_second >= fast => None,
-                    Some(rate) if now < rate.at.after(SLOW_RATE_TTL) => {
+                    Some(rate) if is_far || now < rate.at.after(SLOW_RATE_TTL) => {
                         Some(rate.bytes_per_second.max(1))
                     }
                     Some(_) | None => (is_far && !is_own_fast).then_some(ASSUMED_RATE),
                 };
-                // Each change costs a new view.
-                slow.map(|new| before.filter(|old| old.abs_diff(new) < old / 4).unwrap_or(new))
+                keep_if_similar(before, slow)
             };
             peer.slow_rates = SlowRates {
-                incoming: classify(peer.rates.incoming, is_fast_in, peer.slow_rates.incoming),
+                incoming: classify(
+                    peer.rates.find_latest_incoming(),
+                    is_fast_in,
+                    peer.slow_rates.incoming,
+                ),
                 outgoing: classify(peer.rates.outgoing, is_fast_out, peer.slow_rates.outgoing),
+                uplink: keep_if_similar(
+                    peer.slow_rates.uplink,
+                    uplinks.get(id).map(|rate| FAST_RATE.min(*rate)),
+                ),
             };
         }
+    }
+
+    /// The highest rate from each node that a distant peer reports.
+    fn estimate_uplinks(&self) -> BTreeMap<NodeId, u64> {
+        let infos = self.up_peers().filter_map(|(_, peer)| peer.info.as_ref());
+        let mut uplinks = BTreeMap::new();
+        for line in infos.flat_map(|info| &info.network.lines) {
+            let is_far = line.rtt_micros.is_some_and(|rtt| Duration::from_micros(rtt) >= LOCAL_RTT);
+            if let Some(rate) = line.rate.filter(|_| is_far) {
+                let most = uplinks.entry(line.peer).or_default();
+                *most = rate.max(*most);
+            }
+        }
+        uplinks
     }
 
     pub(in crate::node) fn list_lines(&self) -> Vec<Line> {

@@ -1,0 +1,152 @@
+//! Loads a block from the holder that the node's [scheduler](crate::node::loads) chooses.
+
+use std::time::Duration;
+
+use mews_base::id::{Hash, NodeId, Position};
+use mews_store::block::Payload;
+use mews_wire::limits::MEDIUM_MESSAGE_MAX;
+
+use super::{
+    hedged::{PendingCalls, order_for_read},
+    prefer_temporary, queue_block_repair,
+};
+use crate::{
+    effect::PeerError,
+    flow::{Either, either},
+    node::{
+        control::{Command, Report},
+        loads::{Lane, SourceQuery},
+    },
+    task::{Cx, Reason},
+    view::{FAST_RATE, LOCAL_RTT, View},
+};
+
+/// How often a load asks whether another holder would overtake: for a client, and for a job.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(120);
+const BACKGROUND_REVIEW_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A holder's window is what its line carries in this many seconds, and two blocks at least.
+const WINDOW_SECONDS: u64 = 2;
+
+/// The windows of one task together. A connection's window is larger, so rows pass.
+const WINDOWS_BYTES_MAX: u64 = 12 << 20;
+
+/// The scheduler chooses among the sources of the lowest cost.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum SourceCost {
+    /// It needs no uplink.
+    Nearby,
+    Distant,
+    /// Its relay has the block too, or it probably lacks the block.
+    Detour,
+    Down,
+}
+
+fn is_nearby(view: &View, node: NodeId) -> bool {
+    node == view.node
+        || view.peers.get(&node).is_some_and(|peer| {
+            peer.slow_rates.incoming.is_none() && peer.rtt.is_none_or(|rtt| rtt < LOCAL_RTT)
+        })
+}
+
+fn assess_source(view: &View, holders: &[NodeId], node: NodeId) -> SourceCost {
+    let is_unlikely = !holders.contains(&node) || (node == view.node && view.recovering);
+    if !view.is_up(node) {
+        SourceCost::Down
+    } else if is_unlikely || view.is_relayed_by(node, holders) {
+        SourceCost::Detour
+    } else if is_nearby(view, node) {
+        SourceCost::Nearby
+    } else {
+        SourceCost::Distant
+    }
+}
+
+/// How many blocks of `len` bytes keep the lines from these holders busy. 0 if one of them is nearby.
+pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
+    let (holders, len) = (holders.iter().filter(|node| view.is_up(**node)), u64::from(len.max(1)));
+    if holders.clone().any(|node| is_nearby(view, *node)) {
+        return 0;
+    }
+    let rates = holders.map(|node| view.slow_rates(*node).incoming.unwrap_or(FAST_RATE));
+    let bytes: u64 = rates.map(|rate| (rate * WINDOW_SECONDS).max(2 * len)).sum();
+    usize::try_from(bytes.min(WINDOWS_BYTES_MAX) / len).unwrap_or(usize::MAX)
+}
+
+/// Loads a block of about `bytes` bytes. Asks another source in place of one that fails, and beside one that it would
+/// overtake. `None` once all have failed.
+pub async fn load_from_sources(
+    cx: Cx,
+    view: &View,
+    (block, bytes, lane): (Hash, u32, Lane),
+    mut sources: Vec<NodeId>,
+    mut on_failure: impl FnMut(NodeId, PeerError),
+) -> Option<Payload> {
+    let holders = view.ring.replicas(Position::of_block(block)).nodes;
+    let cost = |node: &NodeId| assess_source(view, holders, *node);
+    let is_job = lane == Lane::Background;
+    let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
+    let (mut pending, mut is_scheduled) = (PendingCalls::new(), false);
+    while !sources.is_empty() || !pending.is_empty() {
+        // A third load would only hold memory.
+        let lowest = sources.iter().map(cost).min().filter(|cost| match pending.len() {
+            0 => true,
+            1 => !is_job || *cost < SourceCost::Detour,
+            _ => false,
+        });
+        let mut candidates = sources.iter().copied().filter(|node| Some(cost(node)) == lowest);
+        // Most loads of clients end before they would need the scheduler.
+        let chosen = if !is_job && !is_scheduled && lowest == Some(SourceCost::Nearby) {
+            candidates.next()
+        } else {
+            is_scheduled = true;
+            let (asked, candidates) = (pending.keys().copied().collect(), candidates.collect());
+            let query = SourceQuery { block, bytes, lane, asked, candidates };
+            match cx.control(Command::ChooseSource(query)).await {
+                Ok(Report::Source(chosen)) => chosen,
+                other => panic!("asked for a source, the node answered {other:?}"),
+            }
+        };
+        if let Some(node) = chosen {
+            sources.retain(|other| *other != node);
+            pending.push(node, cx.load_block(node, block));
+        }
+        let review = cx.sleep(interval, Reason("a block is on its way"));
+        let Either::Left((from, loaded)) = either(pending.next(), review).await else { continue };
+        if is_scheduled {
+            cx.control(Command::EndLoad { block, from, has_arrived: loaded.is_ok() }).detach();
+        }
+        match loaded {
+            Ok(payload) => return Some(payload),
+            Err(error) => on_failure(from, error),
+        }
+    }
+    None
+}
+
+/// Loads a block of `len` bytes from a replica of any layout in force, or of a past one.
+///
+/// # Errors
+/// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
+pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Payload, PeerError> {
+    let sources = view.ring.sources(Position::of_block(hash));
+    let (mut failure, mut is_lost_here) = (None, false);
+    let mut on_failure = |node, error| {
+        let is_lost = matches!(error, PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_));
+        is_lost_here |= is_lost && node == view.node;
+        failure = Some(prefer_temporary(failure.take(), error));
+    };
+    let loaded = if let [node] = sources[..] {
+        cx.load_block(node, hash).await.map_err(|error| on_failure(node, error)).ok()
+    } else {
+        let mut order = order_for_read(view, &sources);
+        // A node that is recovering its metadata may well have the file.
+        order.extend(sources.iter().filter(|node| **node == view.node && view.recovering));
+        let lane = if len as usize <= MEDIUM_MESSAGE_MAX { Lane::Short } else { Lane::Long };
+        load_from_sources(cx, view, (hash, len, lane), order, on_failure).await
+    };
+    if is_lost_here {
+        queue_block_repair(cx, view, hash).await;
+    }
+    loaded.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
+}
