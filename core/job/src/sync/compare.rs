@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use mews_base::id::{NodeId, Position};
+use mews_base::{
+    id::{NodeId, Position},
+    time::Instant,
+};
 use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum};
 use mews_store::{
     COLLECTED_COUNT_KEY, Guard, Op, StoreError, Table,
@@ -28,10 +31,11 @@ const RANGES_PER_READ: usize = 512;
 /// A range with at most this many rows is not split further: their keys and hashes take a few KiB.
 const LEAF_ROWS: u64 = 64;
 
-/// Positions with at most [`LEAF_ROWS`] rows on the peer that are compared concurrently. Most positions are so small, and
-/// each takes several round trips. Together, they cost the peer no more reads than the first question about a large
-/// position. With payloads of 8 KiB, they take 8 MiB.
-const CONCURRENT_POSITIONS: usize = 16;
+/// Ranges that fit into a page of hashes are pulled concurrently, because each takes two round trips.
+const CONCURRENT_RANGES: usize = 16;
+
+/// The size of a usual page of hashes, and the least size of a page of rows.
+const SMALL_PAGE_BYTES: usize = 32 << 10;
 
 const PIECES_PER_SPLIT: usize = 64;
 
@@ -74,6 +78,18 @@ fn join_ranges(ranges: &[PositionRange]) -> Vec<PositionRange> {
     runs.map(|run| (run[0].0, run[0].1, run[run.len() - 1].2)).collect()
 }
 
+/// Adds a range with its number of rows, as a part of the last one if both fit into a page of hashes.
+fn append_range(ranges: &mut Vec<(PositionRange, u64)>, range: PositionRange, rows: u64) {
+    if let Some((last, sum)) = ranges.last_mut()
+        && let [joined] = join_ranges(&[*last, range])[..]
+        && *sum + rows < HASHES_PER_READ as u64
+    {
+        (*last, *sum) = (joined, *sum + rows);
+    } else {
+        ranges.push((range, rows));
+    }
+}
+
 impl SyncRun<'_> {
     /// Fetches the rows that `peer` has and this node lacks in these ranges of positions.
     pub(super) async fn pull_ranges(
@@ -95,59 +111,80 @@ impl SyncRun<'_> {
         let mut level = self.find_differing(peer, &ranges, lacks).await?;
         while !level.is_empty() {
             let (mut narrower, mut small) = (Vec::new(), Vec::new());
-            for (range, theirs) in level {
+            for (range, (theirs, ours)) in level {
+                // Narrowing down saves nothing where most rows are missing.
+                let is_sparse = ours <= theirs / 2 && theirs < HASHES_PER_READ as u64;
                 match split_positions(range) {
+                    _ if is_sparse => append_range(&mut small, range, theirs),
                     Some(parts) => narrower.extend(parts),
-                    None if theirs <= LEAF_ROWS => small.push(range),
+                    None if theirs <= LEAF_ROWS => small.push((range, theirs)),
                     None => self.pull_position(peer, range).await?,
                 }
             }
-            for chunk in small.chunks(CONCURRENT_POSITIONS) {
-                self.pull_small_positions(peer, chunk).await?;
+            let concurrent = (self.limit_bytes(peer) / SMALL_PAGE_BYTES).min(CONCURRENT_RANGES);
+            for chunk in small.chunks(concurrent) {
+                self.pull_small_ranges(peer, chunk).await?;
             }
             level = self.find_differing(peer, &narrower, lacks).await?;
         }
         Ok(())
     }
 
-    /// Fetches missing rows at positions where the peer has few.
-    async fn pull_small_positions(
+    /// The bytes of rows that a peer is asked for at a time. They must arrive long before their timeout.
+    fn limit_bytes(&self, peer: NodeId) -> usize {
+        let rate = self.view.slow_rates(peer).incoming.and_then(|rate| usize::try_from(rate).ok());
+        rate.unwrap_or(usize::MAX).clamp(SMALL_PAGE_BYTES, 8 * PAGE_BYTES)
+    }
+
+    /// How much shorter a step's rest is: its two round trips were no work, and count as rest.
+    pub(super) fn discount_round_trips(&self, peer: NodeId) -> Duration {
+        4 * self.view.peers.get(&peer).and_then(|peer| peer.rtt).unwrap_or_default()
+    }
+
+    async fn rest_after_page(&self, peer: NodeId, began: Instant) {
+        let began = began.after(self.discount_round_trips(peer));
+        yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+    }
+
+    /// Fetches missing rows in ranges where the peer has few.
+    async fn pull_small_ranges(
         &mut self,
         peer: NodeId,
-        positions: &[PositionRange],
+        ranges: &[(PositionRange, u64)],
     ) -> Result<(), SyncError> {
         let began = self.cx.now().mono;
         let mut larger = Vec::new();
-        let mut window = Window::new(CONCURRENT_POSITIONS);
-        for (table, position, _) in positions {
-            window.push(self.pull_page(peer, *table, key_range(*table, *position)));
+        let mut window = Window::new(CONCURRENT_RANGES);
+        for ((table, first, last), _) in ranges {
+            let keys = (key_range(*table, *first).0, key_range(*table, *last).1);
+            window.push(self.pull_page(peer, *table, keys, ranges.len()));
         }
         let (mut pulled, mut damaged) = (0, false);
-        for (table, position, _) in positions {
+        for ((table, _, last), _) in ranges {
             let PulledPage { rows, is_damaged, next } =
-                window.next().await.expect("one for each position")?;
+                window.next().await.expect("one for each range")?;
             pulled += rows;
             damaged |= is_damaged;
-            // The position has grown meanwhile.
-            larger.extend(next.map(|next| (*table, (next, key_range(*table, *position).1))));
+            // The range has grown meanwhile.
+            larger.extend(next.map(|next| (*table, (next, key_range(*table, *last).1))));
         }
         drop(window);
         self.pulled += pulled;
         self.damaged_peers.extend(damaged.then_some(peer));
-        yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+        self.rest_after_page(peer, began).await;
         for (table, range) in larger {
             self.pull_range(peer, table, range).await?;
         }
         Ok(())
     }
 
-    /// The ranges in which the peer's rows differ from this node's, each with the peer's number of rows.
+    /// The ranges in which the peer's rows differ from this node's, each with the peer's and this node's number of rows.
     pub(super) async fn find_differing(
         &self,
         peer: NodeId,
         ranges: &[PositionRange],
         differ: impl Fn(&Fingerprint, &Fingerprint) -> bool,
-    ) -> Result<Vec<(PositionRange, u64)>, SyncError> {
+    ) -> Result<Vec<(PositionRange, (u64, u64))>, SyncError> {
         let mut differing = Vec::new();
         for chunk in ranges.chunks(RANGES_PER_READ) {
             let theirs = self.send_question(peer, CompareQuery::Positions(chunk.to_vec())).await?;
@@ -157,7 +194,8 @@ impl SyncRun<'_> {
             let ours = expect_fingerprints(ours, chunk.len())?;
             let pairs = chunk.iter().zip(theirs.into_iter().zip(ours));
             let differ = pairs.filter(|(_, (theirs, ours))| differ(theirs, ours));
-            differing.extend(differ.map(|(range, (theirs, _))| (*range, theirs.rows)));
+            differing
+                .extend(differ.map(|(range, (theirs, ours))| (*range, (theirs.rows, ours.rows))));
         }
         Ok(differing)
     }
@@ -180,7 +218,7 @@ impl SyncRun<'_> {
                 let pieces = self.split_rows(table, range, rows, PIECES_PER_SPLIT).await?;
                 open.extend(self.compare_pieces(peer, table, pieces).await?);
             }
-            yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+            self.rest_after_page(peer, began).await;
             match end {
                 Some(end) if until.as_ref() != Some(&end) => from = end,
                 Some(_) | None => return Ok(()),
@@ -279,11 +317,11 @@ impl SyncRun<'_> {
         loop {
             let began = self.cx.now().mono;
             let PulledPage { rows, is_damaged, next } =
-                self.pull_page(peer, table, (from, until.clone())).await?;
+                self.pull_page(peer, table, (from, until.clone()), 1).await?;
             self.pulled += rows;
             self.damaged_peers.extend(is_damaged.then_some(peer));
             if rows > 0 {
-                yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
+                self.rest_after_page(peer, began).await;
             }
             let Some(next) = next else { return Ok(()) };
             from = next;
@@ -296,6 +334,7 @@ impl SyncRun<'_> {
         peer: NodeId,
         table: Table,
         range: KeyRange,
+        concurrent: usize,
     ) -> Result<PulledPage, SyncError> {
         let question = CompareQuery::Hashes { table, range, limit: HASHES_PER_READ };
         let hashes = self.send_question(peer, question).await?.into_hashes();
@@ -303,7 +342,7 @@ impl SyncRun<'_> {
         let next = hashes.last().filter(|_| hashes.len() >= HASHES_PER_READ);
         let next = next.map(|(last, _)| RowKey::from(key::successor(last)));
         let lacking = self.find_missing(table, hashes.clone()).await?;
-        let (rows, withheld) = self.fetch_rows(peer, table, lacking).await?;
+        let (rows, withheld) = self.fetch_rows(peer, table, lacking, concurrent).await?;
         let is_damaged = !withheld.is_empty() && {
             let rows = hashes.into_iter().filter(|(key, _)| withheld.contains(key)).collect();
             let still =
@@ -349,14 +388,19 @@ impl SyncRun<'_> {
         peer: NodeId,
         table: Table,
         mut keys: Vec<RowKey>,
+        concurrent: usize,
     ) -> Result<(u64, Vec<RowKey>), SyncError> {
         let (mut pulled, mut withheld) = (0, Vec::new());
+        let bytes = (self.limit_bytes(peer) / concurrent).min(PAGE_BYTES);
+        let mut fitting = keys.len();
         while !keys.is_empty() {
             let guard = self.collection_guard().await?;
-            let question = CompareQuery::Rows { table, keys: keys.clone(), bytes: PAGE_BYTES };
+            let asked = keys.iter().take(2 * fitting).cloned().collect();
+            let question = CompareQuery::Rows { table, keys: asked, bytes };
             let rows = self.send_question(peer, question).await?.into_rows();
             let rows = rows.filter(|rows| !rows.is_empty() && rows.len() <= keys.len());
             let rows = rows.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
+            fitting = rows.len();
             let pairs = keys.iter().cloned().zip(rows.iter().cloned());
             let ops: Vec<Op> =
                 pairs.filter_map(|(key, row)| Some(merge_op(table, key, row?))).collect();
@@ -389,7 +433,7 @@ impl SyncRun<'_> {
             let own = quorum::get_local(self.cx, self.view, chunk.to_vec()).await?;
             let absent = chunk.iter().zip(own).filter(|(_, value)| value.is_none());
             let keys = absent.map(|((_, key), _)| key.clone().into()).collect();
-            self.fetch_rows(peer, Table::Manifest, keys).await?;
+            self.fetch_rows(peer, Table::Manifest, keys, 1).await?;
         }
         Ok(())
     }

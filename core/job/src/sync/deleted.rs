@@ -248,7 +248,7 @@ impl SyncRun<'_> {
             held_rows::hold_back(self.cx, self.view, table, &doubtful).await?;
             held += doubtful.len();
             for (node, keys) in earlier {
-                self.fetch_rows(node, table, keys).await?;
+                self.fetch_rows(node, table, keys, 1).await?;
             }
         }
         if removed > 0 {

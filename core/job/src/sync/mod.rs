@@ -19,7 +19,10 @@ pub(super) mod judge;
 mod origin;
 mod witness;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use compare::FIRST_WINDOW;
 use mews_base::{
@@ -178,11 +181,14 @@ impl SyncRun<'_> {
         &mut self,
         chunk: &[(Position, Position)],
     ) -> Result<Coverage, PeerError> {
-        let began = self.cx.now().mono;
+        let (mut began, pulled) = (self.cx.now().mono, self.pulled);
         let ring = &self.view.ring;
         let mut peers: BTreeSet<NodeId> =
             chunk.iter().flat_map(|(first, _)| ring.holders(*first)).collect();
         peers.remove(&self.view.node);
+        // The first one sends most of the rows.
+        let mut peers = Vec::from_iter(peers);
+        peers.sort_by_key(|peer| self.view.slow_rates(*peer).guess_incoming().map(Reverse));
         let mut responders = Responders::default();
         for peer in peers {
             let shared = chunk.iter().filter(|(first, _)| ring.holds(peer, *first));
@@ -191,10 +197,14 @@ impl SyncRun<'_> {
                 .flat_map(|table| shared.clone().map(|(first, last)| (*table, *first, *last)))
                 .collect();
             self.pull_from_peer(peer, &ranges, &mut responders).await?;
+            began = began.after(self.discount_round_trips(peer));
         }
         let complete = self.view.complete_version >= ring.version();
         let work = if complete { WorkKind::Backlog } else { WorkKind::Recovery };
-        yield_to_requests(self.cx, work, began, 1).await;
+        // Each page of rows has had its own rest.
+        if self.pulled == pulled {
+            yield_to_requests(self.cx, work, began, 1).await;
+        }
         let has_all = |node: &&NodeId| {
             responders.complete.contains(node)
                 || (**node == self.view.node && !self.view.recovering)
