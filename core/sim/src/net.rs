@@ -29,6 +29,7 @@ use crate::{
 };
 pub use dial::DialAttempt;
 use lines::WireEnd;
+pub use lines::ZoneLine;
 
 /// The timeout of a silent connection, as in the wire protocol.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -122,6 +123,8 @@ pub struct NetConditions {
     pub reset_every: u64,
     /// The bytes per second that can leave each zone, if that is limited.
     pub uplink_rate: Option<u64>,
+    /// The zones whose lines differ from that.
+    pub lines: BTreeMap<usize, ZoneLine>,
     /// Whether only the hosts of the first zone accept connections at their public addresses.
     pub has_nat: bool,
 }
@@ -134,6 +137,7 @@ impl Default for NetConditions {
             late_every: 64,
             reset_every: 0,
             uplink_rate: None,
+            lines: BTreeMap::new(),
             has_nat: false,
         }
     }
@@ -205,6 +209,7 @@ pub struct Net {
     waiting_legs: BTreeMap<Ticket, (DialAttempt, u64, usize)>,
     /// When the queue of each zone's uplink will be empty.
     uplinks_free: BTreeMap<usize, Instant>,
+    downlinks_free: BTreeMap<usize, Instant>,
     /// The bytes that have crossed each zone's uplink, if that has a rate.
     pub uploaded: BTreeMap<usize, u64>,
     conns: BTreeMap<u64, SimConnection>,
@@ -241,6 +246,7 @@ impl Net {
             dials: BTreeSet::new(),
             waiting_legs: BTreeMap::new(),
             uplinks_free: BTreeMap::new(),
+            downlinks_free: BTreeMap::new(),
             uploaded: BTreeMap::new(),
             conns: BTreeMap::new(),
             ends: BTreeMap::new(),

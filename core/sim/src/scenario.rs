@@ -172,7 +172,8 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "conditional" => plan.workload.conditional = value == "yes",
         "tags" => plan.workload.tags = value == "yes",
         "versions" => {
-            (plan.workload.versions, plan.workload.null_versions) = (value == "yes", false)
+            (plan.workload.versions, plan.workload.null_versions) = (value == "yes", false);
+            plan.workload.legal_holds &= plan.workload.versions;
         }
         "counts" => plan.workload.uses_counter = value == "yes",
         "holds" => plan.workload.legal_holds = value == "yes",
@@ -211,12 +212,16 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let zones = size()?.max(1);
             plan.zones = (0..plan.zones.len()).map(|host| host % zones).collect();
         }
+        "index_shards" => plan.options.config.index_shards = small()?.max(1),
         "data_dirs" => plan.options.data_dirs = Some(size()?.max(1)),
         "spare" => plan.spare_hosts = size()?,
         "gateways" => plan.gateways = size()?,
         "far_us" => plan.network.far_us = number()?,
         "household_lines" if value == "yes" => plan.use_household_lines(seed),
-        "uplink_kbit" => plan.network.uplink_rate = Some(number()?.max(1) * 125),
+        "uplink_kbit" => {
+            plan.network.uplink_rate = Some(number()?.max(1) * 125);
+            plan.network.lines.clear();
+        }
         "nat" => plan.network.has_nat = value == "yes",
         "late_every" => plan.network.late_every = number()?,
         "reset_every" => plan.network.reset_every = number()?,
@@ -235,6 +240,10 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
         "reshard" if value == "yes" => plan.enable_resharding(seed),
+        "upgrade" if value == "no" => {
+            plan.options.level = Level::CURRENT;
+            plan.faults.retain(|fault| *fault != Disruption::Upgrade);
+        }
         "upgrade" if value == "yes" => plan.enable_upgrade(Level::OLDEST_PEER),
         "upgrade" if value == "previous" => plan.enable_upgrade(Level(Level::CURRENT.0 - 1)),
         "degraded" if value == "yes" => {

@@ -9,8 +9,15 @@ use mews_core::{
 };
 
 use crate::{
-    clients::Workload, database::Engine, disaster::Disaster, fault::PlantedFault,
-    host::HostOptions, net::NetConditions, operator::Move, rng::Rng, scripts::ScriptFn,
+    clients::Workload,
+    database::Engine,
+    disaster::Disaster,
+    fault::PlantedFault,
+    host::HostOptions,
+    net::{NetConditions, ZoneLine},
+    operator::Move,
+    rng::Rng,
+    scripts::ScriptFn,
 };
 
 #[derive(Clone, Debug)]
@@ -238,11 +245,12 @@ impl RunPlan {
         plan
     }
 
-    /// Gives each zone an uplink of 1 to 20 Mbit/s, and puts all but the first behind NAT.
+    /// Gives each zone a line of its own, and puts all but the first behind NAT.
     pub fn use_household_lines(&mut self, seed: u64) {
         let mut rng = Rng::new(seed ^ 0x006c_696e_6573);
         self.network.uplink_rate = Some(rng.pick(&[1, 5, 20]) * 125_000);
         self.network.far_us = self.network.far_us.max(2_000);
+        self.network.lines = (0..3).map(|zone| (zone, ZoneLine::draw(&mut rng))).collect();
         self.network.has_nat = true;
         if self.zones.iter().all(|zone| *zone == 0) {
             self.zones = (0..self.zones.len()).map(|host| host % 3).collect();

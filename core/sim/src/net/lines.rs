@@ -1,6 +1,6 @@
 //! Lines with a rate and a queue. The real wire protocol runs over them, with its scheduler, timeouts and measurements.
 //!
-//! All connections that leave a zone share its uplink. Each keeps the queue filled, as TCP does. Downlinks have no limit.
+//! All connections of a zone share its uplink and its downlink. Each keeps the queue filled, as TCP does.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -26,14 +26,36 @@ const QUEUE_DELAY: Duration = Duration::from_millis(100);
 /// The bytes in flight within a zone.
 const LOCAL_WINDOW: u64 = 1 << 20;
 
+/// A zone's connection to the internet.
+#[derive(Clone, Copy, Debug)]
+pub struct ZoneLine {
+    /// Bytes per second.
+    pub up: u64,
+    pub down: u64,
+    /// The longest random delay in each direction.
+    pub jitter_us: u64,
+}
+
+impl ZoneLine {
+    /// From 0.5 to 1,000 Mbit/s in each direction.
+    pub fn draw(rng: &mut Rng) -> Self {
+        const KBITS: [u64; 11] =
+            [500, 1_000, 2_000, 5_000, 10_000, 16_000, 20_000, 50_000, 100_000, 250_000, 1_000_000];
+        let [up, down] = [(); 2].map(|()| rng.pick(&KBITS) * 125);
+        Self { up, down, jitter_us: rng.pick(&[0, 2_000, 10_000, 20_000]) }
+    }
+}
+
 pub(super) struct WireEnd {
     connection: Connection,
     input: BytesMut,
+    /// The send buffer of the socket.
+    output: BytesMut,
     /// The simulator's numbers of the own requests, and the streams of the peer's.
     own_requests: BTreeMap<StreamId, u64>,
     peer_requests: BTreeMap<u64, StreamId>,
     /// The bytes from this end on each hop, and their sum. An event takes the first ones, so the order holds.
-    in_flight: [VecDeque<Bytes>; 2],
+    in_flight: [VecDeque<Bytes>; 4],
     bytes_in_flight: u64,
     timer: Instant,
     /// As last reported to the node.
@@ -57,6 +79,7 @@ pub(super) fn open_wire(world: &mut World, rng: &mut Rng, conn: u64) -> Box<[Wir
     Box::new([dialer, acceptor].map(|connection| WireEnd {
         connection,
         input: BytesMut::new(),
+        output: BytesMut::new(),
         own_requests: BTreeMap::new(),
         peer_requests: BTreeMap::new(),
         in_flight: Default::default(),
@@ -200,41 +223,55 @@ impl Net {
         }
     }
 
+    /// The uplink, the downlink and the jitter between two hosts.
+    fn find_path(&self, (a, b): (usize, usize)) -> Option<ZoneLine> {
+        let up = self.conditions.uplink_rate.filter(|_| self.zones[a] != self.zones[b])?;
+        let usual = ZoneLine { up, down: u64::MAX, jitter_us: 0 };
+        let [a, b] = [a, b].map(|it| self.conditions.lines.get(&self.zones[it]).unwrap_or(&usual));
+        Some(ZoneLine { up: a.up, down: b.down, jitter_us: a.jitter_us + b.jitter_us })
+    }
+
     fn send_output(&mut self, world: &mut World, conn: u64, end: usize) {
         let Some(hops) = self.conns.get(&conn).map(|conn| conn.list_hops(end)) else { return };
-        let far_hops = hops.iter().filter(|(a, b)| self.zones[*a] != self.zones[*b]).count() as u64;
-        let micros = far_hops * 2 * self.conditions.far_us + u64::from(QUEUE_DELAY.subsec_micros());
-        let window = self
-            .conditions
-            .uplink_rate
-            .filter(|_| far_hops > 0)
-            .map_or(LOCAL_WINDOW, |rate| rate * micros / 1_000_000);
-        let mut output = BytesMut::new();
+        let paths = hops.iter().filter_map(|hop| self.find_path(*hop));
+        let delays = paths.clone().map(|path| 2 * self.conditions.far_us + path.jitter_us);
+        let micros = delays.sum::<u64>() + u64::from(QUEUE_DELAY.subsec_micros());
+        let rate = paths.map(|path| path.up.min(path.down)).min();
+        let window = rate.map_or(LOCAL_WINDOW, |rate| rate * micros / 1_000_000);
+        let piece_max = usize::try_from(window / 4).unwrap_or(RECORD_MAX).clamp(1400, RECORD_MAX);
         let mut schedule = self.schedules.remove(&hops[0].0).unwrap_or_default();
         while let Some(wire) = self.find_wire(conn, end)
             && wire.bytes_in_flight < window
-            && wire.connection.poll_limited_output(read_clock(world), &mut output, &mut schedule)
+            && (!wire.output.is_empty()
+                || wire.connection.poll_limited_output(
+                    read_clock(world),
+                    &mut wire.output,
+                    &mut schedule,
+                ))
         {
-            wire.bytes_in_flight += output.len() as u64;
-            while !output.is_empty() {
-                let piece = output.split_to(output.len().min(RECORD_MAX)).freeze();
-                self.enter_hop(world, conn, end, 0, piece);
-            }
+            let piece = wire.output.split_to(wire.output.len().min(piece_max)).freeze();
+            wire.bytes_in_flight += piece.len() as u64;
+            self.enter_hop(world, conn, end, 0, piece);
         }
         self.schedules.insert(hops[0].0, schedule);
     }
 
+    /// Even hops are an uplink and the internet. Odd ones are a downlink.
     fn enter_hop(&mut self, world: &mut World, number: u64, from: usize, hop: usize, piece: Bytes) {
-        let (a, b) = self.conns[&number].list_hops(from)[hop];
-        let mut leaves = world.now;
-        if let Some(rate) = self.conditions.uplink_rate.filter(|_| self.zones[a] != self.zones[b]) {
-            let (zone, bytes) = (self.zones[a], piece.len() as u64);
-            let free = self.uplinks_free.entry(zone).or_default();
-            leaves = leaves.max(*free).after(Duration::from_nanos(bytes * 1_000_000_000 / rate));
-            *free = leaves;
-            *self.uploaded.entry(zone).or_default() += bytes;
+        let (a, b) = self.conns[&number].list_hops(from)[hop / 2];
+        let (is_uplink, bytes) = (hop.is_multiple_of(2), piece.len() as u64);
+        let mut wait = if is_uplink { self.latency(a, b, 0) } else { Duration::ZERO };
+        if let Some(path) = self.find_path((a, b)) {
+            let (free, rate) = if is_uplink {
+                *self.uploaded.entry(self.zones[a]).or_default() += bytes;
+                wait += Duration::from_micros(self.rng.below(path.jitter_us + 1));
+                (self.uplinks_free.entry(self.zones[a]).or_default(), path.up)
+            } else {
+                (self.downlinks_free.entry(self.zones[b]).or_default(), path.down)
+            };
+            *free = world.now.max(*free).after(Duration::from_nanos(bytes * 1_000_000_000 / rate));
+            wait += free.since(world.now);
         }
-        let wait = leaves.since(world.now) + self.latency(a, b, 0);
         world.schedule(wait, world::WorldEvent::Net(NetEvent::Bytes { conn: number, from, hop }));
         if let Some(wire) = self.conns.get_mut(&number).and_then(|conn| conn.wire.as_mut()) {
             wire[from].in_flight[hop].push_back(piece);
@@ -258,8 +295,9 @@ impl Net {
         let conn = self.conns.get_mut(&number).expect("it is not held");
         let wire = &mut conn.wire.as_mut().expect("it has sent bytes")[from];
         let piece = wire.in_flight[hop].pop_front().expect("one for each event");
-        if hop == 0 && conn.relay.is_some() {
-            return self.enter_hop(world, number, from, 1, piece);
+        let next = if self.conditions.lines.is_empty() { hop + 2 } else { hop + 1 };
+        if next < if conn.relay.is_some() { 4 } else { 2 } {
+            return self.enter_hop(world, number, from, next, piece);
         }
         wire.bytes_in_flight -= piece.len() as u64;
         if let Some(wire) = self.find_wire(number, 1 - from) {

@@ -29,6 +29,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
         "lose-the-chosen-holder" => lose_the_chosen_holder,
         "hang-a-holders-disk" => super::uploads::hang_a_holders_disk,
         "download-at-a-gateway" => download_at_a_gateway,
+        "use-unequal-lines" => super::homes::use_unequal_lines,
+        "heal-small-objects" => super::homes::heal_small_objects,
         "heal-a-node" => heal_a_node,
         "write-behind-nat" => write_behind_nat,
         "share-a-home" => connect_behind_same_nat,
@@ -48,7 +50,7 @@ fn uplink_seconds(stress: &Stress, bytes: usize) -> f64 {
     bytes as f64 / stress.plan.network.uplink_rate.expect("the scenario has lines") as f64
 }
 
-fn count_uploaded(stress: &Stress, zones: &[usize]) -> f64 {
+pub(super) fn count_uploaded(stress: &Stress, zones: &[usize]) -> f64 {
     zones.iter().filter_map(|zone| stress.cluster.net.uploaded.get(zone)).sum::<u64>() as f64
 }
 
@@ -62,7 +64,7 @@ pub(super) fn build_put(number: u64, len: usize) -> ClientRequest {
 }
 
 /// The seconds until a condition holds.
-fn time_until(
+pub(super) fn time_until(
     stress: &mut Stress,
     what: &str,
     holds: impl Fn(&Stress) -> Result<(), String>,
@@ -73,7 +75,7 @@ fn time_until(
 }
 
 /// The seconds until at most `left` requests are open. None may get a 503.
-fn time_requests(stress: &mut Stress, left: usize) -> Result<f64, String> {
+pub(super) fn time_requests(stress: &mut Stress, left: usize) -> Result<f64, String> {
     let took = time_until(stress, "requests are open", |stress| {
         check_at_most("their number", stress.request_hosts.len() as f64, left as f64)
     })?;
@@ -215,12 +217,15 @@ fn heal_a_node(stress: &mut Stress) -> Result<(), String> {
 fn write_behind_nat(stress: &mut Stress) -> Result<(), String> {
     for number in 0..2 {
         time_health(stress)?;
+        let before = count_uploaded(stress, &[0, 1, 2]);
         time_request(stress, 1, build_put(number, 3 * MB))?;
         check_at_most(
             "seconds until all copies",
             time_health(stress)?,
             10.0 + 2.0 * uplink_seconds(stress, 3 * MB),
         )?;
+        let sent = count_uploaded(stress, &[0, 1, 2]) - before;
+        check_at_most("crossings of all uplinks", sent / (3 * MB) as f64, 2.2)?;
         let status = read_status(stress, 0)?;
         let relays: Vec<_> = status
             .nodes
