@@ -149,7 +149,8 @@ impl ObjectPut<'_> {
                     .await
                     .result?
             }
-            None => row::write(cx, view, target, write, None).await?,
+            // `row::write` would keep another copy of `write` in the future.
+            None => row::write_after(cx, view, target, write, None, None).await?,
         };
         Ok((written, summary))
     }
