@@ -142,6 +142,10 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
         let mut order = order_for_read(view, &sources);
         // A node that is recovering its metadata may well have the file.
         order.extend(sources.iter().filter(|node| **node == view.node && view.recovering));
+        // A node that is cut off skips those that are down. They may have the block, so it is not proven lost.
+        for node in sources.iter().filter(|node| !order.contains(node)) {
+            on_failure(*node, PeerError::Unreachable);
+        }
         let lane = if len as usize <= MEDIUM_MESSAGE_MAX { Lane::Short } else { Lane::Long };
         load_from_sources(cx, view, (hash, len, lane), order, on_failure).await
     };

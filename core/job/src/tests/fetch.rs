@@ -237,6 +237,19 @@ fn read_of_the_only_copy_records_its_loss() {
 }
 
 #[test]
+fn cut_off_node_does_not_call_a_block_lost() {
+    let mut cluster = cluster_with_blocks(&[]);
+    let block = test_block(1);
+    let loaded = cluster.run_flow(0, move |cx, view| async move {
+        let mut view = mews_cluster::view::View::clone(&view);
+        view.access_rows = mews_cluster::view::AccessRows::CutOff;
+        view.peers.values_mut().for_each(|peer| peer.up = false);
+        mews_cluster::quorum::load_block(cx, &view, block.hash(), block.len()).await
+    });
+    assert_eq!(loaded, Err(mews_cluster::effect::PeerError::Unreachable));
+}
+
+#[test]
 fn single_node_records_lost_blocks_until_they_are_stored_again() {
     let mut host = bare_host(6);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
