@@ -22,6 +22,9 @@ const SILENT_ESTIMATE: Duration = Duration::from_secs(120);
 /// An older rate is measured again as soon as there are enough blocks for that.
 const RATE_AGE_MAX: Duration = Duration::from_secs(10);
 
+/// The rate of background blocks may only show that they have yielded to an upload, which can end at any time.
+const BACKGROUND_RATE_AGE_MAX: Duration = Duration::from_secs(4);
+
 /// 1 Gbit/s, for a fast line without a measurement.
 const ASSUMED_FAST_RATE: u64 = 125_000_000;
 
@@ -114,7 +117,8 @@ impl LoadScheduler {
                 return None;
             }
         } else if lane != Lane::Short && queue(best).len() > 1 {
-            let is_stale = |node| measured(node).is_none_or(|it| now.since(it.at) > RATE_AGE_MAX);
+            let age_max = if lane == Lane::Long { RATE_AGE_MAX } else { BACKGROUND_RATE_AGE_MAX };
+            let is_stale = |node| measured(node).is_none_or(|it| now.since(it.at) > age_max);
             let untried = candidates.iter().find(|it| queue(it).is_empty() && is_stale(**it));
             best = untried.unwrap_or(best);
         }
