@@ -30,6 +30,10 @@ def wait_for_health(machine):
     wait_until("the cluster is healthy", lambda: machine.query("GetClusterHealth")["status"] == "healthy")
 
 
+def has_block(machine):
+    return any(path.is_file() for path in (machine.folder / "var/lib/mews/data/blocks").rglob("*"))
+
+
 def create_cluster(machines, roles, bucket="photos"):
     """A cluster of configuration files with these roles, and a photo in a bucket. Each machine has the key in its terminal."""
     home, page = machines[0], Page("cluster.md")
@@ -49,6 +53,8 @@ def create_cluster(machines, roles, bucket="photos"):
     for machine in machines:
         use_key(machine, home)
     home.run(f"{AWS} cp cat.jpg s3://{bucket}/")
+    # The third copy follows the acknowledgement, and the health is as old as the nodes' last reports.
+    wait_until("each machine has the photo", lambda: all(has_block(machine) for machine in machines))
     wait_for_health(home)
 
 
