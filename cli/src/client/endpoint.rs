@@ -2,7 +2,7 @@
 
 use std::{
     fmt, io,
-    net::{SocketAddr, TcpStream, ToSocketAddrs},
+    net::{SocketAddr, TcpStream},
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -55,7 +55,8 @@ impl ServerUrl {
     pub fn resolve(&self) -> io::Result<Endpoint> {
         let is_secure = self.scheme == "https";
         let port = self.port.as_deref().unwrap_or(if is_secure { "443" } else { "80" });
-        Endpoint::resolve(format!("{}:{port}", self.host), is_secure.then_some(&self.host))
+        let addrs = mews_lookup::resolve(&format!("{}:{port}", self.host))?;
+        Ok(Endpoint::new(&addrs, is_secure.then_some(&self.host)))
     }
 
     /// The head of a request without a signature.
@@ -88,11 +89,10 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// Looks up the addresses of a server. `tls_host` is its host as in a URL, if it uses HTTPS.
-    pub fn resolve(server: impl ToSocketAddrs, tls_host: Option<&str>) -> io::Result<Self> {
-        let addrs = server.to_socket_addrs()?.collect();
+    /// `tls_host` is the server's host as in a URL, if it uses HTTPS.
+    pub fn new(addrs: &[SocketAddr], tls_host: Option<&str>) -> Self {
         let tls_name = tls_host.map(|host| host.trim_matches(['[', ']']).to_owned());
-        Ok(Self { addrs, preferred: Arc::default(), tls_name, blocking_timeout: None })
+        Self { addrs: addrs.into(), preferred: Arc::default(), tls_name, blocking_timeout: None }
     }
 
     /// Makes plain HTTP block its thread, for a thread with only one connection. A read or write fails with

@@ -135,7 +135,7 @@ fn client_tries_every_address_of_a_name() {
     let (refusing, _sockets) = reserve_refusing_addr();
     let answer = response_with_body("hello");
     let (addr, thread) = start_server(vec![vec![answer], vec![answer]]);
-    let endpoint = Endpoint::resolve(&[refusing, addr][..], None).unwrap();
+    let endpoint = Endpoint::new(&[refusing, addr], None);
     // The second connection begins with the address that has worked.
     for _ in 0..2 {
         assert_eq!(send_get(&mut HttpClient::new(&endpoint)).unwrap().body, b"hello");

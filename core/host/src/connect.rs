@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    net::{SocketAddr, ToSocketAddrs},
+    net::SocketAddr,
     thread,
     time::{Duration, Instant},
 };
@@ -65,7 +65,7 @@ async fn connect_socket<R: Runtime>(
 /// Resolves `HOST:PORT` on a separate thread. The runtime's blocking threads are for the disk, and a resolver without a
 /// network connection occupies a thread for half a minute.
 pub async fn resolve_address(address: String) -> io::Result<Vec<SocketAddr>> {
-    resolve_with(address, |address| Ok(address.to_socket_addrs()?.collect())).await
+    resolve_with(address, mews_lookup::resolve).await
 }
 
 async fn resolve_with(

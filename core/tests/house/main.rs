@@ -88,6 +88,20 @@ fn core_uses_no_clock_thread_socket_or_file() {
     }
 }
 
+/// Any other lookup can crash a static program.
+#[test]
+fn programs_resolve_names_only_with_mews_lookup() {
+    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let folders = ["core/host", "core/backup", "shell-smol", "shell-tokio", "cli"];
+    let files = folders.iter().flat_map(|folder| list_sources(&top.join(folder).join("src")));
+    for file in files.filter(|file| !file.to_string_lossy().ends_with("tests.rs")) {
+        let code = read_code(&file);
+        for name in ["ToSocketAddrs", "TcpStream::connect(", "lookup_host", "net::resolve"] {
+            assert!(!code.contains(name), "{}: use mews_lookup, not {name}", file.display());
+        }
+    }
+}
+
 #[test]
 fn source_files_have_at_most_650_lines() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
