@@ -64,8 +64,11 @@ impl IncomingRequests {
         if self.counts[priority as usize] >= STREAMS_MAX[priority as usize] {
             return Err(WireError::Protocol("more streams than may be open"));
         }
-        let charge =
-            windows.charge(MessageKind::Request, priority, head as usize + payload as usize)?;
+        let charge = windows.charge(
+            MessageKind::Request,
+            priority,
+            head.saturating_add(payload) as usize,
+        )?;
         let assembly = PartialMessage::new(head, payload)?;
         self.last_stream = stream;
         self.counts[priority as usize] += 1;

@@ -218,7 +218,7 @@ impl OutgoingRequests {
         windows: &mut ReceiveWindows,
     ) -> Result<Option<CompletedRequest>, WireError> {
         let stream = self.find_stream(number)?;
-        let len = head as usize + payload as usize;
+        let len = head.saturating_add(payload) as usize;
         let charge = windows.charge(MessageKind::Response, priority, len)?;
         let Some(request) = stream.and_then(|stream| self.open.get_mut(&stream)) else {
             windows.release(MessageKind::Response, priority, charge);

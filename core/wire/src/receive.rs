@@ -17,7 +17,7 @@ pub(super) struct PartialMessage {
 impl PartialMessage {
     /// A message with these lengths, still without data.
     pub fn new(head_len: u32, payload: u32) -> Result<Self, WireError> {
-        let (head_len, len) = (head_len as usize, head_len as usize + payload as usize);
+        let (head_len, len) = (head_len as usize, head_len.saturating_add(payload) as usize);
         if len > MESSAGE_MAX {
             return Err(WireError::Protocol("a message is longer than any may be"));
         }
