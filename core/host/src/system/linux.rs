@@ -114,9 +114,18 @@ pub fn read_tcp_buffer_max() -> Option<u64> {
 pub fn measure_memory() -> u64 {
     let info = rustix::system::sysinfo();
     let machine = u64::from(info.totalram).saturating_mul(u64::from(info.mem_unit));
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    read_cgroup_limit(Path::new("/sys/fs/cgroup"), &groups)
-        .map_or(machine, |limit| limit.min(machine))
+    read_memory_limit(Path::new("/")).map_or(machine, |limit| limit.min(machine))
+}
+
+fn read_memory_limit(root: &Path) -> Option<u64> {
+    let read = |file| fs::read_to_string(root.join(file)).unwrap_or_default();
+    // LXC sets its limit on a cgroup that the container cannot see, and shows it only in this file.
+    let total = read("proc/meminfo").lines().find_map(|line| {
+        let kib = line.strip_prefix("MemTotal:")?.strip_suffix("kB")?;
+        kib.trim().parse::<u64>().ok()?.checked_mul(1024)
+    });
+    let group = read_cgroup_limit(&root.join("sys/fs/cgroup"), &read("proc/self/cgroup"));
+    total.into_iter().chain(group).min()
 }
 
 /// The smallest memory limit of a process's cgroups and of those above them. `groups` is its file `cgroup`.
@@ -124,17 +133,18 @@ fn read_cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
     let read_limit = |line: &str| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
         // Version 2 has one hierarchy. Version 1 has one for each set of controllers, in a folder of their names.
-        let file = match controllers {
-            "" => "memory.max",
-            _ if controllers.split(',').any(|name| name == "memory") => "memory.limit_in_bytes",
+        let files: &[&str] = match controllers {
+            "" => &["memory.max", "memory.high"],
+            _ if controllers.split(',').any(|name| name == "memory") => &["memory.limit_in_bytes"],
             _ => return None,
         };
         // Without a limit, the file is missing, or contains `max` or a huge number.
-        let read = |group: &Path| {
+        let read = |(group, file): (&Path, &&str)| {
             let text = fs::read_to_string(root.join(controllers).join(group).join(file)).ok()?;
             text.trim().parse::<u64>().ok()
         };
-        Path::new(group).ancestors().filter_map(read).min()
+        let groups = Path::new(group).ancestors();
+        groups.flat_map(|group| files.iter().map(move |file| (group, file))).filter_map(read).min()
     };
     groups.lines().filter_map(read_limit).min()
 }
@@ -174,6 +184,18 @@ mod tests {
         // A container sees its own group as the root.
         write_limit(root.path(), "memory.max", "300");
         assert_eq!(limit("0::/\n"), Some(300));
+    }
+
+    #[test]
+    fn memory_limit_of_lxc_and_memory_high_apply() {
+        let root = tempfile::tempdir().unwrap();
+        write_limit(root.path(), "proc/self/cgroup", "0::/");
+        write_limit(root.path(), "sys/fs/cgroup/memory.max", "max");
+        assert_eq!(read_memory_limit(root.path()), None);
+        write_limit(root.path(), "proc/meminfo", "MemTotal:    524288 kB\nMemFree:   1 kB");
+        assert_eq!(read_memory_limit(root.path()), Some(512 << 20));
+        write_limit(root.path(), "sys/fs/cgroup/memory.high", "300");
+        assert_eq!(read_memory_limit(root.path()), Some(300));
     }
 
     #[test]
