@@ -198,6 +198,8 @@ pub struct Quickstart {
     pub adopt_data: bool,
 }
 
+const MINIO_COMMAND: &str = "`server` is a command of MinIO; use `serve` or `quickstart`. In a container, remove the command, and mount a new volume at /var/lib/mews. `mews import minio` copies the data";
+
 /// `program` is the first word of the command line, `args` the rest. `environment` returns the value of a variable.
 pub fn parse(
     program: &str,
@@ -216,6 +218,7 @@ pub fn parse(
     let parsed = match given.map_or_else(|| parse_words(&help_args), Ok) {
         Err(exit) if args.is_empty() => Ok(Invocation::UsageError(exit.output)),
         Err(exit) if exit.status.is_ok() => Ok(Invocation::Print(exit.output)),
+        Err(_) if args[0] == "server" => Err(MINIO_COMMAND.to_owned()),
         Err(exit) => Err(exit.output),
         Ok(DaemonArgs { version: true, .. }) => Ok(Invocation::Version),
         Ok(DaemonArgs { command, .. }) => check_command(command, environment),
@@ -388,6 +391,11 @@ mod tests {
             Invocation::UsageError(text) => text,
             other => panic!("{line}: {other:?}"),
         }
+    }
+
+    #[test]
+    fn command_of_minio_gets_advice() {
+        assert!(expect_usage_error("server /data").contains("remove the command"));
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub fn reload_options(running: &mut Config, started: &Setup, new: &Setup) -> Rel
             web "[s3_web] bind_addr", rpc "rpc_bind_addr", admin "[admin] api_bind_addr", tls "[tls] or tls_bind_addr",
             rpc_public "rpc_public_addr", bootstrap "bootstrap_peers", rpc_secret "rpc_secret",
             admin_token "admin_token", metrics_token "metrics_token", metrics_require_token "metrics_require_token",
-            webhooks "[[webhook]]";
+            webhooks "[[webhook]]", memory_limit "memory_limit";
         no_option: quickstart_dir, adopt_data, config, quickstart, join, opens_rpc_on_invitation
     }
     reloaded

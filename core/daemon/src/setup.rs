@@ -33,6 +33,8 @@ pub struct Setup {
     pub adopt_data: bool,
     /// The same, only for the directories of this node.
     pub adopt_data_of: Option<NodeId>,
+    /// Replaces the measured bytes of memory.
+    pub memory_limit: Option<u64>,
     /// The directory of snapshots. The default is [`plan::SNAPSHOTS_DIR`] in `meta`.
     pub snapshots_dir: Option<String>,
     pub data_fsync: DataFsync,
@@ -195,6 +197,7 @@ impl From<Quickstart> for Setup {
             data_dirs: vec![data],
             adopt_data: args.adopt_data,
             adopt_data_of: None,
+            memory_limit: None,
             snapshots_dir: None,
             data_fsync: DataFsync::Batch,
             s3: Some(listen("--s3-addr", args.s3_addr)),

@@ -64,8 +64,8 @@ fn run_command(words: &[String], title: &str, text: &str, limit: Duration) -> io
     let (mut errors, error_writer) = io::pipe()?;
     rustix::io::ioctl_fionbio(&errors, true)?;
     // The daemon's own variables contain its secrets.
-    let variables =
-        std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with("MEWS_"));
+    let is_own = |name: &str| name.starts_with("MEWS_") || name.starts_with("MINIO_ROOT_");
+    let variables = std::env::vars_os().filter(|(name, _)| !is_own(&name.to_string_lossy()));
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]).env_clear().envs(variables).env("MEWS_ALERT_TITLE", title);
     command.stdin(input).stdout(Stdio::null()).stderr(error_writer).process_group(0);

@@ -1,17 +1,20 @@
 //! The environment of `quickstart`, which has no configuration file. Each variable of Mews takes effect, or is refused.
 
+use mews_base::size;
+use mews_domain::key;
+
 use super::{
     ConfigSource, NodeSecrets, SecretFile, read_node_secrets,
-    reader::ConfigReader,
+    reader::{ConfigReader, Table},
     secrets::{ALLOW_READABLE_ENV, SecretReader},
 };
-use crate::setup::Setup;
+use crate::{identity::KeyPair, setup::Setup};
 
 /// The options that have the variables `MEWS_KEY` and `MEWS_KEY_FILE`.
 const SECRET_KEYS: [&str; 4] = ["admin_token", "metrics_token", "rpc_secret", "encryption_key"];
 
-/// The variables that `args` and `log` read.
-const PLAIN_VARIABLES: [&str; 9] = [
+/// The variables that have no form with `_FILE`.
+const PLAIN_VARIABLES: [&str; 10] = [
     "MEWS_ACCESS_KEY",
     "MEWS_SECRET_KEY",
     "MEWS_BUCKETS",
@@ -19,9 +22,15 @@ const PLAIN_VARIABLES: [&str; 9] = [
     "MEWS_NAME",
     "MEWS_ZONE",
     "MEWS_CAPACITY",
+    MEMORY_VARIABLE,
     "MEWS_LOG",
     "MEWS_LOG_FORMAT",
 ];
+
+const MEMORY_VARIABLE: &str = "MEWS_MEMORY_LIMIT";
+
+/// The smallest buffers need this much. A lower number probably lacks its unit.
+const MEMORY_MIN: u64 = 64 << 20;
 
 /// Whether a variable is for another program, which may share the daemon's environment.
 fn is_for_another_program(name: &str) -> bool {
@@ -49,7 +58,7 @@ fn list_unknown_variables(variables: &[(String, String)]) -> Vec<&str> {
     variables.iter().filter(is_unknown).map(|(name, _)| name.as_str()).collect()
 }
 
-/// Adds the secrets in the environment to the setup of `quickstart`. Fails with all errors.
+/// Adds the environment to the setup of `quickstart`. Fails with all errors.
 pub fn apply_environment(
     setup: &mut Setup,
     variables: &[(String, String)],
@@ -64,6 +73,15 @@ pub fn apply_environment(
     let secrets = SecretReader { source: &source, allow_readable };
     let NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token } =
         read_node_secrets(&mut reader, &secrets, None, None);
+    setup.memory_limit = read_memory_limit(&mut reader, &source, None);
+    if let Some(wanted) = setup.quickstart.as_mut().filter(|wanted| wanted.key.is_none()) {
+        wanted.key = read_minio_key(&mut reader, &secrets);
+    } else if variables
+        .iter()
+        .any(|(name, value)| name.starts_with("MINIO_ROOT_") && !value.is_empty())
+    {
+        log::warn!("MINIO_ROOT_USER has no effect beside another access key, or on a joining node");
+    }
     let mut errors: Vec<String> =
         reader.errors.into_iter().map(|error| name_variables(error.text)).collect();
     for (key, token) in [("admin_token", &admin_token), ("metrics_token", &metrics_token)] {
@@ -89,9 +107,41 @@ pub fn apply_environment(
     Ok(())
 }
 
+/// The root user of a container that has run MinIO before.
+fn read_minio_key(reader: &mut ConfigReader<'_>, secrets: &SecretReader<'_>) -> Option<KeyPair> {
+    let (names, before) = (["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"], reader.errors.len());
+    let key = match names.map(|name| secrets.read_variable(reader, name, |_| None)) {
+        [Some(id), Some(secret)] => {
+            key::check_credentials(&id, &secret).map(|()| KeyPair { id, secret })
+        }
+        [Some(_), None] | [None, Some(_)] if reader.errors.len() == before => {
+            Err("set both or neither")
+        }
+        _ => return None,
+    };
+    key.map_err(|reason| reader.error(format!("{}: {reason}", names.join(" and ")))).ok()
+}
+
+/// The variable takes precedence over the option.
+pub(super) fn read_memory_limit(
+    reader: &mut ConfigReader<'_>,
+    source: &ConfigSource<'_>,
+    top: Option<Table<'_, '_>>,
+) -> Option<u64> {
+    let option = top.and_then(|top| reader.size(top, "memory_limit"));
+    let (name, limit) = match (source.read_env)(MEMORY_VARIABLE).filter(|text| !text.is_empty()) {
+        Some(text) => (MEMORY_VARIABLE, size::parse(&text).ok()),
+        None => ("memory_limit", Some(option?.value)),
+    };
+    if limit < Some(MEMORY_MIN) {
+        reader.error(format!("{name} must be a size of at least 64MiB, such as 512MiB"));
+    }
+    limit
+}
+
 /// Rewrites an error about options. Errors about files already name their variable.
 fn name_variables(error: String) -> String {
-    if error.starts_with("MEWS_") {
+    if error.starts_with("MEWS_") || error.starts_with("MINIO_") {
         return error;
     }
     SECRET_KEYS.iter().fold(error, |error, key| error.replace(key, &to_variable(key)))
@@ -105,7 +155,8 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef";
 
     fn start_with(variables: &[(&str, &str)]) -> Result<Setup, String> {
-        let Invocation::Quickstart(args) = args::parse("mewsd", &["quickstart".into()], |_| None)
+        let read = |name: &str| variables.iter().find(|set| set.0 == name).map(|set| set.1.into());
+        let Invocation::Quickstart(args) = args::parse("mewsd", &["quickstart".into()], read)
         else {
             panic!("not understood")
         };
@@ -118,6 +169,41 @@ mod tests {
         };
         apply_environment(&mut setup, &variables, &read_file).map_err(|all| all.join("\n"))?;
         Ok(setup)
+    }
+
+    #[test]
+    fn minio_root_user_is_the_default_access_key() {
+        let read_key = |variables: &[(&str, &str)]| {
+            let key = start_with(variables)?.quickstart.unwrap().key.unwrap();
+            Ok::<_, String>(format!("{} {}", key.id, key.secret))
+        };
+        let (user, password) = (("MINIO_ROOT_USER", "root"), ("MINIO_ROOT_PASSWORD", "password"));
+        assert_eq!(read_key(&[user, password, ("MEWS_ACCESS_KEY", "")]).unwrap(), "root password");
+        let file = ("MINIO_ROOT_PASSWORD_FILE", "/secret");
+        assert_eq!(read_key(&[user, file]).unwrap(), "root token-from-a-file");
+        let own = [user, password, ("MEWS_ACCESS_KEY", "me"), ("MEWS_SECRET_KEY", "my-secret")];
+        assert_eq!(read_key(&own).unwrap(), "me my-secret");
+        assert!(read_key(&[user]).unwrap_err().contains("set both"));
+        let short = read_key(&[user, ("MINIO_ROOT_PASSWORD", "short")]).unwrap_err();
+        assert!(short.contains("MINIO_ROOT_PASSWORD: a secret access key has 8"), "{short}");
+    }
+
+    #[test]
+    fn memory_limit_is_a_size_in_the_environment_or_the_file() {
+        let limit = |text| start_with(&[(MEMORY_VARIABLE, text)]).map(|setup| setup.memory_limit);
+        assert_eq!([limit("512MiB"), limit("")], [Ok(Some(512 << 20)), Ok(None)]);
+        assert!(limit("512").is_err() && limit("much").is_err());
+        for (variable, expected) in [("", 1 << 30), ("8GiB", 8 << 30)] {
+            let source = ConfigSource {
+                path: "mews.toml",
+                text: "metadata_dir = '/m'\ndata_dir = '/d'\nreplication_factor = 1\nmemory_limit = '1GiB'",
+                mode: 0,
+                read_env: &|name| (name == MEMORY_VARIABLE).then(|| variable.to_owned()),
+                read_file: &|_| Err(String::new()),
+            };
+            let setup = crate::config::parse_config(&source).unwrap().setup;
+            assert_eq!(setup.memory_limit, Some(expected));
+        }
     }
 
     #[test]

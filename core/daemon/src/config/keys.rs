@@ -166,6 +166,15 @@ pub(super) const TOP_LEVEL: Section = Section {
             "\"1GiB\"",
             "Disk space for blocks that clients have read from other nodes over slow lines. `0` disables the cache.",
         ),
+        ConfigKey {
+            name: "memory_limit",
+            default: KeyDefault::Described(
+                "the memory of the machine, or the limit of the container or service",
+            ),
+            example: "\"512MiB\"",
+            description: "Size the buffers and caches for a machine with this much memory, at least 64MiB. It is not a hard limit.",
+            source: ExtraSource::Environment("MEWS_MEMORY_LIMIT"),
+        },
         key(
             "compression_level",
             Value("1"),
@@ -486,7 +495,10 @@ const GARAGE_KEYS: [(&str, &str); 11] = [
         "add_host_to_metrics",
         "remove it; metrics have no label for the host, which clients can choose freely",
     ),
-    ("block_ram_buffer_max", "remove it; the memory for blocks follows from the machine"),
+    (
+        "block_ram_buffer_max",
+        "remove it; the memory for blocks follows from the machine, or from memory_limit",
+    ),
 ];
 
 /// The error for a key that does not belong to `section`.

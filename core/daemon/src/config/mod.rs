@@ -200,6 +200,7 @@ fn read_setup(
                 NodeId::from_hex(id.as_str()?)
             })
             .map(|id| id.value),
+        memory_limit: environment::read_memory_limit(reader, source, Some(top)),
         snapshots_dir,
         data_fsync,
         s3,

@@ -37,9 +37,19 @@ impl SecretReader<'_> {
         key: &str,
     ) -> Option<String> {
         let name = format!("MEWS_{}", key.to_ascii_uppercase());
+        self.read_variable(reader, &name, |reader| self.read_from_config(reader, table, key))
+    }
+
+    /// Reads a secret from the variable `NAME`, or from the file in `NAME_FILE`.
+    pub fn read_variable(
+        &self,
+        reader: &mut ConfigReader<'_>,
+        name: &str,
+        if_unset: impl FnOnce(&mut ConfigReader<'_>) -> Option<String>,
+    ) -> Option<String> {
         let name_file = format!("{name}_FILE");
         let set = |name: &str| (self.source.read_env)(name).filter(|value| !value.is_empty());
-        match (set(&name), set(&name_file)) {
+        match (set(name), set(&name_file)) {
             (Some(_), Some(_)) => {
                 reader.error(format!("{name} and {name_file} are both set; unset one of them"));
                 None
@@ -49,7 +59,7 @@ impl SecretReader<'_> {
                 .read_file(&path)
                 .map_err(|error| reader.error(format!("{name_file}: {error}")))
                 .ok(),
-            (None, None) => self.read_from_config(reader, table, key),
+            (None, None) => if_unset(reader),
         }
     }
 

@@ -52,7 +52,7 @@ pub(super) fn find_own_path() -> Option<String> {
     if let Invocation::Serve { config, .. } = invocation { Some(config) } else { None }
 }
 
-/// Adds the secrets in the environment to the setup of `quickstart`. Fails with all errors.
+/// Adds the environment to the setup of `quickstart`. Fails with all errors.
 pub fn apply_environment(setup: &mut Setup) -> Result<(), Vec<String>> {
     let to_text = |word: std::ffi::OsString| word.to_string_lossy().into_owned();
     let variables: Vec<_> =

@@ -27,9 +27,13 @@ pub fn hostname() -> String {
 }
 
 /// The bounds that suit this machine. Raises the limit of open files as far as possible.
-pub fn measure_bounds() -> ResourceLimits {
+pub fn measure_bounds(memory_limit: Option<u64>) -> ResourceLimits {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    compute_limits(raise_open_file_limit(), system::measure_memory(), cores)
+    compute_limits(
+        raise_open_file_limit(),
+        memory_limit.unwrap_or_else(system::measure_memory),
+        cores,
+    )
 }
 
 /// Converts an error of the operating system that ends a start.

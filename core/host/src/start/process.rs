@@ -112,7 +112,7 @@ fn run_command(
         Invocation::UsageError(text) => return Err(Exit::Usage(text)),
     };
     setup.config.commit = commit;
-    let ended = run(&setup, &machine::measure_bounds());
+    let ended = run(&setup, &machine::measure_bounds(setup.memory_limit));
     ended.map_err(|error| failed(Snapshots::new(&setup).name_in_refusal(error)))?;
     Ok(String::new())
 }
