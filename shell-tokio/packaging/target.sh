@@ -36,7 +36,7 @@ describe() {
 
 # Whether rustup or Debian has installed Rust's library for the target.
 has_library() {
-  [ -d "$(rustc --print target-libdir --target "$target")" ]
+  [ -d "$("${RUSTC:-rustc}" --print target-libdir --target "$target")" ]
 }
 
 # Prints why this machine cannot build for the architecture.
