@@ -94,6 +94,7 @@ else
 fi
 
 if command -v dpkg-deb > /dev/null; then
+  put 755 $from/preinst /DEBIAN/preinst
   put 755 $from/postinst /DEBIAN/postinst
   put 755 $from/prerm /DEBIAN/prerm
   printf '%s\n' /etc/mews/mews.toml /etc/mews/backup.env > "$root/DEBIAN/conffiles"
