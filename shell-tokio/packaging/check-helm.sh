@@ -44,6 +44,17 @@ expect 2 'kind: Ingress'
 expect 1 'host: "\*.s3.example.org"'
 expect 1 'key: MEWS_METRICS_TOKEN'
 
+render '{extraVolumes: [{name: tls, secret: {secretName: s3-tls, defaultMode: 0440}}], extraVolumeMounts: [{name: tls, mountPath: /tls}]}'
+expect 1 '^            - mountPath: /tls'
+expect 1 '^        - name: tls'
+expect 1 'defaultMode: 288'
+expect 2 'runAsUser: 65532'
+
+render '{user: 1000680000, backup: {enabled: true, claim: usb}}'
+expect 9 ': 1000680000$'
+render '{user: auto, backup: {enabled: true, claim: usb}}'
+expect 0 'runAsUser\|runAsGroup\|fsGroup:'
+
 render '{backup: {enabled: true, claim: usb, options: [--connections, 4]}}'
 expect 1 'kind: CronJob'
 expect 1 'claimName: usb'

@@ -31,6 +31,13 @@ storage:
     size: 100Gi
     class: null
 
+# Further volumes of each node, for example with certificates or tokens. A Secret needs `defaultMode: 0440`.
+extraVolumes: []
+extraVolumeMounts: []
+
+# User and group ID of all pods. With `auto`, the platform assigns them, as OpenShift does.
+user: 65532
+
 # Keys and buckets, in the format of `mews apply`. The Secret is in /secret, for example for secret_file.
 cluster: ""
 #  [keys.app]

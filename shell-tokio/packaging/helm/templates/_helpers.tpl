@@ -7,6 +7,20 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ .Values.image | default (printf "mews:%s" .Chart.AppVersion) }}
 {{- end }}
 
+{{- /* The security context of all pods. Without the policy, each start would change the permissions of all files. */}}
+{{- define "mews.security" -}}
+runAsNonRoot: true
+{{- $user := .Values.user | default 65532 }}
+{{- if ne (toString $user) "auto" }}
+runAsUser: {{ int64 $user }}
+runAsGroup: {{ int64 $user }}
+fsGroup: {{ int64 $user }}
+{{- end }}
+fsGroupChangePolicy: OnRootMismatch
+seccompProfile:
+  type: RuntimeDefault
+{{- end }}
+
 {{- /* The host name of a node, for all namespaces of the Kubernetes cluster. */}}
 {{- define "mews.host" -}}
 {{ .Release.Name }}-{{ .node }}.{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc

@@ -23,12 +23,7 @@ spec:
       restartPolicy: OnFailure
       automountServiceAccountToken: false
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{- include "mews.security" . | nindent 8 }}
       containers:
         - name: mews
           image: {{ include "mews.image" . }}

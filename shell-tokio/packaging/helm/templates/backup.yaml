@@ -24,15 +24,7 @@ spec:
           restartPolicy: Never
           automountServiceAccountToken: false
           enableServiceLinks: false
-          securityContext:
-            runAsNonRoot: true
-            runAsUser: 65532
-            runAsGroup: 65532
-            fsGroup: 65532
-            # Otherwise, each run would first change the permissions of all files.
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile:
-              type: RuntimeDefault
+          securityContext: {{- include "mews.security" . | nindent 12 }}
           {{- with $backup.pod }}
           {{- toYaml . | nindent 10 }}
           {{- end }}

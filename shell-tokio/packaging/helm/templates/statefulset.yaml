@@ -22,14 +22,7 @@ spec:
       automountServiceAccountToken: false
       # Its variables begin with the name of the service, like those of Mews.
       enableServiceLinks: false
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+      securityContext: {{- include "mews.security" . | nindent 8 }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -92,10 +85,16 @@ spec:
               mountPath: /var/lib/mews/meta
             - name: data
               mountPath: /var/lib/mews/data
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: config
           configMap:
             name: {{ .Release.Name }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
     {{- range $name, $volume := .Values.storage }}
     - metadata:
