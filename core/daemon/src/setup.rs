@@ -101,6 +101,13 @@ impl Setup {
         self.apis().chain(self.tls_apis()).any(|(each, _)| each == api)
     }
 
+    /// Whether websites have the address of the S3 API, for TLS or for plain HTTP. One listener then serves both.
+    pub fn shares_port(&self, is_secure: bool) -> bool {
+        let all: Vec<_> = if is_secure { self.tls_apis().collect() } else { self.apis().collect() };
+        let find = |api| all.iter().find(|(each, _)| *each == api).map(|(_, at)| at.address);
+        find(Api::S3).is_some_and(|s3| s3.port() != 0 && find(Api::Web) == Some(s3))
+    }
+
     /// The maximum number of client connections of each port of an API.
     pub fn max_connections(&self, api: Api, bounds: &ResourceLimits) -> usize {
         // Anybody can visit websites. However many visitors there are, and however slowly they read, most connections

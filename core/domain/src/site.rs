@@ -1,5 +1,6 @@
 //! Finds the website of a request.
 
+use mews_base::api::Api;
 use mews_cluster::{
     effect::PeerError,
     task::Cx,
@@ -76,9 +77,46 @@ pub fn bucket_of_host(host: &str, config: &Config) -> Option<String> {
     host::strip_domain(&host::normalize_name(host), root).map(str::to_owned)
 }
 
+/// The API of a request to a port that websites share with the S3 API.
+///
+/// Only the host decides. If a signature counted, any key could show its own pages in the origin of a website.
+pub fn select_api(host: &str, config: &Config) -> Api {
+    let name = host::normalize_name(host);
+    let measure_root = |root: &Option<String>| {
+        let is_within = |root: &&str| name == *root || host::strip_domain(&name, root).is_some();
+        root.as_deref().filter(is_within).map(str::len)
+    };
+    let public = config.public_url.as_deref().and_then(host::parse_authority);
+    let is_s3 = !host::is_domain(&name)
+        || public.is_some_and(|public| host::normalize_name(public) == name)
+        // One root domain may be below the other.
+        || measure_root(&config.root_domain) > measure_root(&config.web.root_domain);
+    if is_s3 { Api::S3 } else { Api::Web }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shared_port_selects_the_api_by_host_name() {
+        for (s3, web) in [("s3.a.org", "web.a.org"), ("a.org", "web.a.org"), ("s3.a.org", "a.org")]
+        {
+            let config = Config {
+                root_domain: Some(s3.to_owned()),
+                web: WebConfig { root_domain: Some(web.to_owned()), ..WebConfig::default() },
+                public_url: Some("https://Store.b.org:8443".to_owned()),
+                ..Config::default()
+            };
+            let bucket = format!("photos.{s3}.:443");
+            for host in [s3, &bucket, "store.b.org", "nas:443", "192.0.2.1:443", "[::1]", ""] {
+                assert_eq!(select_api(host, &config), Api::S3, "{host}");
+            }
+            for host in [web, &format!("blog.{web}"), "www.b.org", "x.store.b.org"] {
+                assert_eq!(select_api(host, &config), Api::Web, "{host}");
+            }
+        }
+    }
 
     #[test]
     fn bucket_name_is_the_subdomain_or_the_whole_host() {

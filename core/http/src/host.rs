@@ -9,6 +9,11 @@ pub fn normalize_name(host: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
+/// Whether a name without a port is neither an address nor a single label, such as `localhost`.
+pub fn is_domain(name: &str) -> bool {
+    name.contains('.') && name.trim_matches(['[', ']']).parse::<core::net::IpAddr>().is_err()
+}
+
 /// The host and the port of an HTTP URL that has no path.
 pub fn parse_authority(url: &str) -> Option<&str> {
     let host = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"))?;

@@ -17,7 +17,10 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, ServerName, pem::PemObject},
 };
 
-use crate::{daemon::Daemon, programs, signed};
+use crate::{
+    daemon::{BUCKET, Daemon},
+    programs, signed,
+};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -25,6 +28,7 @@ test_both_daemons! {
     mews_connects_only_with_a_trusted_certificate,
     a_replaced_certificate_is_used_without_a_restart,
     shutdown_flushes_buffered_tls_responses,
+    websites_and_the_s3_api_have_a_shared_port,
 }
 
 /// Starts a daemon with a self-signed certificate and the object `kept`. Returns it, and its address for HTTPS.
@@ -45,6 +49,25 @@ fn start_with_tls(binary: &Path) -> (Daemon, SocketAddr) {
     assert_eq!(signed::put(&daemon, "kept", b"over plain HTTP").status, 200);
     let address = wait_for_https_address(&daemon, "endpoint").parse().expect("an address");
     (daemon, address)
+}
+
+fn websites_and_the_s3_api_have_a_shared_port(binary: &Path) {
+    let mut daemon = Daemon::start(binary);
+    let site = "<WebsiteConfiguration><IndexDocument><Suffix>kept</Suffix></IndexDocument></WebsiteConfiguration>";
+    assert_eq!(signed::put(&daemon, "?website=", site.as_bytes()).status, 200);
+    assert_eq!(signed::put(&daemon, "kept", b"over plain HTTP").status, 200);
+    // Port 0 cannot be shared. This listener keeps other tests from its number.
+    let reserved = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = SocketAddr::from(([127, 0, 0, 2], reserved.local_addr().expect("bound").port()));
+    let section = |name| format!("tls_bind_addr = '{address}'\nroot_domain = '{name}.localhost'");
+    let (s3, web) = (section("s3"), section("web"));
+    daemon.restart_with("", &format!("{s3}\n[s3_web]\n{web}\n[tls]\nself_signed = true"));
+    let mut stream = connect_tls(address, &read_certificate(&daemon)).expect("a connection");
+    assert_eq!(get_object(&mut stream, &daemon, address), "over plain HTTP");
+    // A proxy sends requests for both over one connection.
+    write!(stream, "GET / HTTP/1.0\r\nhost: {BUCKET}.web.localhost\r\n\r\n").expect("it is open");
+    let page = std::io::read_to_string(stream).expect("an answer");
+    assert!(page.ends_with("\r\n\r\nover plain HTTP"), "{page}");
 }
 
 fn certificate_file(daemon: &Daemon) -> PathBuf {

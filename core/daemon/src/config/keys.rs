@@ -297,7 +297,7 @@ pub(super) const S3_API: Section = Section {
 
 pub(super) const S3_WEB: Section = Section {
     name: "s3_web",
-    introduction: "Website hosting for buckets. Enable a website with `mews bucket website`.",
+    introduction: "Website hosting for buckets. Enable a website with `mews bucket website`. With the addresses of `[s3_api]`, both [share a port](docs/ports.md#one-public-port).",
     keys: &[
         key(
             "bind_addr",

@@ -110,7 +110,7 @@ pub fn parse_config(source: &ConfigSource<'_>) -> Result<ValidConfig, ConfigErro
     let setup = match reader.parse() {
         Some(file) => {
             let top = reader.check_table(&TOP_LEVEL, &file);
-            read_setup(&mut reader, source, top)
+            read_setup(&mut reader, source, top).inspect(|it| check_ports(&mut reader, it))
         }
         None => None,
     };
@@ -159,8 +159,7 @@ fn read_setup(
     let web = s3_web.and_then(|table| reader.address(table, "bind_addr"));
     let sections = [(Api::S3, s3_api), (Api::Web, s3_web), (Api::Admin, admin)];
     let (tls, acme) = tls::read_tls(reader, top, &secrets, sections);
-    let listen_secure = tls.iter().flat_map(|tls| &tls.listen);
-    let has_tls = listen_secure.clone().any(|(api, _)| *api == Api::Web);
+    let has_tls = tls.iter().flat_map(|tls| &tls.listen).any(|(api, _)| *api == Api::Web);
     if s3_web.is_some() && web.is_none() && !has_tls && reader.errors.len() == before {
         reader.error("[s3_web] bind_addr is missing; set the listen address, IP:PORT");
     }
@@ -180,10 +179,6 @@ fn read_setup(
     let web = listen("[s3_web] bind_addr", web);
     let admin = listen("[admin] api_bind_addr", admin_address);
     let rpc = Listen { option: "rpc_bind_addr", address: rpc?, is_optional: false };
-    let all = [s3, web, Some(rpc), admin].into_iter().flatten();
-    let all = all.chain(listen_secure.map(|(_, listen)| *listen));
-    let all: Vec<_> = all.map(|listen| (listen.option, listen.address)).collect();
-    list_address_conflicts(&all).for_each(|text| reader.error(text));
     let webhooks = webhooks::read_webhooks(reader, top, &secrets);
     let names = webhooks.iter().map(|webhook| webhook.name.clone()).collect();
     let snapshots_dir = read_path(reader, top, "metadata_snapshots_dir");
@@ -227,6 +222,27 @@ fn read_setup(
         },
         quickstart: None,
     })
+}
+
+/// Only websites and the S3 API can share an address, and only if host names tell them apart.
+fn check_ports(reader: &mut ConfigReader<'_>, setup: &Setup) {
+    let [plain, secure] = [false, true].map(|is_secure| setup.shares_port(is_secure));
+    let all = [setup.s3, setup.web.filter(|_| !plain), Some(setup.rpc), setup.admin];
+    let with_tls = setup.tls_apis().filter(|(api, _)| !secure || *api != Api::Web);
+    let all = all.into_iter().flatten().chain(with_tls.map(|(_, listen)| listen));
+    let all: Vec<_> = all.map(|listen| (listen.option, listen.address)).collect();
+    list_address_conflicts(&all).for_each(|text| reader.error(text));
+    let Config { root_domain, public_url, web, .. } = &setup.config;
+    let advice = match root_domain {
+        None if public_url.is_none() => "set public_url or root_domain in [s3_api]",
+        Some(_) if *root_domain == web.root_domain => "give each its own root_domain",
+        Some(_) | None => return,
+    };
+    if plain || secure {
+        reader.error(format!(
+            "[s3_api] and [s3_web] share a port, so host names must tell them apart; {advice}"
+        ));
+    }
 }
 
 /// The secrets that the environment may also set.

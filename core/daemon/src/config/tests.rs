@@ -428,3 +428,18 @@ fn webhooks_need_a_unique_name_and_a_valid_url() {
         assert!(message.contains(part), "{message}");
     }
 }
+
+#[test]
+fn shared_port_needs_distinct_host_names_and_one_protocol() {
+    let build = |s3: &str, web: &str| {
+        format!(
+            "{MINIMAL}[tls]\nself_signed = true\n[s3_api]\ntls_bind_addr = ':443'\n{s3}\n[s3_web]\n{web}"
+        )
+    };
+    let (root, shared) = ("root_domain = 'example.org'", "tls_bind_addr = ':443'");
+    let setup = parse_setup(&build(root, shared));
+    assert!(setup.shares_port(true) && !setup.shares_port(false));
+    assert!(expect_errors(&build("", shared)).contains("set public_url or root_domain"));
+    assert!(expect_errors(&build(root, &format!("{shared}\n{root}"))).contains("its own root"));
+    assert!(expect_errors(&build(root, "bind_addr = ':443'")).contains("are both"));
+}

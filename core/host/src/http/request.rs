@@ -19,6 +19,7 @@ use hyper::{
 };
 use mews_core::{
     daemon::messages,
+    domain::site::select_api,
     http::{
         RequestHead, ResponseHead,
         check::{Framing, ParsedHead, RequestMeta, Version, check_head},
@@ -29,7 +30,7 @@ use mews_core::{
     node::Api,
     time::Instant,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{IncomingBody, timed_stream::IdleTracker};
 use crate::{
@@ -46,6 +47,8 @@ use crate::{
 pub struct RequestService<R: Runtime> {
     pub host: Arc<Host<R>>,
     pub api: Api,
+    /// The places for requests to websites, if they share this port.
+    pub visitors: Option<Arc<Semaphore>>,
     pub limits: Limits,
     /// Shared with the tasks: a connection counts as open until all its requests have ended.
     pub slot: Arc<ConnectionSlot>,
@@ -68,9 +71,11 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         let (host, slot) = (Arc::clone(&self.host), Arc::clone(&self.slot));
         let busy = BusyGuard { host, _slot: slot, idle: self.idle.clone() };
         let (parts, body) = request.into_parts();
-        let checked = self.check_head(&parts);
+        let checked = self
+            .check_head(&parts)
+            .and_then(|(head, meta)| Ok((self.route_request(&head)?, head, meta)));
         let spare_headers = recycle_headers(parts.headers);
-        let (head, meta) = match checked {
+        let ((api, visitor), head, meta) = match checked {
             Ok(checked) => checked,
             Err(reject) => {
                 let (response, busy) = (Err(reject), Some(busy));
@@ -104,10 +109,11 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         let body = IncomingBody::new(self.host.clock, body, &self.limits, upload, drain);
         let body_reader = BodyReader::new(Arc::clone(&self.host), body);
         let client = RequestClient::new(reply, body_reader, download, Arc::clone(&self.slot));
-        let (host, api) = (Arc::clone(&self.host), self.api);
-        let serving =
-            Some(Box::pin(async move { host.serve_request(api, head, client).await })
-                as RequestFuture);
+        let host = Arc::clone(&self.host);
+        let serving = Some(Box::pin(async move {
+            host.serve_request(api, head, client).await;
+            drop(visitor);
+        }) as RequestFuture);
         ResponseFuture {
             busy: Some(busy),
             response: Ok(response),
@@ -121,6 +127,23 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
 }
 
 impl<R: Runtime> RequestService<R> {
+    /// The API of a request, and the place of a website's visitor on a shared port.
+    fn route_request(
+        &self,
+        head: &RequestHead,
+    ) -> Result<(Api, Option<OwnedSemaphorePermit>), Reject> {
+        let Some(visitors) = &self.visitors else { return Ok((self.api, None)) };
+        let name = String::from_utf8_lossy(head.get("host").unwrap_or_default());
+        if self.host.with_node(|node| select_api(&name, &node.view().config)) == Api::S3 {
+            return Ok((Api::S3, None));
+        }
+        let Ok(place) = Arc::clone(visitors).try_acquire_owned() else {
+            self.host.with_node(|node| node.record_api_overload(Api::Web));
+            return Err(messages::TOO_MANY_CONNECTIONS);
+        };
+        Ok((Api::Web, Some(place)))
+    }
+
     fn check_head(&self, parts: &Parts) -> Result<(RequestHead, RequestMeta), Reject> {
         // All values are parts of one buffer.
         let values: Vec<&[u8]> = parts.headers.values().map(HeaderValue::as_bytes).collect();

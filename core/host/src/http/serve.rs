@@ -48,6 +48,8 @@ pub struct Server<R: Runtime> {
     pub api: Api,
     pub limits: Limits,
     pub max_connections: usize,
+    /// If websites share this port: the places for their requests. So slow visitors leave room for clients with keys.
+    pub visitors: Option<Arc<Semaphore>>,
     /// `None` for plain HTTP.
     pub tls: Option<Arc<TlsAcceptor>>,
 }
@@ -216,6 +218,7 @@ impl<R: Runtime> Server<R> {
         let requests = RequestService {
             host: Arc::clone(&self.host),
             api: self.api,
+            visitors: self.visitors.clone(),
             limits: self.limits,
             slot: Arc::new(slot),
             idle: idle.clone(),

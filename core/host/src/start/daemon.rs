@@ -19,7 +19,7 @@ use mews_core::{
     http::limits::Limits,
     node::Api,
 };
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::{
     db::{journal, rebuild},
@@ -44,22 +44,12 @@ pub async fn run<R: Runtime>(
     // An upgrade of the package may unlink the file later.
     let program = std::env::current_exe();
     let store_dir = StoreDir::open(setup)?;
-    let (mut listeners, mut apis) = (Vec::new(), Vec::new());
-    for (api, at) in setup.apis() {
-        if let Some((listener, address)) = at.skip_if_optional(bind_listener::<R>(at))? {
-            listeners.push((api, listener, false));
-            apis.push((api, address));
-        }
-    }
     let certificates =
         setup.tls.as_ref().map(|tls| FileCertificate::open(setup, tls)).transpose()?;
     let certificates = certificates.flatten();
-    let mut tls_apis = Vec::new();
-    for (api, at) in setup.tls_apis() {
-        let (listener, address) = bind_listener::<R>(at)?;
-        listeners.push((api, listener, true));
-        tls_apis.push((api, address));
-    }
+    let mut listeners = Vec::new();
+    let apis = bind_apis::<R>(setup, setup.apis(), false, &mut listeners)?;
+    let tls_apis = bind_apis::<R>(setup, setup.tls_apis(), true, &mut listeners)?;
     let rpc = bind_listener::<R>(setup.rpc)?;
     let bound = BoundAddresses { rpc: rpc.1, apis, tls_apis };
     let join = join::begin_join::<R>(setup).await?;
@@ -104,8 +94,7 @@ pub async fn run<R: Runtime>(
     }
     let serve = |(api, listener, is_secure)| {
         let tls = if is_secure { tls.clone() } else { None };
-        let connections = setup.max_connections(api, bounds);
-        spawn_server(&host, (api, connections), listener, tls, stopping.clone())
+        spawn_server(&host, (setup, bounds), api, listener, tls, stopping.clone())
     };
     let serving: Vec<_> = listeners.into_iter().map(serve).collect();
     let ready = StartupInfo { setup, bound: &bound, node: host.id, prepared: prepared.as_ref() };
@@ -200,11 +189,11 @@ fn report_state(state: &str) {
     }
 }
 
-/// Serves an API until it is stopped, with at most `max_connections` clients. Sends the number of connections that were cut
-/// off.
+/// Serves an API until it is stopped. Sends the number of connections that were cut off.
 fn spawn_server<R: Runtime>(
     host: &Arc<Host<R>>,
-    (api, max_connections): (Api, usize),
+    (setup, bounds): (&Setup, &ResourceLimits),
+    api: Api,
     listener: R::Listener,
     tls: Option<Arc<TlsAcceptor>>,
     stop: watch::Receiver<bool>,
@@ -212,13 +201,36 @@ fn spawn_server<R: Runtime>(
     let (ended, end) = oneshot::channel();
     let grace_period = Duration::from_secs(messages::SHUTDOWN_GRACE_SECS);
     let limits = Limits::default();
-    let server = Server { host: Arc::clone(host), api, limits, max_connections, tls };
+    let is_shared = api == Api::S3 && setup.shares_port(tls.is_some());
+    let visitors = is_shared.then(|| setup.max_connections(Api::Web, bounds));
+    let max_connections = setup.max_connections(api, bounds) + visitors.unwrap_or(0);
+    let visitors = visitors.map(|count| Arc::new(Semaphore::new(count)));
+    let server = Server { host: Arc::clone(host), api, limits, max_connections, visitors, tls };
     let serving = Arc::new(server).run(listener, stop, grace_period);
     host.runtime.spawn(async move {
         // The receiver no longer exists if the daemon has ended.
         let _ = ended.send(serving.await);
     });
     end
+}
+
+/// Adds the listeners of these APIs, and returns their addresses.
+fn bind_apis<R: Runtime>(
+    setup: &Setup,
+    apis: impl Iterator<Item = (Api, Listen)>,
+    is_secure: bool,
+    listeners: &mut Vec<(Api, R::Listener, bool)>,
+) -> Result<Vec<(Api, SocketAddr)>, StartupError> {
+    let mut addresses = Vec::new();
+    for (api, at) in apis {
+        if api == Api::Web && setup.shares_port(is_secure) {
+            addresses.push((api, at.address));
+        } else if let Some((listener, address)) = at.skip_if_optional(bind_listener::<R>(at))? {
+            listeners.push((api, listener, is_secure));
+            addresses.push((api, address));
+        }
+    }
+    Ok(addresses)
 }
 
 fn bind_listener<R: Runtime>(listen: Listen) -> Result<(R::Listener, SocketAddr), StartupError> {
