@@ -44,6 +44,20 @@ impl RequestHead {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, value)| &value[..])
     }
 
+    /// Whether a proxy has left a trace. A client can forge that.
+    pub fn is_proxied(&self) -> bool {
+        let traces = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
+        self.headers.iter().any(|(name, _)| traces.contains(&name.as_str()))
+    }
+
+    /// The scheme of the client's URL, also behind a proxy. A client can forge it, so it is only for links in the
+    /// response, never for access control.
+    pub fn client_scheme(&self) -> &'static str {
+        let hops = self.get("x-forwarded-proto").unwrap_or_default();
+        let first = hops.split(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
+        if self.is_secure || first.eq_ignore_ascii_case(b"https") { "https" } else { "http" }
+    }
+
     /// The raw path, and the raw query (after the first `?`).
     pub fn path_and_query(&self) -> (&[u8], Option<&[u8]>) {
         match self.target.iter().position(|byte| *byte == b'?') {

@@ -26,11 +26,10 @@ pub fn is_patient(head: &RequestHead) -> bool {
         let agent = head.get("user-agent").unwrap_or_default();
         agent.windows(name.len()).any(|part| part.eq_ignore_ascii_case(name.as_bytes()))
     };
-    let proxy_fields = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
     expects_continue(head)
         && ["botocore/", "aws-cli/"].iter().any(is_named)
         && !["aiobotocore", "CRTS3NativeClient"].iter().any(is_named)
-        && proxy_fields.iter().all(|name| head.get(name).is_none())
+        && !head.is_proxied()
 }
 
 /// The bytes that were sent ahead of a connection's next status line.

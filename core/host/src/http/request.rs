@@ -90,6 +90,7 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
                 };
             }
         };
+        self.idle.set_proxied(head.is_proxied());
         if meta.expects_continue && meta.framing == Framing::None {
             self.idle.queue_continue();
         }

@@ -34,6 +34,7 @@ const CONTINUE_RESPONSE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 #[derive(Clone)]
 pub struct IdleTracker(Arc<IdleState>);
 
+#[derive(Default)]
 struct IdleState {
     since: AtomicU64,
     /// Whether a part of the last response is unsent. hyper drops a response once it has buffered its last block.
@@ -41,6 +42,7 @@ struct IdleState {
     /// The unsent bytes of [`CONTINUE_RESPONSE`].
     continue_left: AtomicUsize,
     is_heartbeat_due: AtomicBool,
+    is_proxied: AtomicBool,
 }
 
 impl IdleTracker {
@@ -48,9 +50,16 @@ impl IdleTracker {
 
     /// A connection that waits for its first request.
     pub fn new(now: Instant) -> Self {
-        let (since, writing) = (AtomicU64::new(now.0), AtomicBool::new(false));
-        let (continue_left, is_heartbeat_due) = (AtomicUsize::new(0), AtomicBool::new(false));
-        Self(Arc::new(IdleState { since, writing, continue_left, is_heartbeat_due }))
+        Self(Arc::new(IdleState { since: AtomicU64::new(now.0), ..IdleState::default() }))
+    }
+
+    pub fn set_proxied(&self, is_proxied: bool) {
+        self.0.is_proxied.store(is_proxied, Ordering::Relaxed);
+    }
+
+    fn select_timeout(&self, limits: &Limits) -> std::time::Duration {
+        let is_proxied = self.0.is_proxied.load(Ordering::Relaxed);
+        if is_proxied { limits.proxy_idle_timeout } else { limits.idle_timeout }
     }
 
     /// A request has arrived.
@@ -198,7 +207,7 @@ impl<R: Runtime> TimedStream<R> {
             Some((first, idle_since)) if idle_since == since => {
                 first.after(self.limits.head_timeout)
             }
-            _ => since.after(self.limits.idle_timeout),
+            _ => since.after(self.idle.select_timeout(&self.limits)),
         })
     }
 
@@ -328,5 +337,14 @@ mod tests {
         assert!(!idle.is_idle(), "hyper has the last block, and the client not all of it");
         idle.record_write(Instant(9), false);
         assert_eq!(idle.idle_since(), Some(Instant(9)));
+    }
+
+    #[test]
+    fn only_proxied_connections_outlast_the_idle_pool_of_caddy() {
+        let idle = IdleTracker::new(Instant(0));
+        for is_proxied in [false, true] {
+            idle.set_proxied(is_proxied);
+            assert_eq!(idle.select_timeout(&Limits::default()).as_secs() > 120, is_proxied);
+        }
     }
 }

@@ -27,9 +27,8 @@ pub(super) fn restore_requests(canonical: &str) -> Vec<String> {
 
 /// A sentence about a proxy that has left a trace, if no header shows a change.
 pub(super) fn describe_proxy(request: &Request) -> Option<String> {
-    let traces = ["x-forwarded-for", "x-forwarded-proto", "x-real-ip", "forwarded", "via"];
     let host = String::from_utf8_lossy(request.header("host")?);
-    traces.iter().any(|name| request.header(name).is_some()).then(|| {
+    request.head.is_proxied().then(|| {
         format!(
             " The request came through a proxy, and arrived for the host {host}. If the client has used another host or \
              port, configure the proxy to pass the Host header and the path on unchanged."

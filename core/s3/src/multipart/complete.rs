@@ -398,7 +398,7 @@ struct CompletedXml<'a> {
 
 fn result_xml(call: &S3Call, meta: &Meta, parts: usize) -> Result<Bytes, S3Error> {
     let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
-    let scheme = if call.request.head.is_secure { "https" } else { "http" };
+    let scheme = call.request.head.client_scheme();
     let parts = u16::try_from(parts).ok();
     let document = CompletedXml {
         location: format!("{scheme}://{host}{}", call.request.resource()),

@@ -119,7 +119,7 @@ pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let etag = etag.map(|(_, value)| String::from_utf8_lossy(value)).unwrap_or_default();
     let host = call.request.header("host").map(String::from_utf8_lossy).unwrap_or_default();
     let path = call.request.resource();
-    let scheme = if call.request.head.is_secure { "https" } else { "http" };
+    let scheme = call.request.head.client_scheme();
     let mut location = format!(
         "{scheme}://{host}{}/{}",
         path.trim_end_matches('/'),
