@@ -62,6 +62,7 @@ pub struct WebConfig {
     pub index: String,
     /// Whether to serve pages from the copies within reach if there is no quorum.
     pub serve_stale: bool,
+    pub redirect_to_https: bool,
 }
 
 /// The ports of an API on this node.
@@ -73,7 +74,12 @@ pub struct Ports {
 
 impl Default for WebConfig {
     fn default() -> Self {
-        Self { root_domain: None, index: "index.html".to_owned(), serve_stale: false }
+        Self {
+            root_domain: None,
+            index: "index.html".to_owned(),
+            serve_stale: false,
+            redirect_to_https: false,
+        }
     }
 }
 

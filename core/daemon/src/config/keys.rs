@@ -319,6 +319,12 @@ pub(super) const S3_WEB: Section = Section {
             "Default index document of websites.",
         ),
         key(
+            "redirect_to_https",
+            Value("false"),
+            "true",
+            "Redirect visitors from plain HTTP to HTTPS. It needs `tls_bind_addr`, or a proxy that sets `X-Forwarded-Proto`.",
+        ),
+        key(
             "serve_stale",
             Value("false"),
             "true",

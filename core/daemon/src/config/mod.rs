@@ -398,6 +398,7 @@ fn read_web_config(reader: &mut ConfigReader<'_>, table: Table<'_, '_>) -> WebCo
         root_domain: read_root_domain(reader, table, "[s3_web]", "web.example.org"),
         index: index.unwrap_or(defaults.index),
         serve_stale: reader.bool(table, "serve_stale").unwrap_or(defaults.serve_stale),
+        redirect_to_https: reader.bool(table, "redirect_to_https").unwrap_or_default(),
     }
 }
 

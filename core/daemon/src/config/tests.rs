@@ -190,6 +190,7 @@ fn all_config_values_reach_the_setup() {
             root_domain: Some("web.garage.localhost".to_owned()),
             index: "start.html".to_owned(),
             serve_stale: false,
+            redirect_to_https: false,
         },
         block_size: 4 << 20,
         compression: None,

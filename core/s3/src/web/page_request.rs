@@ -51,6 +51,13 @@ impl PageRequest {
     }
 
     pub(super) async fn respond(mut self, cx: Cx, visit: &RequestLog) -> Response {
+        let (head, config) = (&self.call.request.head, &self.call.view.config);
+        if head.client_scheme() == "https" {
+            self.website.rules.retain(|rule| !rule::is_https_upgrade(rule, &self.host));
+        } else if config.web.redirect_to_https {
+            let origin = rule::build_https_origin(&self.host, config.web_ports);
+            return redirect_to(rule::DEFAULT_REDIRECT, [origin.as_bytes(), &head.target].concat());
+        }
         match self.serve_page(cx).await {
             Ok(response) => response,
             Err(error) => self.handle_error(cx, error, visit).await,

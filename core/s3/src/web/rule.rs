@@ -9,7 +9,9 @@
 //! treat that as another host. A redirect to another host without a protocol keeps that of the browser: a proxy in
 //! front of this server may speak TLS.
 
+use mews_cluster::view::Ports;
 use mews_domain::website;
+use mews_http::host::normalize_name;
 use mews_store::table::access::{KeyRewrite, Protocol, RedirectAll, RoutingRule, Website};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
@@ -70,6 +72,21 @@ pub fn route_request(site: &Website, key: &[u8], host: &str) -> Option<RoutingAc
 /// The action for a request that would result in this error.
 pub fn route_error(site: &Website, key: &[u8], status: u16, host: &str) -> Option<RoutingAction> {
     apply_first_match(site, key, Some(status), host)
+}
+
+/// Whether a rule only redirects to HTTPS. For a request over HTTPS, it would be a loop.
+pub fn is_https_upgrade(rule: &RoutingRule, host: &str) -> bool {
+    rule.protocol == Some(Protocol::Https)
+        && rule.replace.is_none()
+        && rule.host.as_ref().is_none_or(|own| own.eq_ignore_ascii_case(host))
+}
+
+/// The origin for HTTPS. Unless the visitor has named this node's port, a router or a proxy provides the usual ones.
+pub fn build_https_origin(host: &str, ports: Ports) -> String {
+    let is_direct = ports.http.is_some_and(|port| host.ends_with(&format!(":{port}")));
+    let port = ports.tls.filter(|port| is_direct && *port != 443);
+    let host = normalize_name(host) + &port.map(|port| format!(":{port}")).unwrap_or_default();
+    format!("https://{}", percent_encode(host.as_bytes(), HOST_ESCAPES))
 }
 
 fn apply_first_match(

@@ -5,13 +5,15 @@ mod cors;
 use std::sync::Arc;
 
 use mews_base::time::Stamp;
-use mews_cluster::view::WebConfig;
+use mews_cluster::view::{Ports, WebConfig};
 use mews_core::testing::{Host, Reply, Req};
 use mews_store::{
     Snapshot, Table,
     table::{
         self,
-        access::{AliasRow, BucketRow, KeyRewrite, Lww, RedirectAll, RoutingRule, Website},
+        access::{
+            AliasRow, BucketRow, KeyRewrite, Lww, Protocol, RedirectAll, RoutingRule, Website,
+        },
     },
 };
 use serde_json::json;
@@ -77,6 +79,25 @@ fn get_text(host: &mut Host, path: &str) -> (u16, String) {
 fn get_redirect(host: &mut Host, path: &str) -> (u16, Option<String>) {
     let reply = get_page(host, path);
     (reply.status, reply.header("location").map(str::to_owned))
+}
+
+#[test]
+fn redirect_to_https_keeps_the_target_and_does_not_loop() {
+    let mut host = create_site(None, &["a b"]);
+    let secure = || Req::get("/a%20b").host(SITE).header("x-forwarded-proto", "https, http");
+    let rule = RoutingRule { protocol: Some(Protocol::Https), ..RoutingRule::default() };
+    store_website(&mut host, website_with_rules(vec![rule]));
+    assert_eq!(get_redirect(&mut host, "/a"), (301, Some(format!("https://{SITE}/a"))));
+    assert_eq!(host.send_web(secure()).status, 200);
+    store_website(&mut host, website_with_rules(Vec::new()));
+    host.view_mut().config.web.redirect_to_https = true;
+    host.view_mut().config.web_ports = Ports { http: Some(3902), tls: Some(3943) };
+    for (from, to) in [("", ""), (":80", ""), (":3902", ":3943")] {
+        let reply = host.send_web(Req::get("/a%20b?c=d").host(&format!("{SITE}{from}")));
+        assert_eq!(reply.header("location"), Some(&*format!("https://{SITE}{to}/a%20b?c=d")));
+    }
+    assert_eq!(host.send_web(secure()).status, 200);
+    assert_eq!(host.send_web(Req::get("/").host("other.example")).status, 404);
 }
 
 #[test]
