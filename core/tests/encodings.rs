@@ -281,6 +281,7 @@ fn check_event_rows(samples: &mut EncodingSamples) {
         sequencer: version_id(1),
         version: None,
         object: None,
+        minio_headers: None,
         rule: "bare".to_owned(),
         bucket: "photos".to_owned(),
         cause: cause.clone(),
@@ -296,6 +297,8 @@ fn check_event_rows(samples: &mut EncodingSamples) {
         ..bare
     };
     check_row(samples, Table::Event, "event", &whole);
+    let minio_headers = Some(vec![("content-type".to_owned(), b"image/png".to_vec().into())]);
+    check_row(samples, Table::Event, "event.minio", &EventRow { minio_headers, ..whole });
     let row = DeliveredRow { at: Timestamp(1_700_000_000_000) };
     check_row(samples, Table::Delivered, "delivered", &row);
 }

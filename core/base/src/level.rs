@@ -60,6 +60,8 @@ pub enum Feature {
     Keyring,
     /// Gossip with the state of each disk.
     DiskStates,
+    /// Events in the format of MinIO.
+    MinioEvents,
 }
 
 impl Feature {
@@ -80,6 +82,7 @@ impl Feature {
             | Self::DigestReads => Level(3),
             Self::Alerts
             | Self::Keyring
+            | Self::MinioEvents
             | Self::Probes
             | Self::WideFetches
             | Self::KeyQuotas

@@ -47,6 +47,11 @@ pub fn webhook_name(arn: &str) -> Option<&str> {
     Some(name).filter(|name| is_webhook_name(name))
 }
 
+/// Whether the receiver behind this ARN expects the events of MinIO.
+pub fn is_minio_arn(arn: &str) -> bool {
+    arn.starts_with("arn:minio:")
+}
+
 /// Whether a webhook can have this name. It is a part of ARNs and of row keys.
 pub fn is_webhook_name(name: &str) -> bool {
     let letter = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
@@ -80,6 +85,8 @@ pub struct EventContext {
     /// The prefix of deletion events, such as `s3:ObjectRemoved`.
     pub removed_prefix: &'static str,
     pub cause: EventSource,
+    /// Whether all nodes know the format of MinIO.
+    pub supports_minio: bool,
 }
 
 /// The change that an event is about.
@@ -105,6 +112,8 @@ impl EventContext {
             sequencer,
             version,
             object: meta.map(|meta| (meta.size, meta.etag.clone())),
+            minio_headers: (self.supports_minio && is_minio_arn(&rule.arn))
+                .then(|| meta.map(|meta| meta.headers.clone()).unwrap_or_default()),
             rule: rule.id.clone(),
             bucket: self.bucket.clone(),
             cause: self.cause.clone(),
@@ -214,7 +223,7 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
     let by_rule = name.starts_with("Lifecycle").then_some("s3.amazonaws.com");
     let sender = by_rule.or(cause.sender.as_deref()).unwrap_or("Anonymous");
     let address = by_rule.or(cause.address.as_deref()).unwrap_or_default();
-    json!({
+    let mut document = json!({
         "EventName": format!("s3:{name}"),
         "Key": format!("{bucket}/{}", String::from_utf8_lossy(key)),
         "Records": [{
@@ -237,5 +246,32 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
                 "object": object_json,
             },
         }],
-    })
+    });
+    if event.minio_headers.is_some() {
+        convert_to_minio(&mut document["Records"][0], event);
+    }
+    document
+}
+
+fn convert_to_minio(record: &mut Value, event: &EventRow) {
+    record["eventSource"] = json!("minio:s3");
+    record["eventName"] = json!(format!("s3:{}", event.name));
+    record["requestParameters"]["principalId"] = record["userIdentity"]["principalId"].clone();
+    record["requestParameters"]["region"] = record["awsRegion"].clone();
+    let host = &record["requestParameters"]["sourceIPAddress"];
+    record["source"] = json!({ "host": host, "port": "", "userAgent": "" });
+    if event.object.is_none() {
+        return;
+    }
+    let mut metadata = json!({ "content-type": "binary/octet-stream" });
+    for (name, value) in event.minio_headers.iter().flatten() {
+        // MinIO writes `X-Amz-Meta-My-Name`, but `cache-control`.
+        let mut words: Vec<_> = name.split('-').map(str::to_owned).collect();
+        if name.starts_with("x-amz-") {
+            words.iter_mut().filter_map(|it| it.get_mut(..1)).for_each(str::make_ascii_uppercase);
+        }
+        metadata[words.join("-")] = json!(String::from_utf8_lossy(value));
+    }
+    record["s3"]["object"]["contentType"] = metadata["content-type"].clone();
+    record["s3"]["object"]["userMetadata"] = metadata;
 }

@@ -191,6 +191,8 @@ enum DeliveryResult {
     Refused(String),
     /// The webhook did not answer.
     Failed(String),
+    /// Says nothing about real events: many receivers fail on a document without `Records`.
+    TestFailed,
 }
 
 #[derive(Clone, Copy)]
@@ -321,7 +323,7 @@ impl WebhookQueue<'_> {
                     (state.failures, state.error) = (0, String::new());
                     self.save_state(state).await?;
                 }
-                DeliveryResult::Done => {}
+                DeliveryResult::Done | DeliveryResult::TestFailed => {}
                 DeliveryResult::NoQuorum => {
                     stopped.get_or_insert((queued, None));
                 }
@@ -375,22 +377,26 @@ impl WebhookQueue<'_> {
             }
         }
         let body = to_json(event, &view.config.region).to_string();
-        let failure = match cx.notify_webhook(webhook, body).await {
-            Ok(200..=299) => {
-                view.metrics.events.delivered.increment();
-                commit_local(cx, view, delivered()).await?;
-                if !is_sole
-                    && let Err(error) = commit_quorum(cx, view, *position, delivered()).await
-                {
-                    log::debug!("too few replicas know that an event was delivered: {error}");
-                }
-                return Ok(DeliveryResult::Done);
-            }
+        let mut result = match cx.notify_webhook(webhook, body).await {
+            Ok(200..=299) => DeliveryResult::Done,
             Ok(status) => DeliveryResult::Refused(format!("it answered {status}")),
             Err(reason) => DeliveryResult::Failed(reason),
         };
-        view.metrics.events.failed.increment();
-        Ok(failure)
+        if let DeliveryResult::Refused(reason) | DeliveryResult::Failed(reason) = &result {
+            view.metrics.events.failed.increment();
+            if event.name != TEST_EVENT {
+                return Ok(result);
+            }
+            log::warn!("webhook {webhook}: the test event failed, and is not repeated: {reason}");
+            result = DeliveryResult::TestFailed;
+        } else {
+            view.metrics.events.delivered.increment();
+        }
+        commit_local(cx, view, delivered()).await?;
+        if !is_sole && let Err(error) = commit_quorum(cx, view, *position, delivered()).await {
+            log::debug!("too few replicas know that an event was delivered: {error}");
+        }
+        Ok(result)
     }
 }
 

@@ -9,8 +9,10 @@ use crate::table::{
     key,
 };
 
-/// Events that wait for a webhook on one node at most: usually 60 MB in the database, and 250 MB with the longest keys. A
-/// webhook that is down must neither fill the disk nor stop writes, so later events are dropped.
+/// Events that wait for a webhook on one node at most: usually 60 MB in the database, and 250 MB with the longest keys. In
+/// the format of MinIO, the metadata of their objects adds to that.
+///
+/// A webhook that is down must neither fill the disk nor stop writes, so later events are dropped.
 pub const QUEUE_MAX: u64 = 100_000;
 
 /// The value of a row in [`Table::Meta`], keyed by [`queue_key`].

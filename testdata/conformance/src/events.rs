@@ -71,7 +71,7 @@ fn webhooks_over_http_and_https_get_events_after_retries(binary: &Path) {
     let rule = |name: &str, prefix: &str| {
         let filter = format!("<FilterRule><Name>prefix</Name><Value>{prefix}</Value></FilterRule>");
         format!(
-            "<QueueConfiguration><Queue>arn:minio:sqs::{name}:webhook</Queue><Event>s3:ObjectCreated:*</Event><Filter><S3Key>{filter}</S3Key></Filter></QueueConfiguration>"
+            "<QueueConfiguration><Queue>arn:mews:webhook:::{name}</Queue><Event>s3:ObjectCreated:*</Event><Filter><S3Key>{filter}</S3Key></Filter></QueueConfiguration>"
         )
     };
     let rules = [rule("plain", "a"), rule("secure", "b")].concat();
@@ -82,16 +82,15 @@ fn webhooks_over_http_and_https_get_events_after_retries(binary: &Path) {
         ("a", &plain, "POST /events?from=mews HTTP/1.1\r\n"),
         ("b", &secure, "POST / HTTP/1.1\r\n"),
     ] {
-        // The test event is refused twice, and then accepted.
-        for _ in WEBHOOK_RESPONSES {
-            let (head, test) = next_request(requests, &daemon);
-            assert!(head.starts_with(start), "{head}");
-            assert_eq!(test["Event"], "s3:TestEvent");
-        }
+        // The first two requests are refused. Only the real event is repeated.
+        assert_eq!(next_request(requests, &daemon).1["Event"], "s3:TestEvent");
         assert_eq!(signed::put(&daemon, key, b"x").status, 200);
-        let (head, event) = next_request(requests, &daemon);
-        assert_eq!(event["Records"][0]["s3"]["object"]["key"], key, "{event}");
-        assert_eq!(head.contains("authorization: a secret\r\n"), key == "a", "{head}");
+        for _ in &WEBHOOK_RESPONSES[1..] {
+            let (head, event) = next_request(requests, &daemon);
+            assert!(head.starts_with(start), "{head}");
+            assert_eq!(event["Records"][0]["s3"]["object"]["key"], key, "{event}");
+            assert_eq!(head.contains("authorization: a secret\r\n"), key == "a", "{head}");
+        }
     }
 }
 

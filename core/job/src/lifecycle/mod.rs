@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use mews_base::{
     id::{BucketId, Position, RequestId},
+    level::Feature,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -336,7 +337,15 @@ impl LifecycleBucket {
             let cause = EventSource { request, node: view.node, sender: None, address: None };
             let (rules, created_event, removed_prefix) =
                 (rules.clone(), "", "s3:LifecycleExpiration");
-            Arc::new(EventContext { rules, bucket: name, created_event, removed_prefix, cause })
+            let supports_minio = view.supports(Feature::MinioEvents);
+            Arc::new(EventContext {
+                rules,
+                bucket: name,
+                created_event,
+                removed_prefix,
+                cause,
+                supports_minio,
+            })
         });
         Self { occasion, ..self }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use mews_base::time::Stamp;
 use mews_cluster::task::Cx;
 use mews_domain::notification::{
-    EVENT_NAMES, TEST_EVENT, enqueue_op, pattern_matches, webhook_name,
+    EVENT_NAMES, TEST_EVENT, enqueue_op, is_minio_arn, pattern_matches, webhook_name,
 };
 use mews_store::table::{
     access::{BucketRow, Lww},
@@ -249,7 +249,7 @@ impl From<&NotificationRule> for EventRuleXml {
     }
 }
 
-/// Only the operator can add webhooks. Each new one gets a test event.
+/// Only the operator can add webhooks. Each new one gets a test event, unless it was written for MinIO, which sends none.
 pub(crate) async fn put_bucket_notification_configuration(
     cx: Cx,
     call: &S3Call,
@@ -266,7 +266,7 @@ pub(crate) async fn put_bucket_notification_configuration(
     let mut tested: Vec<&str> = before.iter().filter_map(|rule| webhook_name(&rule.arn)).collect();
     let skips = call.request.header("x-amz-skip-destination-validation");
     let skips = skips.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
-    for rule in rules.iter().filter(|_| !skips) {
+    for rule in rules.iter().filter(|rule| !skips && !is_minio_arn(&rule.arn)) {
         let Some(name) = webhook_name(&rule.arn).filter(|name| !tested.contains(name)) else {
             continue;
         };
@@ -287,6 +287,7 @@ async fn queue_test_event(cx: Cx, call: &S3Call, webhook: &str) -> Result<(), S3
         sequencer: version,
         version: None,
         object: None,
+        minio_headers: None,
         rule: String::new(),
         bucket: call.bucket().name.clone(),
         cause: event::build_cause(cx, &call.view, &call.request, sender),

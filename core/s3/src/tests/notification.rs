@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mews_base::level::Level;
 use mews_cluster::view::View;
 use mews_core::testing::{Host, Req};
 use mews_job::{Job, events};
@@ -10,7 +11,7 @@ use mews_store::{
     events::{QUEUE_MAX, QueueRow, queue_key},
     table,
 };
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::put_ok;
 
@@ -77,7 +78,7 @@ fn notification_configuration_is_set_read_and_deleted() {
     assert!(read.ends_with("/doc/2006-03-01/\"/>"), "{read}");
     let tests = deliver_events(&mut host);
     let tests: Vec<_> = tests.iter().map(|test| &test["Event"]).collect();
-    assert_eq!(tests, ["s3:TestEvent", "s3:TestEvent"], "one for each webhook");
+    assert_eq!(tests, ["s3:TestEvent"], "none for the ARN of MinIO");
 }
 
 #[test]
@@ -259,4 +260,38 @@ fn unreachable_webhook_does_not_block_writes() {
     host.merge(Table::Meta, &queue_key("photos"), table::encode(&full));
     put_ok(&mut host, "/bucket/new", "x");
     assert_eq!((host.count(Table::Event), count_dropped(&mut host)), (0, 2), "no room");
+}
+
+#[test]
+fn failed_test_event_is_not_repeated_and_delays_nothing() {
+    let mut host = setup_host();
+    assert_eq!(put_rules(&mut host, &rule_xml(ARN, &ALL_EVENTS, "")), "200");
+    host.faults.webhook = Some("connection reset".to_owned());
+    assert!(deliver_events(&mut host).is_empty());
+    host.faults.webhook = None;
+    put_ok(&mut host, "/bucket/k", "x");
+    assert_eq!(deliver_event_names(&mut host), ["ObjectCreated:Put k"]);
+}
+
+#[test]
+fn arn_of_minio_selects_its_format_from_level_4_on() {
+    let mut host = setup_host();
+    let rule = rule_xml("arn:minio:sqs::photos:webhook", &ALL_EVENTS, "");
+    assert_eq!(put_rules(&mut host, &rule), "200");
+    let put = Req::put("/bucket/k", "x").header("content-type", "image/png");
+    assert_eq!(host.send(put.header("x-amz-meta-my-owner", "a")).status, 200);
+    assert_eq!(host.send(Req::new("DELETE", "/bucket/k")).status, 204);
+    let events = deliver_events(&mut host);
+    let find_object = |name: &str| {
+        let mut records = events.iter().map(|event| &event["Records"][0]);
+        &records.find(|record| record["eventName"] == name).expect(name)["s3"]["object"]
+    };
+    let created = find_object("s3:ObjectCreated:Put");
+    assert_eq!(created["contentType"], "image/png");
+    let metadata = json!({ "content-type": "image/png", "X-Amz-Meta-My-Owner": "a" });
+    assert_eq!(created["userMetadata"], metadata);
+    assert!(find_object("s3:ObjectRemoved:Delete").get("userMetadata").is_none());
+    host.view_mut().level = Level(3);
+    put_ok(&mut host, "/bucket/k", "x");
+    assert_eq!(deliver_event_names(&mut host), ["ObjectCreated:Put k"]);
 }

@@ -57,6 +57,9 @@ pub struct EventRow {
     /// Size and entity tag of a new object.
     #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
     pub object: Option<(u64, String)>,
+    /// Only for an event in the format of MinIO: the stored header fields of a new object.
+    #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
+    pub minio_headers: Option<Vec<(String, serde_bytes::ByteBuf)>>,
     /// The ID of the rule.
     #[serde(rename = "r")]
     pub rule: String,
