@@ -204,7 +204,7 @@ pub use mews_wire as wire;
 
 pub use mews_base::{
     api, backoff, checksum, date, error, id, level, metrics, rate, release, seed, shell, size,
-    span, spelling, syncfs, time,
+    span, spelling, syncfs, text, time,
 };
 
 pub mod service;

@@ -307,7 +307,7 @@ pub fn import_key(client: &Client, id: &str, name: &str, secret: String) -> Resu
 fn run_import(client: &Client, args: KeyImport) -> Result<Output, Failure> {
     let mut secret = args.secret;
     if secret == "-" {
-        secret = super::read_stdin()?.trim_end_matches(['\r', '\n']).to_owned();
+        secret = super::read_stdin()?.trim().to_owned();
     }
     let json = import_key(client, &args.id, args.name.as_ref().unwrap_or(&args.id), secret)?;
     Output::parse(json, |key: GetKeyInfoResponse| {

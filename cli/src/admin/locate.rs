@@ -1,7 +1,7 @@
 //! Finds the address of the Admin API and its token: in options, variables, and the files of a node.
 
 use std::{
-    fs, io,
+    io,
     net::SocketAddr,
     path::{Path, PathBuf},
 };
@@ -10,7 +10,7 @@ use mews_daemon::{messages, plan, setup::parse_listen_address};
 use toml::de::DeTable;
 
 use super::Failure;
-use crate::client::{ServerUrl, complete_address, read_env};
+use crate::client::{ServerUrl, complete_address, read_env, read_text};
 
 /// The default data directory of quickstart.
 const QUICKSTART_DIR: &str = "./mews-data";
@@ -89,7 +89,7 @@ fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
 /// Reads only the options that it needs, because the user may have no access to the node's other secrets.
 fn locate_by_config(path: &Path, options: AdminOptions) -> Result<UrlAndToken, Failure> {
     let invalid = |reason: &str| Failure::Failed(format!("{}: {reason}", path.display()));
-    let text = fs::read_to_string(path).map_err(|error| invalid(&error.to_string()))?;
+    let text = read_text(path).map_err(|error| invalid(&error.to_string()))?;
     let file = DeTable::parse(&text)
         .map_err(|error| invalid(&format!("not TOML: {}", error.message())))?
         .into_inner();
@@ -125,7 +125,7 @@ fn locate_by_config(path: &Path, options: AdminOptions) -> Result<UrlAndToken, F
 /// The address that the daemon has saved. No default replaces it: another program on that port would get the token.
 fn read_saved_url(metadata_dir: &Path) -> Result<Sourced<String>, Failure> {
     let path = metadata_dir.join(plan::ADMIN_URL);
-    match fs::read_to_string(&path) {
+    match read_text(&path) {
         Ok(text) => Ok(Sourced::from_file(&text, &path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Failure::Failed(format!(
             "cannot find a node: {} does not exist. Start the daemon with its Admin API, or set --dir, --config or --admin",
@@ -139,7 +139,7 @@ fn read_saved_url(metadata_dir: &Path) -> Result<Sourced<String>, Failure> {
 }
 
 fn read_token(path: &Path) -> Result<Sourced<String>, Failure> {
-    let text = fs::read_to_string(path).map_err(|error| {
+    let text = read_text(path).map_err(|error| {
         Failure::Failed(format!(
             "cannot read the admin token from {}: {error}. Set --dir, --config, --token or MEWS_ADMIN_TOKEN",
             path.display()
@@ -173,6 +173,8 @@ fn parse_url(Sourced { value, file }: Sourced<String>) -> Result<Sourced<ServerU
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

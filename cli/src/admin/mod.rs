@@ -116,7 +116,9 @@ impl Output {
 }
 
 fn read_stdin() -> Result<String, Failure> {
-    let text = std::io::read_to_string(std::io::stdin());
+    let mut bytes = Vec::new();
+    let text = std::io::copy(&mut std::io::stdin(), &mut bytes)
+        .and_then(|_| mews_base::text::decode(&bytes).map_err(std::io::Error::other));
     text.map_err(|error| Failure::Failed(format!("cannot read standard input: {error}")))
 }
 

@@ -14,7 +14,9 @@ mod tls;
 
 pub use endpoint::{CONNECT_TIMEOUT, Endpoint, ServerUrl, complete_address, with_timeout};
 pub use http::HttpClient;
-pub use options::{BucketOptions, DEFAULT_REGION, key_from_args, key_from_env, read_env};
+pub use options::{
+    BucketOptions, DEFAULT_REGION, key_from_args, key_from_env, read_env, read_text,
+};
 pub use response::HttpResponse;
 pub use retry::{ATTEMPTS_MAX, S3Connection, back_off, retry_while_busy};
 pub use s3::{S3Bucket, S3Request, S3Store, md5_base64, uri_encode, wall_clock};

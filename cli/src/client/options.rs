@@ -1,6 +1,6 @@
 //! Selects a bucket and an access key by arguments, the environment and credentials files.
 
-use std::{fs, path::Path};
+use std::{fs, io, path::Path};
 
 use super::{S3Bucket, S3Store};
 use crate::failure::Failure;
@@ -72,7 +72,7 @@ fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
 
 fn read_credentials(path: &Path) -> Result<AccessKey, Failure> {
     let name = path.display();
-    let text = fs::read_to_string(path).map_err(|e| Failure::Failed(format!("{name}: {e}")))?;
+    let text = read_text(path).map_err(|e| Failure::Failed(format!("{name}: {e}")))?;
     let lacks = || format!("{name} lacks aws_access_key_id or aws_secret_access_key");
     parse_credentials(&text).ok_or_else(|| Failure::Failed(lacks()))
 }
@@ -84,6 +84,11 @@ fn parse_credentials(text: &str) -> Option<AccessKey> {
         fields.find(|(each, _)| each.trim() == name).map(|(_, value)| value.trim().to_owned())
     };
     Some((value("aws_access_key_id")?, value("aws_secret_access_key")?))
+}
+
+/// Reads a file that a user may have written.
+pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
+    mews_base::text::decode(&fs::read(path)?).map_err(io::Error::other)
 }
 
 /// An environment variable, unless it is empty.

@@ -8,7 +8,10 @@ use std::{
 use futures_rustls::{
     TlsConnector,
     client::TlsStream,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
+    rustls::{
+        ClientConfig, RootCertStore,
+        pki_types::{CertificateDer, ServerName, pem::PemObject},
+    },
 };
 use smol::Async;
 
@@ -28,7 +31,11 @@ pub async fn connect_tls(
 }
 
 fn build_client_config() -> Result<Arc<ClientConfig>, String> {
-    let found = rustls_native_certs::load_native_certs();
+    let mut found = rustls_native_certs::load_native_certs();
+    // That library reports the errors of this file, but skips a certificate behind a byte order mark.
+    if let Some(Ok(pem)) = std::env::var_os("SSL_CERT_FILE").map(super::read_text) {
+        found.certs.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+    }
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(found.certs);
     if added == 0 {

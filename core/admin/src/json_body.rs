@@ -15,7 +15,8 @@ use crate::error::AdminError;
 /// Parses the body of a request. An empty one counts as `null`.
 pub(super) fn parse_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
     let body = if body.is_empty() { b"null" } else { body };
-    parse_strict(body).map_err(|error| AdminError::invalid(format!("invalid body: {error}")))
+    parse_strict(&mews_base::text::normalize(body))
+        .map_err(|error| AdminError::invalid(format!("invalid body: {error}")))
 }
 
 fn parse_strict<T: DeserializeOwned>(body: &[u8]) -> Result<T, serde_json::Error> {

@@ -22,4 +22,5 @@ pub mod span;
 pub mod spelling;
 pub mod syncfs;
 pub mod table;
+pub mod text;
 pub mod time;

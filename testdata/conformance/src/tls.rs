@@ -70,6 +70,30 @@ fn websites_and_the_s3_api_have_a_shared_port(binary: &Path) {
     assert!(page.ends_with("\r\n\r\nover plain HTTP"), "{page}");
 }
 
+#[test]
+fn files_with_a_byte_order_mark_and_a_trailing_space_keep_their_meaning() {
+    let (mut daemon, _) = start_with_tls(&programs::mewsd());
+    let rule = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>";
+    let rule = format!(
+        "<ServerSideEncryptionConfiguration><Rule>{rule}</Rule></ServerSideEncryptionConfiguration>"
+    );
+    assert_eq!(signed::put(&daemon, "?encryption=", rule.as_bytes()).status, 200);
+    assert_eq!(signed::put(&daemon, "encrypted", b"secret").status, 200);
+    let secrets = ["../admin.token", "encryption_key", "rpc_secret", "node_key", "tls-key.pem"];
+    for name in secrets.into_iter().chain(["../mews.toml", "tls-certificate.pem"]) {
+        let path = daemon.dir().join("meta").join(name);
+        let text = fs::read_to_string(&path).expect(name).replace('\n', " \r\n");
+        fs::write(path, format!("\u{feff}{text}")).expect(name);
+    }
+    daemon.restart_as_configured(&daemon.dir().join("mews.toml"));
+    assert_eq!(signed::get(&daemon, "encrypted").body, b"secret");
+    let admin = format!("https://{}", wait_for_https_address(&daemon, "admin"));
+    let mut mews = Command::new(programs::mews());
+    mews.args(["key", "list", "--admin", &admin, "--dir"]).arg(daemon.dir());
+    let output = mews.env("SSL_CERT_FILE", certificate_file(&daemon)).output().expect("mews runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
 fn certificate_file(daemon: &Daemon) -> PathBuf {
     daemon.dir().join("meta/tls-certificate.pem")
 }

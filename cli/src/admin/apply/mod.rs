@@ -53,7 +53,7 @@ pub struct ApplyArgs {
 /// `mews apply`.
 pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
     let path = Path::new(&args.file);
-    let text = std::fs::read_to_string(path)
+    let text = crate::client::read_text(path)
         .map_err(|error| Failure::Failed(format!("{}: {error}", args.file)))?;
     let refuse_file = |problems: Vec<String>| {
         let lines = problems.iter().map(|problem| format!("{}: {problem}", args.file));

@@ -187,6 +187,6 @@ impl<'a> ChangeApplier<'a> {
 }
 
 pub fn read_secret(path: &Path) -> Result<String, String> {
-    let text = std::fs::read_to_string(path);
+    let text = crate::client::read_text(path);
     Ok(text.map_err(|error| format!("{}: {error}", path.display()))?.trim().to_owned())
 }

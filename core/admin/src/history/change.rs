@@ -64,7 +64,8 @@ impl PendingChange {
         body: &[u8],
     ) -> Option<Self> {
         // The call itself refuses a malformed body.
-        let mut body: Value = serde_json::from_slice(body).unwrap_or_default();
+        let mut body: Value =
+            serde_json::from_slice(&mews_base::text::normalize(body)).unwrap_or_default();
         if !is_change(call, &body) {
             return None;
         }

@@ -54,7 +54,7 @@ impl SecretReader<'_> {
                 reader.error(format!("{name} and {name_file} are both set; unset one of them"));
                 None
             }
-            (Some(value), None) => Some(value),
+            (Some(value), None) => Some(value.trim().to_owned()),
             (None, Some(path)) => self
                 .read_file(&path)
                 .map_err(|error| reader.error(format!("{name_file}: {error}")))
@@ -111,8 +111,8 @@ impl SecretReader<'_> {
                 "{path} is world-readable (mode {mode:04o}); run chmod 600 {path}"
             ));
         }
-        // Editors and `echo` add a line end, which is not part of the secret.
-        match text.trim_end_matches(['\r', '\n']) {
+        // Editors and `echo` add line ends and spaces, which are not part of the secret.
+        match text.trim() {
             "" => Err(format!("{path} is empty")),
             secret => Ok(secret.to_owned()),
         }

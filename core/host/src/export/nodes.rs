@@ -30,6 +30,7 @@ use mews_core::{
         apply::DeletionDelays,
         redb::{Db, OpenError},
     },
+    text,
     time::Timestamp,
     trust::KeyringFile,
     view::{Config, EncryptionKey},
@@ -90,7 +91,7 @@ fn parse_file<T>(path: &Path, parse: impl Fn(&[u8]) -> Option<T>) -> Result<Opti
 }
 
 fn parse_keys(bytes: &[u8]) -> Option<Vec<EncryptionKey>> {
-    identity::parse_encryption_keys(str::from_utf8(bytes).ok()?)
+    identity::parse_encryption_keys(&text::decode(bytes).ok()?)
 }
 
 /// Refuses a target inside of `source`, also through symbolic links, and also if it does not exist yet.
@@ -219,7 +220,7 @@ impl StoppedNodes {
         self.keys.extend(rotated.map(|key| EncryptionKey::new(key.0)));
         let (db, modified) = open_database(file)?;
         let key = self.read_optional(&home.join(plan::NODE_KEY), |bytes| {
-            NodeKey::from_text(str::from_utf8(bytes).ok()?)
+            NodeKey::from_text(&text::decode(bytes).ok()?)
         });
         let owner = self.read_optional(&home.join(plan::OWNER_FILE), |bytes| {
             DataDirOwner::parse(str::from_utf8(bytes).ok()?)

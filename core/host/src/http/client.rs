@@ -13,7 +13,10 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use tokio_rustls::{
     TlsConnector,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
+    rustls::{
+        ClientConfig, RootCertStore,
+        pki_types::{CertificateDer, ServerName, pem::PemObject},
+    },
 };
 
 use crate::{
@@ -36,7 +39,11 @@ type ClientError = Box<dyn Error + Send + Sync>;
 pub fn load_tls_connector(
     explain_missing: impl FnOnce(String) -> String,
 ) -> Result<TlsConnector, String> {
-    let found = rustls_native_certs::load_native_certs();
+    let mut found = rustls_native_certs::load_native_certs();
+    // That library reports the errors of this file, but skips a certificate behind a byte order mark.
+    if let Some(Ok(pem)) = std::env::var_os("SSL_CERT_FILE").map(crate::start::config::read_text) {
+        found.certs.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
+    }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {

@@ -61,9 +61,14 @@ pub fn apply_environment(setup: &mut Setup) -> Result<(), Vec<String>> {
     config::apply_environment(setup, &variables, &read_file)
 }
 
+/// Reads a file that a user may have written.
+pub(crate) fn read_text(path: impl AsRef<Path>) -> std::io::Result<String> {
+    mews_core::text::decode(&fs::read(path)?).map_err(std::io::Error::other)
+}
+
 fn read_file_with_mode(path: &str) -> std::io::Result<SecretFile> {
     let mode = fs::metadata(path)?.permissions().mode();
-    Ok(SecretFile { text: fs::read_to_string(path)?, mode })
+    Ok(SecretFile { text: read_text(path)?, mode })
 }
 
 /// Lists everything about a setup's directories that would keep a daemon from starting, and adds other findings to `notes`.

@@ -28,7 +28,7 @@ use crate::disk::if_found;
 /// An unreadable key or layout allows nothing here. A later step of the start reports it.
 pub(super) fn read_policy(setup: &Setup) -> DirPolicy {
     let meta = Path::new(&setup.metadata_dir);
-    let key = fs::read_to_string(meta.join(plan::NODE_KEY)).ok();
+    let key = super::config::read_text(meta.join(plan::NODE_KEY)).ok();
     let node = key.and_then(|text| NodeKey::from_text(&text)).map(|key| key.id());
     let layout = fs::read(meta.join(plan::LAYOUT_FILE)).ok();
     let copies = node.map_or(0, |node| layouts::count_copies_of(node, layout.as_deref()));

@@ -64,7 +64,7 @@ impl<'a> Starter<'a> {
         cache_bytes: usize,
     ) -> Result<Self, StartupError> {
         let path = dir.meta.join(plan::NODE_KEY);
-        let text = if_found(fs::read_to_string(&path)).map_err(startup_error(&path))?;
+        let text = if_found(super::config::read_text(&path)).map_err(startup_error(&path))?;
         let key = match &text {
             Some(text) => NodeKey::from_text(text)
                 .ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })?,

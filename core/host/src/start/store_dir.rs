@@ -48,6 +48,7 @@ use crate::{
     disk::{self, StdDisk, ballast::Ballast, if_found, state_files::StateFiles, warn_of_fuse},
     mutex::Mutex,
     start::{
+        config::read_text,
         data_dirs::{ClaimError, DataDirs},
         logger,
         machine::{self, random_bytes},
@@ -323,7 +324,7 @@ pub(super) fn working_dir_disk() -> StdDisk {
 
 /// The contents of a file with a secret. Creates it from random bytes if it is missing.
 pub(super) fn read_or_create_random(path: &Path) -> Result<String, StartupError> {
-    if let Some(text) = if_found(fs::read_to_string(path)).map_err(startup_error(path))? {
+    if let Some(text) = if_found(read_text(path)).map_err(startup_error(path))? {
         return Ok(text);
     }
     let fresh = identity::format_secret(random_bytes()?);

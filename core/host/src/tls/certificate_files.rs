@@ -174,7 +174,9 @@ fn file_error(path: &Path, reason: impl ToString) -> StartupError {
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, StartupError> {
-    fs::read(path).map_err(|error| file_error(path, error))
+    fs::read(path)
+        .map(|pem| mews_core::text::normalize(&pem))
+        .map_err(|error| file_error(path, error))
 }
 
 fn load_certificate(
@@ -289,7 +291,7 @@ fn create_self_signed(setup: &Setup, [certificate, key]: &[PathBuf; 2]) -> Resul
     params.distinguished_name.push(DnType::CommonName, "Mews");
     // Clients check the fingerprint, so nobody should have to replace it.
     params.not_after = date_time_ymd(2125, 1, 1);
-    let pair = match fs::read_to_string(key) {
+    let pair = match crate::start::config::read_text(key) {
         Ok(text) => KeyPair::from_pem(&text),
         Err(_) => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
     };

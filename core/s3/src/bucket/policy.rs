@@ -42,11 +42,10 @@ pub(crate) async fn get_bucket_policy_status(cx: Cx, call: &S3Call) -> Result<Re
 
 pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let document = call.read_document(cx).await?;
-    if document.len() > SIZE_MAX {
+    let text = &mews_base::text::decode(&document).map_err(|it| malformed_policy(it.to_owned()))?;
+    if text.len() > SIZE_MAX {
         return Err(malformed_policy(format!("it is longer than {SIZE_MAX} bytes")));
     }
-    let text =
-        std::str::from_utf8(&document).map_err(|error| malformed_policy(error.to_string()))?;
     let bucket = call.bucket();
     let is_own =
         |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);

@@ -24,6 +24,15 @@ fn send_anon(host: &mut Host, method: &str, target: &str) -> String {
 }
 
 #[test]
+fn policy_is_stored_without_its_byte_order_mark() {
+    let mut host = Host::new();
+    assert_eq!(put_policy(&mut host, &[("Allow", "GetObject", "/*", "")]), "204");
+    let clean = host.send(Req::get("/bucket?policy")).text().replace("/*", "/a");
+    assert_eq!(host.send(Req::put("/bucket?policy", format!("\u{feff}{clean}"))).status, 204);
+    assert_eq!(host.send(Req::get("/bucket?policy")).text(), clean);
+}
+
+#[test]
 fn minio_client_style_policies_allow_anonymous_access() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", "x");

@@ -1,0 +1,38 @@
+//! Text files as editors and shells save them.
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark, which `>` of Windows PowerShell writes. Removes the mark, and
+/// those of UTF-8 files that were joined with `cat`.
+pub fn decode(bytes: &[u8]) -> Result<String, &'static str> {
+    let decode_utf16 = |to_unit: fn([u8; 2]) -> u16| {
+        let units = bytes.chunks(2).map(|pair| pair.try_into().ok().map(to_unit));
+        String::from_utf16(&units.collect::<Option<Vec<_>>>()?).ok()
+    };
+    let text = match bytes {
+        [0xFF, 0xFE, ..] => decode_utf16(u16::from_le_bytes),
+        [0xFE, 0xFF, ..] => decode_utf16(u16::from_be_bytes),
+        _ => String::from_utf8(bytes.to_vec()).ok(),
+    };
+    let text = text.ok_or("its encoding is unknown; save it as UTF-8")?;
+    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
+}
+
+/// Like [`decode`], but leaves other encodings to the parser. PEM, for example, allows any bytes in comments.
+pub fn normalize(bytes: &[u8]) -> Vec<u8> {
+    decode(bytes).map_or_else(|_| bytes.to_vec(), String::into_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_marks_select_the_encoding_and_are_removed() {
+        let joined = "\u{feff}a\n\u{feff}é".as_bytes();
+        for bytes in [joined, b"\xFF\xFEa\0\n\0\xE9\0", b"\xFE\xFF\0a\0\n\0\xE9"] {
+            assert_eq!(decode(bytes).as_deref(), Ok("a\né"));
+        }
+        for bytes in [&b"\xE9"[..], b"\xFF\xFEa"] {
+            assert!(decode(bytes).is_err() && normalize(bytes) == bytes);
+        }
+    }
+}
