@@ -87,6 +87,7 @@ pub fn run_command(
     options: admin::AdminOptions,
     as_json: bool,
 ) -> Result<Output, Failure> {
+    let dir = options.dir.clone();
     let client = || Client::new(options);
     match command {
         Command::Status(_) => admin::cluster::run_status(&client()?),
@@ -117,8 +118,8 @@ pub fn run_command(
         Command::Metrics(args) => Ok(Output::text(metrics::run_metrics(&args))),
         Command::Completions(args) => Ok(Output::text(manual::completion_script(&args))),
         Command::Man(args) => manual::run_man(&args).map(Output::text).map_err(Failure::Failed),
-        Command::Bench(args) => to_empty_output(bench::run(args)),
-        Command::Doctor(args) => to_empty_output(doctor::run(args)),
+        Command::Bench(args) => to_empty_output(bench::run(args, dir)),
+        Command::Doctor(args) => to_empty_output(doctor::run(args, dir.as_deref())),
     }
 }
 

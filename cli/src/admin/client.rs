@@ -3,7 +3,7 @@
 use std::{fmt::Display, path::Path, sync::OnceLock, time::Duration};
 
 use mews_admin_api::{
-    api::ErrorResponse,
+    api::{ErrorResponse, LocalGetNodeInfoResponse, NodeEndpoint, PerNode},
     call::Call,
     node_names::{self, NodeNames},
 };
@@ -79,6 +79,27 @@ impl Client {
     /// The usual S3 endpoint beside this Admin API. It has the same scheme, so that objects are as protected as the token.
     pub fn default_s3_endpoint(&self) -> String {
         format!("{}://{}:{S3_PORT}", self.url().scheme, self.url().host)
+    }
+
+    /// The S3 endpoint of the node behind this Admin API.
+    pub fn find_s3_endpoint(&self) -> Result<String, Failure> {
+        let response = self.get_response(Call::GetNodeInfo, &[("node", "self")])?;
+        if response.status == 403 {
+            let usual = self.default_s3_endpoint();
+            terminal::print_message(&format!(
+                "note: the token may not call GetNodeInfo, so --endpoint is {usual}"
+            ));
+            return Ok(usual);
+        }
+        let nodes: PerNode<LocalGetNodeInfoResponse> =
+            parse_answer(&self.parse_response(&response)?)?;
+        let found = nodes
+            .success
+            .values()
+            .find_map(|it| select_endpoint(self.url(), &it.s3_api, &it.s3_web));
+        found.ok_or_else(|| {
+            Failure::Usage(format!("the node at {} names no S3 API; set --endpoint", self.url()))
+        })
     }
 
     /// The objects of the cluster, to which the token gives access.
@@ -254,6 +275,23 @@ fn build_target(call: Call, query: &Query) -> String {
     target
 }
 
+/// An Admin API with TLS never leads to plain HTTP, so objects are as protected as the token.
+fn select_endpoint(admin: &ServerUrl, s3: &NodeEndpoint, web: &NodeEndpoint) -> Option<String> {
+    let build_url = |scheme: &str, port: Option<u16>, web_port| {
+        let is_website = port == web_port && mews_http::host::is_domain(&admin.host);
+        let host = if is_website { s3.root_domain.as_ref()? } else { &admin.host };
+        Some(format!("{scheme}://{host}:{}", port?))
+    };
+    let urls = [
+        build_url("http", s3.port, web.port),
+        s3.public_url.clone().flatten(),
+        build_url("https", s3.tls_port, web.tls_port),
+        // The proxy that adds TLS to the Admin API may do so for this port.
+        build_url("https", s3.port, web.port),
+    ];
+    urls.into_iter().flatten().find(|url| url.starts_with(admin.scheme))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -261,6 +299,17 @@ mod tests {
 
     fn client_at(url: &str) -> Client {
         Client::for_import_source(url, "t0ken".to_owned()).unwrap()
+    }
+
+    #[test]
+    fn s3_endpoint_follows_the_ports_of_the_node() {
+        let parse = |ports| parse_answer::<NodeEndpoint>(&ports).unwrap();
+        let s3 = parse(json!({ "port": 9000, "tlsPort": 443, "rootDomain": "s3.example" }));
+        let web = parse(json!({ "tlsPort": 443 }));
+        let select = |url| select_endpoint(client_at(url).url(), &s3, &web).unwrap();
+        assert_eq!(select("http://nas.example:1"), "http://nas.example:9000");
+        assert_eq!(select("https://[::1]:1"), "https://[::1]:443");
+        assert_eq!(select("https://nas.example:1"), "https://s3.example:443");
     }
 
     #[test]

@@ -43,9 +43,9 @@ pub struct BenchArgs {
     /// run the full benchmark suite
     #[argh(switch)]
     pub suite: bool,
-    /// S3 endpoint (default http://127.0.0.1:3900)
-    #[argh(option, default = "String::from(\"http://127.0.0.1:3900\")")]
-    pub endpoint: String,
+    /// S3 endpoint (default: that of --dir, or http://127.0.0.1:3900)
+    #[argh(option)]
+    pub endpoint: Option<String>,
     /// bucket, created if missing (default mews-bench)
     #[argh(option, default = "String::from(\"mews-bench\")")]
     pub bucket: String,
@@ -118,7 +118,7 @@ pub struct BenchArgs {
 impl BenchArgs {
     fn bucket_options(&self) -> BucketOptions<'_> {
         BucketOptions {
-            endpoint: &self.endpoint,
+            endpoint: self.endpoint.as_deref(),
             bucket: &self.bucket,
             region: self.region.as_deref(),
             access_key: self.access_key.as_deref(),
@@ -135,7 +135,7 @@ impl BenchArgs {
 
     /// The endpoint to compare with.
     fn compare_options(&self) -> Option<BucketOptions<'_>> {
-        let endpoint = self.compare.as_deref()?;
+        let endpoint = Some(self.compare.as_deref()?);
         if !self.has_compare_key() {
             return Some(BucketOptions { endpoint, ..self.bucket_options() });
         }
@@ -150,7 +150,8 @@ impl BenchArgs {
 }
 
 /// Runs the benchmark and prints the results. Also fails if any measured operation has failed.
-pub fn run(args: BenchArgs) -> Result<(), Failure> {
+pub fn run(mut args: BenchArgs, dir: Option<String>) -> Result<(), Failure> {
+    args.dir = args.dir.or(dir.filter(|_| args.endpoint.is_none()));
     let rows = plan_workloads(&args)?;
     let bucket = args.bucket_options().resolve()?;
     for pid in args.pid.iter().chain(&args.compare_pid) {
@@ -159,7 +160,7 @@ pub fn run(args: BenchArgs) -> Result<(), Failure> {
         })?;
     }
     let other = args.compare_options().map(|options| options.resolve()).transpose()?;
-    let mut report = report::BenchReport::new(&args);
+    let mut report = report::BenchReport::new(&args, bucket.store.url.clone());
     let mut stages = vec![Contender {
         fixture: Fixture::open(bucket, args.signed, args.prefix.clone())?,
         pids: &args.pid,

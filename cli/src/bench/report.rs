@@ -10,6 +10,7 @@ use crate::{failure::Failure, terminal};
 /// Collects and prints results.
 pub struct BenchReport<'a> {
     args: &'a BenchArgs,
+    endpoint: String,
     rows: Vec<ResultRow>,
     /// The rows of the other endpoint.
     compare_rows: Vec<ResultRow>,
@@ -140,8 +141,8 @@ fn to_millis(time: Duration) -> f64 {
 }
 
 impl<'a> BenchReport<'a> {
-    pub fn new(args: &'a BenchArgs) -> Self {
-        Self { args, rows: Vec::new(), compare_rows: Vec::new() }
+    pub fn new(args: &'a BenchArgs, endpoint: String) -> Self {
+        Self { args, endpoint, rows: Vec::new(), compare_rows: Vec::new() }
     }
 
     /// The number of failed operations so far.
@@ -180,7 +181,7 @@ impl<'a> BenchReport<'a> {
             rows: &self.compare_rows,
             ratios: pairs.map(|(one, other)| Ratio::new(one, other)).collect(),
         });
-        let (endpoint, rows) = (&self.args.endpoint, &self.rows);
+        let (endpoint, rows) = (&self.endpoint, &self.rows);
         let document = BenchJson { version, endpoint, rows, compared };
         terminal::print_json(&document).map_err(Failure::failed)
     }
@@ -189,8 +190,8 @@ impl<'a> BenchReport<'a> {
         let has_server_usage = !self.args.pid.is_empty() || !self.args.compare_pid.is_empty();
         let server = if has_server_usage { "  CPU/op    peak" } else { "" };
         let endpoints = match &self.args.compare {
-            Some(other) => format!("1: {}\n2: {other}", self.args.endpoint),
-            None => self.args.endpoint.clone(),
+            Some(other) => format!("1: {}\n2: {other}", self.endpoint),
+            None => self.endpoint.clone(),
         };
         format!(
             "{endpoints}\n{:<20} {:>5} {:>9} {:>8} {:>8} {:>8} {:>8} {:>8} {:>8} {:>9}{server}  errors\n",

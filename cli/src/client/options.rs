@@ -2,8 +2,13 @@
 
 use std::{fs, io, path::Path};
 
+use mews_daemon::plan;
+
 use super::{S3Bucket, S3Store};
-use crate::failure::Failure;
+use crate::{
+    admin::{AdminOptions, Client},
+    failure::Failure,
+};
 
 /// The region of a store that names none.
 pub const DEFAULT_REGION: &str = "us-east-1";
@@ -14,7 +19,7 @@ type AccessKey = (String, String);
 /// The arguments that select a bucket.
 #[derive(Clone, Copy, Debug)]
 pub struct BucketOptions<'a> {
-    pub endpoint: &'a str,
+    pub endpoint: Option<&'a str>,
     pub bucket: &'a str,
     pub region: Option<&'a str>,
     pub access_key: Option<&'a str>,
@@ -28,13 +33,23 @@ impl BucketOptions<'_> {
     pub fn resolve(&self) -> Result<S3Bucket, Failure> {
         let from_env = read_env("AWS_REGION").or_else(|| read_env("AWS_DEFAULT_REGION"));
         let region = self.region.or(from_env.as_deref()).unwrap_or(DEFAULT_REGION);
-        let store = S3Store::resolve(self.endpoint, region)?;
+        let store = S3Store::resolve(&find_endpoint(self.endpoint, self.dir)?, region)?;
         let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "-.".contains(c);
         if self.bucket.is_empty() || !self.bucket.chars().all(is_name) {
             return Err(Failure::Usage(format!("invalid bucket name {}", self.bucket)));
         }
         let (id, secret) = find_credentials(self)?;
         Ok(store.with_key(&id, &secret).bucket(self.bucket))
+    }
+}
+
+/// `--endpoint`, or else that of the store in `--dir`. The directory may also have nothing but credentials.
+fn find_endpoint(given: Option<&str>, dir: Option<&str>) -> Result<String, Failure> {
+    let has_node = |dir: &&str| Path::new(dir).join(plan::META_DIR).join(plan::ADMIN_URL).exists();
+    match (given, dir.filter(has_node).map(str::to_owned)) {
+        (Some(given), _) => Ok(given.to_owned()),
+        (None, None) => Ok("http://127.0.0.1:3900".to_owned()),
+        (None, dir) => Client::new(AdminOptions { dir, ..Default::default() })?.find_s3_endpoint(),
     }
 }
 
@@ -55,8 +70,10 @@ fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
     if let Some(key) = key_from_args(args.access_key, args.secret_key)? {
         return Ok(key);
     }
-    if let Some(dir) = args.dir {
-        return read_credentials(&Path::new(dir).join("credentials"));
+    // Only the directory of quickstart has that file.
+    let file = args.dir.map(|dir| Path::new(dir).join(plan::CREDENTIALS));
+    if let Some(file) = file.filter(|file| file.exists() || key_from_env().is_none()) {
+        return read_credentials(&file);
     }
     if let Some(key) = key_from_env() {
         return Ok(key);

@@ -45,9 +45,9 @@ enum DoctorCommand {
     example = "Use an existing bucket, for a key that cannot create buckets:\n  {command_name} --bucket photos"
 )]
 pub struct DoctorS3Args {
-    /// S3 endpoint (default http://127.0.0.1:3900)
-    #[argh(option, default = "String::from(\"http://127.0.0.1:3900\")")]
-    endpoint: String,
+    /// S3 endpoint (default: that of --dir, or http://127.0.0.1:3900)
+    #[argh(option)]
+    endpoint: Option<String>,
     /// existing bucket to use, under a temporary prefix (default: a temporary bucket)
     #[argh(option)]
     bucket: Option<String>,
@@ -74,20 +74,21 @@ type ProbeResult = Result<Finding, RequestError>;
 type Probe = (&'static str, fn(&mut Session) -> ProbeResult);
 
 /// Runs the probes and prints their findings.
-pub fn run(args: DoctorArgs) -> Result<(), Failure> {
+pub fn run(args: DoctorArgs, dir: Option<&str>) -> Result<(), Failure> {
     let DoctorCommand::S3(args) = args.command;
     let own = format!("mews-doctor-{:x}", wall_clock().0);
     let options = BucketOptions {
-        endpoint: &args.endpoint,
+        endpoint: args.endpoint.as_deref(),
         bucket: args.bucket.as_deref().unwrap_or(&own),
         region: args.region.as_deref(),
         access_key: args.access_key.as_deref(),
         secret_key: args.secret_key.as_deref(),
-        dir: args.dir.as_deref(),
+        dir: args.dir.as_deref().or(dir.filter(|_| args.endpoint.is_none())),
     };
     let prefix = if args.bucket.is_some() { format!("{own}/") } else { String::new() };
-    let mut report = DoctorReport::new(&args.endpoint, args.json);
-    let mut session = Session::open(options.resolve()?, prefix, args.bucket.is_none())?;
+    let bucket = options.resolve()?;
+    let mut report = DoctorReport::new(&bucket.store.url, args.json);
+    let mut session = Session::open(bucket, prefix, args.bucket.is_none())?;
     let probes = [objects::PROBES, conditions::PROBES, integrity::PROBES, features::PROBES];
     let probed = probes.into_iter().flatten().try_for_each(|(feature, probe)| {
         let finding = probe(&mut session).unwrap_or_else(Finding::from);

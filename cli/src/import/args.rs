@@ -104,7 +104,7 @@ macro_rules! source {
             /// skip the buckets, or the objects as BUCKET/KEY, that match this pattern with * and ?; can be repeated
             #[argh(option, arg_name = "pattern")]
             pub exclude: Vec<String>,
-            /// S3 endpoint of the cluster (default: port 3900 on the host of the Admin API)
+            /// S3 endpoint of the cluster (default: that of the node with the Admin API)
             #[argh(option)]
             pub endpoint: Option<String>,
             /// number of objects copied at the same time (default 16)

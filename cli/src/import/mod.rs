@@ -70,7 +70,7 @@ use crate::{
 pub fn run_import(client: Client, args: ImportArgs) -> Result<Output, Failure> {
     let common = args.source.common();
     common.check_usage()?;
-    let endpoint = common.endpoint.clone().unwrap_or_else(|| client.default_s3_endpoint());
+    let endpoint = common.endpoint.clone().map_or_else(|| client.find_s3_endpoint(), Ok)?;
     // Each bucket gets its own key.
     let cluster = S3Store::resolve(&endpoint, DEFAULT_REGION)?;
     let source = match args.source {

@@ -136,7 +136,6 @@ impl MockImport {
         ]);
         command.arg("--dir").arg(self.target.dir()).args(["--json", "import", "s3"]);
         command.args([&format!("http://{}", self.source), "--bucket", BUCKET]).args(args);
-        command.args(["--endpoint", &format!("http://{}", self.target.s3())]);
         command.output().expect("it runs")
     }
 }
