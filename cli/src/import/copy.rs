@@ -9,6 +9,7 @@ use super::{
     listing::{Comparison, KeyPair},
     object::{Copier, CopyError},
     progress::Progress,
+    s3::is_store_down,
     sync::{BucketPair, KeySyncer, SyncMode},
     tally::Tally,
 };
@@ -43,6 +44,7 @@ struct WalkState {
     tally: RefCell<Tally>,
     pending: RefCell<Option<Vec<KeyPair>>>,
     is_aborted: Cell<bool>,
+    is_store_down: Cell<bool>,
 }
 
 impl BucketWalk<'_> {
@@ -52,6 +54,7 @@ impl BucketWalk<'_> {
             tally: RefCell::default(),
             pending: RefCell::new((self.mode == SyncMode::Preview).then(Vec::new)),
             is_aborted: Cell::new(false),
+            is_store_down: Cell::new(false),
         };
         {
             // One ahead for each connection, so that none waits for a listing.
@@ -74,11 +77,11 @@ impl BucketWalk<'_> {
             smol::block_on(executor.run(work.or(self.progress.show())));
         }
         crate::terminal::clear_status_line();
-        let WalkState { tally, pending, is_aborted } = state;
+        let WalkState { tally, pending, is_aborted, is_store_down } = state;
         BucketDiff {
             tally: tally.into_inner(),
             pending: pending.into_inner().filter(|_| !is_aborted.get()),
-            is_aborted: is_aborted.get(),
+            is_aborted: is_store_down.get(),
         }
     }
 
@@ -124,12 +127,15 @@ impl BucketWalk<'_> {
             if syncer.has_finding || result.is_err() {
                 self.remember_key(listed, state);
             }
-            // However many objects fail, only a store that is down ends the walk.
+            // However many objects fail, only a bucket that cannot be listed ends the walk.
             if matches!(result, Err(CopyError::Transient(_)))
-                && let Err(reason) = self.probe_stores().await
+                && let Err(reason) = self.probe_buckets(state).await
             {
                 if !state.is_aborted.replace(true) {
-                    state.tally.borrow_mut().record_failure(format!("gave up: {reason}"));
+                    state
+                        .tally
+                        .borrow_mut()
+                        .record_failure(format!("bucket {}: gave up: {reason}", pair.name));
                 }
                 keys.close();
             }
@@ -154,11 +160,17 @@ impl BucketWalk<'_> {
         }
     }
 
-    async fn probe_stores(&self) -> Result<(), String> {
-        for bucket in self.pair.source.as_store().into_iter().chain(&self.pair.target) {
+    async fn probe_buckets(&self, state: &WalkState) -> Result<(), String> {
+        let source = self.pair.source.as_store().map(|bucket| (bucket, false));
+        for (bucket, is_target) in source.into_iter().chain(self.pair.target.iter().zip([true])) {
             let request = S3Request::bucket("GET").query("list-type=2&max-keys=1");
-            let response = S3Connection::new(&bucket.store).send(bucket, &request).await?;
-            response.require_success().map_err(|it| format!("{}: {it}", bucket.store.url))?;
+            let response = S3Connection::new(&bucket.store).send(bucket, &request).await;
+            let name_store = |reason| format!("{}: {reason}", bucket.store.url);
+            if let Err(reason) = response.and_then(|it| it.require_success().map_err(name_store)) {
+                // The buckets of the cluster fail together.
+                state.is_store_down.set(is_target || is_store_down(&bucket.store).await);
+                return Err(reason);
+            }
         }
         Ok(())
     }

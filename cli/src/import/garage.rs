@@ -52,13 +52,20 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     let store = Credentials::default().follow_region(store, "").map_err(|reason| {
         Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
     })?;
-    let answers = fetch_responses(&client)?;
+    let (answers, failures) = fetch_readable(&client)?;
     let mut inventory = answers.to_inventory(&store);
     let names: Vec<_> = inventory.buckets.iter().flat_map(InventoryBucket::list_names).collect();
     common.check_bucket_names(&names)?;
-    for (bucket, info) in inventory.buckets.iter_mut().zip(&answers.buckets) {
-        if common.selects_bucket(bucket) {
-            read_settings(bucket, info).map_err(Failure::Failed)?;
+    inventory.notes.omissions.extend(failures);
+    for (mut bucket, info) in
+        std::mem::take(&mut inventory.buckets).into_iter().zip(&answers.buckets)
+    {
+        if common.selects_bucket(&bucket)
+            && let Err(reason) = read_settings(&mut bucket, info)
+        {
+            inventory.skip_bucket(&store, &bucket.name(), &reason)?;
+        } else {
+            inventory.buckets.push(bucket);
         }
     }
     let mut grants = inventory.buckets.iter().flat_map(|bucket| &bucket.grants);
@@ -130,15 +137,28 @@ fn limit_partial_grants(bucket: &mut InventoryBucket) {
 
 /// Reads the keys and buckets from the Admin API.
 pub fn fetch_responses(client: &Client) -> Result<AdminResponses, Failure> {
-    let mut answers = AdminResponses::default();
-    for key in as_list(&client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?) {
-        let query = [("id", &*to_text(&key["id"])), ("showSecretKey", "true")];
-        answers.keys.push(client.get(Call::GetKeyInfo, &query)?);
-    }
-    for bucket in as_list(&client.get_all(Call::ListBuckets, LIST_PAGE_SIZE)?) {
-        answers.buckets.push(client.get(Call::GetBucketInfo, &[("id", &to_text(&bucket["id"]))])?);
-    }
-    Ok(answers)
+    let (answers, failures) = fetch_readable(client)?;
+    failures.into_iter().next().map_or(Ok(answers), |first| Err(Failure::Failed(first)))
+}
+
+/// Also returns the errors that the API has answered for single keys and buckets.
+fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<String>), Failure> {
+    let mut failures = Vec::new();
+    let mut fetch_all = |noun: &str, list, call, more: &[(&str, &str)]| {
+        let mut answers = Vec::new();
+        for item in as_list(&client.get_all(list, LIST_PAGE_SIZE)?) {
+            let id = to_text(&item["id"]);
+            let response = client.get_response(call, &[&[("id", &*id)], more].concat())?;
+            match client.parse_response(&response) {
+                Ok(answer) => answers.push(answer),
+                Err(failure) => failures.push(format!("cannot read {noun} {id}: {failure}")),
+            }
+        }
+        Ok::<_, Failure>(answers)
+    };
+    let keys = fetch_all("key", Call::ListKeys, Call::GetKeyInfo, &[("showSecretKey", "true")])?;
+    let buckets = fetch_all("bucket", Call::ListBuckets, Call::GetBucketInfo, &[])?;
+    Ok((AdminResponses { keys, buckets }, failures))
 }
 
 /// The answers of `GetKeyInfo` and `GetBucketInfo`.

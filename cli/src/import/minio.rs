@@ -32,7 +32,10 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
     common.check_bucket_names(&names)?;
     let mut inventory = Inventory::default();
     for name in names.iter().filter(|name| common.selects_name(name)) {
-        inventory.buckets.push(read_bucket(&store, name).map_err(Failure::Failed)?);
+        match read_bucket(&store, name) {
+            Ok(bucket) => inventory.buckets.push(bucket),
+            Err(reason) => inventory.skip_bucket(&store, name, &reason)?,
+        }
     }
     match fetch_iam_export(&store) {
         Ok(users) => {

@@ -242,9 +242,14 @@ impl ImportRun<'_> {
         let (target, existing) = match self.find_target_bucket(at).cloned() {
             None => (None, Some(Vec::new())),
             Some(bucket) => {
-                let target = match may_open {
-                    true => Some(self.open_target(at, &bucket.id)?),
-                    false => bucket.access.as_ref().and_then(ObjectSource::as_store).cloned(),
+                let target = match may_open.then(|| self.open_target(at, &bucket.id)) {
+                    // With a temporary key, the failure concerns only this bucket.
+                    Some(Err(failure)) if self.key.is_some() => {
+                        self.plan.notes.omit(format!("bucket {}: {failure}", bucket.name()));
+                        return Ok(None);
+                    }
+                    Some(opened) => Some(opened?),
+                    None => bucket.access.as_ref().and_then(ObjectSource::as_store).cloned(),
                 };
                 // Otherwise, the import reads them with its own key, and reports a failure of that.
                 let readable = target.as_ref().filter(|_| may_open || bucket.has_owner_access);

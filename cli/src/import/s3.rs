@@ -100,23 +100,11 @@ pub fn read_source(args: S3) -> Result<Inventory, Failure> {
     names.dedup();
     let mut inventory = Inventory::default();
     for name in names.into_iter().filter(|name| common.selects_name(name)) {
-        let probe = "list-type=2&max-keys=1";
-        let access = key.follow_region(store.bucket(&name), probe)?.bucket(&name);
-        let listed = send_get(&access, probe).map_err(Failure::Failed)?;
-        if listed.code() == "NoSuchBucket" {
-            return Err(Failure::Failed(format!("the source has no bucket {name}")));
-        } else if !listed.is_success() {
-            inventory.notes.omit(format!("bucket {name}: cannot list it: {}", listed.error_text()));
-            continue;
+        match read_bucket(&key, store.bucket(&name)) {
+            Ok(Some(bucket)) => inventory.buckets.push(bucket),
+            Ok(None) => return Err(Failure::Failed(format!("the source has no bucket {name}"))),
+            Err(reason) => inventory.skip_bucket(&store, &name, &reason)?,
         }
-        let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
-        settings::read_from_source(&mut bucket, &access, &KINDS).map_err(Failure::Failed)?;
-        if !bucket.knows_restrictions() {
-            bucket.close_public_access();
-        }
-        bucket.remove_partly_public_website();
-        (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);
-        inventory.buckets.push(bucket);
     }
     if args.import_key {
         inventory.add_key(&key.id, &key.secret);
@@ -124,6 +112,33 @@ pub fn read_source(args: S3) -> Result<Inventory, Failure> {
         inventory.notes.hint("no access key is imported. See --import-key, or `mews bucket allow`");
     }
     Ok(inventory)
+}
+
+/// `None` if the bucket does not exist.
+fn read_bucket(key: &Credentials, access: S3Bucket) -> Result<Option<InventoryBucket>, String> {
+    let (name, probe) = (access.name.clone(), "list-type=2&max-keys=1");
+    let access = key.follow_region(access, probe).map_err(|it| it.to_string())?.bucket(&name);
+    let listed = send_get(&access, probe)?;
+    if listed.code() == "NoSuchBucket" {
+        return Ok(None);
+    } else if !listed.is_success() {
+        return Err(format!("cannot list it: {}", listed.error_text()));
+    }
+    let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
+    settings::read_from_source(&mut bucket, &access, &KINDS)?;
+    if !bucket.knows_restrictions() {
+        bucket.close_public_access();
+    }
+    bucket.remove_partly_public_website();
+    (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);
+    Ok(Some(bucket))
+}
+
+/// Whether a failure concerns the whole store, so that each further bucket would wait for its retries in vain.
+pub async fn is_store_down(store: &S3Store) -> bool {
+    let response =
+        S3Connection::new(store).open_response(&store.bucket(""), &S3Request::bucket("GET")).await;
+    response.ok().is_none_or(|it| it.is_transient())
 }
 
 /// The names of the buckets that the key can list.
@@ -147,6 +162,20 @@ pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
 }
 
 impl Inventory {
+    /// Names a bucket that cannot be read. Fails only if its store is down.
+    pub fn skip_bucket(
+        &mut self,
+        store: &S3Store,
+        name: &str,
+        reason: &str,
+    ) -> Result<(), Failure> {
+        if smol::block_on(is_store_down(store)) {
+            return Err(Failure::Failed(format!("the source is down: bucket {name}: {reason}")));
+        }
+        self.notes.omit(format!("bucket {name}: {reason}. It is not imported"));
+        Ok(())
+    }
+
     /// Adds a key with all permissions for all buckets.
     pub fn add_key(&mut self, id: &str, secret: &str) {
         self.buckets.iter_mut().for_each(|bucket| bucket.grants.push(Grant::full(id)));

@@ -137,6 +137,21 @@ fn import_preview_changes_nothing(binary: &Path) {
     assert_eq!(output.status.code(), Some(2), "without a confirmation: {output:?}");
 }
 
+#[test]
+fn unreadable_keys_stop_no_bucket() {
+    let [source, target] = [(); 2].map(|()| Daemon::start(programs::mewsd()));
+    let stores = ImportPair { source, target };
+    stores.run_at_source(&["bucket", "create", "photos"]);
+    let args = ["--json", "token", "create", "t", "--scope", "ListKeys,ListBuckets,GetBucketInfo"];
+    let created = parse_summary(&stores.command(&stores.source, &args).output().expect("it runs"));
+    let token = created["secretToken"].as_str().expect("a token");
+    std::fs::write(stores.source.dir().join("admin.token"), token).expect("written");
+    let output = stores.import_garage(&["--yes", "--json"]).output().expect("it runs");
+    assert!(parse_incomplete(&output)["omissions"].to_string().contains("cannot read key"));
+    let info = stores.command(&stores.target, &["bucket", "info", "photos"]).output();
+    assert!(info.expect("it runs").status.success());
+}
+
 fn an_interrupted_import_continues(binary: &Path) {
     let stores = ImportPair::start(binary);
     let mut command = stores.import_garage(&["--yes", "--connections", "1"]);
