@@ -11,6 +11,7 @@ use super::{
     args::Minio,
     bucket_policy::{list_texts, list_values},
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey, KeyStatement, Notes},
+    minio_defaults::apply_defaults,
     policy::{Sender, SourcePolicy, translate_policies},
     s3::{self, Credentials},
     settings::{self, ACL, KINDS, POLICY},
@@ -31,8 +32,9 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
     let names = s3::list_buckets(&store)?;
     common.check_bucket_names(&names)?;
     let mut inventory = Inventory::default();
+    let info = fetch_server_info(&store, &mut inventory.notes);
     for name in names.iter().filter(|name| common.selects_name(name)) {
-        match read_bucket(&store, name) {
+        match read_bucket(&store, name, &info) {
             Ok(bucket) => inventory.buckets.push(bucket),
             Err(reason) => inventory.skip_bucket(&store, name, &reason)?,
         }
@@ -66,11 +68,26 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
     Ok(inventory)
 }
 
-fn read_bucket(store: &S3Store, name: &str) -> Result<InventoryBucket, String> {
+/// Null if it cannot be read. Notes the settings that only the configuration of the nodes can carry over.
+fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
+    let answer = call_admin_api(store, "info", "");
+    let info = answer.and_then(|it| serde_json::from_slice(&it).map_err(|error| error.to_string()));
+    let info = info.unwrap_or_else(|reason| {
+        notes.omit(format!("cannot read whether MinIO encrypts all uploads: {reason}"));
+        Value::Null
+    });
+    for domain in list_texts(&info["domain"]) {
+        notes.hint(format!("MinIO serves BUCKET.{domain}. For that, set root_domain in [s3_api]"));
+    }
+    info
+}
+
+fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<InventoryBucket, String> {
     let access = store.bucket(name);
     let mut bucket = InventoryBucket { aliases: vec![name.to_owned()], ..Default::default() };
     let kinds: Vec<_> = KINDS.into_iter().filter(|kind| *kind != ACL).collect();
     settings::read_from_source(&mut bucket, &access, &kinds)?;
+    apply_defaults(&mut bucket, &access, info);
     // MinIO always sends the number of tags.
     bucket.features.hides_tags = false;
     (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);

@@ -16,6 +16,7 @@ mod history;
 mod inventory;
 mod listing;
 mod minio;
+mod minio_defaults;
 mod object;
 mod parts;
 mod plain_folder;

@@ -3,6 +3,7 @@
 use super::{
     args::S3,
     inventory::{Grant, Inventory, InventoryBucket, InventoryKey},
+    minio_defaults::apply_defaults,
     settings::{self, KINDS},
     source::ObjectSource,
     xml::Element,
@@ -126,6 +127,9 @@ fn read_bucket(key: &Credentials, access: S3Bucket) -> Result<Option<InventoryBu
     }
     let mut bucket = InventoryBucket { aliases: vec![name], ..InventoryBucket::default() };
     settings::read_from_source(&mut bucket, &access, &KINDS)?;
+    if listed.header("server") == Some("MinIO") {
+        apply_defaults(&mut bucket, &access, &serde_json::Value::Null);
+    }
     if !bucket.knows_restrictions() {
         bucket.close_public_access();
     }

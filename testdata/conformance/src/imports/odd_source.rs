@@ -49,6 +49,8 @@ struct MockBucket {
     objects: BTreeMap<String, MockObject>,
     /// Documents by their query.
     settings: BTreeMap<&'static str, String>,
+    /// Whole answers, by the beginning of the request.
+    answers: BTreeMap<&'static str, (u16, String, String)>,
 }
 
 impl MockBucket {
@@ -61,6 +63,8 @@ impl MockBucket {
             (403, String::new(), String::new())
         } else if !head.contains("/far-away/s3/") {
             (301, "x-amz-bucket-region: far-away\r\n".to_owned(), String::new())
+        } else if let Some((_, answer)) = self.answers.iter().find(|it| head.starts_with(*it.0)) {
+            answer.clone()
         } else if let (None, true) = (key, query.contains("list-type=2")) {
             let line = |(key, _): (&String, _)| format!("<Contents><Key>{key}</Key></Contents>");
             let lines: String = self.objects.iter().map(line).collect();
@@ -126,7 +130,17 @@ impl MockImport {
         self.bucket.lock().expect("no panic").settings.insert(query, document.to_owned());
     }
 
+    fn put_answer(&self, request: &'static str, fields: &str, body: &str) {
+        let answer = (200, fields.to_owned(), body.to_owned());
+        self.bucket.lock().expect("no panic").answers.insert(request, answer);
+    }
+
     fn run_import(&self, args: &[&str]) -> Output {
+        self.import_from("s3", &[&["--bucket", BUCKET], args].concat())
+    }
+
+    /// Without `--endpoint`: the directory must lead to the S3 port.
+    fn import_from(&self, kind: &str, args: &[&str]) -> Output {
         let mut command = Command::new(programs::mews());
         command.env_clear().envs([
             ("AWS_ACCESS_KEY_ID", "temporary"),
@@ -134,8 +148,8 @@ impl MockImport {
             ("AWS_SESSION_TOKEN", "a-token"),
             ("AWS_REGION", "nearby"),
         ]);
-        command.arg("--dir").arg(self.target.dir()).args(["--json", "import", "s3"]);
-        command.args([&format!("http://{}", self.source), "--bucket", BUCKET]).args(args);
+        command.arg("--dir").arg(self.target.dir()).args(["--json", "import", kind]);
+        command.arg(format!("http://{}", self.source)).args(args);
         command.output().expect("it runs")
     }
 }
@@ -199,4 +213,45 @@ fn website_with_private_objects_is_not_published() {
     assert_omitted(&parse_incomplete(&import.run_import(&["--yes"])), &["website: not imported"]);
     assert_eq!(signed::get(&import.target, "?website=").status, 404);
     assert_eq!(signed::get(&import.target, "?policy=").status, 200);
+}
+
+fn format_bucket_list(names: &[&str]) -> String {
+    let list: String =
+        names.iter().map(|it| format!("<Bucket><Name>{it}</Name></Bucket>")).collect();
+    format!("<ListAllMyBucketsResult><Buckets>{list}</Buckets></ListAllMyBucketsResult>")
+}
+
+#[test]
+fn unreadable_bucket_stops_no_other() {
+    let import = MockImport::start();
+    import.put_answer("GET / ", "", &format_bucket_list(&["a-bad", BUCKET]));
+    // Unlike a broken connection, an oversized answer is not retried.
+    import.put_answer("GET /a-bad?", "", &"x".repeat(9 << 20));
+    let args = ["--yes", "--bucket", "a-bad", "--bucket", BUCKET];
+    for kind in ["minio", "s3"] {
+        import.put_object(kind, MockObject::with_parts(&["copied"]));
+        let summary = parse_incomplete(&import.import_from(kind, &args));
+        assert!(summary["omissions"].to_string().contains("It is not imported"), "{summary}");
+        assert_eq!(signed::get(&import.target, kind).body, b"copied");
+    }
+}
+
+#[test]
+fn server_settings_of_minio_become_bucket_settings() {
+    let import = MockImport::start();
+    import.put_answer("GET / ", "", &format_bucket_list(&[BUCKET]));
+    // The mock has no users, so each import is incomplete.
+    let run = || parse_incomplete(&import.import_from("minio", &["--yes", "--overwrite"]));
+    let read = |query| String::from_utf8(signed::get(&import.target, query).body).expect("XML");
+    assert!(run()["omissions"].to_string().contains("add a CORS rule"));
+    assert!(read("?cors=").contains("NoSuchCORS"));
+    let info = r#"{"domain": ["s3.example"], "servers": [{"minio_env_vars":
+        {"MINIO_API_CORS_ALLOW_ORIGIN": "https://a.example", "MINIO_KMS_AUTO_ENCRYPTION": "on"}}]}"#;
+    import.put_answer("GET /minio/admin/v3/info", "", info);
+    assert!(run()["notes"].to_string().contains("root_domain"));
+    assert!(read("?encryption=").contains("AES256"));
+    assert!(read("?cors=").contains(">https://a.example<") && !read("?cors=").contains("Origin>*"));
+    import.put_answer("OPTIONS ", "access-control-allow-origin: *\r\n", "");
+    run();
+    assert!(read("?cors=").contains("Origin>*") && read("?cors=").contains(">ETag<"));
 }

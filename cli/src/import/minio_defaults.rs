@@ -1,0 +1,64 @@
+//! Settings that MinIO has for the whole server, so that no bucket shows them.
+
+use mews_s3::bucket::document::normalize_setting;
+use serde_json::Value;
+
+use super::{
+    inventory::InventoryBucket,
+    settings::{CORS, ENCRYPTION},
+    xml::escape_xml,
+};
+use crate::client::{S3Bucket, S3Connection, S3Request};
+
+/// Like MinIO, the first two patterns allow requests with credentials, which `*` does not.
+const ALL_ORIGINS: &str = "https://*,http://*,*";
+
+/// MinIO exposes all header fields, but a rule must name each.
+const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,Content-Disposition,x-amz-request-id,x-amz-version-id,x-amz-delete-marker,x-amz-server-side-encryption,x-amz-checksum-crc32";
+
+/// Turns them into settings of a bucket. `info` is the answer to `mc admin info`, or null.
+pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Value) {
+    let variables = &info["servers"][0]["minio_env_vars"];
+    let [lacks_cors, lacks_encryption] = [CORS, ENCRYPTION].map(|kind| {
+        bucket.find_setting(kind).is_none() && !bucket.unknown_settings.contains(&kind)
+    });
+    if lacks_cors && let Err(reason) = add_cors_rule(bucket, access, variables) {
+        bucket.notes.omit(format!("CORS: {reason}. If browsers use the bucket, add a CORS rule"));
+    }
+    if lacks_encryption && variables["MINIO_KMS_AUTO_ENCRYPTION"] == "on" {
+        let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+        bucket.replace_setting(ENCRYPTION, Some(document.to_owned()));
+        bucket.notes.omit("default encryption: with the key of the cluster instead of KMS");
+    }
+}
+
+fn add_cors_rule(
+    bucket: &mut InventoryBucket,
+    access: &S3Bucket,
+    variables: &Value,
+) -> Result<(), String> {
+    // MinIO sends its stored configuration only encrypted, but a preflight shows the effect.
+    let preflight = S3Request::bucket("OPTIONS")
+        .header("origin", "other://any-origin.invalid")
+        .header("access-control-request-method", "PUT");
+    let response = smol::block_on(S3Connection::new(&access.store).send(access, &preflight))?;
+    let origins = match response.header("access-control-allow-origin") {
+        Some("*" | "other://any-origin.invalid") => ALL_ORIGINS,
+        Some(_) | None => variables["MINIO_API_CORS_ALLOW_ORIGIN"]
+            .as_str()
+            .ok_or("MinIO does not tell which origins it allows")?,
+    };
+    let to_elements = |(name, list): (&str, &str)| -> String {
+        list.split(',').map(|it| format!("<{name}>{}</{name}>", escape_xml(it.trim()))).collect()
+    };
+    let rule = [
+        ("AllowedOrigin", origins),
+        ("AllowedMethod", "GET,HEAD,PUT,POST,DELETE"),
+        ("AllowedHeader", "*"),
+        ("ExposeHeader", EXPOSED_HEADERS),
+    ];
+    let rule = rule.map(to_elements).concat();
+    let document = format!("<CORSConfiguration><CORSRule>{rule}</CORSRule></CORSConfiguration>");
+    bucket.replace_setting(CORS, Some(normalize_setting(CORS.1, &document)?));
+    Ok(())
+}
