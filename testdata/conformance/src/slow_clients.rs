@@ -9,6 +9,7 @@ use std::{
 };
 
 use mews_host::peer::HANDSHAKES_MAX;
+use rustix::process::Signal;
 
 use crate::{
     daemon::{BUCKET, Daemon},
@@ -26,6 +27,18 @@ test_both_daemons! {
     refused_request_ends_without_waiting_for_its_body,
     oldest_silent_rpc_connection_is_closed_at_the_handshake_limit,
     stalled_clients_cannot_exhaust_the_block_buffers,
+}
+
+#[test]
+#[ignore = "waits 30 s for the timeout"]
+fn idle_connection_is_closed_if_its_request_came_before_the_first_read() {
+    let daemon = Daemon::start(crate::programs::mewsd());
+    daemon.signal(Signal::STOP);
+    let mut conn = RawConnection::connect(daemon.s3());
+    conn.send(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    daemon.signal(Signal::CONT);
+    conn.response(false, RESPONSE_TIMEOUT).expect("an answer");
+    assert_eq!(conn.wait_for_close(Duration::from_secs(100)), Ok(true));
 }
 
 fn refused_request_ends_without_waiting_for_its_body(binary: &Path) {

@@ -211,6 +211,14 @@ impl<R: Runtime> TimedStream<R> {
         })
     }
 
+    /// Fails after that deadline. Otherwise, the task is woken by then.
+    fn check_head_deadline(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if self.head_deadline().is_some_and(|until| self.read_deadline.has_passed(cx, until)) {
+            return Err(timeout_error("timed out waiting for a request"));
+        }
+        Ok(())
+    }
+
     /// Records the progress of a write, or fails after the deadline.
     fn track_write(
         &mut self,
@@ -254,11 +262,7 @@ impl<R: Runtime> Read for TimedStream<R> {
             }
             return read;
         }
-        if let Some(until) = self.head_deadline()
-            && self.read_deadline.has_passed(cx, until)
-        {
-            return Poll::Ready(Err(timeout_error("timed out waiting for a request")));
-        }
+        self.check_head_deadline(cx)?;
         Poll::Pending
     }
 }
@@ -312,11 +316,13 @@ impl<R: Runtime> Write for TimedStream<R> {
         }
         let flushed = Pin::new(&mut self.stream).poll_flush(cx);
         if let MaybeTlsStream::Plain(_) = self.stream {
-            return flushed;
+            ready!(flushed)?;
+        } else {
+            // TLS may still have bytes that it has accepted.
+            ready!(self.track_write(cx, flushed.map_ok(|()| 0)))?;
         }
-        // TLS may still have bytes that it has accepted.
-        let flushed = flushed.map_ok(|()| 0);
-        self.track_write(cx, flushed).map_ok(drop)
+        // If hyper has found nothing to read during the request, it reads again only when it is woken.
+        Poll::Ready(self.check_head_deadline(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
