@@ -132,7 +132,8 @@ pub enum ClientEffect {
         /// Whether the client's request is unsigned. All such clients share a part of the memory.
         public: bool,
     },
-    /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more.
+    /// The next bytes of a streamed response body → [`Completion::Sent`], once there is room for more. If the
+    /// client stalls, the shell may return the unsent rest. That ends all reservations, so the task must drop its blocks.
     Send(Bytes),
 }
 
@@ -249,7 +250,8 @@ pub enum Completion {
     Collected(Result<Bytes, BodyError>),
     /// Whether the memory is reserved.
     Reserved(bool),
-    Sent(Result<(), ClientGone>),
+    /// The unsent rest, which is usually empty.
+    Sent(Result<Bytes, ClientGone>),
 }
 
 impl Completion {

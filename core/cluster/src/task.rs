@@ -302,9 +302,13 @@ impl Cx {
     }
 
     /// See [`ClientEffect::Send`].
-    pub fn send(self, bytes: Bytes) -> Wait<Result<(), ClientGone>> {
+    pub fn send(self, bytes: Bytes) -> impl Future<Output = Result<Bytes, ClientGone>> {
         with_context(|a| a.transferred.sent += bytes.len() as u64);
-        self.issue(Effect::Client(ClientEffect::Send(bytes)))
+        let sent: Wait<Result<Bytes, ClientGone>> =
+            self.issue(Effect::Client(ClientEffect::Send(bytes)));
+        async {
+            sent.await.inspect(|rest| with_context(|a| a.transferred.sent -= rest.len() as u64))
+        }
     }
 
     pub async fn sleep(self, wait: Duration, reason: Reason) {

@@ -1,5 +1,6 @@
 //! Allocates the memory for blocks that are received from or sent to clients. Decides which request is served next, and
-//! which slow clients are closed while others wait. Performs no IO; `mews-host` wraps it for both daemons.
+//! which slow clients are evicted while others wait: a download pauses, an upload is closed.
+//! Performs no IO; `mews-host` wraps it for both daemons.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -33,10 +34,10 @@ pub fn is_nearby(client: IpAddr) -> bool {
 /// at that pace.
 const CLIENT_LAG_MAX: Duration = Duration::from_secs(2);
 
-/// The waiting time for memory after which slow clients are closed. At 1 Gbit/s, a buffer is released every 8 ms.
+/// The waiting time for memory after which slow clients are evicted. At 1 Gbit/s, a buffer is released every 8 ms.
 const EVICTION_DELAY: Duration = Duration::from_millis(500);
 
-/// After slow clients were closed, one part in this many of the memory is free, so that the next requests do not wait,
+/// After slow clients were evicted, one part in this many of the memory is free, so that the next requests do not wait,
 /// too.
 const HEADROOM_DIVISOR: usize = 8;
 
@@ -109,7 +110,7 @@ struct ClientUsage {
     waiting_since: Option<Instant>,
     /// The delay behind [`CLIENT_RATE_MIN`] at that time.
     lag: Duration,
-    closed: bool,
+    evicted: bool,
 }
 
 impl ClientUsage {
@@ -219,12 +220,12 @@ impl Buffers {
         }
     }
 
-    /// Whether [`Buffers::evict_slow_clients`] closed the client.
-    pub fn is_closed(&self, client: ClientId) -> bool {
-        self.clients.get(&client).is_some_and(|usage| usage.closed)
+    /// Whether [`Buffers::evict_slow_clients`] evicted the client.
+    pub fn is_evicted(&self, client: ClientId) -> bool {
+        self.clients.get(&client).is_some_and(|usage| usage.evicted)
     }
 
-    /// Closes clients slower than `CLIENT_RATE_MIN`, the slowest first. Closes only as many as hold the memory for overdue
+    /// Evicts clients slower than `CLIENT_RATE_MIN`, the slowest first. Evicts only as many as hold the memory for overdue
     /// requests and some headroom.
     pub fn evict_slow_clients(&mut self, now: Instant) -> Vec<ClientId> {
         // A client that already holds memory can release it itself, so its requests evict no other client.
@@ -236,31 +237,31 @@ impl Buffers {
         let sum = |waiter: &Waiter| waiter.request.bytes;
         let wanted = waiting().map(sum).sum::<usize>() + self.capacity / HEADROOM_DIVISOR;
         let public = waiting().filter(|waiter| waiter.request.is_anonymous).map(sum).sum::<usize>();
-        let closed = || self.clients.values().filter(|usage| usage.closed);
-        let freeing: usize = closed().map(|usage| usage.bytes).sum();
-        let anonymous_freeing: usize = closed().map(|usage| usage.anonymous_bytes).sum();
+        let evicted = || self.clients.values().filter(|usage| usage.evicted);
+        let freeing: usize = evicted().map(|usage| usage.bytes).sum();
+        let anonymous_freeing: usize = evicted().map(|usage| usage.anonymous_bytes).sum();
         let share = (self.capacity / 2).saturating_sub(self.anonymous_bytes);
         let mut deficit = wanted.saturating_sub(self.free + freeing);
         let mut anonymous_deficit = public.saturating_sub(share + anonymous_freeing);
         let mut slow: Vec<(Duration, ClientId)> = self
             .clients
             .iter()
-            .filter(|(_, usage)| !usage.closed && usage.waiting_since.is_some())
+            .filter(|(_, usage)| !usage.evicted && usage.waiting_since.is_some())
             .map(|(client, usage)| (usage.lag_at(now), *client))
             .filter(|(behind, _)| *behind >= CLIENT_LAG_MAX)
             .collect();
         slow.sort_unstable_by(|a, b| b.cmp(a));
-        let mut closing = Vec::new();
+        let mut chosen = Vec::new();
         for (_, client) in slow {
             let usage = self.clients.get_mut(&client).expect("found there");
             if deficit > 0 || (anonymous_deficit > 0 && usage.anonymous_bytes > 0) {
-                usage.closed = true;
+                usage.evicted = true;
                 deficit = deficit.saturating_sub(usage.bytes);
                 anonymous_deficit = anonymous_deficit.saturating_sub(usage.anonymous_bytes);
-                closing.push(client);
+                chosen.push(client);
             }
         }
-        closing
+        chosen
     }
 
     fn allocate(&mut self, request: &MemoryRequest) {
@@ -436,7 +437,7 @@ mod tests {
                 [1, 2, 3].map(ClientId),
                 "two, and headroom"
             );
-            assert!(buffers.is_closed(ClientId(1)) && !buffers.is_closed(ClientId(4)));
+            assert!(buffers.is_evicted(ClientId(1)) && !buffers.is_evicted(ClientId(4)));
             assert_eq!(
                 buffers.evict_slow_clients(at_millis(62_000)),
                 [],
@@ -461,7 +462,7 @@ mod tests {
             }
         }
         assert_eq!(buffers.evict_slow_clients(at_millis(11_900)), [slow]);
-        assert!(!buffers.is_closed(steady));
+        assert!(!buffers.is_evicted(steady));
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub struct BlockMemory {
 }
 
 impl BlockMemory {
-    /// Allocates within these bounds, and starts the threads that close slow clients while others wait for memory.
+    /// Allocates within these bounds, and starts the threads that evict slow clients while others wait for memory.
     pub fn new(bounds: &ResourceLimits, clock: Clock) -> io::Result<Self> {
         Ok(Self {
             uploads: MemoryPool::with_watchdog(Direction::Upload, bounds.upload_bytes, clock)?,
@@ -104,13 +104,13 @@ impl MemoryPool {
         Self(Arc::new(SharedPool { clock, state: Mutex::new(state), shortage, next_client_id }))
     }
 
-    /// Also starts a thread that closes slow clients while others wait.
+    /// Also starts a thread that evicts slow clients while others wait.
     pub fn with_watchdog(direction: Direction, bytes: usize, clock: Clock) -> io::Result<Self> {
         let pool = Self::new(direction, bytes, clock);
         let guarded = pool.clone();
         let thread = thread::Builder::new().name("buffers".to_owned());
         thread.spawn(move || {
-            let _abort = AbortOnPanic::new("the thread that closes slow clients");
+            let _abort = AbortOnPanic::new("the thread that evicts slow clients");
             guarded.run_watchdog();
         })?;
         Ok(pool)
@@ -137,13 +137,13 @@ impl MemoryPool {
             drop(short.unwrap_or_else(PoisonError::into_inner));
             thread::sleep(EVICTION_INTERVAL);
             state = self.lock();
-            let closed = state.buffers.evict_slow_clients(self.0.clock.mono());
+            let evicted = state.buffers.evict_slow_clients(self.0.clock.mono());
             let wakers: Vec<Waker> =
-                closed.iter().filter_map(|client| state.client_waiters.remove(client)).collect();
+                evicted.iter().filter_map(|client| state.client_waiters.remove(client)).collect();
             if !wakers.is_empty() {
                 drop(state);
                 log::info!(
-                    "closed the connections of {} slow clients to free memory",
+                    "freed the memory of {} slow clients: downloads pause, uploads are closed",
                     wakers.len()
                 );
                 wakers.into_iter().for_each(Waker::wake);
@@ -179,15 +179,15 @@ impl PoolClient {
         taken.then(|| MemoryPermit::new(self.clone(), request))
     }
 
-    /// Poll this while waiting for the client. Ready once the client must be closed, because others wait for the memory
-    /// that it holds.
-    pub fn poll_closed(&self, cx: &mut Context<'_>) -> Poll<()> {
+    /// Poll this while waiting for the client. Ready once the client must give up its memory, because others wait
+    /// for it.
+    pub fn poll_evicted(&self, cx: &mut Context<'_>) -> Poll<()> {
         let ClientState { pool, id, held_bytes } = &*self.0;
         if held_bytes.load(Ordering::Relaxed) == 0 {
             return Poll::Pending;
         }
         let mut state = pool.lock();
-        if state.buffers.is_closed(*id) {
+        if state.buffers.is_evicted(*id) {
             return Poll::Ready(());
         }
         state.buffers.wait_for_client(pool.0.clock.mono(), *id);
@@ -327,10 +327,14 @@ impl ResponseMemory {
     pub async fn reserve(self, bytes: u32, is_anonymous: bool) {
         // A response waits only while it has no loaded block. Any reservation left is from a block that could not be
         // loaded. Responses that kept theirs would wait for each other.
-        let unused = std::mem::take(&mut *self.permits.lock());
-        drop(unused);
+        self.release_reservations();
         let permit = self.client.reserve(bytes as usize, is_anonymous).await;
         self.permits.lock().push_back(permit);
+    }
+
+    pub fn release_reservations(&self) {
+        let unused = std::mem::take(&mut *self.permits.lock());
+        drop(unused);
     }
 
     pub fn has_reserved(&self) -> bool {
@@ -432,15 +436,15 @@ mod tests {
     }
 
     #[test]
-    fn stalled_client_is_closed_when_others_wait_for_memory() {
+    fn stalled_client_is_evicted_when_others_wait_for_memory() {
         let pool =
             MemoryPool::with_watchdog(Direction::Download, 10, Clock::start()).expect("a thread");
         let (stalled, woken) = (pool.new_client(), Arc::new(WakeFlag::default()));
         let held = woken.poll(&mut stalled.reserve(10, false)).expect("all is free");
         let mut next = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut next).is_none());
-        let mut closed = std::future::poll_fn(|cx| stalled.poll_closed(cx));
-        while woken.poll(&mut closed).is_none() {
+        let mut evicted = std::future::poll_fn(|cx| stalled.poll_evicted(cx));
+        while woken.poll(&mut evicted).is_none() {
             thread::sleep(EVICTION_INTERVAL);
         }
         drop(held);

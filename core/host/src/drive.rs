@@ -10,7 +10,7 @@ use std::{
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use mews_core::{
-    effect::{ClientEffect, ClientGone, Completion, Effect, EffectId, PeerEffect},
+    effect::{ClientEffect, Completion, Effect, EffectId, PeerEffect},
     http::decode::BodyError,
     id::NodeId,
     rpc::Origin,
@@ -187,12 +187,8 @@ impl<R: Runtime> Driver<'_, R> {
                 });
             }
             ClientEffect::Send(bytes) => {
-                let bytes = self.client().memory.attach_next_permit(bytes);
-                let stream = self.client().stream.clone().expect("the response is a stream");
-                self.start_effect(id, async move {
-                    let sent = stream.send(bytes).await.map_err(|_| ClientGone);
-                    (Completion::Sent(sent), None)
-                });
+                let sent = self.client().send_piece(bytes);
+                self.start_effect(id, async move { (Completion::Sent(sent.await), None) });
             }
         }
     }

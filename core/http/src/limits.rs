@@ -65,6 +65,9 @@ impl Default for Limits {
     }
 }
 
+/// A paused download holds no block, so it may last ten timeouts.
+const EXTENSIONS_MAX: u8 = 9;
+
 /// The deadline for one direction of a connection. It runs only while the server waits for the peer, and only real
 /// progress renews it.
 #[derive(Clone, Copy, Debug)]
@@ -72,6 +75,7 @@ pub struct ProgressDeadline {
     timeout: Duration,
     min_bytes: u64,
     moved: u64,
+    extensions: u8,
     clock: Clock,
 }
 
@@ -86,7 +90,7 @@ enum Clock {
 impl ProgressDeadline {
     /// A deadline that requires `min_bytes` bytes in each `timeout`. It starts stopped.
     pub fn new(timeout: Duration, min_bytes: u64) -> Self {
-        Self { timeout, min_bytes, moved: 0, clock: Clock::Stopped(timeout) }
+        Self { timeout, min_bytes, moved: 0, extensions: 0, clock: Clock::Stopped(timeout) }
     }
 
     /// The deadline for a request's body.
@@ -116,6 +120,13 @@ impl ProgressDeadline {
         if self.moved >= self.min_bytes {
             *self = Self::new(self.timeout, self.min_bytes);
         }
+    }
+
+    /// Grants another timeout, unless there were too many since the last real progress.
+    pub fn extend(&mut self) -> bool {
+        self.clock = Clock::Stopped(self.timeout);
+        self.extensions = self.extensions.saturating_add(1);
+        self.extensions <= EXTENSIONS_MAX
     }
 
     /// When the time runs out; `None` while stopped.
@@ -164,6 +175,23 @@ mod tests {
         timer.record_progress(at_second(9), 60);
         timer.resume(at_second(9));
         assert_eq!(timer.deadline(), Some(at_second(19)));
+    }
+
+    #[test]
+    fn download_may_pause_for_ten_minutes_after_each_progress() {
+        let mut timer = ProgressDeadline::of_write(&Limits::default());
+        let mut now = at_second(0);
+        for end in [600, 1200] {
+            loop {
+                timer.resume(now);
+                now = timer.deadline().expect("it runs");
+                if !timer.extend() {
+                    break;
+                }
+            }
+            assert_eq!(now, at_second(end));
+            timer.record_progress(now, 4096);
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Streams the blocks of a range to a response's body, and prefetches them.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use mews_base::{id::Position, time::Instant};
@@ -8,7 +8,7 @@ use mews_cluster::{
     effect::{ClientGone, PeerError},
     flow::{Either, Window, either},
     quorum,
-    task::{Cx, Reason, Wait},
+    task::{Cx, Reason},
     view::View,
 };
 use mews_domain::{
@@ -27,6 +27,9 @@ use crate::error::S3Error;
 /// need more.
 const PREFETCH_BLOCKS: usize = 2;
 
+/// A paused response keeps this many bytes. Once the client has taken them, it is reading again.
+const PROBE_LEN: usize = 4 << 10;
+
 /// A response renews its view after this time. Most responses end earlier, and need no renewal.
 const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
 
@@ -34,7 +37,7 @@ const VIEW_MAX_AGE: Duration = Duration::from_secs(1);
 /// response.
 #[derive(Debug)]
 pub struct BodyStream {
-    first: Bytes,
+    first: (BlockSlice, Bytes),
     rest: BlockSlices,
     is_unsigned: bool,
     /// For encrypted data.
@@ -53,7 +56,7 @@ impl BodyStream {
         let first = slices.next(cx, view).await?;
         let first = first.ok_or_else(|| damaged_error(Table::BlockList, "nothing to send"))?;
         reserve_memory(cx, &first, is_unsigned).await?;
-        let first = load_slice(cx, view, first, decryptor.as_ref()).await?;
+        let first = (first, load_slice(cx, view, first, decryptor.as_ref()).await?);
         Ok(Self { first, rest: slices, is_unsigned, decryptor })
     }
 
@@ -63,23 +66,22 @@ impl BodyStream {
     /// Prefetching uses only spare memory. A response never waits for memory while it holds a block that is not being
     /// sent: otherwise, responses could deadlock.
     pub async fn send(self, cx: Cx, view: &Arc<View>) -> Result<(), S3Error> {
-        let Self { first, mut rest, is_unsigned, decryptor } = self;
+        let Self { first: (mut current, mut ready), mut rest, is_unsigned, decryptor } = self;
         let decryptor = decryptor.as_ref();
         let mut window = Window::new(PREFETCH_BLOCKS);
         let mut min_window = PREFETCH_BLOCKS;
         let mut renewing =
             RenewingView { cx, view: Arc::clone(view), renewed_at: cx.now().mono, renewed: false };
-        let mut ready = first;
-        // The next piece, which has no memory yet.
-        let mut next = None;
+        // The pieces after the current one. The window loads the first of them; the others have no memory yet.
+        let mut ahead = VecDeque::new();
         loop {
             while !window.is_full() {
                 if renewing.is_old() {
                     window.run_during(renewing.renew()).await;
                 }
                 let view = Arc::clone(&renewing.view);
-                if next.is_none() {
-                    next = match window.run_during(rest.next(cx, &view)).await {
+                if ahead.len() == window.len() {
+                    let next = match window.run_during(rest.next(cx, &view)).await {
                         // The layout has changed since the last renewal of the view.
                         Err(PeerError::Outdated) => {
                             window.run_during(renewing.renew()).await;
@@ -87,12 +89,12 @@ impl BodyStream {
                         }
                         found => found?,
                     };
+                    ahead.extend(next);
                 }
-                let Some(slice) = next else { break };
+                let Some(&slice) = ahead.get(window.len()) else { break };
                 if !window.run_during(cx.reserve_memory(slice.block_len, true, is_unsigned)).await {
                     break;
                 }
-                next = None;
                 let holders = view.ring.replicas(Position::of_block(slice.block)).nodes;
                 let for_lines = quorum::size_load_window(&view, holders, view.config.block_size);
                 // Shrinks slowly, because the next block may have other holders.
@@ -102,21 +104,29 @@ impl BodyStream {
                 let timing = BlockTiming::begin(cx, quorum::load_rtt(&view, slice.block));
                 window.push(async move { (timing, load_slice(cx, &view, slice, decryptor).await) });
             }
-            window.run_during(renewing.wait_for_send(cx.send(ready))).await?;
-            ready = match (window.next().await, next) {
-                (Some((timing, bytes)), _) => {
-                    timing.adapt_window(cx, &renewing.view, &mut window, min_window);
-                    bytes?
+            let mut unsent = window.run_during(renewing.wait_for_send(cx.send(ready))).await?;
+            if !unsent.is_empty() {
+                // The client has stalled. Its blocks are loaded again once it reads on.
+                window = Window::new(PREFETCH_BLOCKS);
+                if unsent.len() > PROBE_LEN {
+                    ahead.push_front(current.keep_last(unsent.len() - PROBE_LEN));
                 }
-                (None, Some(slice)) => {
-                    next = None;
-                    reserve_memory(cx, &slice, is_unsigned).await?;
-                    if renewing.is_old() {
-                        renewing.renew().await;
-                    }
-                    load_slice(cx, &renewing.view, slice, decryptor).await?
+                unsent = Bytes::copy_from_slice(&unsent[..unsent.len().min(PROBE_LEN)]);
+                while !unsent.is_empty() {
+                    unsent = renewing.wait_for_send(cx.send(unsent)).await?;
                 }
-                (None, None) => return Ok(()),
+            }
+            let Some(slice) = ahead.pop_front() else { return Ok(()) };
+            current = slice;
+            ready = if let Some((timing, bytes)) = window.next().await {
+                timing.adapt_window(cx, &renewing.view, &mut window, min_window);
+                bytes?
+            } else {
+                reserve_memory(cx, &slice, is_unsigned).await?;
+                if renewing.is_old() {
+                    renewing.renew().await;
+                }
+                load_slice(cx, &renewing.view, slice, decryptor).await?
             };
         }
     }
@@ -154,11 +164,11 @@ impl RenewingView {
         self.cx.now().mono.since(self.renewed_at) >= VIEW_MAX_AGE
     }
 
-    /// Waits until a piece is sent, even to a slow client.
+    /// Waits even for a slow client. Returns the unsent rest.
     async fn wait_for_send(
         &mut self,
-        sent: Wait<Result<(), ClientGone>>,
-    ) -> Result<(), ClientGone> {
+        sent: impl Future<Output = Result<Bytes, ClientGone>>,
+    ) -> Result<Bytes, ClientGone> {
         let mut sent = pin!(sent);
         if !self.renewed {
             let slow = self.cx.sleep(VIEW_MAX_AGE, Reason("a client that reads slowly"));

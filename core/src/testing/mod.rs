@@ -100,6 +100,8 @@ pub struct Faults {
     pub snapshot: Option<PeerError>,
     /// There is no memory to read ahead.
     pub no_spare_memory: bool,
+    /// A download pauses after this many bytes of each piece.
+    pub pause_after: Option<usize>,
 }
 
 /// Whether a failing commit has changed the database.

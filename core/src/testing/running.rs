@@ -268,8 +268,9 @@ impl RunningTask {
                 Completion::Reserved(!spare || !host.faults.no_spare_memory)
             }
             Effect::Client(ClientEffect::Send(bytes)) => {
-                self.reply.body.extend_from_slice(&bytes);
-                Completion::Sent(Ok(()))
+                let taken = host.faults.pause_after.unwrap_or(usize::MAX).min(bytes.len());
+                self.reply.body.extend_from_slice(&bytes[..taken]);
+                Completion::Sent(Ok(bytes.slice(taken..)))
             }
             Effect::Local(LocalEffect::Control(command)) => {
                 Completion::Control(Ok(host.handle_control(*command)))

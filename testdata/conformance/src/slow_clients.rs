@@ -1,7 +1,7 @@
 //! Slow and stalled clients, and others that must be served meanwhile.
 
 use std::{
-    io::{ErrorKind, Read, Write},
+    io::{BufRead, BufReader, ErrorKind, Read, Write},
     net::TcpStream,
     path::Path,
     thread,
@@ -89,7 +89,8 @@ fn oldest_silent_rpc_connection_is_closed_at_the_handshake_limit(binary: &Path) 
 fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
     let daemon = &Daemon::start(binary);
     let body = vec![7; MIB];
-    assert_eq!(signed::put(daemon, "read-slowly", &vec![7; 4 * MIB]).status, 200);
+    let large = (0..251).collect::<Vec<u8>>().repeat(4 * MIB / 251);
+    assert_eq!(signed::put(daemon, "read-slowly", &large).status, 200);
     let buffers = read_metric(daemon, "block_ram_buffer_free_kb") as usize / 1024;
     let begin = |method, key: &str, length: usize, body: &[u8]| {
         let target = presign_target(daemon, method, key, &[]);
@@ -108,5 +109,12 @@ fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
     assert_eq!(signed::put(daemon, "beside", &body).status, 200);
     let read = signed::get(daemon, "beside");
     assert!(read.status == 200 && read.body == body, "{}", read.status);
-    drop(stalled);
+    // The earliest downloads have lost their memory, but not their connections.
+    for stream in stalled.iter().skip(1).step_by(2).take(8) {
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a timeout");
+        let (mut reader, mut received) = (BufReader::new(stream), vec![0; large.len()]);
+        assert!(reader.by_ref().lines().any(|line| line.expect("a head").is_empty()));
+        reader.read_exact(&mut received).expect("the whole body");
+        assert!(received == large, "a paused download has other bytes");
+    }
 }

@@ -56,7 +56,7 @@ completes!(
     Collected => Result<Bytes, BodyError>,
     Reserved => bool,
     Searched => Result<SearchResult, String>,
-    Sent => Result<(), ClientGone>,
+    Sent => Result<Bytes, ClientGone>,
 );
 
 /// An effect under way: the only leaf future of the core. Dropping it cancels the effect.

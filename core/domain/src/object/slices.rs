@@ -54,6 +54,17 @@ pub struct BlockSlice {
     pub salt: Option<(Salt, u64)>,
 }
 
+impl BlockSlice {
+    /// At most the last `len` bytes.
+    #[must_use]
+    pub fn keep_last(self, len: usize) -> Self {
+        let take = self.take.min(u32::try_from(len).unwrap_or(u32::MAX));
+        let cut = self.take - take;
+        let salt = self.salt.map(|(salt, offset)| (salt, offset + u64::from(cut)));
+        Self { skip: self.skip + cut, take, salt, ..self }
+    }
+}
+
 /// Iterates over the blocks of a range in order. Keeps one page of each list in memory, however long the object is.
 #[derive(Debug)]
 pub struct BlockSlices {

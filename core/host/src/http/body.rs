@@ -50,7 +50,7 @@ impl<R: Runtime> IncomingBody<R> {
             }
             // Also closes a slow client while others wait for its memory.
             Poll::Pending
-                if memory.poll_closed(cx).is_ready() || deadline.has_passed(cx, until) =>
+                if memory.poll_evicted(cx).is_ready() || deadline.has_passed(cx, until) =>
             {
                 Poll::Ready(Some(Err(BodyError::TimedOut)))
             }

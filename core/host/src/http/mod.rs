@@ -3,6 +3,7 @@
 mod body;
 pub(crate) mod body_reader;
 pub mod client;
+mod outbox;
 mod request;
 pub(crate) mod request_client;
 pub mod serve;

@@ -32,7 +32,7 @@ use mews_core::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{IncomingBody, timed_stream::IdleTracker};
+use super::{IncomingBody, outbox::Outbox, timed_stream::IdleTracker};
 use crate::{
     buffers::ConnectionMemory,
     host::Host,
@@ -212,6 +212,7 @@ struct BusyGuard<R: Runtime> {
 
 impl<R: Runtime> Drop for BusyGuard<R> {
     fn drop(&mut self) {
+        *self.idle.lock_outbox() = Outbox::Empty;
         self.idle.mark_idle(self.host.clock.mono());
     }
 }
@@ -286,7 +287,7 @@ fn to_hyper_response<R: Runtime>(
 ) -> Response<OutgoingBody<R>> {
     let TaskResponse { head: ResponseHead { status, headers, len }, body, is_request_read } =
         answer;
-    let mut response = Response::new(OutgoingBody { body, remaining: len, _busy: busy });
+    let mut response = Response::new(OutgoingBody { body, remaining: len, busy });
     if let TaskResponseBody::Full(bytes) = &response.body().body {
         response.body_mut().remaining = bytes.len() as u64;
     }
@@ -316,7 +317,7 @@ pub struct OutgoingBody<R: Runtime> {
     body: TaskResponseBody,
     /// Bytes still to come.
     remaining: u64,
-    _busy: BusyGuard<R>,
+    busy: BusyGuard<R>,
 }
 
 /// The task ended before its body did, or sent more than it had declared. The connection is closed.
@@ -333,9 +334,12 @@ impl<R: Runtime> Body for OutgoingBody<R> {
         if self.remaining == 0 {
             return Poll::Ready(None);
         }
-        let piece = match &mut self.body {
+        let Self { body, remaining, busy } = &mut *self;
+        let piece = match body {
             TaskResponseBody::Full(bytes) => Some(std::mem::take(bytes)),
-            TaskResponseBody::Stream(pieces) => ready!(pieces.poll_recv(cx)),
+            TaskResponseBody::Stream(pieces) => {
+                ready!(busy.idle.lock_outbox().poll_bytes(cx, pieces, *remaining))
+            }
         };
         Poll::Ready(Some(match piece {
             Some(piece) if piece.len() as u64 <= self.remaining => {

@@ -3,17 +3,25 @@
 use std::{convert::Infallible, sync::Arc};
 
 use bytes::Bytes;
-use mews_core::{effect::ResponseBody, http::ResponseHead, http::decode::BodyDecoder, id::Tenant};
+use mews_core::{
+    effect::{ClientGone, ResponseBody},
+    http::ResponseHead,
+    http::decode::BodyDecoder,
+    id::Tenant,
+};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::{
     buffers::{self, ResponseMemory},
-    http::{body_reader::BodyReader, unproven::UnprovenEntry},
+    http::{
+        body_reader::BodyReader,
+        outbox::{Piece, SHORT_RESPONSE_MAX},
+        unproven::UnprovenEntry,
+    },
     runtime::Runtime,
 };
 
-/// Pieces of a streamed body between the task and the connection. With one, the next block is read from disk while the
-/// last is being sent.
+/// Pieces of a streamed body between the task and the connection.
 const STREAM_QUEUE_LEN: usize = 1;
 
 /// The response of a task to its client.
@@ -27,7 +35,7 @@ pub struct TaskResponse {
 pub enum TaskResponseBody {
     Full(Bytes),
     /// Piece by piece, up to the length in the head.
-    Stream(mpsc::Receiver<Bytes>),
+    Stream(mpsc::Receiver<Piece>),
 }
 
 /// The connection's resources, held until it is closed and its last request has ended.
@@ -45,7 +53,8 @@ pub struct RequestClient<R: Runtime> {
     /// Receives the response; `None` after that.
     response_sender: Option<oneshot::Sender<TaskResponse>>,
     /// Receives the pieces of a streamed body.
-    pub(crate) stream: Option<mpsc::Sender<Bytes>>,
+    stream: Option<mpsc::Sender<Piece>>,
+    is_response_short: bool,
     /// The memory for these pieces.
     pub(crate) memory: ResponseMemory,
     /// The request's body. `None` while a piece is being read, and after such a read was cancelled.
@@ -67,6 +76,7 @@ impl<R: Runtime> RequestClient<R> {
         Self {
             response_sender,
             stream: None,
+            is_response_short: false,
             memory: ResponseMemory::new(memory),
             body_reader,
             slot,
@@ -108,6 +118,7 @@ impl<R: Runtime> RequestClient<R> {
             ResponseBody::Stream => {
                 let (pieces, stream) = mpsc::channel(STREAM_QUEUE_LEN);
                 self.stream = Some(pieces);
+                self.is_response_short = head.len <= SHORT_RESPONSE_MAX;
                 TaskResponseBody::Stream(stream)
             }
         };
@@ -116,6 +127,25 @@ impl<R: Runtime> RequestClient<R> {
         let reply = self.response_sender.take().expect("a task answers once");
         // If the client has disconnected, [`RequestClient::wait_for_disconnect`] tells the task.
         drop(reply.send(TaskResponse { head, body, is_request_read }));
+    }
+
+    /// Sends a piece of a streamed body, and returns its unsent rest.
+    pub(crate) fn send_piece(
+        &self,
+        bytes: Bytes,
+    ) -> impl Future<Output = Result<Bytes, ClientGone>> + Send + use<R> {
+        let (bytes, memory) = (self.memory.attach_next_permit(bytes), self.memory.clone());
+        let stream = self.stream.clone().expect("the response is a stream");
+        let (unsent, rest) = (!self.is_response_short).then(oneshot::channel).unzip();
+        async move {
+            stream.send(Piece { bytes, unsent }).await.map_err(|_| ClientGone)?;
+            let Some(rest) = rest else { return Ok(Bytes::new()) };
+            let rest = rest.await.map_err(|_| ClientGone)?;
+            if !rest.is_empty() {
+                memory.release_reservations();
+            }
+            Ok(rest)
+        }
     }
 
     pub(crate) async fn wait_for_disconnect(&mut self) {

@@ -6,7 +6,7 @@ use std::{
     io::{self, ErrorKind, IoSlice},
     pin::Pin,
     sync::{
-        Arc,
+        Arc, MutexGuard,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
@@ -24,6 +24,8 @@ use mews_core::{
 use crate::{
     buffers::PoolClient,
     clock::Clock,
+    http::outbox::Outbox,
+    mutex::Mutex,
     runtime::{Deadline, Runtime, timeout},
     tls::MaybeTlsStream,
 };
@@ -43,6 +45,7 @@ struct IdleState {
     continue_left: AtomicUsize,
     is_heartbeat_due: AtomicBool,
     is_proxied: AtomicBool,
+    outbox: Mutex<Outbox>,
 }
 
 impl IdleTracker {
@@ -60,6 +63,10 @@ impl IdleTracker {
     fn select_timeout(&self, limits: &Limits) -> std::time::Duration {
         let is_proxied = self.0.is_proxied.load(Ordering::Relaxed);
         if is_proxied { limits.proxy_idle_timeout } else { limits.idle_timeout }
+    }
+
+    pub fn lock_outbox(&self) -> MutexGuard<'_, Outbox> {
+        self.0.outbox.lock()
     }
 
     /// A request has arrived.
@@ -122,6 +129,8 @@ pub struct TimedStream<R: Runtime> {
     head_start: Option<(Instant, Instant)>,
     write_pace: ProgressDeadline,
     heartbeats: Heartbeats,
+    /// The next bytes from hyper that were written from the [`Outbox`] already.
+    skip: usize,
     /// The memory of the responses.
     memory: PoolClient,
     read_deadline: Deadline<R>,
@@ -152,6 +161,7 @@ impl<R: Runtime> TimedStream<R> {
             head_start,
             write_pace,
             heartbeats: Heartbeats::default(),
+            skip: 0,
             memory,
             read_deadline,
             write_deadline,
@@ -219,12 +229,55 @@ impl<R: Runtime> TimedStream<R> {
         Ok(())
     }
 
-    /// Records the progress of a write, or fails after the deadline.
+    /// How many of hyper's next `len` bytes the client has already, if any.
+    fn take_overlap(&mut self, len: usize) -> Option<usize> {
+        let count = self.skip.min(len);
+        self.skip -= count;
+        (count > 0).then_some(count).or_else(|| self.heartbeats.take_overlap())
+    }
+
+    /// Writes the piece in the outbox, and flushes the stream.
+    fn flush_outbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let idle = self.idle.clone();
+        let mut outbox = idle.lock_outbox();
+        while let Outbox::Writing { bytes, written, .. } = &mut *outbox
+            && *written < bytes.len()
+        {
+            let result = Pin::new(&mut self.stream).poll_write(cx, &bytes[*written..]);
+            match ready!(self.record_write(result))? {
+                0 => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                count => *written += count,
+            }
+        }
+        self.skip += outbox.end_piece(cx);
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        if let MaybeTlsStream::Plain(_) = self.stream {
+            return flushed;
+        }
+        // TLS may still have bytes that it has accepted.
+        self.record_write(flushed.map_ok(|()| 0)).map_ok(drop)
+    }
+
+    fn is_write_overdue(&mut self, cx: &mut Context<'_>) -> bool {
+        self.write_pace.deadline().is_some_and(|until| self.write_deadline.has_passed(cx, until))
+    }
+
+    /// For bytes that cannot be taken back: fails after the deadline, or if others need their memory.
     fn track_write(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
+        let written = self.record_write(written);
+        if written.is_pending()
+            && (self.memory.poll_evicted(cx).is_ready() || self.is_write_overdue(cx))
+        {
+            return Poll::Ready(Err(timeout_error("the client reads too slowly")));
+        }
+        written
+    }
+
+    fn record_write(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         let now = self.clock.mono();
         self.idle.record_write(now, written.is_pending());
         match &written {
@@ -233,15 +286,7 @@ impl<R: Runtime> TimedStream<R> {
                 self.memory.record_progress(*n);
             }
             Poll::Ready(Err(_)) => {}
-            Poll::Pending => {
-                self.write_pace.resume(now);
-                let until = self.write_pace.deadline().expect("waiting has begun");
-                if self.memory.poll_closed(cx).is_ready()
-                    || self.write_deadline.has_passed(cx, until)
-                {
-                    return Poll::Ready(Err(timeout_error("the client reads too slowly")));
-                }
-            }
+            Poll::Pending => self.write_pace.resume(now),
         }
         written
     }
@@ -273,7 +318,7 @@ impl<R: Runtime> Write for TimedStream<R> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if let Some(count) = self.heartbeats.take_overlap() {
+        if let Some(count) = self.take_overlap(buf.len()) {
             return Poll::Ready(Ok(count));
         }
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
@@ -285,7 +330,7 @@ impl<R: Runtime> Write for TimedStream<R> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if let Some(count) = self.heartbeats.take_overlap() {
+        if let Some(count) = self.take_overlap(bufs.iter().map(|buf| buf.len()).sum()) {
             return Poll::Ready(Ok(count));
         }
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
@@ -314,15 +359,23 @@ impl<R: Runtime> Write for TimedStream<R> {
             self.heartbeats.record_sent(count);
             self.idle.set_heartbeat_due(false);
         }
-        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-        if let MaybeTlsStream::Plain(_) = self.stream {
-            ready!(flushed)?;
-        } else {
-            // TLS may still have bytes that it has accepted.
-            ready!(self.track_write(cx, flushed.map_ok(|()| 0)))?;
+        if self.flush_outbox(cx)?.is_ready() {
+            // If hyper has found nothing to read during the request, it reads again only when it is woken.
+            return Poll::Ready(self.check_head_deadline(cx));
         }
-        // If hyper has found nothing to read during the request, it reads again only when it is woken.
-        Poll::Ready(self.check_head_deadline(cx))
+        let is_overdue = self.is_write_overdue(cx);
+        if is_overdue {
+            if !self.write_pace.extend() {
+                return Poll::Ready(Err(timeout_error("the client has stopped reading")));
+            }
+            // The next turn starts the timer again.
+            cx.waker().wake_by_ref();
+        }
+        if is_overdue || self.memory.poll_evicted(cx).is_ready() {
+            let written = self.idle.lock_outbox().end_piece(cx);
+            self.skip += written;
+        }
+        Poll::Pending
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -455,3 +455,15 @@ fn default_checksum_never_reveals_data_with_a_clients_key() {
         }
     }
 }
+
+#[test]
+fn paused_download_continues_at_the_right_byte() {
+    let (mut host, body) = (setup_host(), plain_text(60_000));
+    send_ok(&mut host, Req::put("/bucket/k", body.clone()).header(SSE_S3, "AES256"));
+    for (pause_after, no_spare_memory) in [(1001, false), (1001, true), (16_000, false)] {
+        host.faults.pause_after = Some(pause_after);
+        host.faults.no_spare_memory = no_spare_memory;
+        let reply = host.send(Req::get("/bucket/k").header("range", "bytes=7-58999"));
+        assert!(reply.body == body[7..59_000], "{pause_after}");
+    }
+}

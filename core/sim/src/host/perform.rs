@@ -129,8 +129,11 @@ impl Host {
                 let response = running.response.as_mut().expect("a head comes before its body");
                 response.body.extend_from_slice(&bytes);
                 response.complete = response.body.len() as u64 == response.head.len;
-                let sent =
-                    Completion::Sent(if running.is_client_gone { Err(ClientGone) } else { Ok(()) });
+                let sent = Completion::Sent(if running.is_client_gone {
+                    Err(ClientGone)
+                } else {
+                    Ok(bytes.slice(..0))
+                });
                 if running.is_client_slow {
                     let wait = Duration::from_millis(100 + world.rng.below(1400));
                     return self.schedule(world, wait, HostEvent::Complete(task, id, sent));
