@@ -16,9 +16,10 @@ use mews_store::table::object::Tags;
 
 use crate::request::{
     Operation, Request,
+    acl::sets_acl,
     copy_source::{self, CopySource},
     lock::{HOLD_HEADER, MODE_HEADER, UNTIL_HEADER},
-    tagging,
+    sse, tagging,
 };
 
 /// Tags that a policy may refer to.
@@ -114,30 +115,26 @@ impl RequestValues for PolicyContext<'_> {
             {
                 let value = self.request.query.get(name);
                 match *name {
+                    "max-keys" if self.op == Operation::ListMultipartUploads => one(None),
                     "max-keys" => {
                         one(value.and_then(|text| Some(text.parse::<i32>().ok()?.to_string())))
                     }
                     _ => one(value.map(str::to_owned)),
                 }
             }
-            ConditionKey::WriteHeader("x-amz-copy-source" | "x-amz-metadata-directive")
-                if !self.op.is_copy() =>
-            {
-                one(None)
-            }
             // The header may be encoded in several ways.
-            ConditionKey::WriteHeader("x-amz-copy-source") => {
+            ConditionKey::WriteHeader("x-amz-copy-source") if self.op.is_copy() => {
                 let source = self.request.header("x-amz-copy-source");
                 let source = source.map(|header| copy_source::parse(header, self.config));
                 let path = |source: CopySource| format!("{}/{}", source.bucket, text(&source.key));
                 one(source.and_then(Result::ok).map(path))
             }
             ConditionKey::WriteHeader("x-amz-server-side-encryption")
-                if self.request.is_upload_encrypted =>
+                if self.request.is_upload_encrypted && self.op == self.request.op =>
             {
                 one(Some("AES256".to_owned()))
             }
-            ConditionKey::WriteHeader(name) if !self.is_read() && self.op == self.request.op => {
+            ConditionKey::WriteHeader(name) if self.uses_header(name) => {
                 let lines: Vec<_> = self.request.head.get_all(name).map(text).collect();
                 let value = Some(lines.join(",")).filter(|value| !value.is_empty());
                 // A condition on an entity tag does not keep an object from being overwritten.
@@ -149,6 +146,9 @@ impl RequestValues for PolicyContext<'_> {
             | ConditionKey::AwsOnly
             | ConditionKey::Absent => one(None),
             ConditionKey::Header("x-amz-content-sha256") => one(self.find_payload_hash()),
+            ConditionKey::Header(name) if name.starts_with(sse::CUSTOMER_PREFIX) => {
+                one(self.find_customer_algorithm())
+            }
             ConditionKey::Header(name) => one(self.request.header(name).map(text)),
             ConditionKey::ExistingTag(tag) => match self.existing_tags {
                 KnownTags::Unread => KeyValues::Unread,
@@ -187,15 +187,19 @@ impl PolicyContext<'_> {
         }
     }
 
-    /// In a presigned URL, a parameter has precedence, and the default is not to sign the body.
+    /// A presigned URL does not sign the body by default. With Signature V4, its parameter has precedence.
     fn find_payload_hash(&self) -> Option<String> {
         const NAME: &str = "x-amz-content-sha256";
         let query = &self.request.query;
         let header = self.request.header(NAME).map(String::from_utf8_lossy);
+        if self.request.form.is_some() {
+            // Nothing compares the file with such a field.
+            return None;
+        }
         if !query.is_presigned() && !query.is_sigv2() {
             return header.map(String::from);
         }
-        let value = query.get_any_case(NAME).or(header.as_deref());
+        let value = query.get_any_case(NAME).filter(|_| !query.is_sigv2()).or(header.as_deref());
         Some(value.unwrap_or("UNSIGNED-PAYLOAD").to_owned())
     }
 
@@ -204,7 +208,9 @@ impl PolicyContext<'_> {
         let request = self.request;
         let text = match &request.form {
             _ if self.sender.is_none() || request.query.is_sigv2() => None,
-            Some(form) => form.field("x-amz-date").map(str::as_bytes),
+            Some(form) => {
+                form.field("x-amz-algorithm").and(form.field("x-amz-date")).map(str::as_bytes)
+            }
             None if request.query.is_presigned() => {
                 request.query.get_any_case("x-amz-date").map(str::as_bytes)
             }
@@ -235,8 +241,33 @@ impl PolicyContext<'_> {
         KeyValues::Known(value.into_iter().collect())
     }
 
-    fn is_read(&self) -> bool {
-        matches!(self.request.head.method.as_str(), "GET" | "HEAD")
+    /// Whether the operation obeys this header of a write.
+    fn uses_header(&self, name: &str) -> bool {
+        let op = self.op;
+        let completes = op == Operation::CompleteMultipartUpload;
+        let is_conditional =
+            completes || matches!(op, Operation::PutObject | Operation::CopyObject);
+        op == self.request.op
+            && match name {
+                "if-match" => is_conditional || op == Operation::DeleteObject,
+                "if-none-match" => is_conditional,
+                "x-amz-copy-source" => op.is_copy(),
+                "x-amz-metadata-directive" => op == Operation::CopyObject,
+                sse::SSE_HEADER => op.creates_object() || completes,
+                _ if name == "x-amz-acl" || name.starts_with("x-amz-grant-") => sets_acl(op),
+                _ => op.creates_object(),
+            }
+    }
+
+    /// The source of a copy has its own headers for SSE-C.
+    fn find_customer_algorithm(&self) -> Option<String> {
+        let is_source = self.request.op.is_copy()
+            && matches!(self.op, Operation::GetObject | Operation::GetObjectTagging);
+        let prefix = if is_source { sse::COPY_SOURCE_PREFIX } else { sse::CUSTOMER_PREFIX };
+        let name = format!("{prefix}algorithm");
+        // Any other value is empty, or refused.
+        let is_set = self.request.header(&name) == Some(sse::AES256.as_bytes());
+        (is_set && sse::accepts_header(self.request.op, &name)).then(|| sse::AES256.to_owned())
     }
 
     fn signature_version(&self) -> &'static str {
@@ -271,6 +302,9 @@ impl PolicyContext<'_> {
                 KnownTags::Unread => None,
                 KnownTags::Read(tags) => Some(tags.cloned().unwrap_or_default()),
             };
+        }
+        if !self.request.op.creates_object() {
+            return Some(Tags::new());
         }
         // A copy has the tags of its source, unless it replaces them.
         let replaces = self.request.header("x-amz-tagging-directive") == Some(b"REPLACE");

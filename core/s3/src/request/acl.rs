@@ -59,12 +59,12 @@ pub(crate) fn parse_acl_header(request: &Request) -> Result<Option<Acl>, S3Error
 
 /// Whether the header grants a permission in the ACL that this operation sets.
 pub(crate) fn is_grant_header(op: Operation, name: &str) -> bool {
-    let sets_acl = op.creates_object()
-        || matches!(
-            op,
-            Operation::CreateBucket | Operation::PutBucketAcl | Operation::PutObjectAcl
-        );
-    sets_acl && GRANT_HEADERS.iter().any(|(header, _)| *header == name)
+    sets_acl(op) && GRANT_HEADERS.iter().any(|(header, _)| *header == name)
+}
+
+pub(crate) fn sets_acl(op: Operation) -> bool {
+    op.creates_object()
+        || matches!(op, Operation::CreateBucket | Operation::PutBucketAcl | Operation::PutObjectAcl)
 }
 
 /// Checks whether the bucket allows this ACL, for itself or for an object.

@@ -148,9 +148,19 @@ impl Request {
         self.header("authorization").is_some_and(|value| value.starts_with(b"AWS "))
     }
 
-    /// The version that the parameters name. [`check_supported`] has refused anything else.
+    /// The version that the parameters name, if the operation has one. [`check_supported`] has refused anything else.
     pub(super) fn version(&self) -> Option<Version> {
-        self.query.get("versionId").and_then(Version::parse)
+        let is_ignored = self.key.is_none()
+            || self.op.creates_object()
+            || matches!(
+                self.op,
+                Operation::UploadPart
+                    | Operation::UploadPartCopy
+                    | Operation::ListParts
+                    | Operation::CompleteMultipartUpload
+                    | Operation::AbortMultipartUpload
+            );
+        self.query.get("versionId").filter(|_| !is_ignored).and_then(Version::parse)
     }
 
     /// The first value of a header field, or of its parameter in a presigned URL. `name` is in lower case.

@@ -22,7 +22,7 @@ fn policy_json(effect: &str, principal: Value, condition: Value) -> String {
     json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
 }
 
-fn deny_if(host: &mut Host, condition: Value) {
+pub(super) fn deny_if(host: &mut Host, condition: Value) {
     let reply = host.send(Req::put("/bucket?policy", policy_json("Deny", json!("*"), condition)));
     assert_eq!(reply.outcome(), "204", "{}", reply.text());
 }
@@ -167,4 +167,33 @@ fn a_version_with_a_public_acl_is_readable_by_its_id() {
     let target =
         format!("/bucket/k?versionId={}", stored.header("x-amz-version-id").expect("an ID"));
     assert_eq!(host.send(Req::get(&target).anonymous()).body, b"old");
+}
+
+#[test]
+fn ignored_fields_meet_no_condition() {
+    let put = |target: &str| Req::put(&format!("/bucket/k{target}"), "");
+    let (part, create) =
+        (|| put("?uploadId=1&partNumber=1"), Req::new("POST", "/bucket/k?uploads"));
+    let headers = [
+        ("x-amz-server-side-encryption-customer-algorithm", "", put("")),
+        ("if-none-match", "*", create),
+        ("if-match", "*", put("?tagging")),
+        ("if-match", "*", Req::new("DELETE", "/bucket/k?uploadId=1")),
+        ("x-amz-acl", "private", Req::new("DELETE", "/bucket/k")),
+        ("x-amz-storage-class", "STANDARD", part()),
+        ("x-amz-website-redirect-location", "/a", put("?acl")),
+        ("x-amz-metadata-directive", "COPY", part().header("x-amz-copy-source", "bucket/a")),
+    ];
+    let others = [
+        ("max-keys", Req::get("/bucket?uploads&max-keys=1")),
+        ("VersionId", put("?versionId=null")),
+        ("VersionId", Req::get("/bucket?versionId=null")),
+        ("RequestObjectTag/a", Req::get("/bucket/k").header("x-amz-tagging", "a=b")),
+    ];
+    let headers = headers.map(|(name, value, req)| (name, req.header(name, value)));
+    let mut host = Host::new();
+    for (key, req) in headers.into_iter().chain(others) {
+        deny_if(&mut host, json!({ "Null": { format!("s3:{key}"): true } }));
+        assert_eq!(host.send(req).outcome(), DENIED, "{key}");
+    }
 }

@@ -310,3 +310,24 @@ fn checksum_parameter_of_a_sigv2_url_is_verified() {
     };
     assert_eq!([put("123456789"), put("other")], ["200", "400 BadDigest"]);
 }
+
+#[test]
+fn ignored_form_fields_meet_no_condition() {
+    let mut host = Host::new();
+    let policy = encode_policy(r#", ["starts-with", "$x-amz-content-sha256", ""]"#);
+    let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, SECRET.as_bytes());
+    let signature = STANDARD.encode(hmac::sign(&key, policy.as_bytes()));
+    let fields = [
+        ("key", "in/k"),
+        ("policy", &policy),
+        ("AWSAccessKeyId", KEY_ID),
+        ("signature", &signature),
+        ("x-amz-date", "20231114T000000Z"),
+        ("x-amz-content-sha256", &"0".repeat(64)),
+    ];
+    assert_eq!(host.send(form_req(&fields, b"x")).outcome(), "204");
+    for key in ["s3:signatureAge", "s3:x-amz-content-sha256"] {
+        super::policy_conditions::deny_if(&mut host, serde_json::json!({ "Null": { key: true } }));
+        assert_eq!(host.send(form_req(&fields, b"x")).outcome(), DENIED, "{key}");
+    }
+}

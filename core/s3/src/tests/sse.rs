@@ -10,6 +10,7 @@ use mews_store::Table;
 use super::{
     get_ok,
     multipart::{complete_req, part_req},
+    policy_conditions::deny_if,
     put_ok,
 };
 
@@ -466,4 +467,15 @@ fn paused_download_continues_at_the_right_byte() {
         let reply = host.send(Req::get("/bucket/k").header("range", "bytes=7-58999"));
         assert!(reply.body == body[7..59_000], "{pause_after}");
     }
+}
+
+#[test]
+fn policy_that_demands_sse_c_checks_each_side_of_a_copy() {
+    let mut host = setup_host();
+    put_ok(&mut host, "/bucket/plain", PLAIN);
+    deny_if(&mut host, serde_json::json!({ "Null": { format!("s3:{SSE_C}algorithm"): true } }));
+    send_ok(&mut host, sse_c(Req::put("/bucket/k", PLAIN)));
+    let copy = |source| sse_c(Req::put("/bucket/copy", "")).header("x-amz-copy-source", source);
+    send_ok(&mut host, with_key(copy("bucket/k"), SOURCE_SSE_C, 5));
+    assert_eq!(host.send(copy("bucket/plain")).status, 403);
 }
