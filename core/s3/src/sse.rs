@@ -129,7 +129,7 @@ pub(super) fn source_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decr
     decryptor_if_encrypted(call, meta.sse.as_ref(), COPY_SOURCE_PREFIX)
 }
 
-fn decryptor_if_encrypted(
+pub(super) fn decryptor_if_encrypted(
     call: &S3Call,
     sse: Option<&Sse>,
     prefix: &str,

@@ -10,19 +10,22 @@ use mews_base::{
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     data::intent_op,
-    digest::combine_etags,
+    digest::{Hasher, combine_etags},
     encryption::{
         Decryptor,
         checksum::{encrypt_checksum, object_checksum, part_checksum},
     },
     limits::PARTS_MAX,
-    object::row::{self, ObjectWrite, WriteOutcome},
+    object::{
+        row::{self, ObjectWrite, WriteOutcome},
+        slices::{BlockSlices, DataSource, load_slice},
+    },
     upload::Upload,
 };
 use mews_store::{
     Guard, Table,
     table::{
-        object::{Content, ManifestRef, MarkValues, Meta, ObjectRow},
+        object::{BlockListRef, Content, ManifestRef, MarkValues, Meta, ObjectRow, Sse},
         upload::{IntentRow, ManifestPart, PartRow, RowRef, UploadOptions, UploadRow},
     },
 };
@@ -45,7 +48,7 @@ use crate::{
         version,
     },
     quota,
-    request::Request,
+    request::{Request, sse::CUSTOMER_PREFIX},
     sse,
     xml::{self, common::ChecksumXml},
 };
@@ -109,6 +112,12 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
                 continue;
             }
         };
+        let chosen = match expected.find_full_crc().filter(|_| kind.is_none() && !lacks_key) {
+            Some(crc) => {
+                Box::pin(compute_missing_crcs(cx, call, &upload, sse.as_ref(), crc, chosen)).await?
+            }
+            None => chosen,
+        };
         let mut meta = Meta {
             size: parts::total_len(&chosen),
             etag: combine_etags(listed.iter().map(|part| &part.etag[..]))
@@ -163,6 +172,33 @@ async fn read_part_list(cx: Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Erro
     xml::for_each_element(cx, &document, parts::XML_ROOT, |element| list.add_element(element))
         .await?;
     list.finish()
+}
+
+/// Reads the parts that were uploaded with another algorithm than the completion names.
+async fn compute_missing_crcs(
+    cx: Cx,
+    call: &S3Call,
+    upload: &Upload,
+    sse: Option<&Sse>,
+    crc: Algorithm,
+    mut parts: Vec<ManifestPart>,
+) -> Result<Vec<ManifestPart>, S3Error> {
+    for ManifestPart { part, .. } in &mut parts {
+        if part.checksum.as_ref().is_some_and(|checksum| checksum.algorithm == crc) {
+            continue;
+        }
+        let decryptor = sse::decryptor_if_encrypted(call, sse, CUSTOMER_PREFIX)?;
+        let list = BlockListRef { data: part.data, block_max: part.block_max };
+        let source = DataSource::Blocks(list, part.salt);
+        let mut slices =
+            BlockSlices::new(upload.target.position, &source, part.size, 0..part.size, &[]);
+        let mut hasher = Hasher::new(crc);
+        while let Some(slice) = slices.next(cx, &call.view).await? {
+            hasher.update(&load_slice(cx, &call.view, slice, decryptor.as_ref()).await?);
+        }
+        part.checksum = Some(hasher.finish());
+    }
+    Ok(parts)
 }
 
 fn build_write(
@@ -298,6 +334,21 @@ impl ExpectedObject {
         Ok(Self { size, checksum, scope })
     }
 
+    /// The kind of the named checksum. Only a composite one ends with the number of parts.
+    fn infer_kind(&self) -> Option<ChecksumKind> {
+        let (algorithm, value) = self.checksum.as_ref()?;
+        let is_full = algorithm.allows_scope(Scope::FullObject)
+            && !(value.contains('-') && algorithm.allows_scope(Scope::Composite));
+        let scope = if is_full { Scope::FullObject } else { Scope::Composite };
+        Some(ChecksumKind { algorithm: *algorithm, scope: self.scope.unwrap_or(scope) })
+    }
+
+    /// The algorithm of the named checksum, if that is a CRC of the whole object.
+    fn find_full_crc(&self) -> Option<Algorithm> {
+        let ChecksumKind { algorithm, scope } = self.infer_kind()?;
+        (scope == Scope::FullObject && algorithm.allows_scope(scope)).then_some(algorithm)
+    }
+
     /// Checks parts whose checksums cannot be decrypted. The object gets none.
     fn check_without_key(&self, parts: &[ManifestPart]) -> Result<Option<Checksum>, S3Error> {
         if self.checksum.is_some() {
@@ -320,16 +371,7 @@ impl ExpectedObject {
             )));
         }
         // An upload created without a checksum may still be verified here, if its parts have the necessary checksums.
-        let kind = kind.or_else(|| {
-            let (algorithm, _) = self.checksum.as_ref()?;
-            let full = if algorithm.allows_scope(Scope::FullObject) {
-                Scope::FullObject
-            } else {
-                Scope::Composite
-            };
-            Some(ChecksumKind { algorithm: *algorithm, scope: self.scope.unwrap_or(full) })
-        });
-        let Some(kind) = kind else {
+        let Some(kind) = kind.or_else(|| self.infer_kind()) else {
             return match (self.scope, parts::derive_full_checksum(parts)) {
                 (None, derived) | (Some(Scope::FullObject), derived @ Some(_)) => Ok(derived),
                 (Some(_), _) => Err(S3Error::invalid_request(

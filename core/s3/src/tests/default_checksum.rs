@@ -139,3 +139,14 @@ fn attributes_list_parts_only_with_a_composite_checksum() {
     let full = read_attributes("FULL_OBJECT");
     assert_eq!(full.element("ObjectParts"), Some("<PartsCount>1</PartsCount>"));
 }
+
+#[test]
+fn completion_recognises_a_composite_crc_by_its_part_count() {
+    let mut host = setup_host();
+    let (upload, name) = (create_upload(&mut host, "/bucket/k"), "x-amz-checksum-crc32");
+    let sent = host.send(part_req("/bucket/k", &upload, 1, b"123456789").header(name, "y/Q5Jg=="));
+    let of_part = digest::compute_checksum(Algorithm::Crc32, b"123456789").value;
+    let composite = digest::compute_checksum(Algorithm::Crc32, &of_part).to_base64(None) + "-1";
+    let req = complete_req("/bucket/k", &upload, &[(1, sent.header("etag").expect("a tag"))]);
+    assert_eq!(host.send(req.header(name, composite)).element("ChecksumType"), Some("COMPOSITE"));
+}

@@ -479,3 +479,33 @@ fn policy_that_demands_sse_c_checks_each_side_of_a_copy() {
     send_ok(&mut host, with_key(copy("bucket/k"), SOURCE_SSE_C, 5));
     assert_eq!(host.send(copy("bucket/plain")).status, 403);
 }
+
+#[test]
+fn completion_verifies_a_crc_that_the_parts_lack() {
+    let (mut host, body) = (setup_host(), plain_text(40_000));
+    let (plain, sse_s3): (fn(Req) -> Req, fn(Req) -> Req) =
+        (|req| req, |req| req.header(SSE_S3, "AES256"));
+    for (encrypt, add_key) in [(plain, plain), (sse_s3, plain), (sse_c, sse_c)] {
+        for crc in [Algorithm::Crc32, Algorithm::Crc64Nvme] {
+            let created = send_ok(&mut host, encrypt(Req::new("POST", "/bucket/k?uploads")));
+            let upload = created.element("UploadId").expect("an ID");
+            let (start, end) = body.split_at(20_001);
+            let first = part_req("/bucket/k", upload, 1, start)
+                .header("x-amz-checksum-crc32", compute_checksum(Algorithm::Crc32, start).1);
+            let [one, two] = [first, part_req("/bucket/k", upload, 2, end)].map(|req| {
+                send_ok(&mut host, add_key(req)).header("etag").expect("a tag").to_owned()
+            });
+            for (bytes, expected) in [(start, "400 BadDigest"), (&body[..], "200")] {
+                let req = add_key(complete_req("/bucket/k", upload, &[(1, &one), (2, &two)]));
+                let reply =
+                    host.send(req.header(crc.header_name(), compute_checksum(crc, bytes).1));
+                assert_eq!(reply.outcome(), expected);
+            }
+            let read = add_key(Req::get("/bucket/k")).header("x-amz-checksum-mode", "ENABLED");
+            assert_eq!(
+                host.send(read).header(crc.header_name()),
+                Some(&*compute_checksum(crc, &body).1)
+            );
+        }
+    }
+}
