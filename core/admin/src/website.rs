@@ -32,8 +32,11 @@ impl From<WebsiteError> for AdminError {
 pub(super) fn parse_access(access: WebsiteAccess) -> Result<WebsiteChange, AdminError> {
     let WebsiteAccess { enabled, index_document: index, error_document: error, .. } = access;
     let rules = access.routing_rules.map(|rules| {
-        let rules =
-            rules.into_iter().map(|rule| rule.with_default_code(DEFAULT_REDIRECT_STATUS).parse());
+        let rules = rules.into_iter().map(|rule| {
+            // The default code must not make an empty redirect valid.
+            rule.clone().parse()?;
+            rule.with_default_code(DEFAULT_REDIRECT_STATUS).parse()
+        });
         rules.collect::<Result<Vec<_>, _>>()
     });
     let rules = rules.transpose()?;

@@ -134,7 +134,9 @@ impl WebsiteRule {
             Some(status) if !is_same_origin => {
                 return Err(WebsiteError::RewriteToOtherHost(status));
             }
-            None if is_same_origin && replace.is_none() => return Err(WebsiteError::EmptyRedirect),
+            None if is_same_origin && replace.is_none() && status.is_none() => {
+                return Err(WebsiteError::EmptyRedirect);
+            }
             Some(_) | None => {}
         }
         Ok(RoutingRule { prefix, error, host, protocol, status, replace })
@@ -268,7 +270,7 @@ pub enum WebsiteError {
     EmptyErrorDocument,
     /// A redirect to the requested URL itself.
     #[error(
-        "a Redirect needs at least one of HostName, Protocol, ReplaceKeyPrefixWith and ReplaceKeyWith; otherwise it is a loop"
+        "a Redirect needs at least one of HostName, HttpRedirectCode, Protocol, ReplaceKeyPrefixWith and ReplaceKeyWith"
     )]
     EmptyRedirect,
     /// A condition on a status outside 400 to 499.

@@ -2,7 +2,7 @@
 //!
 //! XML 1.0 cannot represent most control characters, U+FFFE and U+FFFF, but keys may contain them. Documents have them as
 //! references nevertheless, like those of AWS: strict parsers refuse these, and no parser reads another key. Clients can
-//! avoid that by `encoding-type=url`. Error messages replace them.
+//! avoid that by `encoding-type=url`. Error messages and the result of DeleteObjects replace them.
 
 pub(crate) mod common;
 mod elements;
@@ -78,6 +78,11 @@ pub fn to_xml_with<T: Serialize>(root: &str, value: &T, more: &str) -> Result<By
         }
     }
     Ok(Bytes::from(escaped))
+}
+
+/// Replaces the characters that XML cannot represent.
+pub(crate) fn to_lossy_text(text: &str) -> String {
+    text.replace(|c| !is_xml_char(c), "\u{fffd}")
 }
 
 /// Serialises `value` as an element within a document.

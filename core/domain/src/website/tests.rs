@@ -78,12 +78,9 @@ fn key_and_prefix_replacement_are_mutually_exclusive() {
 }
 
 #[test]
-fn redirect_without_destination_is_refused() {
+fn empty_redirect_is_refused() {
     assert_eq!(parse_redirect(json!({})), Err(WebsiteError::EmptyRedirect));
-    assert_eq!(
-        parse_redirect(json!({ "HttpRedirectCode": 302 })),
-        Err(WebsiteError::EmptyRedirect)
-    );
+    assert!(parse_redirect(json!({ "HttpRedirectCode": 307 })).is_ok(), "as on AWS");
     assert!(parse_redirect(json!({ "HttpRedirectCode": 200 })).is_ok(), "it shows what is there");
 }
 

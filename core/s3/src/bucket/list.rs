@@ -53,7 +53,7 @@ pub async fn list_buckets(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let region = &call.view.config.region;
     let limit = parse_max_buckets(call)?;
     let prefix = query.get("prefix").unwrap_or_default();
-    let after = query.get("continuation-token");
+    let after = query.get("continuation-token").filter(|text| !text.is_empty());
     let after = after.map(|text| token::decode_token("buckets", text)).transpose()?;
     let mut buckets = match query.get("bucket-region") {
         Some(asked) if asked != region => Vec::new(),

@@ -28,7 +28,7 @@ use mews_domain::{
 use mews_store::{
     Guard, Op, Table,
     table::{
-        object::{Content, MarkValues, Meta, ObjectRow, Tags},
+        object::{Content, MarkValues, Meta, ObjectRow, Tags, VersionSlot},
         public::Acl,
     },
 };
@@ -105,16 +105,13 @@ impl CopyOptions {
         let algorithm = request.header("x-amz-checksum-algorithm").filter(|name| !name.is_empty());
         let algorithm = algorithm.map(parse_algorithm).transpose()?;
         let redirect = meta::parse_redirect(request)?.map(<[u8]>::to_vec);
-        let has = |name| request.header(name).is_some();
+        let names_class = request.header(meta::CLASS_HEADER).is_some_and(|value| !value.is_empty());
         let class = request
             .header(meta::CLASS_HEADER)
             .filter(|class| !class.is_empty() && *class != STORAGE_CLASSES[0].as_bytes());
         let class = class.map(<[u8]>::to_vec);
-        let is_changed = has(meta::CLASS_HEADER)
-            || has("x-amz-server-side-encryption")
-            || has("x-amz-server-side-encryption-customer-algorithm");
         let has_changes =
-            new_headers.is_some() || redirect.is_some() || algorithm.is_some() || is_changed;
+            new_headers.is_some() || redirect.is_some() || algorithm.is_some() || names_class;
         let acl = parse_new_acl(&call.request, &call.bucket().row)?;
         Ok(Self { new_headers, tags, acl, redirect, class, algorithm, has_changes })
     }
@@ -203,8 +200,8 @@ async fn try_copy(
     conditions::check(&call.request.head, validators)?;
     check_source_len(meta.size)?;
     let encryptor = sse::new_encryptor(cx, call)?;
-    let new_key = encryptor.as_ref().map(|encryptor| encryptor.stored.key);
-    let has_changes = options.has_changes || new_key != meta.sse.map(|sse| sse.key);
+    // As on AWS, any encryption counts as a change, also the bucket's default.
+    let has_changes = options.has_changes || encryptor.is_some() || meta.sse.is_some();
     if target.row_key == from.row_key && from.version.is_none() && !has_changes {
         return Err(S3Error::invalid_request(
             "This copy request is illegal because it is trying to copy an object to itself without changing the object's \
@@ -257,7 +254,11 @@ async fn try_copy(
         WriteOutcome::Done(version, modified) => {
             let checksum = ChecksumXml::of_object(new.checksum.as_ref(), None);
             let response = copy_response("CopyObjectResult", &new.etag, checksum, modified)?;
-            let response = version::add_new_id(response, target, version);
+            // Unlike an upload, a copy announces a null version.
+            let response = match target.slot {
+                Some(VersionSlot::Null) => response.header("x-amz-version-id", "null"),
+                Some(VersionSlot::Id) | None => version::add_new_id(response, target, version),
+            };
             let response = sse::add_headers(response, call, new.sse.as_ref());
             let response = expiration::add_header(response, call, new.size, tags, modified);
             Ok(source::add_version_header(response, from, &stored.row))

@@ -243,8 +243,12 @@ fn build_result(
         let error = refusal.or(error);
         let DeleteEntry { key, version_id, .. } = object;
         history::record_deletion(cx, call, &key, version_id.as_deref(), error.as_ref());
+        // One unreadable key would hide the results of all others.
+        let key = xml::to_lossy_text(&key);
+        let version_id = version_id.as_deref().map(xml::to_lossy_text);
         match error {
             Some(S3Error { code, message, .. }) => {
+                let message = xml::to_lossy_text(&message);
                 result.errors.push(DeleteErrorXml { key, version_id, code: code.name(), message });
             }
             None if request.quiet => {}

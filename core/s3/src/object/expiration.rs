@@ -7,9 +7,12 @@ use mews_domain::{
     upload::Upload,
 };
 use mews_store::table::object::Tags;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::utf8_percent_encode;
 
-use crate::call::{Response, S3Call};
+use crate::{
+    call::{Response, S3Call},
+    list::page::URL_ENCODE_SET,
+};
 
 /// Adds when the current version of the request's object expires.
 pub(crate) fn add_header(
@@ -38,5 +41,5 @@ fn find_first_rule(call: &S3Call, item: LifecycleItem<'_>) -> Option<(String, St
     let key = call.request.key.as_deref()?;
     let DueRule { at, rule } =
         find_due_rule(&call.bucket().row.lifecycle.value, &LifecycleItem { key, ..item })?;
-    Some((date::to_http(at), utf8_percent_encode(&rule.id, NON_ALPHANUMERIC).to_string()))
+    Some((date::to_http(at), utf8_percent_encode(&rule.id, URL_ENCODE_SET).to_string()))
 }

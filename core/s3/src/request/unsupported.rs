@@ -147,7 +147,17 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
             "The storage class you specified is not valid.",
         )
         .detail("StorageClassRequested", text)),
-        "content-range" if op == Operation::PutObject || op == Operation::UploadPart => refused(),
+        "content-range"
+            if op.is_copy() || matches!(op, Operation::PutObject | Operation::UploadPart) =>
+        {
+            refused()
+        }
+        "x-amz-copy-source-range" if op == Operation::UploadPartCopy => Ok(()),
+        "range" | "x-amz-copy-source-range" if op.is_copy() => {
+            Err(S3Error::invalid_request(format!(
+                "This copy cannot have the header {name}. To copy a range, use UploadPartCopy with x-amz-copy-source-range."
+            )))
+        }
         "x-amz-object-lock-mode"
         | "x-amz-object-lock-retain-until-date"
         | "x-amz-object-lock-legal-hold"
@@ -188,5 +198,5 @@ fn is_unknown_checksum(name: &str) -> bool {
 
 /// Quickly skips the many fields that are never refused.
 fn may_be_refused(name: &str) -> bool {
-    name.starts_with("x-amz-") || name == "content-range"
+    name.starts_with("x-amz-") || name == "content-range" || name == "range"
 }

@@ -134,3 +134,8 @@ fn bucket_operations_report_the_arn() {
     }
     assert_eq!(host.send(Req::get("/")).element("BucketArn"), Some("arn:aws:s3:::another"));
 }
+
+#[test]
+fn empty_continuation_token_lists_buckets_from_the_start() {
+    assert_eq!(Host::new().send(Req::get("/?continuation-token=")).element("Name"), Some("bucket"));
+}

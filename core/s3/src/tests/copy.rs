@@ -283,3 +283,16 @@ fn copy_range_outside_the_source_is_refused() {
     assert_eq!(copy_part(&mut host, Some("bytes=0-")).1.outcome(), "400 InvalidArgument");
     assert_eq!(copy_part(&mut host, None).1.outcome(), "200");
 }
+
+#[test]
+fn range_that_a_copy_would_ignore_is_refused() {
+    let mut host = Host::new();
+    put_ok(&mut host, "/bucket/k", "123456789");
+    for (query, name) in
+        [("", "range"), ("", "x-amz-copy-source-range"), ("?uploadId=1&partNumber=1", "range")]
+    {
+        let req =
+            Req::put(&format!("/bucket/copy{query}"), "").header("x-amz-copy-source", "bucket/k");
+        assert_eq!(host.send(req.header(name, "bytes=0-2")).outcome(), "400 InvalidRequest");
+    }
+}

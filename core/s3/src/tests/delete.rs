@@ -115,7 +115,7 @@ fn a_key_may_have_characters_that_xml_does_not_allow() {
     put_ok(&mut host, "/bucket/%01", "x");
     let reply = host.send(delete_many("<Delete><Object><Key>\u{1}</Key></Object></Delete>"));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
-    assert!(reply.text().contains("<Deleted><Key>&#1;</Key></Deleted>"), "{}", reply.text());
+    assert!(reply.text().contains("<Deleted><Key>\u{fffd}</Key></Deleted>"), "{}", reply.text());
     assert_eq!(host.send(Req::get("/bucket/%01")).outcome(), "404 NoSuchKey");
 }
 

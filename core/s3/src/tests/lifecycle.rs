@@ -8,7 +8,7 @@ use mews_store::{
 
 use super::put_ok;
 
-const RULES: &str = "<Rule><ID>old logs</ID><Filter><Prefix>logs/</Prefix></Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration><AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>";
+const RULES: &str = "<Rule><ID>old logs_v1.0-a</ID><Filter><Prefix>logs/</Prefix></Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration><AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>";
 
 fn host_with_rules() -> Host {
     let mut host = Host::new();
@@ -21,7 +21,7 @@ fn host_with_rules() -> Host {
 fn lifecycle_configuration_is_set_read_and_deleted() {
     let mut host = host_with_rules();
     let read = host.send(Req::get("/bucket?lifecycle"));
-    assert_eq!((read.outcome().as_str(), read.element("ID")), ("200", Some("old logs")));
+    assert_eq!((read.outcome().as_str(), read.element("ID")), ("200", Some("old logs_v1.0-a")));
     // Terraform waits for it.
     let header = "x-amz-transition-default-minimum-object-size";
     assert_eq!(read.header(header), Some("all_storage_classes_128K"));
@@ -36,7 +36,8 @@ fn lifecycle_configuration_is_set_read_and_deleted() {
 #[test]
 fn responses_have_the_expiration_header() {
     let mut host = host_with_rules();
-    let expected = Some("expiry-date=\"Thu, 16 Nov 2023 00:00:00 GMT\", rule-id=\"old%20logs\"");
+    let expected =
+        Some("expiry-date=\"Thu, 16 Nov 2023 00:00:00 GMT\", rule-id=\"old%20logs_v1.0-a\"");
     let copy = Req::put("/bucket/logs/b", "").header("x-amz-copy-source", "/bucket/logs/a");
     for req in [
         Req::put("/bucket/logs/a", "x"),
@@ -59,7 +60,7 @@ fn upload_responses_have_the_abort_date_header() {
     let listed = host.send(Req::get(&format!("/bucket/logs/a?uploadId={upload}")));
     for reply in [created, listed] {
         assert_eq!(reply.header("x-amz-abort-date"), Some("Sat, 18 Nov 2023 00:00:00 GMT"));
-        assert_eq!(reply.header("x-amz-abort-rule-id"), Some("old%20logs"));
+        assert_eq!(reply.header("x-amz-abort-rule-id"), Some("old%20logs_v1.0-a"));
     }
 }
 

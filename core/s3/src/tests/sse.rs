@@ -509,3 +509,13 @@ fn completion_verifies_a_crc_that_the_parts_lack() {
         }
     }
 }
+
+#[test]
+fn default_encryption_allows_a_copy_onto_itself() {
+    let mut host = setup_host();
+    let rule = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>";
+    assert_eq!(put_encryption(&mut host, rule), "200");
+    put_ok(&mut host, "/bucket/k", PLAIN);
+    send_ok(&mut host, Req::put("/bucket/k", "").header("x-amz-copy-source", "bucket/k"));
+    assert_eq!(get_ok(&mut host, "/bucket/k"), PLAIN);
+}

@@ -330,3 +330,12 @@ fn the_owner_of_a_delete_marker_is_no_access_key() {
     let is_lister = listed.elements("ID").into_iter().map(|id| id == mews_core::testing::KEY_ID);
     assert!(is_lister.eq([false, true]), "{}", listed.text());
 }
+
+#[test]
+fn copy_announces_its_null_version_while_versioning_is_suspended() {
+    let mut host = versioned_host();
+    assert_eq!(host.send(put_versioning("Suspended")).outcome(), "200");
+    assert_eq!(host.send(Req::put("/bucket/k", "x")).header("x-amz-version-id"), None);
+    let copy = Req::put("/bucket/copy", "").header("x-amz-copy-source", "bucket/k");
+    assert_eq!(host.send(copy).header("x-amz-version-id"), Some("null"));
+}
