@@ -280,10 +280,31 @@ const readZip = (zip) => {
 };
 const selected = (action) => page.locator(".selection").getByRole("button", { name: action }).click();
 const download = async (start) => (await Promise.all([page.waitForEvent("download"), start()]))[0];
+const customerKey = Buffer.alloc(32);
+const sseC = { algorithm: "AES256", key: customerKey.toString("base64"), "key-md5": createHash("md5").update(customerKey).digest("base64") };
+const awkward = {
+  // Its content is no gzip, so a browser that unpacks it fails.
+  "trip/dump.gz": { "content-encoding": "gzip" },
+  "trip/f": {},
+  "trip/f/g": {},
+  "trip/f_": {},
+  "trip/secret": Object.fromEntries(Object.entries(sseC).map(([name, value]) => [`x-amz-server-side-encryption-customer-${name}`, value])),
+};
+for (const [key, headers] of Object.entries(awkward)) await request("PUT", { key }, { body: key, headers });
 await page.getByLabel("Select trip/").check();
 const archive = await download(() => selected("Download"));
 equal(archive.suggestedFilename(), "trip.zip");
-equal(readZip(readFileSync(await archive.path())), [["trip/_../_../ö", "trip/../../ö"], ["trip/day 2/", ""], ["trip/lake.txt", "trip/lake.txt"]]);
+const notes = [
+  `Left out "trip/secret": it is encrypted with a client's key (SSE-C).`,
+  `Renamed "trip/../../ö" to "trip/_../_../ö".`,
+  `Renamed "trip/f" to "trip/f__".`,
+];
+equal(readZip(readFileSync(await archive.path())), [
+  ["trip/_../_../ö", "trip/../../ö"], ["trip/day 2/", ""], ["trip/dump.gz", "trip/dump.gz"], ["trip/f__", "trip/f"],
+  ...["trip/f/g", "trip/f_", "trip/lake.txt"].map((key) => [key, key]), ["ARCHIVE-NOTES.txt", `${notes.join("\n")}\n`],
+]);
+equal(await dialog.getByRole("listitem").allTextContents(), notes);
+await close();
 step("a folder as ZIP, without paths that lead out of it");
 
 await page.getByLabel("Select all").check();
@@ -299,7 +320,7 @@ await page.getByText("Restored.").waitFor();
 await listed();
 for (const each of ["trip/", "report"]) await page.getByLabel(`Select ${each}`).check();
 await selected("Restore");
-await page.getByText("4 objects restored").waitFor();
+await page.getByText("9 objects restored").waitFor();
 await checkProperties("report");
 await page.getByLabel("Show deleted").uncheck();
 await button("drawing.svg").waitFor({ state: "detached" });

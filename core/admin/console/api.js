@@ -194,10 +194,13 @@ export function xml(name, content) {
 /** Decodes a key in a listing with `encoding-type=url`. */
 export const decodeKey = (value) => decodeURIComponent((value ?? "").replaceAll("+", "%20"));
 
+/** Without this parameter, browsers unpack an object that has a `Content-Encoding`. */
+export const AS_STORED = { "response-content-encoding": "identity" };
+
 /** A URL for images, videos and downloads, to which a page cannot add a token. It is valid for ten minutes. */
 export async function objectLink(bucket, key, { versionId, download } = {}) {
   const disposition = download ? `attachment; filename*=UTF-8''${encodeStrictly(key.split("/").at(-1) || "object")}` : undefined;
-  const parameters = { key, versionId, "response-content-disposition": disposition };
+  const parameters = { key, versionId, "response-content-disposition": disposition, ...(download && AS_STORED) };
   const session = keySession.get();
   if (session) return objectUrl(bucket, { key, ...signQuery(session, readSessionTime(session), toS3Request("GET", bucket, parameters), 600) }).href;
   const { ticket } = await post("CreateObjectTicket", { bucketId: bucket, key, versionId });

@@ -137,12 +137,15 @@ class Folder {
   async download() {
     const { bucket, prefix, chosen } = this;
     if (chosen.length === 1 && !chosen[0].isFolder && !chosen[0].isDeleted) return download(bucket.id, chosen[0].key);
-    const archive = await showWork("Creating the ZIP archive", (progress) => archiveEntries(bucket.id, prefix, chosen, progress));
+    const { archive, notes, notesPath } = await showWork("Creating the ZIP archive", (progress) => archiveEntries(bucket.id, prefix, chosen, progress));
     const name = (chosen.length === 1 ? chosen[0].name : baseName(prefix)).replace(/\/$/, "") || bucketName(bucket);
     const url = URL.createObjectURL(archive);
     saveUrl(url, `${name}.zip`);
     // The browser needs it until the download has begun.
     setTimeout(() => URL.revokeObjectURL(url), 60000);
+    if (notes.length === 0) return;
+    const body = [h("ul", {}, notes.slice(0, 10).map((note) => h("li", {}, note))), h("p", {}, `${notesPath} in the archive has the whole list.`)];
+    await dialog({ title: `${count(notes.length, "file")} left out or renamed`, body, cancel: "Close" });
   }
 
   async delete() {

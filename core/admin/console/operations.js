@@ -1,6 +1,6 @@
 // Operations on objects that take several requests: listing, copying, deleting, restoring and archiving.
 
-import { decodeKey, elements, s3, sendXml, text, xml } from "./api.js";
+import { AS_STORED, decodeKey, elements, s3, sendXml, text, xml } from "./api.js";
 import { baseName, bytes, count, number } from "./format.js";
 import { ZIP_BYTES_MAX, ZIP_FILES_MAX, ZipWriter } from "./zip.js";
 
@@ -135,7 +135,15 @@ export async function restoreEntries(bucket, entries, { signal, report }) {
   return restored;
 }
 
-/** A ZIP archive of entries, with their paths below `prefix`. */
+/** Why one object cannot be read, by status. Other errors concern all objects. */
+const OMISSION_REASONS = {
+  400: "it is encrypted with a client's key (SSE-C)",
+  403: "access is denied",
+  404: "it was deleted meanwhile",
+  500: "the node cannot read it",
+};
+
+/** A ZIP archive of entries, with their paths below `prefix`. `notes` names the omitted and renamed files, as does the file `notesPath` in it. */
 export async function archiveEntries(bucket, prefix, entries, { signal, report }) {
   const objects = [];
   let size = 0;
@@ -149,17 +157,25 @@ export async function archiveEntries(bucket, prefix, entries, { signal, report }
     }
   }
   if (objects.length === 0) throw new Error("The selection has only deleted files. Restore them first.");
-  const zip = new ZipWriter();
+  // An object with data is no folder, whatever its name.
+  const paths = objects.map(({ key, size }) => (size > 0 ? key.replace(/\/$/, "/_") : key).slice(prefix.length));
+  const [zip, omitted, renamed] = [new ZipWriter(paths), [], []];
   for (const [at, { key, modified }] of objects.entries()) {
     report(`File ${number(at + 1)} of ${number(objects.length)}, ${bytes(size)} in all`);
-    const { response } = await s3("GET", bucket, { key }, { type: "blob", signal }).catch((error) => {
-      throw signal.aborted ? error : new Error(`${key}: ${error.message}`);
-    });
-    // An object with data is no folder, whatever its name.
-    const path = key.slice(prefix.length);
-    await zip.add(response.size > 0 ? path.replace(/\/$/, "/_") : path, response, modified);
+    try {
+      const { response } = await s3("GET", bucket, { key, ...AS_STORED }, { type: "blob", signal });
+      const path = await zip.add(paths[at], response, modified);
+      if (prefix + path !== key) renamed.push(`Renamed ${JSON.stringify(key)} to ${JSON.stringify(path)}.`);
+    } catch (error) {
+      if (signal.aborted || error.isSignedOut) throw error;
+      if (!OMISSION_REASONS[error.status]) throw new Error(`${key}: ${error.message}`, { cause: error });
+      omitted.push(`Left out ${JSON.stringify(key)}: ${OMISSION_REASONS[error.status]}.`);
+    }
   }
-  return zip.finish();
+  if (omitted.length === objects.length) throw new Error(`No file can be read. ${omitted[0]}`);
+  const notes = [...omitted, ...renamed];
+  const notesPath = notes.length > 0 && (await zip.add("ARCHIVE-NOTES.txt", new Blob(notes.map((note) => `${note}\n`)), Date.now()));
+  return { archive: zip.finish(), notes, notesPath };
 }
 
 /** The canned ACL that has the grants of this document, unless it is private. */

@@ -28,10 +28,18 @@ export class ZipWriter {
   paths = new Set();
   offset = 0;
 
-  /** Adds a file, or a folder if the path ends with a slash. */
+  /** It needs all paths first: S3 allows `f` beside `f/g`, but on a disk that file needs another name. */
+  constructor(paths) {
+    const listFolders = (path) => Array.from(path.matchAll(/\//g), ({ index }) => path.slice(0, index));
+    this.folders = new Set(paths.map(sanitizePath).flatMap(listFolders));
+    this.wanted = new Set(paths);
+  }
+
+  /** Adds a file, or a folder if the path ends with a slash. Returns its path in the archive. */
   async add(path, blob, modified) {
     let unique = sanitizePath(path);
-    while (this.paths.has(unique)) unique = unique.replace(/\/?$/, "_$&");
+    const isTaken = (name) => this.paths.has(name) || this.folders.has(name) || (name !== path && this.wanted.has(name));
+    while (isTaken(unique)) unique = unique.replace(/\/?$/, "_$&");
     this.paths.add(unique);
     let crc = 0;
     const reader = blob.stream().getReader();
@@ -45,6 +53,7 @@ export class ZipWriter {
     this.directory.push(packFields([4, 0x02014b50], [2, 0x314], ...common, [2, 0], [2, 0], [2, 0], [4, mode << 16], [4, this.offset]), name);
     this.parts.push(header, name, blob);
     this.offset += header.length + name.length + blob.size;
+    return unique;
   }
 
   finish() {
