@@ -276,6 +276,7 @@ fn build_target(call: Call, query: &Query) -> String {
 }
 
 /// An Admin API with TLS never leads to plain HTTP, so objects are as protected as the token.
+/// `public_url` is no candidate: during a migration, it may still lead to the old store.
 fn select_endpoint(admin: &ServerUrl, s3: &NodeEndpoint, web: &NodeEndpoint) -> Option<String> {
     let build_url = |scheme: &str, port: Option<u16>, web_port| {
         let is_website = port == web_port && mews_http::host::is_domain(&admin.host);
@@ -284,7 +285,6 @@ fn select_endpoint(admin: &ServerUrl, s3: &NodeEndpoint, web: &NodeEndpoint) -> 
     };
     let urls = [
         build_url("http", s3.port, web.port),
-        s3.public_url.clone().flatten(),
         build_url("https", s3.tls_port, web.tls_port),
         // The proxy that adds TLS to the Admin API may do so for this port.
         build_url("https", s3.port, web.port),
@@ -304,7 +304,9 @@ mod tests {
     #[test]
     fn s3_endpoint_follows_the_ports_of_the_node() {
         let parse = |ports| parse_answer::<NodeEndpoint>(&ports).unwrap();
-        let s3 = parse(json!({ "port": 9000, "tlsPort": 443, "rootDomain": "s3.example" }));
+        let s3 = parse(
+            json!({ "port": 9000, "tlsPort": 443, "rootDomain": "s3.example", "publicUrl": "https://old.example" }),
+        );
         let web = parse(json!({ "tlsPort": 443 }));
         let select = |url| select_endpoint(client_at(url).url(), &s3, &web).unwrap();
         assert_eq!(select("http://nas.example:1"), "http://nas.example:9000");

@@ -34,6 +34,16 @@ pub struct AdminOptions {
     pub config: Option<String>,
 }
 
+impl AdminOptions {
+    /// Selects the node in this directory, even if `MEWS_ADMIN_URL` names another one.
+    pub fn for_local_node(dir: &Path) -> Result<Self, Failure> {
+        let url = read_saved_url(&dir.join(plan::META_DIR))?.value;
+        let saved = || read_token_in_dir(dir).map(|token| token.value);
+        let token = read_local_token_variable().map_or_else(saved, Ok)?;
+        Ok(Self { url: Some(url), token: Some(token), ..Self::default() })
+    }
+}
+
 /// A value, and its file if it came from neither an option nor a variable.
 #[derive(Clone, Debug)]
 pub struct Sourced<T> {
@@ -80,10 +90,18 @@ fn locate_by_dir(options: AdminOptions) -> Result<UrlAndToken, Failure> {
         }
         None => read_saved_url(&dir.join(plan::META_DIR))?,
     })?;
+    Ok((url, token.map(Sourced::given).map_or_else(|| read_token_in_dir(dir), Ok)?))
+}
+
+fn read_token_in_dir(dir: &Path) -> Result<Sourced<String>, Failure> {
     // `serve` creates it beside the metadata.
     let beside = dir.join(plan::META_DIR).join(plan::ADMIN_TOKEN);
-    let path = if beside.exists() { beside } else { dir.join(plan::ADMIN_TOKEN) };
-    Ok((url, token.map(Sourced::given).map_or_else(|| read_token(&path), Ok)?))
+    read_token(&if beside.exists() { beside } else { dir.join(plan::ADMIN_TOKEN) })
+}
+
+/// Beside `MEWS_ADMIN_URL`, the variable has the token for that address.
+fn read_local_token_variable() -> Option<String> {
+    read_env("MEWS_ADMIN_TOKEN").filter(|_| read_env("MEWS_ADMIN_URL").is_none())
 }
 
 /// Reads only the options that it needs, because the user may have no access to the node's other secrets.
@@ -110,8 +128,7 @@ fn locate_by_config(path: &Path, options: AdminOptions) -> Result<UrlAndToken, F
         (None, Some(Ok(address))) if address.port() == 0 => read_saved_url(metadata_dir)?,
         (None, Some(Ok(address))) => Sourced::from_file(&messages::admin_url(address), path),
     })?;
-    // Beside MEWS_ADMIN_URL, the variable has the token for that address.
-    let variable = read_env("MEWS_ADMIN_TOKEN").filter(|_| read_env("MEWS_ADMIN_URL").is_none());
+    let variable = read_local_token_variable();
     let token =
         match (options.token.or(variable), option("admin_token"), option("admin_token_file")) {
             (Some(token), _, _) => Sourced::given(token),

@@ -8,6 +8,7 @@ use super::{S3Bucket, S3Store};
 use crate::{
     admin::{AdminOptions, Client},
     failure::Failure,
+    terminal,
 };
 
 /// The region of a store that names none.
@@ -45,12 +46,24 @@ impl BucketOptions<'_> {
 
 /// `--endpoint`, or else that of the store in `--dir`. The directory may also have nothing but credentials.
 fn find_endpoint(given: Option<&str>, dir: Option<&str>) -> Result<String, Failure> {
-    let has_node = |dir: &&str| Path::new(dir).join(plan::META_DIR).join(plan::ADMIN_URL).exists();
-    match (given, dir.filter(has_node).map(str::to_owned)) {
-        (Some(given), _) => Ok(given.to_owned()),
-        (None, None) => Ok("http://127.0.0.1:3900".to_owned()),
-        (None, dir) => Client::new(AdminOptions { dir, ..Default::default() })?.find_s3_endpoint(),
+    const USUAL: &str = "http://127.0.0.1:3900";
+    let Some(dir) = dir.filter(|dir| given.is_none() && has_node(dir)).map(Path::new) else {
+        return Ok(given.unwrap_or(USUAL).to_owned());
+    };
+    match AdminOptions::for_local_node(dir) {
+        // The token may be only in the daemon's environment. Another store would refuse the directory's key.
+        Err(_) if dir.join(plan::CREDENTIALS).exists() => {
+            terminal::print_message(&format!(
+                "note: cannot read the admin token or URL in --dir, so --endpoint is {USUAL}"
+            ));
+            Ok(USUAL.to_owned())
+        }
+        options => Client::new(options?)?.find_s3_endpoint(),
     }
+}
+
+fn has_node(dir: &str) -> bool {
+    Path::new(dir).join(plan::META_DIR).join(plan::ADMIN_URL).exists()
 }
 
 /// The key in `--access-key` and `--secret-key`, if they are given.
@@ -72,7 +85,8 @@ fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
     }
     // Only the directory of quickstart has that file.
     let file = args.dir.map(|dir| Path::new(dir).join(plan::CREDENTIALS));
-    if let Some(file) = file.filter(|file| file.exists() || key_from_env().is_none()) {
+    let is_optional = args.dir.is_some_and(has_node) && key_from_env().is_some();
+    if let Some(file) = file.filter(|file| file.exists() || !is_optional) {
         return read_credentials(&file);
     }
     if let Some(key) = key_from_env() {
