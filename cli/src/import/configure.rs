@@ -50,7 +50,12 @@ pub fn plan_settings(
     let mut plan = SettingsPlan::default();
     for kind in list_cluster_kinds() {
         let present = find_document(existing, kind);
-        let wanted = if source.is_partial { present } else { source.find_setting(kind) };
+        let default = source.default_settings.iter().find(|(each, _)| *each == kind);
+        if let (Some((_, notes)), None) = (default, present) {
+            plan.notes.append(kind.0, notes);
+        }
+        let is_kept = source.is_partial || (default.is_some() && present.is_some());
+        let wanted = if is_kept { present } else { source.find_setting(kind) };
         let is_equal = match (wanted, present) {
             (Some(one), Some(other)) if kind == POLICY => bucket_policy::is_equal(one, other),
             (None, _) if !RISKY_KINDS.contains(&kind) => true,
@@ -72,12 +77,21 @@ pub fn plan_settings(
             }
         };
         let opens_bucket = plan.features.lacks_denial && matches!(kind, ACL | WEBSITE);
+        // The new policy lacks the statements that limit this key.
+        let unreadable = source.unreadable_keys.iter().find(|key| {
+            kind == POLICY && present.is_some_and(|it| it.contains(&format!(":user/{key}\"")))
+        });
         let mut result = present;
-        if !is_equal && (is_safe || overwrites) && !opens_bucket {
+        if !is_equal && (is_safe || overwrites) && !opens_bucket && unreadable.is_none() {
             plan.writes.push((kind, wanted.map(str::to_owned)));
             result = wanted;
         } else if !is_equal {
-            let mut note = format!("{}: different in the cluster. Add --overwrite", kind.0);
+            let mut note = match unreadable {
+                Some(key) => {
+                    format!("policy: unchanged. Repeat the command when key {key} can be read")
+                }
+                None => format!("{}: different in the cluster. Add --overwrite", kind.0),
+            };
             if kind == POLICY && wanted.is_some_and(bucket_policy::has_deny) {
                 plan.features.lacks_denial = true;
                 note.push_str(". Until then, no key gets further permissions");
@@ -225,6 +239,21 @@ mod tests {
         assert!(plan_for(&[(POLICY, deny)], &[], false).features.lacks_denial);
         assert!(!plan_for(&[(POLICY, deny)], &[], true).features.lacks_denial);
         assert!(!plan_for(&[(POLICY, deny)], &[(POLICY, deny)], false).features.lacks_denial);
+    }
+
+    #[test]
+    fn policy_that_names_an_unreadable_key_stays() {
+        let deny = |key: &str| {
+            let principal = serde_json::json!({ "AWS": format!("arn:aws:iam:::user/{key}") });
+            let policy =
+                serde_json::json!({ "Statement": { "Effect": "Deny", "Principal": principal } });
+            to_settings(&[(POLICY, &policy.to_string())])
+        };
+        let (settings, unreadable_keys) = (deny("new"), ["old".to_owned()].into());
+        let source = InventoryBucket { settings, unreadable_keys, ..Default::default() };
+        let kept = plan_settings(&source, &deny("old"), true, true);
+        assert!(kept.writes.is_empty() && kept.features.lacks_denial, "{kept:?}");
+        assert_eq!(plan_settings(&source, &deny("older"), true, true).writes.len(), 1);
     }
 
     #[test]

@@ -26,6 +26,8 @@ pub struct BucketDiff {
     /// The keys that need work or a note; `None` if that is not known for all.
     pub pending: Option<Vec<KeyPair>>,
     /// Whether a store has stopped answering.
+    pub is_store_down: bool,
+    /// Whether a repeated command must continue the walk.
     pub is_aborted: bool,
 }
 
@@ -56,6 +58,7 @@ impl BucketWalk<'_> {
             is_aborted: Cell::new(false),
             is_store_down: Cell::new(false),
         };
+        let mut is_listing_cut = false;
         {
             // One ahead for each connection, so that none waits for a listing.
             let (sender, receiver) = channel::bounded(self.options.connections);
@@ -69,6 +72,8 @@ impl BucketWalk<'_> {
                     let name = &self.pair.name;
                     state.tally.borrow_mut().record_failure(format!("bucket {name}: {reason}"));
                     state.pending.take();
+                    // A damaged folder stays damaged, so its restore must be able to finish.
+                    is_listing_cut = self.pair.source.as_store().is_some();
                 }
                 for worker in workers {
                     worker.await;
@@ -81,7 +86,8 @@ impl BucketWalk<'_> {
         BucketDiff {
             tally: tally.into_inner(),
             pending: pending.into_inner().filter(|_| !is_aborted.get()),
-            is_aborted: is_store_down.get(),
+            is_aborted: is_aborted.get() || is_listing_cut,
+            is_store_down: is_store_down.get(),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Reads keys and buckets through the Admin API of Garage, which Mews has, too.
 
+use std::rc::Rc;
+
 use mews_admin_api::call::Call;
 use serde_json::{Value, json};
 
@@ -54,12 +56,29 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     })?;
     let (answers, failures) = fetch_readable(&client)?;
     let mut inventory = answers.to_inventory(&store);
-    let names: Vec<_> = inventory.buckets.iter().flat_map(InventoryBucket::list_names).collect();
+    let mut names: Vec<_> =
+        inventory.buckets.iter().flat_map(InventoryBucket::list_names).collect();
+    let without_secret = answers.keys.iter().filter(|key| key["secretAccessKey"].is_null());
+    let mut unreadable_keys: Vec<_> =
+        without_secret.map(|key| to_text(&key["accessKeyId"])).collect();
+    for UnreadableItem { call, listed, error } in failures {
+        if matches!(call, Call::GetKeyInfo) {
+            unreadable_keys.push(to_text(&listed["id"]));
+            inventory.notes.omit(error);
+        } else {
+            let bucket = parse_listed_bucket(&listed);
+            names.extend(bucket.list_names());
+            if common.selects_bucket(&bucket) {
+                inventory.notes.omit(format!("bucket {}: {error}", bucket.name()));
+            }
+        }
+    }
     common.check_bucket_names(&names)?;
-    inventory.notes.omissions.extend(failures);
+    let unreadable_keys: Rc<[String]> = unreadable_keys.into();
     for (mut bucket, info) in
         std::mem::take(&mut inventory.buckets).into_iter().zip(&answers.buckets)
     {
+        bucket.unreadable_keys = Rc::clone(&unreadable_keys);
         if common.selects_bucket(&bucket)
             && let Err(reason) = read_settings(&mut bucket, info)
         {
@@ -138,11 +157,33 @@ fn limit_partial_grants(bucket: &mut InventoryBucket) {
 /// Reads the keys and buckets from the Admin API.
 pub fn fetch_responses(client: &Client) -> Result<AdminResponses, Failure> {
     let (answers, failures) = fetch_readable(client)?;
-    failures.into_iter().next().map_or(Ok(answers), |first| Err(Failure::Failed(first)))
+    failures.into_iter().next().map_or(Ok(answers), |first| Err(Failure::Failed(first.error)))
+}
+
+struct UnreadableItem {
+    call: Call,
+    /// Its entry in `ListKeys` or `ListBuckets`.
+    listed: Value,
+    error: String,
+}
+
+/// An entry of `ListBuckets` has only the names.
+fn parse_listed_bucket(listed: &Value) -> InventoryBucket {
+    let to_grant = |local: &Value| Grant {
+        key: to_text(&local["accessKeyId"]),
+        aliases: vec![to_text(&local["alias"])],
+        ..Grant::default()
+    };
+    InventoryBucket {
+        id: to_text(&listed["id"]),
+        aliases: to_strings(&listed["globalAliases"]),
+        grants: as_list(&listed["localAliases"]).iter().map(to_grant).collect(),
+        ..InventoryBucket::default()
+    }
 }
 
 /// Also returns the errors that the API has answered for single keys and buckets.
-fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<String>), Failure> {
+fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<UnreadableItem>), Failure> {
     let mut failures = Vec::new();
     let mut fetch_all = |noun: &str, list, call, more: &[(&str, &str)]| {
         let mut answers = Vec::new();
@@ -151,7 +192,11 @@ fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<String>), Fail
             let response = client.get_response(call, &[&[("id", &*id)], more].concat())?;
             match client.parse_response(&response) {
                 Ok(answer) => answers.push(answer),
-                Err(failure) => failures.push(format!("cannot read {noun} {id}: {failure}")),
+                Err(failure) => failures.push(UnreadableItem {
+                    call,
+                    listed: item.clone(),
+                    error: format!("cannot read {noun} {id}: {failure}"),
+                }),
             }
         }
         Ok::<_, Failure>(answers)

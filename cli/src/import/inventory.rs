@@ -1,6 +1,6 @@
 //! The keys and buckets of a store.
 
-use std::fmt;
+use std::{fmt, rc::Rc};
 
 use serde_json::Value;
 
@@ -129,6 +129,10 @@ pub struct InventoryBucket {
     pub settings: Vec<Setting>,
     /// Settings that cannot be read or imported. The cluster keeps its own.
     pub unknown_settings: Vec<SettingKind>,
+    /// Settings that stand for behaviour of the whole source. They and their notes apply only if the cluster has none.
+    pub default_settings: Vec<(SettingKind, Notes)>,
+    /// The IDs of the source's keys that cannot be read. They keep their access in the cluster.
+    pub unreadable_keys: Rc<[String]>,
     pub features: ObjectFeatures,
     pub objects: Option<u64>,
     /// How to read its objects.

@@ -73,7 +73,11 @@ fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
     let answer = call_admin_api(store, "info", "");
     let info = answer.and_then(|it| serde_json::from_slice(&it).map_err(|error| error.to_string()));
     let info = info.unwrap_or_else(|reason| {
-        notes.omit(format!("cannot read whether MinIO encrypts all uploads: {reason}"));
+        if reason.starts_with("403") {
+            notes.hint("the key lacks admin:ServerInfo, so the import assumes that MINIO_KMS_AUTO_ENCRYPTION is off, and leaves out the origins in MINIO_API_CORS_ALLOW_ORIGIN");
+        } else {
+            notes.omit(format!("cannot read whether MinIO encrypts all uploads: {reason}"));
+        }
         Value::Null
     });
     for domain in list_texts(&info["domain"]) {

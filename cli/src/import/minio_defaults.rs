@@ -4,7 +4,7 @@ use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
 use super::{
-    inventory::InventoryBucket,
+    inventory::{InventoryBucket, Notes},
     settings::{CORS, ENCRYPTION},
     xml::escape_xml,
 };
@@ -22,13 +22,21 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Va
     let [lacks_cors, lacks_encryption] = [CORS, ENCRYPTION].map(|kind| {
         bucket.find_setting(kind).is_none() && !bucket.unknown_settings.contains(&kind)
     });
-    if lacks_cors && let Err(reason) = add_cors_rule(bucket, access, variables) {
-        bucket.notes.omit(format!("CORS: {reason}. If browsers use the bucket, add a CORS rule"));
+    if lacks_cors {
+        let mut notes = Notes::default();
+        if let Err(reason) = add_cors_rule(bucket, access, variables) {
+            let note = format!("{reason}. If browsers use the bucket, add a CORS rule");
+            // The missing `info` has its own note, which decides the exit code.
+            if info.is_null() { notes.hint(note) } else { notes.omit(note) }
+        }
+        bucket.default_settings.push((CORS, notes));
     }
     if lacks_encryption && variables["MINIO_KMS_AUTO_ENCRYPTION"] == "on" {
         let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
         bucket.replace_setting(ENCRYPTION, Some(document.to_owned()));
-        bucket.notes.omit("default encryption: with the key of the cluster instead of KMS");
+        let mut notes = Notes::default();
+        notes.omit("with the key of the cluster instead of KMS");
+        bucket.default_settings.push((ENCRYPTION, notes));
     }
 }
 

@@ -131,6 +131,7 @@ fn note_obstacles(bucket: &mut InventoryBucket, can_encrypt: bool) {
             .notes
             .omit("default encryption: not imported, because the cluster has no encryption_key");
         bucket.replace_setting(ENCRYPTION, None);
+        bucket.default_settings.retain(|(kind, _)| *kind != ENCRYPTION);
     }
 }
 
@@ -273,7 +274,7 @@ impl ImportRun<'_> {
                 BucketWalk { pair: &pair, options, mode, progress, cache_space }.walk_keys(None)
             }),
         };
-        if let Some(diff) = objects.as_ref().filter(|diff| diff.is_aborted) {
+        if let Some(diff) = objects.as_ref().filter(|diff| diff.is_store_down) {
             return Err(Failure::Failed(diff.tally.failures.join("\n")));
         }
         Ok(Some(BucketSurvey { settings, objects }))
@@ -331,8 +332,12 @@ impl ImportRun<'_> {
         for (at, target, settings, pending) in configured {
             let diff = self.copy_objects(at, &target, &settings, pending, progress);
             summary.add_tally(&names[at], diff.tally);
-            if diff.is_aborted {
+            if diff.is_store_down {
                 break;
+            }
+            // With suspended versioning, the next run could not copy older versions.
+            if diff.is_aborted {
+                continue;
             }
             match settings.finish_settings(&target) {
                 Ok(()) => finished.push((at, target.name)),

@@ -273,7 +273,8 @@ impl ImportPlan {
             let (bucket, key) = (source.name(), &grant.key);
             let is_same = |it: &&InventoryKey| own.is_some_and(|own| own.secret == it.secret);
             let Some(other) = keys.iter().filter(|it| it.id == *key).find(is_same) else {
-                if !subtract_grant(grant, None).is_empty() {
+                if !subtract_grant(grant, None).is_empty() && !source.unreadable_keys.contains(key)
+                {
                     self.notes.omit(format!(
                         "bucket {bucket}: key {key} has access, but is no key of the source. See `mews bucket deny`"
                     ));

@@ -152,6 +152,21 @@ fn unreadable_keys_stop_no_bucket() {
     assert!(info.expect("it runs").status.success());
 }
 
+#[test]
+fn unreadable_bucket_can_be_selected_or_excluded() {
+    let [source, target] = [(); 2].map(|()| Daemon::start(programs::mewsd()));
+    let stores = ImportPair { source, target };
+    let args = ["--json", "token", "create", "t", "--scope", "ListKeys,ListBuckets,GetKeyInfo"];
+    let created = parse_summary(&stores.command(&stores.source, &args).output().expect("it runs"));
+    let token = created["secretToken"].as_str().expect("a token");
+    std::fs::write(stores.source.dir().join("admin.token"), token).expect("written");
+    for (option, is_named) in [("--bucket", true), ("--exclude", false)] {
+        let output = stores.import_garage(&["--diff", option, BUCKET]).output().expect("it runs");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(text.contains("cannot read bucket"), is_named, "{output:?}");
+    }
+}
+
 fn an_interrupted_import_continues(binary: &Path) {
     let stores = ImportPair::start(binary);
     let mut command = stores.import_garage(&["--yes", "--connections", "1"]);

@@ -135,6 +135,11 @@ impl MockImport {
         self.bucket.lock().expect("no panic").answers.insert(request, answer);
     }
 
+    fn refuse_request(&self, request: &'static str) {
+        let answer = (403, String::new(), String::new());
+        self.bucket.lock().expect("no panic").answers.insert(request, answer);
+    }
+
     fn run_import(&self, args: &[&str]) -> Output {
         self.import_from("s3", &[&["--bucket", BUCKET], args].concat())
     }
@@ -237,12 +242,28 @@ fn unreadable_bucket_stops_no_other() {
 }
 
 #[test]
+fn abandoned_bucket_keeps_versioning_enabled() {
+    let import = MockImport::start();
+    let suspended = "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
+    import.put_setting("versioning=", suspended);
+    // The mock cannot list versions.
+    parse_incomplete(&import.run_import(&["--yes"]));
+    let versioning = signed::get(&import.target, "?versioning=").body;
+    assert!(String::from_utf8_lossy(&versioning).contains("Enabled"));
+}
+
+#[test]
 fn server_settings_of_minio_become_bucket_settings() {
     let import = MockImport::start();
     import.put_answer("GET / ", "", &format_bucket_list(&[BUCKET]));
     // The mock has no users, so each import is incomplete.
     let run = || parse_incomplete(&import.import_from("minio", &["--yes", "--overwrite"]));
     let read = |query| String::from_utf8(signed::get(&import.target, query).body).expect("XML");
+    import.refuse_request("GET /minio/admin/v3/info");
+    let summary = run();
+    assert!(summary["notes"].to_string().contains("admin:ServerInfo"), "{summary}");
+    assert!(summary["omissions"][1].is_null(), "{summary}");
+    import.put_answer("GET /minio/admin/v3/info", "", "{}");
     assert!(run()["omissions"].to_string().contains("add a CORS rule"));
     assert!(read("?cors=").contains("NoSuchCORS"));
     let info = r#"{"domain": ["s3.example"], "servers": [{"minio_env_vars":
@@ -252,6 +273,9 @@ fn server_settings_of_minio_become_bucket_settings() {
     assert!(read("?encryption=").contains("AES256"));
     assert!(read("?cors=").contains(">https://a.example<") && !read("?cors=").contains("Origin>*"));
     import.put_answer("OPTIONS ", "access-control-allow-origin: *\r\n", "");
+    assert!(!run()["omissions"].to_string().contains("CORS"));
+    assert!(!read("?cors=").contains("Origin>*"), "an existing rule stays");
+    assert_eq!(signed::send(&import.target, "DELETE", "?cors=", b"").status, 204);
     run();
     assert!(read("?cors=").contains("Origin>*") && read("?cors=").contains(">ETag<"));
 }
