@@ -66,6 +66,9 @@ pub struct QuickstartOptions {
     pub buckets: Vec<WantedBucket>,
     /// `--access-key` and `--secret-key`.
     pub key: Option<KeyPair>,
+    /// `MINIO_ROOT_USER` and `MINIO_ROOT_PASSWORD`, or why they are invalid. Only a store that has never had a key uses
+    /// them: an existing one may share its environment with a MinIO.
+    pub minio_key: Option<Result<KeyPair, String>>,
     /// A random key, for a first start without `--access-key`.
     pub random_key: KeyPair,
 }
@@ -92,6 +95,8 @@ pub enum QuickstartError {
         "the access key {0} was deleted, and its ID cannot be reused. Use another --access-key"
     )]
     KeyDeleted(String),
+    #[error("{0}")]
+    InvalidMinioKey(String),
     /// Another client changed the same rows meanwhile.
     #[error("buckets or keys changed during the start; start again")]
     Raced,
@@ -145,13 +150,25 @@ pub async fn prepare_store(
     view: &View,
     options: QuickstartOptions,
 ) -> Result<QuickstartOutcome, QuickstartError> {
-    let (key, found) = match find_key(cx, view, &options).await? {
+    let found = find_key(cx, view, &options).await?;
+    let mut new_key = options.key.unwrap_or(options.random_key);
+    match (options.minio_key, &found) {
+        (Some(minio), FoundKey::None) if !has_any_key(cx, view).await? => {
+            new_key = minio.map_err(QuickstartError::InvalidMinioKey)?;
+        }
+        (Some(Ok(minio)), FoundKey::Live(key, _)) if minio == *key => {}
+        (Some(_), _) => log::warn!(
+            "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have no effect, because they only set the first key of a new store; to change its keys, see `mews key --help`"
+        ),
+        (None, _) => {}
+    }
+    let (key, found) = match found {
         FoundKey::Deleted => {
             let bucket = options.buckets.into_iter().next().map(|bucket| bucket.name);
             return Ok(QuickstartOutcome { key: None, bucket });
         }
         FoundKey::Live(key, row) => (key, Some(*row)),
-        FoundKey::None => (options.key.unwrap_or(options.random_key), None),
+        FoundKey::None => (new_key, None),
     };
     let first = found.is_none();
     let mut row = found.unwrap_or_else(|| {
@@ -248,6 +265,14 @@ async fn find_key(
     }
 }
 
+/// Deleted and renamed keys count, too.
+async fn has_any_key(cx: Cx, view: &View) -> Result<bool, QuickstartError> {
+    let is_alone = quorum::has_single_full_copy(view);
+    let source = if is_alone { ScanSource::Node(view.node) } else { ScanSource::Majority };
+    let mut pager = Pager::new(cx, view, source, Table::AccessKey, table::key::ALL).limit(1);
+    Ok(pager.next_row().await?.is_some())
+}
+
 /// Rows per read.
 const PAGE_ROWS: usize = 256;
 
@@ -325,6 +350,7 @@ mod tests {
         store: MapStore,
         starts: u64,
         commits: usize,
+        minio_key: Option<Result<KeyPair, String>>,
     }
 
     impl RestartableStore {
@@ -339,6 +365,7 @@ mod tests {
             let options = QuickstartOptions {
                 buckets: bucket.map(WantedBucket::from).into_iter().collect(),
                 key: key.map(|(id, secret)| pair(id, secret)),
+                minio_key: self.minio_key.clone(),
                 random_key: pair(&format!("GK{}", self.starts), "fresh"),
             };
             let view = View::single(NodeId::default(), self.starts, Config::default());
@@ -469,6 +496,27 @@ mod tests {
     }
 
     #[test]
+    fn minio_root_user_only_founds_a_store() {
+        let root = Ok(KeyPair { id: "root".to_owned(), secret: "password".to_owned() });
+        let invalid = Err("too short".to_owned());
+        let start = |world: &mut RestartableStore, minio: &Result<KeyPair, String>| {
+            world.minio_key = Some(minio.clone());
+            world.start(None, None).map(|prepared| prepared.key.expect("a key").id)
+        };
+        let (mut new, mut old) = (RestartableStore::default(), RestartableStore::default());
+        assert!(start(&mut new, &invalid).is_err());
+        old.start(None, None).expect("prepared");
+        for minio in [&root, &invalid, &root] {
+            assert_eq!(start(&mut new, minio).as_deref(), Ok("root"));
+            assert_eq!(start(&mut old, minio).as_deref(), Ok("GK1"));
+        }
+        old.change(Table::AccessKey, |row: &mut AccessKeyRow, at| {
+            row.name = Lww { at, value: "renamed".to_owned() };
+        });
+        assert_ne!(start(&mut old, &root).expect("prepared"), "root");
+    }
+
+    #[test]
     fn existing_key_with_another_secret_is_refused() {
         let mut world = RestartableStore::default();
         world.start(None, Some(("me", "my-secret"))).expect("prepared");
@@ -491,6 +539,7 @@ mod tests {
             let options = QuickstartOptions {
                 buckets: vec!["bucket".into()],
                 key: None,
+                minio_key: None,
                 random_key: KeyPair { id: "GK1".to_owned(), secret: "fresh".to_owned() },
             };
             cluster.run_flow(2, |cx, view| async move { prepare_store(cx, &view, options).await })

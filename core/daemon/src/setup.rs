@@ -184,6 +184,8 @@ pub struct QuickstartResources {
     pub buckets: Vec<WantedBucket>,
     /// `--access-key` and `--secret-key`.
     pub key: Option<KeyPair>,
+    /// `MINIO_ROOT_USER` and `MINIO_ROOT_PASSWORD`, or why they are invalid.
+    pub minio_key: Option<Result<KeyPair, String>>,
 }
 
 impl From<Quickstart> for Setup {
@@ -222,7 +224,7 @@ impl From<Quickstart> for Setup {
             metrics_require_token: false,
             webhooks: Vec::new(),
             config: quickstart::default_config(),
-            quickstart: Some(QuickstartResources { buckets, key }),
+            quickstart: Some(QuickstartResources { buckets, key, minio_key: None }),
             quickstart_dir: Some(args.dir),
         }
     }

@@ -126,9 +126,13 @@ pub async fn run_quickstart<R: Runtime>(
     host: &Arc<Host<R>>,
     promise: &QuickstartResources,
 ) -> Result<Option<QuickstartOutcome>, StartupError> {
-    let QuickstartResources { buckets, key } = promise.clone();
-    let wanted =
-        QuickstartOptions { buckets, key, random_key: KeyPair::from_random(random_bytes()?) };
+    let QuickstartResources { buckets, key, minio_key } = promise.clone();
+    let wanted = QuickstartOptions {
+        buckets,
+        key,
+        minio_key,
+        random_key: KeyPair::from_random(random_bytes()?),
+    };
     let view = host.with_node(|node| Arc::clone(node.view()));
     let (task, result) =
         quickstart::create_task(Arc::clone(&view), Seed::new(random_bytes()?), wanted);

@@ -79,6 +79,7 @@ impl SingleNodeSim {
         let wanted = QuickstartOptions {
             buckets: vec![BUCKET.into()],
             key: Some(access_key()),
+            minio_key: None,
             random_key: access_key(),
         };
         let (task, slot) = quickstart::create_task(view, Seed::new([3; 32]), wanted);

@@ -75,7 +75,7 @@ pub fn apply_environment(
         read_node_secrets(&mut reader, &secrets, None, None);
     setup.memory_limit = read_memory_limit(&mut reader, &source, None);
     if let Some(wanted) = setup.quickstart.as_mut().filter(|wanted| wanted.key.is_none()) {
-        wanted.key = read_minio_key(&mut reader, &secrets);
+        wanted.minio_key = read_minio_key(&secrets);
     } else if variables
         .iter()
         .any(|(name, value)| name.starts_with("MINIO_ROOT_") && !value.is_empty())
@@ -108,18 +108,20 @@ pub fn apply_environment(
 }
 
 /// The root user of a container that has run MinIO before.
-fn read_minio_key(reader: &mut ConfigReader<'_>, secrets: &SecretReader<'_>) -> Option<KeyPair> {
-    let (names, before) = (["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"], reader.errors.len());
-    let key = match names.map(|name| secrets.read_variable(reader, name, |_| None)) {
+fn read_minio_key(secrets: &SecretReader<'_>) -> Option<Result<KeyPair, String>> {
+    let (names, mut reader) = (["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"], ConfigReader::new(""));
+    let values = names.map(|name| secrets.read_variable(&mut reader, name, |_| None));
+    if let Some(error) = reader.errors.into_iter().next() {
+        return Some(Err(error.text));
+    }
+    let key = match values {
         [Some(id), Some(secret)] => {
             key::check_credentials(&id, &secret).map(|()| KeyPair { id, secret })
         }
-        [Some(_), None] | [None, Some(_)] if reader.errors.len() == before => {
-            Err("set both or neither")
-        }
-        _ => return None,
+        [Some(_), None] | [None, Some(_)] => Err("set both or neither"),
+        [None, None] => return None,
     };
-    key.map_err(|reason| reader.error(format!("{}: {reason}", names.join(" and ")))).ok()
+    Some(key.map_err(|reason| format!("{}: {reason}", names.join(" and "))))
 }
 
 /// The variable takes precedence over the option.
@@ -141,7 +143,7 @@ pub(super) fn read_memory_limit(
 
 /// Rewrites an error about options. Errors about files already name their variable.
 fn name_variables(error: String) -> String {
-    if error.starts_with("MEWS_") || error.starts_with("MINIO_") {
+    if error.starts_with("MEWS_") {
         return error;
     }
     SECRET_KEYS.iter().fold(error, |error, key| error.replace(key, &to_variable(key)))
@@ -174,7 +176,8 @@ mod tests {
     #[test]
     fn minio_root_user_is_the_default_access_key() {
         let read_key = |variables: &[(&str, &str)]| {
-            let key = start_with(variables)?.quickstart.unwrap().key.unwrap();
+            let wanted = start_with(variables).unwrap().quickstart.unwrap();
+            let key = wanted.minio_key.or(wanted.key.map(Ok)).unwrap()?;
             Ok::<_, String>(format!("{} {}", key.id, key.secret))
         };
         let (user, password) = (("MINIO_ROOT_USER", "root"), ("MINIO_ROOT_PASSWORD", "password"));

@@ -22,8 +22,14 @@ Values are taken literally: `~` and variables such as `${HOME}` are not expanded
 ";
 
 /// Environment variables without a configuration key: name, default and description.
-const ENVIRONMENT: [(&str, &str, &str); 1] =
-    [("MEWS_LOG", "`info`", "Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`.")];
+const ENVIRONMENT: [(&str, &str, &str); 2] = [
+    ("MEWS_LOG", "`info`", "Log level: `off`, `error`, `warn`, `info`, `debug` or `trace`."),
+    (
+        "MINIO_ROOT_USER",
+        "a random key",
+        "With `MINIO_ROOT_PASSWORD`, both also with `_FILE`: the first access key of a new `quickstart` store, unless `MEWS_ACCESS_KEY` or `--access-key` sets one. An existing store keeps its keys, and logs a warning if these variables differ. `serve` does not read them.",
+    ),
+];
 
 /// Returns every option with its forms, default, meaning and an example, as Markdown.
 pub fn format_reference() -> String {

@@ -75,6 +75,7 @@ impl Stress {
             let wanted = QuickstartOptions {
                 buckets: vec![BUCKET.into()],
                 key: Some(access_key()),
+                minio_key: None,
                 random_key: access_key(),
             };
             let (task, slot) = quickstart::create_task(view, self.rng.seed(), wanted);
