@@ -8,6 +8,10 @@ pub struct ResourceLimits {
     pub upload_bytes: usize,
     /// Bytes of blocks being sent to clients.
     pub download_bytes: usize,
+    /// Signed downloads that may pause. Further ones are closed when they stall.
+    pub signed_pauses: usize,
+    /// The same for anonymous downloads.
+    pub anonymous_pauses: usize,
     /// Bytes of blocks read from disk for other nodes, copies and background jobs. Separate, so that slow clients do
     /// not stall these.
     pub load_bytes: usize,
@@ -58,6 +62,8 @@ pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLim
     // For the upper levels of the database's trees. Written leaves fill whatever is left, so it is small: the kernel's page
     // cache has them too, and gives its memory back.
     let cache = if is_memory_scarce { 4 * MIB } else { (memory / 1024).clamp(8 * MIB, 64 * MIB) };
+    // A paused download keeps half a MiB in the kernel, and one of 2048 requests in flight.
+    let pauses = (memory / (8 * MIB)).clamp(128, 1024);
     let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
     // Most threads wait for a disk, some compute.
     let blocking_threads = (cores * 4).clamp(8, 64);
@@ -65,6 +71,9 @@ pub fn compute_limits(open_files: u64, memory: u64, cores: usize) -> ResourceLim
         connections: size(connections),
         upload_bytes: size(buffers),
         download_bytes: size(buffers - buffers / 4),
+        signed_pauses: size(pauses),
+        // At most an eighth of the connections of websites.
+        anonymous_pauses: size((pauses / 4).min(connections / 32).min(64)),
         load_bytes: size(buffers / 4),
         cache_bytes: size(cache),
         blocking_threads,
@@ -88,6 +97,8 @@ mod tests {
         assert_eq!((larger.cache_bytes, larger.is_memory_scarce), (8 << 20, false));
         let server = compute_limits(1 << 20, 64 << 30, 16);
         assert_eq!(server.connections, 8192);
+        assert_eq!((board.signed_pauses, board.anonymous_pauses), (128, 28));
+        assert_eq!((server.signed_pauses, server.anonymous_pauses), (1024, 64));
         assert_eq!((server.download_bytes, server.load_bytes), (192 << 20, 64 << 20));
         assert_eq!(compute_limits(10, 0, 0).connections, 16, "a starved machine still serves");
         assert_eq!(compute_limits(10, 0, 0).worker_threads, 1);

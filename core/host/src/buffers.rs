@@ -8,7 +8,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Condvar, MutexGuard, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, Waker},
     thread,
@@ -19,6 +19,7 @@ use mews_core::daemon::{
     bounds::ResourceLimits,
     buffers::{Buffers, ClientId, Direction, EVICTION_INTERVAL, MemoryRequest, Ticket},
 };
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{clock::Clock, mutex::Mutex, start::abort::AbortOnPanic};
 
@@ -32,13 +33,13 @@ pub struct BlockMemory {
 impl BlockMemory {
     /// Allocates within these bounds, and starts the threads that evict slow clients while others wait for memory.
     pub fn new(bounds: &ResourceLimits, clock: Clock) -> io::Result<Self> {
+        let downloads =
+            MemoryPool::with_watchdog(Direction::Download, bounds.download_bytes, clock)?;
+        downloads.0.signed_pauses.add_permits(bounds.signed_pauses);
+        downloads.0.anonymous_pauses.add_permits(bounds.anonymous_pauses);
         Ok(Self {
             uploads: MemoryPool::with_watchdog(Direction::Upload, bounds.upload_bytes, clock)?,
-            downloads: MemoryPool::with_watchdog(
-                Direction::Download,
-                bounds.download_bytes,
-                clock,
-            )?,
+            downloads,
             loads: MemoryPool::new(Direction::Internal, bounds.load_bytes, clock),
         })
     }
@@ -74,6 +75,9 @@ struct SharedPool {
     /// Signalled when a task waits for memory.
     shortage: Condvar,
     next_client_id: AtomicU64,
+    /// The places for paused downloads.
+    signed_pauses: Arc<Semaphore>,
+    anonymous_pauses: Arc<Semaphore>,
 }
 
 struct PoolState {
@@ -100,8 +104,14 @@ impl MemoryPool {
         let buffers = Buffers::new(direction, bytes);
         let state =
             PoolState { buffers, memory_waiters: BTreeMap::new(), client_waiters: BTreeMap::new() };
-        let (shortage, next_client_id) = (Condvar::new(), AtomicU64::new(0));
-        Self(Arc::new(SharedPool { clock, state: Mutex::new(state), shortage, next_client_id }))
+        Self(Arc::new(SharedPool {
+            clock,
+            state: Mutex::new(state),
+            shortage: Condvar::new(),
+            next_client_id: AtomicU64::new(0),
+            signed_pauses: Arc::new(Semaphore::new(0)),
+            anonymous_pauses: Arc::new(Semaphore::new(0)),
+        }))
     }
 
     /// Also starts a thread that evicts slow clients while others wait.
@@ -122,6 +132,7 @@ impl MemoryPool {
             pool: self.clone(),
             id,
             held_bytes: AtomicUsize::new(0),
+            is_signed: AtomicBool::new(false),
         }))
     }
 
@@ -143,7 +154,7 @@ impl MemoryPool {
             if !wakers.is_empty() {
                 drop(state);
                 log::info!(
-                    "freed the memory of {} slow clients: downloads pause, uploads are closed",
+                    "freed the memory of {} slow clients: uploads are closed, downloads pause up to their limit",
                     wakers.len()
                 );
                 wakers.into_iter().for_each(Waker::wake);
@@ -162,11 +173,14 @@ struct ClientState {
     id: ClientId,
     /// In bytes. Read without the lock, because most connections never hold any.
     held_bytes: AtomicUsize,
+    /// Whether its latest request for memory was signed.
+    is_signed: AtomicBool,
 }
 
 impl PoolClient {
     /// Waits for this many bytes. `is_anonymous` if the request is anonymous.
     pub fn reserve(&self, bytes: usize, is_anonymous: bool) -> ReserveFuture {
+        self.0.is_signed.store(!is_anonymous, Ordering::Relaxed);
         let bytes = self.0.pool.lock().buffers.clamp_size(bytes);
         let request = MemoryRequest { client: self.0.id, bytes, is_anonymous };
         ReserveFuture { client: self.clone(), request, ticket: None }
@@ -179,10 +193,17 @@ impl PoolClient {
         taken.then(|| MemoryPermit::new(self.clone(), request))
     }
 
+    /// Takes a place among the paused downloads, if one is free.
+    pub fn reserve_pause(&self) -> Option<OwnedSemaphorePermit> {
+        let (pool, is_signed) = (&self.0.pool.0, self.0.is_signed.load(Ordering::Relaxed));
+        let places = if is_signed { &pool.signed_pauses } else { &pool.anonymous_pauses };
+        Arc::clone(places).try_acquire_owned().ok()
+    }
+
     /// Poll this while waiting for the client. Ready once the client must give up its memory, because others wait
     /// for it.
     pub fn poll_evicted(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let ClientState { pool, id, held_bytes } = &*self.0;
+        let ClientState { pool, id, held_bytes, .. } = &*self.0;
         if held_bytes.load(Ordering::Relaxed) == 0 {
             return Poll::Pending;
         }
@@ -197,7 +218,7 @@ impl PoolClient {
 
     /// Records that the client has sent or received this many bytes.
     pub fn record_progress(&self, bytes: usize) {
-        let ClientState { pool, id, held_bytes } = &*self.0;
+        let ClientState { pool, id, held_bytes, .. } = &*self.0;
         if held_bytes.load(Ordering::Relaxed) > 0 {
             let mut state = pool.lock();
             state.buffers.record_progress(pool.0.clock.mono(), *id, bytes);
@@ -352,7 +373,7 @@ impl ResponseMemory {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::atomic::AtomicBool, task::Wake};
+    use std::task::Wake;
 
     use super::*;
 
@@ -423,6 +444,22 @@ mod tests {
         assert!(woken.poll(&mut next).is_none());
         drop(rest);
         assert!(woken.poll(&mut next).is_some());
+    }
+
+    #[test]
+    fn anonymous_and_signed_downloads_pause_within_separate_limits() {
+        let bounds = mews_core::daemon::bounds::compute_limits(1 << 20, 1 << 30, 1);
+        let memory = BlockMemory::new(&bounds, Clock::start()).expect("threads");
+        let pause = |is_anonymous| {
+            let client = memory.new_connection_memory().download;
+            drop(client.reserve(1, is_anonymous));
+            client.reserve_pause()
+        };
+        let fill = |is_anonymous| (0..200).filter_map(|_| pause(is_anonymous)).collect::<Vec<_>>();
+        let (anonymous, signed) = (fill(true), fill(false));
+        assert_eq!((anonymous.len(), signed.len()), (32, 128));
+        drop(signed);
+        assert!(pause(true).is_none() && pause(false).is_some());
     }
 
     #[test]

@@ -20,6 +20,7 @@ use mews_core::{
     },
     time::Instant,
 };
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::{
     buffers::PoolClient,
@@ -133,6 +134,8 @@ pub struct TimedStream<R: Runtime> {
     skip: usize,
     /// The memory of the responses.
     memory: PoolClient,
+    /// Held from the first pause of a response to its end.
+    pause: Option<OwnedSemaphorePermit>,
     read_deadline: Deadline<R>,
     write_deadline: Deadline<R>,
 }
@@ -163,6 +166,7 @@ impl<R: Runtime> TimedStream<R> {
             heartbeats: Heartbeats::default(),
             skip: 0,
             memory,
+            pause: None,
             read_deadline,
             write_deadline,
         }
@@ -360,6 +364,9 @@ impl<R: Runtime> Write for TimedStream<R> {
             self.idle.set_heartbeat_due(false);
         }
         if self.flush_outbox(cx)?.is_ready() {
+            if self.idle.is_idle() {
+                self.pause = None;
+            }
             // If hyper has found nothing to read during the request, it reads again only when it is woken.
             return Poll::Ready(self.check_head_deadline(cx));
         }
@@ -372,6 +379,10 @@ impl<R: Runtime> Write for TimedStream<R> {
             cx.waker().wake_by_ref();
         }
         if is_overdue || self.memory.poll_evicted(cx).is_ready() {
+            self.pause = self.pause.take().or_else(|| self.memory.reserve_pause());
+            if self.pause.is_none() {
+                return Poll::Ready(Err(timeout_error("too many downloads are paused")));
+            }
             let written = self.idle.lock_outbox().end_piece(cx);
             self.skip += written;
         }
