@@ -18,13 +18,21 @@ pub(super) struct BodyReader {
     raw: Bytes,
     /// The client disconnects when this many bytes are left.
     unsent_len: usize,
+    disconnects_at_end: bool,
     is_disconnected: bool,
 }
 
 impl BodyReader {
     pub(super) fn new(raw: Bytes, cut: Option<usize>) -> Self {
-        let unsent_len = cut.map_or(0, |cut| raw.len() - cut);
-        Self { chunker: Chunker::default(), raw, unsent_len, is_disconnected: false }
+        let unsent_len = cut.map_or(0, |cut| raw.len().saturating_sub(cut));
+        let disconnects_at_end = cut.is_some_and(|cut| cut > raw.len());
+        Self {
+            chunker: Chunker::default(),
+            raw,
+            unsent_len,
+            disconnects_at_end,
+            is_disconnected: false,
+        }
     }
 
     pub(super) fn open(&mut self, decoder: Box<dyn BodyDecoder>) {
@@ -32,7 +40,7 @@ impl BodyReader {
     }
 
     pub(super) fn is_disconnected(&self) -> bool {
-        self.is_disconnected
+        self.is_disconnected || (self.disconnects_at_end && self.raw.is_empty())
     }
 
     pub(super) fn pull(

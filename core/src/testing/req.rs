@@ -121,7 +121,7 @@ impl Req {
         self.body
     }
 
-    /// The client disconnects after this many bytes of the body.
+    /// The client disconnects after this many bytes of the body, or at the end of a shorter one.
     #[must_use]
     pub fn disconnect_at(mut self, after: usize) -> Self {
         self.disconnect_at = Some(after);

@@ -7,7 +7,12 @@ use mews_base::{
     checksum::{Algorithm, Checksum, ChecksumKind, Scope},
     level::Feature,
 };
-use mews_cluster::{quorum, task::Cx};
+use mews_cluster::{
+    effect::ClientGone,
+    flow::{Either, either},
+    quorum,
+    task::Cx,
+};
 use mews_domain::{
     data::intent_op,
     digest::{Hasher, combine_etags},
@@ -194,7 +199,12 @@ async fn compute_missing_crcs(
             BlockSlices::new(upload.target.position, &source, part.size, 0..part.size, &[]);
         let mut hasher = Hasher::new(crc);
         while let Some(slice) = slices.next(cx, &call.view).await? {
-            hasher.update(&load_slice(cx, &call.view, slice, decryptor.as_ref()).await?);
+            let load = load_slice(cx, &call.view, slice, decryptor.as_ref());
+            // Otherwise each retry of a client that has timed out would add a read of the whole object.
+            match either(cx.wait_for_disconnect(), load).await {
+                Either::Left(()) => return Err(ClientGone.into()),
+                Either::Right(bytes) => hasher.update(&bytes?),
+            }
         }
         part.checksum = Some(hasher.finish());
     }

@@ -150,3 +150,16 @@ fn completion_recognises_a_composite_crc_by_its_part_count() {
     let req = complete_req("/bucket/k", &upload, &[(1, sent.header("etag").expect("a tag"))]);
     assert_eq!(host.send(req.header(name, composite)).element("ChecksumType"), Some("COMPOSITE"));
 }
+
+#[test]
+fn disconnect_ends_only_a_completion_that_reads_the_parts() {
+    let (mut host, body) = (setup_host(), test_data(4500));
+    let upload = create_upload(&mut host, "/bucket/k");
+    let sent = host.send(part_req("/bucket/k", &upload, 1, &body));
+    for (crc, expected) in [(Algorithm::Crc32, "400 RequestTimeout"), (Algorithm::Crc64Nvme, "200")]
+    {
+        let req = complete_req("/bucket/k", &upload, &[(1, sent.header("etag").expect("a tag"))])
+            .header(crc.header_name(), digest::compute_checksum(crc, &body).to_base64(None));
+        assert_eq!(host.send(req.disconnect_at(usize::MAX)).outcome(), expected);
+    }
+}
