@@ -248,14 +248,13 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
         }],
     });
     if event.minio_headers.is_some() {
-        convert_to_minio(&mut document["Records"][0], event);
+        add_minio_fields(&mut document["Records"][0], event);
     }
     document
 }
 
-fn convert_to_minio(record: &mut Value, event: &EventRow) {
-    record["eventSource"] = json!("minio:s3");
-    record["eventName"] = json!(format!("s3:{}", event.name));
+/// Only adds: receivers that were written for earlier releases rely on the values of AWS.
+fn add_minio_fields(record: &mut Value, event: &EventRow) {
     record["requestParameters"]["principalId"] = record["userIdentity"]["principalId"].clone();
     record["requestParameters"]["region"] = record["awsRegion"].clone();
     let host = &record["requestParameters"]["sourceIPAddress"];

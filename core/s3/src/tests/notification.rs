@@ -274,7 +274,7 @@ fn failed_test_event_is_not_repeated_and_delays_nothing() {
 }
 
 #[test]
-fn arn_of_minio_selects_its_format_from_level_4_on() {
+fn arn_of_minio_adds_its_fields_from_level_4_on() {
     let mut host = setup_host();
     let rule = rule_xml("arn:minio:sqs::photos:webhook", &ALL_EVENTS, "");
     assert_eq!(put_rules(&mut host, &rule), "200");
@@ -286,12 +286,13 @@ fn arn_of_minio_selects_its_format_from_level_4_on() {
         let mut records = events.iter().map(|event| &event["Records"][0]);
         &records.find(|record| record["eventName"] == name).expect(name)["s3"]["object"]
     };
-    let created = find_object("s3:ObjectCreated:Put");
+    let created = find_object("ObjectCreated:Put");
     assert_eq!(created["contentType"], "image/png");
     let metadata = json!({ "content-type": "image/png", "X-Amz-Meta-My-Owner": "a" });
     assert_eq!(created["userMetadata"], metadata);
-    assert!(find_object("s3:ObjectRemoved:Delete").get("userMetadata").is_none());
+    assert!(find_object("ObjectRemoved:Delete").get("userMetadata").is_none());
     host.view_mut().level = Level(3);
     put_ok(&mut host, "/bucket/k", "x");
-    assert_eq!(deliver_event_names(&mut host), ["ObjectCreated:Put k"]);
+    let object = &deliver_events(&mut host)[0]["Records"][0]["s3"]["object"];
+    assert_eq!((&object["key"], object.get("contentType")), (&json!("k"), None));
 }
