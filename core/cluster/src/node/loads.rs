@@ -74,7 +74,7 @@ struct QueuedLoad {
 pub struct LoadScheduler(BTreeMap<(NodeId, Lane), Vec<QueuedLoad>>);
 
 impl LoadScheduler {
-    /// The candidate that would finish first. If a holder is asked already, only one that needs half of its time.
+    /// The candidate that would finish first. If holders are asked already, only one that needs half of their time.
     pub fn choose_source(
         &mut self,
         now: Instant,
@@ -94,8 +94,10 @@ impl LoadScheduler {
         let rtt = |node: &NodeId| view.peers.get(node).and_then(|it| it.rtt).unwrap_or_default();
         let estimate = |node: &NodeId| {
             let rate = measured(*node).map(|rate| rate.bytes_per_second);
-            let rate =
-                rate.or(view.slow_rates(*node).guess_incoming()).unwrap_or(ASSUMED_FAST_RATE);
+            let rates = view.slow_rates(*node);
+            // A report may only show the reporter's own thin downlink, so it must not keep a client waiting.
+            let assumed = rates.incoming.filter(|_| lane == Lane::Long && !asked.is_empty());
+            let rate = rate.or(rates.guess_incoming().max(assumed)).unwrap_or(ASSUMED_FAST_RATE);
             let heard_at = measured(*node).map(|rate| rate.at).unwrap_or_default();
             let is_silent =
                 |first: &QueuedLoad| now.since(first.begins.max(heard_at)) > SILENCE_MAX;
@@ -112,8 +114,8 @@ impl LoadScheduler {
             return Some(*node);
         }
         let mut best = candidates.iter().min_by_key(|node| estimate(node))?;
-        if let Some(pending) = asked.iter().find(has_load) {
-            if estimate(best) * 2 + GAIN_MIN > estimate(pending) {
+        if let Some(pending) = asked.iter().filter(has_load).map(estimate).min() {
+            if estimate(best) * 2 + GAIN_MIN > pending {
                 return None;
             }
         } else if lane != Lane::Short && queue(best).len() > 1 {

@@ -88,10 +88,11 @@ pub async fn load_from_sources(
     let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
     let (mut pending, mut is_scheduled) = (PendingCalls::new(), false);
     while !sources.is_empty() || !pending.is_empty() {
-        // A third load would only hold memory.
+        // Each load holds memory. But the first two lines may both turn out to be thin.
         let lowest = sources.iter().map(cost).min().filter(|cost| match pending.len() {
             0 => true,
             1 => !is_job || *cost < SourceCost::Detour,
+            2 => !is_job && *cost == SourceCost::Distant,
             _ => false,
         });
         let mut candidates = sources.iter().copied().filter(|node| Some(cost(node)) == lowest);
