@@ -240,6 +240,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
         "reshard" if value == "yes" => plan.enable_resharding(seed),
+        "reshard" if value == "no" => plan.options.config.resharding = None,
         "upgrade" if value == "no" => {
             plan.options.level = Level::CURRENT;
             plan.faults.retain(|fault| *fault != Disruption::Upgrade);

@@ -98,11 +98,7 @@ pub struct Stress {
 pub fn run(seed: u64, plan: &RunPlan) -> RunReport {
     let mut stress = Stress::new(seed, plan.clone());
     let done = match plan.script {
-        Some(play) => stress.create_cluster().and_then(|()| {
-            // The first objects split the small buckets of a simulation, which may refuse a write.
-            stress.clients.unavailable = 0;
-            play(&mut stress)
-        }),
+        Some(play) => stress.create_cluster().and_then(|()| play(&mut stress)),
         None if plan.fill_blocks > 0 => rebalance::run(&mut stress),
         None if !plan.moves.is_empty() => operator::run(&mut stress),
         None => stress.run_all_phases(),
