@@ -483,8 +483,7 @@ fn policy_that_demands_sse_c_checks_each_side_of_a_copy() {
 #[test]
 fn completion_verifies_a_crc_that_the_parts_lack() {
     let (mut host, body) = (setup_host(), plain_text(40_000));
-    let (plain, sse_s3): (fn(Req) -> Req, fn(Req) -> Req) =
-        (|req| req, |req| req.header(SSE_S3, "AES256"));
+    let [plain, sse_s3]: [fn(Req) -> Req; 2] = [|req| req, |req| req.header(SSE_S3, "AES256")];
     for (encrypt, add_key) in [(plain, plain), (sse_s3, plain), (sse_c, sse_c)] {
         for crc in [Algorithm::Crc32, Algorithm::Crc64Nvme] {
             let created = send_ok(&mut host, encrypt(Req::new("POST", "/bucket/k?uploads")));
