@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Cross-compilation, for build.sh and cross.sh. They include this file, and run in the root of the repository.
+# Cross-compilation, for build.sh, check-cluster.sh and cross.sh. They include this file, and run in the root of the repository.
 from=shell-tokio/packaging
 machine=$(uname -m | sed 's/^\(armv[67]\)l$/\1/')
 
@@ -43,7 +43,7 @@ has_library() {
 obstacle() {
   has() { command -v "$1" > /dev/null; }
   if ! has_library && [ ! -d /usr/lib/rustlib/src/rust/library ]; then
-    echo "no Rust library; run: rustup target add $target; or on Debian: apt install cargo-web rust-web-src"
+    echo "no Rust library; run: rustup target add $target; or on Debian: apt install cargo-web rust-web-src, or see debian-rust.sh"
   elif [ -n "$run" ] && ! has "$gcc-gcc"; then
     echo "no $gcc-gcc; on Debian, run: apt install gcc-$(echo "$gcc" | tr _ -)"
   elif [ -n "$run" ] && ! has "${run%% *}"; then
