@@ -55,8 +55,39 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: shell-tokio/packaging/check-install.sh --debug
 
+  cluster:
+    needs: packages
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v4
+        with:
+          path: dist
+          merge-multiple: true
+      - name: Install the tools
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends debootstrap debian-archive-keyring qemu-user-static
+      - name: Run a cluster of three architectures from the packages
+        run: shell-tokio/packaging/check-cluster.sh --no-build
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo install --locked cargo-deny@0.19.0
+      - name: Check the dependencies against RustSec's advisories
+        run: cargo deny --locked check advisories
+
   release:
-    needs: [packages, install]
+    needs: [packages, install, cluster, advisories]
     runs-on: ubuntu-24.04
     permissions:
       contents: write
