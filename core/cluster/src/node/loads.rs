@@ -28,6 +28,9 @@ const BACKGROUND_RATE_AGE_MAX: Duration = Duration::from_secs(4);
 /// 1 Gbit/s, for a fast line without a measurement.
 const ASSUMED_FAST_RATE: u64 = 125_000_000;
 
+/// 4 Mbit/s. A lower report may only show the reporter's own downlink, so a waiting client tries that holder anyway.
+const TRIAL_RATE_MIN: u64 = 500_000;
+
 /// A second holder must gain this much at least. Less is a disk's seek.
 const GAIN_MIN: Duration = Duration::from_millis(100);
 
@@ -94,10 +97,9 @@ impl LoadScheduler {
         let rtt = |node: &NodeId| view.peers.get(node).and_then(|it| it.rtt).unwrap_or_default();
         let estimate = |node: &NodeId| {
             let rate = measured(*node).map(|rate| rate.bytes_per_second);
-            let rates = view.slow_rates(*node);
-            // A report may only show the reporter's own thin downlink, so it must not keep a client waiting.
-            let assumed = rates.incoming.filter(|_| lane == Lane::Long && !asked.is_empty());
-            let rate = rate.or(rates.guess_incoming().max(assumed)).unwrap_or(ASSUMED_FAST_RATE);
+            let is_trial = lane == Lane::Long && !asked.is_empty() && queue(node).is_empty();
+            let guess = view.slow_rates(*node).guess_incoming().unwrap_or(ASSUMED_FAST_RATE);
+            let rate = rate.unwrap_or(if is_trial { guess.max(TRIAL_RATE_MIN) } else { guess });
             let heard_at = measured(*node).map(|rate| rate.at).unwrap_or_default();
             let is_silent =
                 |first: &QueuedLoad| now.since(first.begins.max(heard_at)) > SILENCE_MAX;

@@ -169,10 +169,9 @@ fn download_at_a_gateway(stress: &mut Stress) -> Result<(), String> {
     time_health(stress)?;
     let before = count_uploaded(stress, &[0, 1, 2]);
     let took = time_request(stress, 3, ClientRequest::Get("key/0".to_owned()))?;
-    // The first block may come twice, because the gateway has not measured the holders yet.
     check_at_most(
         "loads of each byte",
-        (count_uploaded(stress, &[0, 1, 2]) - before) / (SIZE + MB) as f64,
+        (count_uploaded(stress, &[0, 1, 2]) - before) / SIZE as f64,
         1.05,
     )?;
     check_at_most("seconds of the GET", took, 0.7 * uplink_seconds(stress, SIZE))
