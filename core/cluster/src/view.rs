@@ -517,6 +517,14 @@ impl Ring {
         self.writes.last().map_or(0, |sets| sets.storage.nodes.len())
     }
 
+    /// Whether the newest layout keeps fewer copies than one since `version`, or than a forgotten one of this node.
+    pub fn has_fewer_copies_since(&self, version: u64, node: NodeId) -> bool {
+        let count_copies = |sets: &Arc<ReplicaSets>| sets.at(Position(0)).original_len;
+        let newest = self.writes.last().map_or(0, count_copies);
+        let mut since = self.writes.iter().chain(&self.retired).filter(|it| it.version >= version);
+        self.stale_holders.contains(&node) || since.any(|sets| count_copies(sets) > newest)
+    }
+
     /// The nodes that may have a block, likeliest first: the present holders, then the past ones.
     pub fn sources(&self, position: Position) -> Vec<NodeId> {
         let all = [&self.read].into_iter().chain(self.writes.iter().rev()).chain(&self.retired);

@@ -150,7 +150,7 @@ impl std::fmt::Display for LayoutPlan {
         if self.has_fewer_copies {
             writeln!(
                 f,
-                "The surplus copies are deleted, and can then no longer replace a damaged one. To check all copies first: mews repair scrub --node '*'"
+                "The surplus copies are deleted once the remaining ones are verified. Releases before 0.5.0 skip that, so with them, first run: mews repair scrub --node '*'"
             )?;
         }
         if let Some(zone) = &self.primary_zone {

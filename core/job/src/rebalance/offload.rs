@@ -5,6 +5,9 @@
 //! that needs the block has its file. The hook then queues the block to be deleted. Until then, this node is a source
 //! for holders that still have to fetch it.
 //!
+//! Usually, a new holder has just verified the copy that replaces this one. If the number of copies falls, there is no such
+//! holder. So the remaining ones verify their files first, and replace a damaged one.
+//!
 //! A node that a recovery has called lost removes nothing while the cluster has fewer copies than before.
 
 use std::collections::BTreeMap;
@@ -16,12 +19,13 @@ use mews_base::{
 use mews_cluster::{effect::PeerError, flow, node::pace::WorkKind, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Op, Read, Rows, Table,
+    Batch, Op, Outcome, Read, Rows, Table,
     digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
     table::{
         self,
         block::BlockCountRow,
         key::{self, RowRange},
+        queue::QueueItem,
     },
 };
 use serde::{Deserialize, Serialize};
@@ -39,6 +43,9 @@ const OFFLOADED_TABLES: [Table; 6] =
 
 /// Ranges of positions per question: with seven tables, fingerprints of 12 KiB.
 const RANGES_PER_READ: usize = 64;
+
+/// Blocks that a holder reads for one question. A slow disk must answer before the timeout.
+const VERIFIED_PER_QUESTION: usize = 8;
 
 /// The key of the [`OffloadRow`] in [`Table::Meta`].
 const PROGRESS_KEY: &[u8] = b"offload";
@@ -72,6 +79,13 @@ struct OffloadRow {
 }
 
 mews_store::impl_decode!(OffloadRow);
+
+impl OffloadRow {
+    /// Whether this node may have copies that no new holder replaces.
+    fn needs_verification(&self, view: &View) -> bool {
+        view.ring.has_fewer_copies_since(self.clean_version, view.node)
+    }
+}
 
 /// Hands over and removes rows for one time slice.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
@@ -193,7 +207,9 @@ async fn remove_released_rows(
 
 pub async fn read_state(cx: Cx, view: &View) -> Result<OffloadProgress, PeerError> {
     let row = load_progress(cx, view).await?;
-    let has_handed_over = row.ended.is_some() || row.hand_over.is_complete();
+    // A holder that has not verified its files does not know yet that it needs those of this node.
+    let has_handed_over =
+        row.ended.is_some() || (row.hand_over.is_complete() && !row.needs_verification(view));
     let handed_over = if has_handed_over { row.oldest } else { 0 };
     Ok(OffloadProgress { handed_over, completed: row.clean_version })
 }
@@ -264,7 +280,7 @@ async fn release_references(
         let range = (first.clone().max(row.after.clone()), until.clone());
         let mut pager = Pager::local(cx, view, Table::BlockRef, range);
         while let Some(rows) = pager.next_page().await? {
-            row.kept += release_page(cx, view, rows).await?;
+            row.kept += release_page(cx, view, rows, row.needs_verification(view)).await?;
             let Some(next) = &pager.next else { break };
             row.after.clone_from(next);
             if slice.is_over(cx) {
@@ -289,23 +305,14 @@ struct ReleasedBlock {
     /// The keys of its references.
     reference_keys: Vec<Vec<u8>>,
     /// Holders that need the block.
-    needed_by: usize,
-    /// Holders that need the block and have its file.
-    stored_by: usize,
-    lacks_answer: bool,
-}
-
-impl ReleasedBlock {
-    /// Whether no holder depends on this copy. By now, the holders have the references: if none needs the block, its
-    /// references have been dropped.
-    fn is_removable(&self) -> bool {
-        !self.lacks_answer && self.stored_by == self.needed_by
-    }
+    needed_by: Vec<NodeId>,
+    /// Whether a holder has not answered, or needs the block and lacks a sound file.
+    must_stay: bool,
 }
 
 /// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
-/// stay.
-async fn release_page(cx: Cx, view: &View, rows: Rows) -> Result<u64, PeerError> {
+/// stay. By now, the holders have the references: if none needs a block, its references have been dropped.
+async fn release_page(cx: Cx, view: &View, rows: Rows, verifies: bool) -> Result<u64, PeerError> {
     let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
     for (row_key, _) in rows {
         let hash =
@@ -313,8 +320,10 @@ async fn release_page(cx: Cx, view: &View, rows: Rows) -> Result<u64, PeerError>
         blocks.entry(hash).or_default().reference_keys.push(row_key);
     }
     ask_holders(cx, view, &mut blocks).await;
-    let (gone, kept): (Vec<_>, Vec<_>) =
-        blocks.into_values().partition(ReleasedBlock::is_removable);
+    if verifies {
+        verify_at_holders(cx, &mut blocks).await;
+    }
+    let (kept, gone): (Vec<_>, Vec<_>) = blocks.into_values().partition(|block| block.must_stay);
     let keys = gone.into_iter().flat_map(|block| block.reference_keys);
     let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
     commit_local(cx, view, ops).await?;
@@ -333,7 +342,7 @@ async fn ask_holders(cx: Cx, view: &View, blocks: &mut BTreeMap<Hash, ReleasedBl
         if let Err(error) = ask_holder(cx, holder, &hashes, blocks).await {
             log::debug!("offload: cannot compare blocks with {holder:?}: {error}");
             for hash in &hashes {
-                blocks.get_mut(hash).expect("made from the same blocks").lacks_answer = true;
+                blocks.get_mut(hash).expect("made from the same blocks").must_stay = true;
             }
         }
     }
@@ -358,10 +367,50 @@ async fn ask_holder(
         let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
         let needed = count.is_some_and(|row| row.refs > 0);
         let block = blocks.get_mut(hash).expect("made from the same blocks");
-        block.needed_by += usize::from(needed);
-        block.stored_by += usize::from(needed && held);
+        block.needed_by.extend(needed.then_some(node));
+        block.must_stay |= needed && !held;
     }
     Ok(())
+}
+
+/// Keeps each block unless all holders that need it have verified their files.
+async fn verify_at_holders(cx: Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+    let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
+    for (hash, block) in blocks.iter().filter(|(_, block)| !block.must_stay) {
+        for holder in &block.needed_by {
+            by_holder.entry(*holder).or_default().push(*hash);
+        }
+    }
+    for (holder, hashes) in by_holder {
+        let unproven = list_unsound(cx, holder, &hashes).await.unwrap_or_else(|error| {
+            log::debug!("offload: {holder:?} cannot verify its blocks: {error}");
+            hashes
+        });
+        for hash in unproven {
+            blocks.get_mut(&hash).expect("made from the same blocks").must_stay = true;
+        }
+    }
+}
+
+/// The blocks of which a holder has no sound file. It fetches them.
+///
+/// A node of any release reports the file of a queued block only after it has verified it.
+async fn list_unsound(cx: Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
+    let due = cx.now().wall;
+    let ops =
+        hashes.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
+    if let Outcome::Refused { .. } = cx.commit(node, Batch::new(due, ops.collect())).await? {
+        return Err(PeerError::Malformed);
+    }
+    let mut unsound = Vec::new();
+    for asked in hashes.chunks(VERIFIED_PER_QUESTION) {
+        let held = cx.has_blocks(node, asked.to_vec()).await?;
+        if held.len() != asked.len() {
+            return Err(PeerError::Malformed);
+        }
+        unsound.extend(asked.iter().zip(held).filter(|(_, held)| !held).map(|(hash, _)| *hash));
+    }
+    Ok(unsound)
 }
 
 async fn load_progress(cx: Cx, view: &View) -> Result<OffloadRow, PeerError> {

@@ -245,6 +245,33 @@ fn offload_proceeds_during_next_layout_change() {
     assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
 }
 
+#[test]
+fn surplus_copy_replaces_a_rotten_one_before_it_is_removed() {
+    let old = build_layout(1, 3, |_| vec![0, 1, 2]);
+    let blocks: Vec<Payload> = (0..20).map(test_block).collect();
+    let mut cluster = Cluster::without_rows(3, &old);
+    cluster.place_blocks(&old, test_id(1), &blocks);
+    assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
+    cluster.hosts[0].damage_block(blocks[7].hash());
+    cluster.set_layouts(&[&build_layout(2, 3, |_| vec![0])], 2);
+    let offload = |cluster: &mut Cluster, index| {
+        let handed_over = cluster.run_to_end(index, Job::Offload).offloaded.unwrap().handed_over;
+        (handed_over, cluster.hosts[index].count(Table::BlockRef))
+    };
+    assert_eq!([1, 2].map(|index| offload(&mut cluster, index)), [(0, 1); 2], "not drained");
+    assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
+    assert_eq!([1, 2].map(|index| offload(&mut cluster, index)), [(2, 0); 2]);
+    cluster.hosts[0].assert_blocks_sound();
+}
+
+#[test]
+fn move_with_equally_many_copies_verifies_no_file_again() {
+    let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Live { owner: None }));
+    assert_eq!(cluster.run(1, Job::Fetch), JobOutcome::Done);
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    assert_eq!(cluster.hosts[1].count(Table::Fetch), 0);
+}
+
 #[derive(Clone, Debug)]
 enum ClusterAction {
     /// A job of a node runs to its end.
