@@ -168,6 +168,19 @@ pub struct FetchProgress {
     pub time_left: Option<Duration>,
     /// Damaged rows on this node that no other node could replace.
     pub damaged_rows: u64,
+    /// Until it has passed, more blocks may be missing.
+    pub check: BlockCheck,
+}
+
+/// The state of the check that the referenced blocks have files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BlockCheck {
+    #[default]
+    Passed,
+    /// It has not begun.
+    Due,
+    /// All blocks are being checked.
+    Full { percent: u16 },
 }
 
 /// Receives the result of a job's run when its task is done.

@@ -127,6 +127,7 @@ pub fn create_disk(path: &str) -> DiskStatus {
         seen: None,
         errors: DiskErrors::default(),
         verified_at: Some(Now::default().wall),
+        returns: 0,
         total: 1 << 40,
         available: 1 << 39,
     }

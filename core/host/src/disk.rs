@@ -70,6 +70,8 @@ fn to_dir_entry(name: &std::ffi::OsStr, meta: &fs::Metadata) -> DirEntry {
         name: name.to_string_lossy().into_owned(),
         len: meta.len(),
         modified: modified.map_or(0, |at| u64::try_from(at.as_millis()).unwrap_or(u64::MAX)),
+        // Not the inode number: a copy on a new file system may get the same one, and FUSE may change it.
+        change_stamp: (meta.ctime() << 30 | meta.ctime_nsec()).cast_unsigned(),
     }
 }
 
@@ -357,6 +359,22 @@ mod tests {
         disk.create("block", b"longer").unwrap();
         disk.overwrite("block", b"new").unwrap();
         assert_eq!(disk.read("block").unwrap(), b"new");
+    }
+
+    #[test]
+    fn copy_of_a_file_has_another_change_stamp_despite_its_date() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = StdDisk::new(dir.path());
+        let create = |name: &str| {
+            File::create(dir.path().join(name)).unwrap().set_modified(UNIX_EPOCH).unwrap();
+            disk.stat(name).unwrap().unwrap()
+        };
+        let original = create("original");
+        // Longer than a tick of the kernel's clock.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        assert_ne!(create("copy").change_stamp, original.change_stamp);
+        disk.read("original").unwrap();
+        assert_eq!(disk.stat("original"), Ok(Some(original)));
     }
 
     #[test]

@@ -140,11 +140,6 @@ impl<R: Runtime> Host<R> {
             PeerEffect::Commit(batch) => {
                 let is_replicated = batch.is_replicated();
                 let outcome = self.writer.commit(batch, None).await;
-                if let Ok(Outcome::Applied(applied)) = &outcome
-                    && !applied.reaped.is_empty()
-                {
-                    self.blocks.unlink_reaped(applied.reaped.clone(), Arc::clone(&self.db)).await;
-                }
                 self.finish_write(outcome, is_replicated)
             }
             PeerEffect::StoreBlock { block, then } => {

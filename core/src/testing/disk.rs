@@ -80,9 +80,4 @@ impl Host {
     pub(super) fn run_chore(&self, chore: &BlockChore) -> Result<ChoreReport, PeerError> {
         self.files.run_chore(chore, &|block| is_counted(&self.store, block))
     }
-
-    pub(super) fn unlink_reaped(&self, reaped: &[Hash]) {
-        let unlinked = self.files.unlink_reaped(reaped, &|block| is_counted(&self.store, block));
-        unlinked.expect("a disk in memory");
-    }
 }

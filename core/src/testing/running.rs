@@ -38,7 +38,7 @@ pub(super) enum EffectStep {
         then: Box<Batch>,
         pin: BlockPin,
     },
-    /// The rows are committed. Unlinks reaped blocks, drops the pin, and completes the effect.
+    /// The rows are committed. Drops the pin, and completes the effect.
     AfterCommit {
         pin: Option<BlockPin>,
         outcome: Box<Outcome>,
@@ -177,9 +177,6 @@ impl RunningTask {
             }
             EffectStep::CommitRows { then, pin } => host.commit(&then, Some(pin)),
             EffectStep::AfterCommit { pin, outcome } => {
-                if let Outcome::Applied(applied) = &*outcome {
-                    host.unlink_reaped(&applied.reaped);
-                }
                 drop(pin);
                 StepResult::Done(Completion::Committed(Ok(*outcome)))
             }

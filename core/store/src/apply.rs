@@ -9,7 +9,9 @@ use mews_base::{
 use serde::Serialize;
 
 use super::{
-    Applied, Batch, Op, Outcome, StoreError, Table, Writer, claim,
+    Applied, Batch, Op, Outcome, StoreError, Table, Writer,
+    block::presence::newest_key,
+    claim,
     digest::{self, Fingerprint, RowHash},
     events, guard, hook, is_damaged, kept, key_use,
     read::{read_count, read_sound},
@@ -62,6 +64,9 @@ pub fn apply_batch(
     for (index, op) in batch.ops.iter().enumerate() {
         applier.op_index = index;
         applier.apply_op(op)?;
+    }
+    if let Some(block) = batch.stored {
+        applier.writer.put(Table::Meta, &newest_key(block), &table::encode(&block))?;
     }
     Ok(Outcome::Applied(applier.applied))
 }
@@ -444,6 +449,7 @@ impl BatchApplier<'_> {
             for table in [Table::BlockCount, Table::Fetch, Table::BlockError] {
                 self.writer.delete(table, &key)?;
             }
+            self.writer.put(Table::Meta, &key::pending_unlink(block), &table::encode(&()))?;
             self.applied.reaped.push(block);
         }
         Ok(())

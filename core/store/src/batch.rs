@@ -114,7 +114,7 @@ pub enum Op {
         job: crate::table::queue::QueueItem,
     },
     /// Deletes a block without references. If it still has none when the batch is applied, its count row is deleted and
-    /// its hash added to [`Applied::reaped`]. The shell unlinks the file after the commit, on the writer's thread.
+    /// its hash added to [`Applied::reaped`]. A [row](key::pending_unlink) stays until the job has unlinked the file.
     /// A [kept](crate::kept) block stays.
     Reap {
         block: Hash,

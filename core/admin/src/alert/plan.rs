@@ -39,7 +39,8 @@ const SAME_CODE_MAX: usize = 8;
 /// The stored bytes of a problem's text.
 const SEEN_MAX: usize = 400;
 
-const LAG: &[Code] = &[code::MISSING_BLOCKS, code::MISSED_WRITES, code::WRITES_IN_ONE_ZONE];
+const LAG: &[Code] =
+    &[code::MISSING_BLOCKS, code::UNCHECKED_BLOCKS, code::MISSED_WRITES, code::WRITES_IN_ONE_ZONE];
 
 /// Normal for some hours.
 const WORK: &[Code] = &[code::KEPT_DATA, code::STAGED_LAYOUT, code::NODE_DRAINING];

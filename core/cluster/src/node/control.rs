@@ -258,7 +258,7 @@ impl Node {
             }
             Command::EndTurn(turn) => self.uplink.end_turn(turn),
             Command::View => return Ok(Report::View(Arc::clone(&self.view))),
-            Command::Missing(missing) => self.record_interim_count(missing),
+            Command::Missing(missing) => self.record_interim_count(now, missing),
             Command::ChooseSource(query) => {
                 let measured =
                     |peer| query.lane.select_rate(self.membership.peers.get(&peer)?.rates);

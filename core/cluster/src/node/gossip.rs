@@ -187,7 +187,7 @@ pub struct Notices {
     /// It has read all its rows once, so those keys include the ones that earlier releases have used.
     #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
     pub are_keys_counted: bool,
-    /// It may have missed writes since it last compared its rows and blocks.
+    /// It may have missed writes since it last compared its rows and blocks, or the check of its block files is due.
     #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
     pub may_lack_writes: bool,
 }

@@ -1,16 +1,14 @@
 //! Runs background jobs: each is a task, started when due, and aborted when it would delay a new layout.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use mews_base::{id::NodeId, time::Now};
-use mews_store::block::status::{DiskState, DiskStatus};
 
 use super::{CatchUpState, Node, NodeEffect, gossip::MissingBlocks};
 use crate::{
     effect::EffectId,
-    job::{self, FetchProgress, Job, JobOutcome, JobResult, OffloadProgress},
+    job::{self, BlockCheck, FetchProgress, Job, JobOutcome, JobResult, OffloadProgress},
     rpc::Origin,
-    view::View,
 };
 
 /// How long a job may continue with an outdated view before it is aborted. The whole cluster waits for it, several
@@ -35,6 +33,8 @@ pub(super) struct RunningJob {
     lacked_rows: bool,
     /// The layout that this node had synced at the start.
     synced: u64,
+    /// [`View::dir_changes`](crate::view::View::dir_changes) at the start.
+    dir_changes: u64,
     pub(super) stopped: bool,
 }
 
@@ -76,6 +76,7 @@ impl Node {
                 acknowledged: self.layouts.acknowledged_version(),
                 lacked_rows: self.membership.lacks_rows(),
                 synced: self.layouts.synced_version(),
+                dir_changes: self.view.dir_changes,
                 stopped: false,
             };
             self.running_jobs.insert(id, running);
@@ -103,21 +104,6 @@ impl Node {
         }
     }
 
-    /// Tells the jobs that a data directory has failed or is back, so that they need not poll the disks.
-    pub(super) fn publish_faulty_dirs(&mut self, now: Now, disks: &[DiskStatus]) {
-        let faulty_dirs: BTreeMap<String, DiskState> = disks
-            .iter()
-            .filter(|it| !it.is_metadata && it.state.is_faulty())
-            .map(|it| (it.path.clone(), it.state))
-            .collect();
-        if faulty_dirs != self.view.faulty_dirs {
-            let dir_changes = self.view.dir_changes + 1;
-            self.view = Arc::new(View { faulty_dirs, dir_changes, ..View::clone(&self.view) });
-            self.schedule.make_due(now.mono, Job::Scrub);
-            self.schedule.make_due(now.mono, Job::Fetch);
-        }
-    }
-
     /// Updates the gossiped flags for missed writes. Writes may be missing while any storage node is unreachable.
     pub(super) fn report_lag(&mut self) {
         let (me, members) = (self.view.node, &self.layouts.summary().members);
@@ -127,7 +113,7 @@ impl Node {
         let may_lack = is_comparing || storage.iter().any(is_out_of_reach);
         self.membership.info.network.is_comparing = is_comparing;
         self.membership.info.notices.may_lack_writes =
-            may_lack && members.len() > 1 && storage.contains(&me);
+            (self.has_unchecked_blocks || (may_lack && members.len() > 1)) && storage.contains(&me);
     }
 
     /// Aborts jobs with an outdated view, because a job that takes hours must not delay the layout. Also aborts jobs
@@ -160,28 +146,40 @@ impl Node {
         self.has_synced = true;
     }
 
-    pub(super) fn record_interim_count(&mut self, missing: FetchProgress) {
+    pub(super) fn record_interim_count(&mut self, now: Now, missing: FetchProgress) {
         if let Some(running) = self.running_jobs.values().find(|running| running.job == Job::Fetch)
         {
-            self.record_missing(missing, running.synced);
+            self.record_missing(now, missing, running.synced, running.dir_changes);
         }
     }
 
-    /// `version` is the layout that this node had synced before it counted.
-    fn record_missing(&mut self, missing: FetchProgress, version: u64) {
+    /// `version` is the layout that this node had synced before it counted, and `dir_changes` is of that time, too.
+    fn record_missing(&mut self, now: Now, missing: FetchProgress, version: u64, dir_changes: u64) {
+        let is_current = dir_changes == self.view.dir_changes;
+        let check = if is_current { missing.check } else { BlockCheck::Due };
         let FetchProgress { queued, errors, bytes_left, time_left, .. } = missing;
         let info = &mut self.membership.info;
         info.missing = Some(MissingBlocks { version, queued, failed: errors, bytes: bytes_left });
-        if queued == 0 && errors == 0 && !info.recovering {
+        if queued == 0 && errors == 0 && !info.recovering && check == BlockCheck::Passed {
             info.filled_version = version;
         }
         info.damaged = missing.damaged_rows;
         info.network.fetch_seconds = time_left.filter(|_| queued > 0).map(|time| time.as_secs());
+        self.record_block_check(now, check);
     }
 
     pub(super) fn handle_job_done(&mut self, now: Now, id: EffectId) {
         let Some(ended) = self.running_jobs.remove(&id) else { return };
-        let RunningJob { job, slot, origin, acknowledged, synced, lacked_rows, stopped } = ended;
+        let RunningJob {
+            job,
+            slot,
+            origin,
+            acknowledged,
+            synced,
+            dir_changes,
+            lacked_rows,
+            stopped,
+        } = ended;
         self.layouts.end_task(origin);
         let ended = slot.get().cloned();
         self.catch_up = self
@@ -196,7 +194,7 @@ impl Node {
             JobResult { outcome: JobOutcome::Failed, error, missing: None, offloaded: None }
         });
         if let Some(missing) = missing {
-            self.record_missing(missing, synced);
+            self.record_missing(now, missing, synced, dir_changes);
         }
         // A run that began before the loss of rows was known has relied on them. Another run is due.
         if let JobOutcome::Synced { version } | JobOutcome::SyncedByQuorum { version } = outcome

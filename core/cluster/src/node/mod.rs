@@ -1,6 +1,7 @@
 //! The node: the long-lived state machine of a process. It decides which requests may begin and when background jobs
 //! run, and gives both their randomness. It waits for nothing and moves no data; the [`Task`]s that it starts do.
 
+mod block_check;
 mod certificates;
 mod commits;
 mod condition;
@@ -212,6 +213,7 @@ pub struct Node {
     /// Whether a sync has ended since the start of the process.
     has_synced: bool,
     catch_up: CatchUpState,
+    has_unchecked_blocks: bool,
     running_jobs: BTreeMap<EffectId, RunningJob>,
     certificates: Certificates,
     problems: Problems,
@@ -229,7 +231,8 @@ impl Node {
     /// # Errors
     /// The layout or keyring saved by an earlier run is damaged. The text says why.
     pub fn new(mut setup: Setup, service: Arc<dyn Service>, now: Now) -> Result<Self, String> {
-        let SavedState { layout, peers, keyring, synced_version, has_lost_rows } = setup.saved;
+        let SavedState { layout, peers, keyring, synced_version, has_lost_rows, has_blocks } =
+            setup.saved;
         let keyring = keyring.as_deref().map(KeyringFile::decode).transpose()?;
         let layouts =
             Layouts::load(setup.id, setup.level, layout.as_deref(), synced_version, has_lost_rows)?;
@@ -275,6 +278,7 @@ impl Node {
             synced_at: now.mono,
             has_synced: false,
             catch_up: CatchUpState::default(),
+            has_unchecked_blocks: false,
             running_jobs: BTreeMap::new(),
             certificates: Certificates::default(),
             problems: Problems::default(),
@@ -286,6 +290,9 @@ impl Node {
         this.load_keyring(now, keyring.unwrap_or_default(), setup.rpc_secret);
         this.use_saved_history(now);
         this.report_settings(now);
+        if has_blocks {
+            this.require_block_check(now);
+        }
         Ok(this)
     }
 

@@ -63,8 +63,7 @@ const JOB_TIMINGS: [JobTiming; 17] = [
     timing(Job::Lifecycle, seconds(600), HOUR, MINUTE..HOUR),
     // Not in the first minutes, because the disk is busy after a crash.
     timing(Job::Orphans, seconds(300), DAY, MINUTE..HOUR),
-    // One run a day has a batch. The others cost some reads. The first run notices a data disk that was replaced while
-    // the node was off.
+    // One run a day has a batch. The others cost some reads.
     timing(Job::Scrub, seconds(3), MINUTE, MINUTE..HOUR),
     // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
     timing(Job::Fetch, SECOND, SECOND, SECOND..MINUTE),

@@ -83,6 +83,8 @@ pub struct SavedState {
     pub synced_version: u64,
     /// The database has lost rows: the result of [`mews_store::read::has_lost_rows`].
     pub has_lost_rows: bool,
+    /// The database counts blocks. Their files are checked before the node counts as complete.
+    pub has_blocks: bool,
 }
 
 /// The address of a node, and perhaps its id: `ID@HOST:PORT` or `HOST:PORT`.

@@ -42,6 +42,7 @@ codes! {
     // Copies.
     MISSING_BLOCKS = "missing-blocks" Error "A node lacks blocks. It fetches them if a data disk has space.";
     FAILED_BLOCKS = "failed-blocks" Error "A node could not fetch some blocks.";
+    UNCHECKED_BLOCKS = "unchecked-blocks" Warning "A node checks that it has all blocks, for example because a data directory was copied.";
     MISSED_WRITES = "missed-writes" Warning "Writes have not reached a node.";
     WRITES_IN_ONE_ZONE = "writes-in-one-zone" Warning "Recent writes exist in one zone only.";
     HELD_ROWS = "held-rows" Error "A node has records that no other node has. They may be lost writes, or deleted objects.";

@@ -19,7 +19,12 @@ use log::Level;
 use mews_base::{id::DatabaseId, time::Timestamp};
 use mews_cluster::node::{SavedState, layouts};
 use mews_domain::loss::{self, founding_rows};
-use mews_store::{DATABASE_ID_KEY, ROWS_LOST, SYNCED_LAYOUT_KEY, redb::Format, table};
+use mews_store::{
+    DATABASE_ID_KEY, ROWS_LOST, SYNCED_LAYOUT_KEY,
+    block::presence::{CHECK_KEY, CheckRow},
+    redb::Format,
+    table,
+};
 
 use crate::{messages, owner::DataDirOwner, plan, startup::StartupError};
 
@@ -209,6 +214,12 @@ impl Planner<'_> {
         self.facts.meta_owner.into_iter().chain(data).filter(|owner| owner.node == self.facts.node)
     }
 
+    /// Whether a data directory has missed a start: it was away, or an older copy was put back.
+    fn has_older_data_dir(&self, last_start: u64) -> bool {
+        let writable = self.facts.data_dirs.iter().filter(|dir| !dir.is_read_only);
+        writable.filter_map(|dir| dir.owner).any(|owner| owner.start_count < last_start)
+    }
+
     /// A data directory with blocks, if the database is missing. An empty database would count none of them.
     fn find_dir_without_database(&self) -> Option<&DataDirFacts> {
         self.facts.data_dirs.iter().find(|dir| dir.has_blocks && !self.facts.has_database)
@@ -271,6 +282,10 @@ impl Planner<'_> {
         let facts = self.facts;
         let is_alone = layouts::is_only_member(facts.node, facts.layout.as_deref());
         let is_restored = db.boot <= last_start || db.rows.is_copy;
+        if db.rows.has_block_counts && (is_restored || self.has_older_data_dir(last_start)) {
+            let value = table::encode(&CheckRow::unchecked());
+            self.steps.push(Step::WriteRow { key: CHECK_KEY, value });
+        }
         let cause = match db.journal {
             _ if is_restored && db.boot == 1 => messages::new_database(is_alone),
             _ if is_restored => messages::older_database(is_alone),
@@ -354,6 +369,7 @@ impl Planner<'_> {
             keyring: None,
             synced_version: rows.synced_version,
             has_lost_rows: rows.has_lost_rows,
+            has_blocks: rows.has_block_counts,
         }
     }
 
@@ -396,6 +412,7 @@ impl Planner<'_> {
         let role = layouts::default_role(capacity);
         let layout = layouts::encode_first_layout(facts.node, role, facts.fresh_cluster);
         self.steps.push(Step::SaveLayout(layout.clone()));
-        SavedState { layout: Some(layout), synced_version: 1, ..SavedState::default() }
+        let has_blocks = db.rows.has_block_counts;
+        SavedState { layout: Some(layout), synced_version: 1, has_blocks, ..SavedState::default() }
     }
 }

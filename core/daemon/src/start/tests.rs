@@ -168,7 +168,7 @@ fn apply_changes(changes: &[Change]) -> Disks {
 #[test]
 fn starts_take_their_steps_in_a_crash_safe_order() {
     #[rustfmt::skip]
-    let table: [(&str, &[Change], &str); 25] = [
+    let table: [(&str, &[Change], &str); 26] = [
         ("clean", &[], "open end compact blocks owner=8"),
         ("first quickstart", &[NO_META, NO_DATABASE, EMPTY_DATA], "key open id=5 end compact new-blocks data_dirs owner=1 witness synced layout"),
         ("first serve", &[NO_META, NO_DATABASE, EMPTY_DATA, SERVE], "key open id=5 end compact new-blocks data_dirs owner=1"),
@@ -177,13 +177,14 @@ fn starts_take_their_steps_in_a_crash_safe_order() {
         ("lost journal", &[LOST_JOURNAL], "open loss advance end compact blocks owner=8"),
         ("damaged journal", &[KILLED, LOST_JOURNAL, IN_CLUSTER], "open recover end aside compact blocks owner=8"),
         ("unsynced journal", &[KILLED, |it| it.db.journal = JournalState::Unsynced], "open loss advance end compact blocks owner=8"),
-        ("older database", &[OLDER], "open loss advance end compact blocks owner=8"),
-        ("older metadata directory", &[OLDER, IN_CLUSTER, |it| it.facts.meta_owner = None], "open recover end compact blocks owner=8"),
-        ("snapshot", &[SNAPSHOT, IN_CLUSTER], "open recover end compact blocks owner=8"),
-        ("snapshot beside the journal of another database", &[SNAPSHOT, |it| it.facts.has_journal = true], "open aside loss advance end compact blocks owner=8"),
-        ("downgrade", &[OLDER, NEWER_JOURNAL], "open loss advance end aside compact blocks owner=8"),
+        ("older database", &[OLDER], "open block-check loss advance end compact blocks owner=8"),
+        ("older metadata directory", &[OLDER, IN_CLUSTER, |it| it.facts.meta_owner = None], "open block-check recover end compact blocks owner=8"),
+        ("snapshot", &[SNAPSHOT, IN_CLUSTER], "open block-check recover end compact blocks owner=8"),
+        ("snapshot beside the journal of another database", &[SNAPSHOT, |it| it.facts.has_journal = true], "open block-check aside loss advance end compact blocks owner=8"),
+        ("downgrade", &[OLDER, NEWER_JOURNAL], "open block-check loss advance end aside compact blocks owner=8"),
         ("upgrade", &[FORMAT_3, KILLED], "open end compact snapshot migrate blocks owner=8"),
         ("upgrade from format 1", &[|it| (it.db.format, it.db.rows.id) = (Format(1), None)], "open id=3 end compact snapshot migrate blocks owner=8"),
+        ("older data directory", &[|it| it.facts.data_dirs[0].owner.as_mut().unwrap().start_count = 6], "open block-check end compact blocks owner=8"),
         ("moved blocks", &[MOVED_DATA], "open end compact blocks search data_dirs owner=8"),
         ("dead data disk", &[MOVED_DATA, MISSING_BLOCKS, ADOPT], "open end compact blocks search loss data_dirs owner=8"),
         ("adopted directory", &[FOREIGN_DATA, ADOPT], "open end compact blocks owner=8"),
@@ -191,8 +192,8 @@ fn starts_take_their_steps_in_a_crash_safe_order() {
         ("lost database in a cluster", &[NO_DATABASE, IN_CLUSTER, ADOPT], "open recover id=5 end compact new-blocks data_dirs owner=8"),
         ("lost metadata", &[NO_META, NO_DATABASE, ADOPT], "key open id=5 end compact new-blocks data_dirs owner=1 loss witness synced layout"),
         ("lost metadata in a cluster", &[NO_META, NO_DATABASE, ADOPT, SERVE], "key open id=5 end compact new-blocks data_dirs owner=1"),
-        ("restored metadata", &[NO_META, SNAPSHOT, ADOPT], "key open recover end compact blocks owner=8 loss synced layout"),
-        ("restored metadata in a cluster", &[NO_META, SNAPSHOT, ADOPT, SERVE], "key open recover end compact blocks owner=8"),
+        ("restored metadata", &[NO_META, SNAPSHOT, ADOPT], "key open block-check recover end compact blocks owner=8 loss synced layout"),
+        ("restored metadata in a cluster", &[NO_META, SNAPSHOT, ADOPT, SERVE], "key open block-check recover end compact blocks owner=8"),
         ("lost first layout", &[NO_LAYOUT], "open end compact blocks owner=8 layout"),
     ];
     for (name, changes, expected) in table {
@@ -212,13 +213,13 @@ fn refused_starts_record_a_loss_first_and_claim_no_directory() {
         (&[FOREIGN_DATA, FORMAT_3], "open end compact", "belongs to node 0202"),
         (&[FOREIGN_DATA, LOST_JOURNAL, IN_CLUSTER], "open recover end compact", "belongs to node 0202"),
         (&[FOREIGN_DATA, JOURNALED_BLOCKS], "open", "belongs to node 0202"),
-        (&[NO_META, SNAPSHOT], "key open recover end compact", "whose key this node lacks"),
+        (&[NO_META, SNAPSHOT], "key open block-check recover end compact", "whose key this node lacks"),
         (&[NEWER_JOURNAL], "open", "a later version of Mews"),
         (&[MOVED_DATA, MISSING_BLOCKS], "open end compact blocks search", "no longer lists /data"),
         (&[MOVED_DATA, MISSING_BLOCKS, JOURNALED_BLOCKS], "open blocks rewrite search", "no longer lists /data"),
         (&[NO_LAYOUT, ADOPT, |it| it.facts.peers = Some(vec![1])], "open end compact", "would create a new one"),
         (&[NO_LAYOUT, ADOPT, |it| it.db.rows.synced_version = 2], "open end compact", "would create a new one"),
-        (&[NO_LAYOUT, SNAPSHOT], "open recover end compact", "If this was a single node, start once with --adopt-data"),
+        (&[NO_LAYOUT, SNAPSHOT], "open block-check recover end compact", "If this was a single node, start once with --adopt-data"),
     ];
     for (changes, expected, refusal) in table {
         let (steps, _, result) = apply_changes(changes).start();
@@ -255,6 +256,13 @@ fn node_recovers_only_if_others_may_have_its_missing_rows() {
         let saved = apply_changes(changes).start().2.unwrap();
         assert_eq!((saved.synced_version, saved.has_lost_rows), expected);
     }
+}
+
+#[test]
+fn only_a_node_with_blocks_waits_for_their_check() {
+    let has_blocks = |changes: &[Change]| apply_changes(changes).start().2.unwrap().has_blocks;
+    assert!(has_blocks(&[]) && has_blocks(&[NO_LAYOUT]));
+    assert!(!has_blocks(&[NO_META, NO_DATABASE, EMPTY_DATA]));
 }
 
 #[test]

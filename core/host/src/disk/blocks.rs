@@ -154,16 +154,6 @@ impl<R: Runtime> Blocks<R> {
         writer.commit(then.with_stored_block(hash), Some(stored)).await
     }
 
-    /// Unlinks the blocks that a commit has reaped. Files that stay are orphans, which a job finds.
-    pub async fn unlink_reaped(&self, blocks: Vec<Hash>, db: Arc<Db>) {
-        let unlink = move |files: &BlockStore| {
-            files.unlink_reaped(&blocks, &|block| db.has_block_count(block))
-        };
-        if let Err(error) = self.run_on_files(unlink).await {
-            log::warn!("cannot delete unreferenced blocks: {error}");
-        }
-    }
-
     /// Boxed, because the future of each effect would have its size.
     fn run_on_files<T: Send + 'static>(
         &self,

@@ -1,6 +1,6 @@
 //! Fetches blocks from other nodes: those of a new partition, and those whose file is lost or damaged.
 //!
-//! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads and repairs add to it. A block that is needed
+//! [`Table::Fetch`] lists the blocks to check. Hooks, the scrub, reads, repairs and [`presence`] add to it. A block that is needed
 //! here and has no sound file is fetched from one of its [sources]. If no node provides the block, it gets a
 //! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour. A block that
 //! this node cannot store stays in the queue, because operators take an error for a possible loss.
@@ -35,8 +35,10 @@ use serde::{Deserialize, Serialize};
 use sources::FetchError;
 
 use crate::{
-    JobOutcome, TimeSlice, block::inspect, commit_local, get_value, is_referenced,
-    load_progress_row, merge_op, parse_block, remove_op, rest_after_page,
+    JobOutcome, TimeSlice,
+    block::{inspect, presence},
+    commit_local, get_value, is_referenced, load_progress_row, merge_op, parse_block, remove_op,
+    rest_after_page,
 };
 
 pub(crate) const BACKOFF: Backoff = Backoff::from_secs(60, 3600);
@@ -86,6 +88,8 @@ struct FetchRun<'a> {
 /// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
 /// more, and only dequeues the blocks that are present or not needed. Then the run fails with that reason.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    // A check that fails must not hold up the queue.
+    let checked = presence::run_due_check(cx, view).await;
     let slice = TimeSlice::begin(cx, view);
     requeue_failed(cx, view).await?;
     let (stop_reason, failed_folders) = Default::default();
@@ -98,7 +102,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         return Err(obstacle.clone());
     }
     reset_progress_if_done(cx, view).await?;
-    Ok(if slice.is_over(cx) { JobOutcome::Paused } else { JobOutcome::Done })
+    let outcome = checked?;
+    Ok(if slice.is_over(cx) { JobOutcome::Paused } else { outcome })
 }
 
 /// Keeps the status current during a long run. Ends only with an error.

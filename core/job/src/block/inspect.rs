@@ -147,6 +147,8 @@ pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
 
 /// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
 pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, PeerError> {
+    // First, so that the counts include all blocks that a passed check has queued.
+    let check = super::presence::read_state(cx, view).await?;
     let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
     let counts = quorum::read_local(cx, view, counts).await?.into_counts();
     let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
@@ -166,6 +168,7 @@ pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, 
         bytes,
         bytes_left: saturated(bytes_left),
         time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
+        check,
         damaged_rows: repair::read_damage_count(cx, view).await?.unwrap_or(0),
     })
 }

@@ -3,5 +3,6 @@
 pub(super) mod fetch;
 pub mod inspect;
 pub mod lost;
+pub(crate) mod presence;
 pub mod purge;
 pub mod scrub;

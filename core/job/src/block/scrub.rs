@@ -4,7 +4,7 @@
 //! third of that time, the scrub should be through a third of all possible hashes. It catches up in one batch a day, so
 //! that the disks can sleep in between. A row stores the position, and the scrub continues from there after a restart.
 //!
-//! The job also looks for the files of a sample of blocks, because a lost disk cannot wait for the end of a pass.
+//! After a fetch, the job also makes a quick check of the files (`presence`), because a lost disk cannot wait for the end of a pass.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     JobOutcome, TimeSlice, commit_if, get_row, is_referenced, load_progress_row, meta_guard,
-    parse_block, remove_op, repair, save_meta, yield_to_requests,
+    parse_block, remove_op, save_meta, yield_to_requests,
 };
 
 /// The default duration of a pass.
@@ -252,7 +252,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         // Its blocks would all count as bad, and be fetched again.
         return Ok(JobOutcome::Stalled("a data disk does not answer"));
     }
-    repair::check_sample(cx, view).await?;
+    super::presence::run_requested_check(cx, view).await?;
     let (slice, interval) = (TimeSlice::begin(cx, view), view.config.tuning.scrub_interval);
     let control = load_control(cx, view).await?;
     if control.is_paused(cx.now().wall) {

@@ -1,5 +1,5 @@
-//! Collects orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row,
-//! or between removing a row and its file. So do writes that are refused at the last moment.
+//! Collects orphaned blocks: files that no row counts. A crash leaves them behind, between writing a file and its row.
+//! So do writes that are refused at the last moment.
 //!
 //! With a wrong database, such as an older copy, every file looks orphaned. So the job waits until this node's rows are
 //! complete, and deletes nothing if most blocks are orphans or a loss is not confirmed. Files that are set aside come back when their block is
@@ -23,6 +23,7 @@ use mews_store::{
 };
 use serde::de::IgnoredAny;
 
+use super::unlink;
 use crate::{JobOutcome, PAGE_ROWS, read_meta, repair, yield_to_requests};
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
@@ -47,6 +48,7 @@ struct OrphanScan {
 
 /// Checks all block files in order of hash. Then sets orphans aside, or unlinks them.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    unlink::retry_pending(cx, view).await?;
     if !view.vouches_for(view.ring.version()) {
         log::info!("orphans: skipped, because this node may still lack rows");
         return Ok(JobOutcome::Done);
@@ -131,12 +133,18 @@ async fn quarantine_or_unlink(cx: Cx, view: &View, orphans: Vec<Hash>) -> usize 
     failed
 }
 
-/// The blocks of the page that no row counts. The chore checks again at a moment when nobody can be storing the block.
+/// The blocks of the page that no row counts, and that wait for no unlink. The chore checks again at a moment when nobody
+/// can be storing the block.
 async fn find_unreferenced(cx: Cx, view: &View, page: &[Hash]) -> Result<Vec<Hash>, PeerError> {
-    let keys = page.iter().map(|block| (Table::BlockCount, key::block_count(*block))).collect();
-    let counts = quorum::get_local(cx, view, keys).await?;
-    let pairs = page.iter().zip(counts);
-    Ok(pairs.filter(|(_, count)| count.is_none()).map(|(block, _)| *block).collect())
+    let keys = page.iter().flat_map(|block| {
+        [(Table::BlockCount, key::block_count(*block)), (Table::Meta, key::pending_unlink(*block))]
+    });
+    let rows = quorum::get_local(cx, view, keys.collect()).await?;
+    let pairs = page.iter().zip(rows.chunks(2));
+    Ok(pairs
+        .filter(|(_, rows)| rows.iter().all(Option::is_none))
+        .map(|(block, _)| *block)
+        .collect())
 }
 
 async fn run_orphan_chore(

@@ -32,6 +32,7 @@ use mews_store::{
 use super::{
     drop_replicated::DataRef,
     tombstones::{self, Tombstone},
+    unlink::commit_reaps,
 };
 use crate::{
     JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
@@ -223,12 +224,12 @@ async fn reap_blocks(cx: Cx, view: &View, entries: Vec<(Vec<u8>, Hash)>) -> Resu
     let ops = |(row_key, block): &(Vec<u8>, Hash)| {
         [Op::Reap { block: *block }, remove_op(Table::Queue, row_key.clone())]
     };
-    match commit_local(cx, view, entries.iter().flat_map(ops).collect()).await {
+    match commit_reaps(cx, view, entries.iter().flat_map(ops).collect()).await {
         Err(PeerError::Store(StoreError::Damaged { .. })) => {}
         done => return done,
     }
     for entry in entries {
-        if let Err(error) = commit_local(cx, view, ops(&entry).to_vec()).await {
+        if let Err(error) = commit_reaps(cx, view, ops(&entry).to_vec()).await {
             let (row_key, block) = entry;
             postpone_entry(cx, view, row_key, QueueItem::Reap { block }, error).await?;
         }

@@ -14,7 +14,6 @@ mod rows;
 
 use std::time::Duration;
 
-pub(super) use files::{check_sample, request_sample_op};
 use mews_base::{id::Position, time::Timestamp};
 use mews_cluster::{
     effect::{PeerError, choose_log_level},

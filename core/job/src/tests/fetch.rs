@@ -320,7 +320,7 @@ fn one_failed_read_reveals_an_emptied_disk() {
     cluster.run(0, Job::Scrub);
     cluster.hosts[0].lose_blocks();
     queue_block_repair(&mut cluster, 0, blocks[0].hash());
-    for job in [Job::Fetch, Job::Scrub, Job::Repair, Job::Fetch] {
+    for job in [Job::Fetch, Job::Scrub, Job::Fetch] {
         assert_eq!(cluster.run(0, job), JobOutcome::Done);
     }
     assert_eq!(cluster.hosts[0].blocks().len(), 40);

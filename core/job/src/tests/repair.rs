@@ -75,42 +75,33 @@ fn replaced_data_disk_is_detected_and_refilled() {
     }
     for index in 0..3 {
         assert_eq!(cluster.run(index, Job::Fetch), JobOutcome::Done);
-        while cluster.run(index, Job::Scrub) == JobOutcome::Paused {}
-        assert_eq!(
-            cluster.run_flow(index, |cx, view| async move { list_running(cx, &view).await }),
-            Ok(vec![])
-        );
     }
     blocks.iter().for_each(|block| cluster.hosts[1].lose_block(block.hash()));
     cluster.hosts[1].view_mut().boot += 1;
-    while cluster.run(1, Job::Scrub) == JobOutcome::Paused {}
-    finish_repairs(&mut cluster, 1);
+    cluster.run(1, Job::Fetch);
     while cluster.hosts[1].count(Table::Fetch) > 0 {
         cluster.run(1, Job::Fetch);
     }
     cluster.hosts[1].assert_blocks_sound();
-    while cluster.run(1, Job::Scrub) == JobOutcome::Paused {}
-    let repairs = cluster.run_flow(1, |cx, view| async move { list_running(cx, &view).await });
-    assert_eq!(repairs, Ok(vec![]), "nothing is missing any more");
 }
 
 /// Without another copy, the blocks stay missing; they are known, and not looked for again each minute.
 #[test]
-fn unfetchable_blocks_do_not_relaunch_block_repair() {
+fn unfetchable_blocks_do_not_repeat_the_full_check() {
     let blocks: Vec<Payload> = (0..40).map(test_block).collect();
     let mut cluster = fully_replicated(1);
     cluster.hosts[0].put_data(POSITION, test_id(1), &blocks);
     assert_eq!(cluster.run(0, Job::Fetch), JobOutcome::Done);
     blocks.iter().for_each(|block| cluster.hosts[0].lose_block(block.hash()));
     cluster.run(0, Job::Scrub);
-    finish_repairs(&mut cluster, 0);
+    cluster.run(0, Job::Fetch);
     while cluster.hosts[0].count(Table::Fetch) > 0 {
         cluster.run(0, Job::Fetch);
     }
     assert_eq!(cluster.hosts[0].count(Table::BlockError), 40);
     cluster.run(0, Job::Scrub);
-    let repairs = cluster.run_flow(0, |cx, view| async move { list_running(cx, &view).await });
-    assert_eq!(repairs, Ok(vec![]));
+    let check = cluster.run_to_end(0, Job::Repair).missing.map(|missing| missing.check);
+    assert_eq!(check, Some(mews_cluster::job::BlockCheck::Passed));
     // Once their data is deleted, the blocks no longer count as missing.
     let now = cluster.hosts[0].now.wall;
     cluster.hosts[0].apply_ops(vec![drop_data_op(now, test_id(1))]);

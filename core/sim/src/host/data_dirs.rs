@@ -120,7 +120,7 @@ impl Host {
 
     fn uses_block_files(&mut self, event: &HostEvent) -> bool {
         let HostEvent::Perform(task, id) = event else {
-            return matches!(event, HostEvent::StoreBlocks | HostEvent::Unlink(_));
+            return matches!(event, HostEvent::StoreBlocks);
         };
         let node = self.node;
         match self.process().pending_effects.get(&(*task, *id)) {

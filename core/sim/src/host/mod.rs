@@ -1,8 +1,8 @@
 //! A simulated machine. It runs the core's `Node` and its tasks on virtual time, with a database and the real block
 //! store on disks that lose unsynced data. The seed determines the order and the delays of all effects.
 //!
-//! The host works in the same stages as the daemons: reads use snapshots, one writer groups commits, blocks are stored
-//! in groups before their rows, and files are unlinked after the commit that reaped them. Each stage is an event. A
+//! The host works in the same stages as the daemons: reads use snapshots, one writer groups commits, and blocks are
+//! stored in groups before their rows. Each stage is an event. A
 //! crash may come before any event, or during it.
 
 mod data_dirs;
@@ -32,7 +32,7 @@ use mews_core::{
     daemon::owner::DataDirOwner,
     effect::{Completion, Effect, EffectId},
     http::{RequestHead, ResponseHead},
-    id::{Hash, NodeId},
+    id::NodeId,
     level::Level,
     node::{Contact, Node, SavedState, Setup, StateFile, status::Status},
     rpc::{self, Origin},
@@ -162,8 +162,6 @@ pub enum HostEvent {
     Complete(u64, EffectId, Completion),
     /// The writer commits all queued batches.
     CommitBatches,
-    /// The files of blocks that a commit has reaped are unlinked.
-    Unlink(Vec<Hash>),
     /// The block threads store all queued blocks.
     StoreBlocks,
     /// With [`PlantedFault::RowsBeforeFile`].

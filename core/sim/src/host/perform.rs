@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     acme::{AcmeError, AcmeErrorKind},
-    block::{Payload, deferred::DEFERRED_BLOCK_MAX},
+    block::{Payload, chore::BlockChore, deferred::DEFERRED_BLOCK_MAX},
     effect::{
         ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
     },
@@ -83,7 +83,9 @@ impl Host {
             }
             Effect::Local(LocalEffect::Chore(chore)) => {
                 let process = self.process();
-                let counted = |hash| is_counted(&process.db, hash);
+                let skips_recheck = fault == Some(PlantedFault::NoBlockPin)
+                    && matches!(chore, BlockChore::Unlink(_));
+                let counted = |hash| Ok(!skips_recheck && is_counted(&process.db, hash)?);
                 Completion::Chore(process.files.run_chore(&chore, &counted))
             }
             // No scenario makes snapshots.
@@ -315,16 +317,13 @@ impl Host {
             let dropped = drop_check::list_dropped(group.batches(), outcomes);
             world.dropped_data.extend(dropped.into_iter().map(|listed| (self.number, listed)));
         }
-        let mut reaped = Vec::new();
         let are_replicated: Vec<bool> = group.batches().iter().map(Batch::is_replicated).collect();
         for (at, waiter) in group.take_waiters().into_iter().enumerate() {
             let outcome = match &committed {
                 Ok(outcomes) => outcomes[at].clone(),
                 Err(error) => Err(error.clone()),
             };
-            if let Ok(Outcome::Applied(applied)) = &outcome {
-                reaped.extend_from_slice(&applied.reaped);
-            } else if are_replicated[at] {
+            if are_replicated[at] && !matches!(outcome, Ok(Outcome::Applied(_))) {
                 self.process().node.record_failed_store();
             }
             let done = Completion::Committed(outcome.map_err(PeerError::Store));
@@ -336,22 +335,11 @@ impl Host {
                 },
             );
         }
-        if !reaped.is_empty() {
-            self.schedule_soon(world, HostEvent::Unlink(reaped));
-        }
         let process = self.process();
         process.is_committing = !process.commit_queue.is_empty();
         if process.is_committing {
             self.schedule_soon(world, HostEvent::CommitBatches);
         }
-    }
-
-    pub(super) fn unlink_reaped(&mut self, world: &mut World, hashes: &[Hash]) {
-        let skips_recheck = self.options.fault == Some(PlantedFault::NoBlockPin);
-        let process = self.process();
-        let counted = |hash| if skips_recheck { Ok(false) } else { is_counted(&process.db, hash) };
-        let result = process.files.unlink_reaped(hashes, &counted);
-        world.trace.record(world.now, format_args!("unlinked of {}: {result:?}", hashes.len()));
     }
 }
 

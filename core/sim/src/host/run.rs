@@ -125,7 +125,6 @@ impl Host {
                 }
             }
             HostEvent::CommitBatches => self.commit_queued_batches(world),
-            HostEvent::Unlink(hashes) => self.unlink_reaped(world, &hashes),
             HostEvent::StoreBlocks => self.store_queued_blocks(world),
             HostEvent::StoreLate(block, task, id, done) => {
                 self.store_late(world, block, task, id, done);

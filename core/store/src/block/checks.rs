@@ -127,6 +127,7 @@ impl BlockStore {
             verified_at: seen.verified_at,
             total: info.map_or(0, |info| info.space.total),
             available: info.map_or(0, |info| info.space.available),
+            returns: seen.returns,
         };
         (status, info)
     }
@@ -160,5 +161,6 @@ pub fn describe_metadata_dir(
         verified_at: measured.is_ok().then_some(at),
         total,
         available,
+        returns: 0,
     }
 }

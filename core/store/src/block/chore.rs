@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use mews_base::{id::Hash, time::Timestamp};
 
+use super::presence::DirIdentities;
+
 /// A piece of maintenance, small enough to be paced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BlockChore {
@@ -34,6 +36,17 @@ pub enum BlockChore {
     },
     /// Move one block to the data directory where it belongs → [`ChoreReport::Moved`].
     Rebalance(Hash),
+    /// Tell which directories are in place, without touching their disks → [`ChoreReport::Dirs`].
+    IdentifyDirs,
+    /// Look for the files of these blocks → [`ChoreReport::Files`], with the blocks that have none on a working disk.
+    Search {
+        blocks: Vec<Hash>,
+        /// The files may be from a copy that has ended before this time. Those that it has written last are verified.
+        copied_before: Option<Timestamp>,
+    },
+    /// Unlink the files of [reaped](crate::Op::Reap) blocks, unless they are pinned or counted again →
+    /// [`ChoreReport::Files`], with the blocks for which that has failed.
+    Unlink(Vec<Hash>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,10 +56,11 @@ pub enum ChoreReport {
     /// The state before any action.
     Orphan(OrphanState),
     Moved(bool),
+    Dirs(DirIdentities),
 }
 
 impl ChoreReport {
-    /// The report of [`BlockChore::List`] or [`BlockChore::Sort`]. Panics on any other, as does the method below: it would be a bug.
+    /// Panics on a report of another kind, as do the methods below: it would be a bug.
     pub fn into_files(self) -> Vec<Hash> {
         let Self::Files(files) = self else { self.panic_wrong_report("List") };
         files
@@ -55,6 +69,11 @@ impl ChoreReport {
     pub fn into_health(self) -> BlockHealth {
         let Self::Checked(health) = self else { self.panic_wrong_report("Verify") };
         health
+    }
+
+    pub fn into_dirs(self) -> DirIdentities {
+        let Self::Dirs(dirs) = self else { self.panic_wrong_report("IdentifyDirs") };
+        dirs
     }
 
     fn panic_wrong_report(&self, chore: &str) -> ! {

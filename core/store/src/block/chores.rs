@@ -15,7 +15,7 @@ use super::{
 };
 
 impl BlockStore {
-    /// Only [`BlockChore::Orphan`] calls `is_referenced`.
+    /// Only [`BlockChore::Orphan`] and [`BlockChore::Unlink`] call `is_referenced`.
     pub fn run_chore(
         &self,
         chore: &BlockChore,
@@ -34,7 +34,37 @@ impl BlockStore {
                 .handle_orphan(*block, *now, *keep, *act, is_referenced)
                 .map(ChoreReport::Orphan),
             BlockChore::Rebalance(hash) => self.rebalance(*hash).map(ChoreReport::Moved),
+            BlockChore::IdentifyDirs => Ok(ChoreReport::Dirs(self.identify_dirs())),
+            BlockChore::Search { blocks, copied_before } => {
+                self.search_files(blocks, *copied_before).map(ChoreReport::Files)
+            }
+            BlockChore::Unlink(blocks) => {
+                self.unlink_each(blocks, is_referenced).map(ChoreReport::Files)
+            }
         }
+    }
+
+    /// Returns the blocks that may still have a file. Fails if that is true of all.
+    fn unlink_each(
+        &self,
+        blocks: &[Hash],
+        is_referenced: ReferenceCheck,
+    ) -> Result<Vec<Hash>, PeerError> {
+        let mut failed = Vec::new();
+        let mut last_error = None;
+        for block in blocks {
+            if let Err(error) = self.unlink_reaped(&[*block], is_referenced) {
+                self.fail_if_slow(error.clone())?;
+                failed.push(*block);
+                last_error = Some(error);
+            }
+        }
+        // In an empty mount point, every file seems to be gone.
+        self.dirs.disk.recheck_markers()?;
+        if let Some(error) = last_error {
+            log::warn!("cannot delete {} unreferenced blocks yet: {error}", failed.len());
+        }
+        Ok(failed)
     }
 
     /// Hashes in order. Only the page is in memory, however large a folder is.

@@ -292,7 +292,9 @@ impl BlockDirs {
             if !dir.read_only && reason.is_none() {
                 prepare_data_dir(&*disk, &path, has_marker).map_err(failed)?;
             }
-            let watch = DirWatch::new(&path, has_marker || !dir.read_only, dirs.len() == 1, reason);
+            let found = if reason.is_none() { disk.stat(&marker).map_err(failed)? } else { None };
+            let watch =
+                DirWatch::new(&path, found.map(|it| it.change_stamp), dirs.len() == 1, reason);
             opened.push(BlockDir::open(&*disk, dir, watch).map_err(failed)?);
         }
         let watches = opened.iter().map(|dir| Arc::clone(&dir.watch)).collect();

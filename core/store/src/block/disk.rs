@@ -84,6 +84,8 @@ pub struct DirEntry {
     pub len: u64,
     /// When it was last written, in milliseconds since the epoch.
     pub modified: u64,
+    /// Stays the same while the file is left alone. Unlike `modified`, no copy can preserve it.
+    pub change_stamp: u64,
 }
 
 /// A file system. Paths are relative to a root that the shell chooses, with `/` between components. All calls block,

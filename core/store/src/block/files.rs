@@ -16,7 +16,7 @@ use std::{
     },
 };
 
-use mews_base::{error::PeerError, id::Hash, metrics::Metrics};
+use mews_base::{error::PeerError, id::Hash, metrics::Metrics, time::Timestamp};
 
 pub use super::pins::BlockPin;
 use super::{
@@ -236,19 +236,29 @@ impl BlockStore {
 
     /// Which of these blocks have a file, unverified. Fails if one may be in a directory that does not work.
     pub fn has_files(&self, blocks: &[Hash]) -> Result<Vec<bool>, PeerError> {
-        let has_file = |hash: &Hash| {
-            self.wait_for_unlink(*hash)?;
-            let mut failure = None;
-            for (_, _, file) in self.dirs.candidate_paths(*hash) {
-                match self.modified_time(&file) {
-                    Ok(Some(_)) => return Ok(true),
-                    Ok(None) => {}
-                    Err(error) => failure = Some(error),
-                }
+        blocks.iter().map(|hash| Ok(self.find_file_date(*hash)?.is_some())).collect()
+    }
+
+    /// When a file of this block was written; `None` if it has none. Restores an orphan.
+    pub(super) fn find_file_date(&self, hash: Hash) -> Result<Option<Timestamp>, PeerError> {
+        self.wait_for_unlink(hash)?;
+        match self.stat_block(hash)? {
+            None if self.restore_orphan(hash)? => self.stat_block(hash),
+            found => Ok(found),
+        }
+    }
+
+    fn stat_block(&self, hash: Hash) -> Result<Option<Timestamp>, PeerError> {
+        let mut failure = None;
+        for (_, _, file) in self.dirs.candidate_paths(hash) {
+            match self.dirs.disk.stat(&file) {
+                // No block is empty, but a power failure leaves empty files.
+                Ok(Some(entry)) if entry.len > 0 => return Ok(Some(Timestamp(entry.modified))),
+                Ok(_) => {}
+                Err(error) => failure = Some(to_peer_error(&file, error)),
             }
-            failure.map_or_else(|| self.restore_orphan(*hash), Err)
-        };
-        blocks.iter().map(has_file).collect()
+        }
+        failure.map_or(Ok(None), Err)
     }
 
     /// Which of these blocks have a file that other nodes may rely on. A power failure can leave a torn file of a write that

@@ -135,6 +135,31 @@ impl MemDisk {
         Self(Mutex::new(state))
     }
 
+    /// Replaces a directory by a durable copy, as `rsync -a` makes it. The copy has only the files whose path `is_copied`.
+    pub fn replace_with_copy(&self, dir: &str, mut is_copied: impl FnMut(&str) -> bool) {
+        let mut state = self.lock();
+        let prefix = format!("{dir}/");
+        let mut inside = state.names.clone();
+        inside.retain(|path, _| path.starts_with(&prefix));
+        state.names.retain(|path, _| !path.starts_with(&prefix));
+        state.durable_names.retain(|path, _| !path.starts_with(&prefix));
+        for (path, mut entry) in inside {
+            if let NameEntry::File(number) = &mut entry {
+                if !is_copied(&path) {
+                    continue;
+                }
+                let mut copy = state.inodes[number].clone();
+                copy.is_write_lost = false;
+                copy.sync();
+                *number = state.next_inode;
+                state.next_inode += 1;
+                state.inodes.insert(*number, copy);
+            }
+            state.names.insert(path.clone(), entry);
+            state.durable_names.insert(path, entry);
+        }
+    }
+
     /// The paths of all files, in order.
     pub fn list_files(&self) -> Vec<String> {
         let state = self.lock();
@@ -163,8 +188,12 @@ impl MemDiskState {
     }
 
     fn find_inode(&self, path: &str) -> Result<&Inode, DiskError> {
+        self.find_inode_number(path).map(|number| &self.inodes[&number])
+    }
+
+    fn find_inode_number(&self, path: &str) -> Result<u64, DiskError> {
         match self.names.get(path) {
-            Some(NameEntry::File(inode)) => Ok(&self.inodes[inode]),
+            Some(NameEntry::File(inode)) => Ok(*inode),
             Some(NameEntry::Dir) => Err(DiskError::Other("is a directory".to_owned())),
             None => Err(DiskError::NotFound),
         }
@@ -412,8 +441,8 @@ impl Disk for MemDisk {
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {
         let state = self.lock();
-        match state.find_inode(path) {
-            Ok(inode) => Ok(Some(to_dir_entry(path, inode))),
+        match state.find_inode_number(path) {
+            Ok(number) => Ok(Some(to_dir_entry(path, number, &state.inodes[&number]))),
             Err(DiskError::NotFound) => Ok(None),
             Err(error) => Err(error),
         }
@@ -446,8 +475,10 @@ impl Disk for MemDisk {
         let path = path.trim_end_matches('/');
         Ok(dir_children(&state.names, path)
             .map(|(name, what)| match what {
-                NameEntry::File(inode) => to_dir_entry(name, &state.inodes[inode]),
-                NameEntry::Dir => DirEntry { name: base_name(name), len: 0, modified: 0 },
+                NameEntry::File(inode) => to_dir_entry(name, *inode, &state.inodes[inode]),
+                NameEntry::Dir => {
+                    DirEntry { name: base_name(name), len: 0, modified: 0, change_stamp: 0 }
+                }
             })
             .collect())
     }
@@ -471,8 +502,9 @@ fn base_name(path: &str) -> String {
     path.rsplit_once('/').map_or(path, |(_, base)| base).to_owned()
 }
 
-fn to_dir_entry(path: &str, inode: &Inode) -> DirEntry {
-    DirEntry { name: base_name(path), len: inode.bytes.len() as u64, modified: inode.modified }
+fn to_dir_entry(path: &str, number: u64, inode: &Inode) -> DirEntry {
+    let len = inode.bytes.len() as u64;
+    DirEntry { name: base_name(path), len, modified: inode.modified, change_stamp: number }
 }
 
 #[cfg(test)]

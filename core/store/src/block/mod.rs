@@ -13,6 +13,7 @@ pub mod files;
 pub mod mem;
 mod orphans;
 mod pins;
+pub mod presence;
 pub mod status;
 #[cfg(test)]
 mod tests;

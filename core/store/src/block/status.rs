@@ -108,6 +108,9 @@ pub struct DiskStatus {
     pub total: u64,
     #[serde(rename = "a")]
     pub available: u64,
+    /// How often this process has found the directory back after an absence, or replaced by a copy. Only its own node knows.
+    #[serde(skip)]
+    pub returns: u64,
 }
 
 impl DiskStatus {

@@ -8,11 +8,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use mews_base::time::Timestamp;
+use mews_base::{error::PeerError, time::Timestamp};
 
 use super::{
     dirs::MARKER_FILE,
     disk::{DirEntry, Disk, DiskError, Space},
+    files::to_peer_error,
     status::{DiskErrors, SyncCounts},
 };
 
@@ -40,6 +41,10 @@ pub(super) struct Observations {
     calls: BTreeMap<(u64, Access), usize>,
     is_marker_due: bool,
     lacks_marker: bool,
+    /// The [change stamp](DirEntry::change_stamp) of the marker. A read-only directory may never have had one.
+    pub(super) marker: Option<u64>,
+    /// See [`DiskStatus::returns`](super::status::DiskStatus::returns).
+    pub(super) returns: u64,
     /// Why the node has started without it.
     left_out: Option<String>,
     /// A write has failed, and no sync has succeeded since.
@@ -63,6 +68,17 @@ impl Observations {
         Some(format!("a {name} has not returned for over {HUNG_SECONDS} s"))
     }
 
+    fn record_marker(&mut self, marker: Option<u64>) {
+        if marker.is_none() && self.marker.is_some() {
+            self.lacks_marker = true;
+            return;
+        }
+        self.returns += u64::from(self.lacks_marker || marker != self.marker);
+        self.lacks_marker = false;
+        self.marker = marker;
+        self.verified_at = self.now;
+    }
+
     pub(super) fn describe_absence(&self) -> Option<String> {
         self.left_out.clone().or_else(|| self.lacks_marker.then(|| NO_MARKER.to_owned()))
     }
@@ -70,8 +86,6 @@ impl Observations {
 
 pub(super) struct DirWatch {
     path: String,
-    /// A read-only directory may never have had one.
-    has_marker: bool,
     /// Seconds after which a stalled call makes others skip the directory.
     skip_seconds: u64,
     seen: Mutex<Observations>,
@@ -81,13 +95,13 @@ impl DirWatch {
     /// The only directory of a node is worth waiting for, until it hangs.
     pub(super) fn new(
         path: &str,
-        has_marker: bool,
+        marker: Option<u64>,
         is_only_dir: bool,
         left_out: Option<String>,
     ) -> Self {
         let skip_seconds = if is_only_dir { HUNG_SECONDS } else { SLOW_SECONDS };
-        let seen = Mutex::new(Observations { left_out, ..Observations::default() });
-        Self { path: path.to_owned(), has_marker, skip_seconds, seen }
+        let seen = Mutex::new(Observations { marker, left_out, ..Observations::default() });
+        Self { path: path.to_owned(), skip_seconds, seen }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Observations> {
@@ -198,13 +212,21 @@ impl WatchedDisk {
             let mut seen = dir.lock();
             seen.is_marker_due = false;
             match found {
-                Ok(None) if dir.has_marker => seen.lacks_marker = true,
-                Ok(_) => (seen.lacks_marker, seen.verified_at) = (false, seen.now),
+                Ok(entry) => seen.record_marker(entry.map(|it| it.change_stamp)),
                 // The readable part of a failing disk stays available.
                 Err(_) => seen.is_failing = true,
             }
         }
         if dir.lock().lacks_marker { Err(DiskError::Skipped(NO_MARKER)) } else { Ok(()) }
+    }
+
+    /// Fails if a disk has been unmounted since the last look at its marker, or is skipped.
+    pub(super) fn recheck_markers(&self) -> Result<(), PeerError> {
+        self.dirs.iter().try_for_each(|dir| {
+            dir.lock().is_marker_due = true;
+            let entered = self.enter(&dir.path, Access::Read);
+            entered.map(drop).map_err(|error| to_peer_error(&dir.path, error))
+        })
     }
 
     /// The directory of a path, unless it is skipped or gone.

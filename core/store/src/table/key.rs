@@ -330,6 +330,14 @@ fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
 
 const HELD_PREFIX: &[u8] = b"held/";
 
+/// The prefix of [`pending_unlink`].
+pub const UNLINK_PREFIX: &[u8] = b"unlink/";
+
+/// The key in [`Table::Meta`] of a block that is reaped, but may still have a file.
+pub fn pending_unlink(block: Hash) -> Vec<u8> {
+    [UNLINK_PREFIX, &block.0].concat()
+}
+
 /// The key in [`Table::Meta`] of a row that is held back.
 pub fn held_row(table: Table, row_key: &[u8]) -> Vec<u8> {
     concat_parts(&[HELD_PREFIX, row_key, &[u8::from(table)]])

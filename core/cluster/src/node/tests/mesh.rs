@@ -211,6 +211,7 @@ fn two_clusters_refuse_to_merge() {
             peers: None,
             synced_version: 1,
             has_lost_rows: false,
+            has_blocks: false,
         };
     }
     // One fresh node beside each; by mistake, the first cluster is told of the second.

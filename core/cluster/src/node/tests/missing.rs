@@ -2,12 +2,18 @@
 
 use std::time::Duration;
 
-use mews_base::time::{Now, Timestamp};
+use mews_base::time::Now;
 
 use super::layouts::{apply_layout, start_quickstart_mesh, use_only_version};
 use crate::{
-    job::Job,
-    node::{NodeEffect, NodeEvent, gossip::MissingBlocks, tests::net::host_id},
+    effect::EffectId,
+    job::{BlockCheck, FetchProgress, Job},
+    node::{
+        Node, NodeEffect, NodeEvent,
+        gossip::{DiskReport, MissingBlocks},
+        tests::net::host_id,
+    },
+    problem::code,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -52,26 +58,45 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
     assert_eq!(status.copy_progress().unknown, [host_id(2)], "a node that is down says nothing");
 }
 
+/// The gossiped flag, whether the node counts as a complete copy, and whether a problem explains that.
+fn describe_claims(node: &mut Node) -> (bool, bool, bool) {
+    let own = node.status(Now::default()).nodes.remove(0);
+    let is_explained = own.problems.iter().any(|it| it.is(code::UNCHECKED_BLOCKS));
+    (own.notices.may_lack_writes, own.has_all_blocks(1), is_explained)
+}
+
+fn start_fetch(node: &mut Node) -> EffectId {
+    node.handle_timeout(Now::default());
+    let mut effects = std::iter::from_fn(|| node.poll_effect());
+    let is_fetch =
+        |it: &NodeEffect| matches!(it, NodeEffect::Run(task) if task.name() == Job::Fetch.name());
+    effects.find(|(_, effect)| is_fetch(effect)).expect("it is due at once").0
+}
+
+fn report_check(node: &mut Node, check: BlockCheck) {
+    node.record_interim_count(Now::default(), FetchProgress { check, ..FetchProgress::default() });
+}
+
 #[test]
-fn scrub_and_repair_run_within_ten_seconds_of_the_start() {
-    let now = Now { wall: Timestamp(1_700_000_000_000), ..Now::default() };
-    let mut node = crate::testing::create_single_node(now);
-    node.has_synced = true;
-    let mut begun = Vec::new();
-    for second in 0..10 {
-        let at = SECOND * second;
-        node.handle_timeout(Now { mono: now.mono.after(at), wall: now.wall.after(at) });
-        while let Some((id, effect)) = node.poll_effect() {
-            if let NodeEffect::Run(task) = effect {
-                begun.push(task.name());
-                node.handle_event(now, id, NodeEvent::Done);
-            }
-        }
-    }
-    // This detects a replaced data disk: the scrub takes a sample, and the repair then checks all blocks.
-    for job in [Job::Scrub, Job::Repair] {
-        assert!(begun.contains(&job.name()), "{begun:?}");
-    }
+fn single_node_is_complete_only_while_its_block_check_is_current() {
+    use mews_store::block::status::DiskStatus;
+    let mut node = crate::testing::create_single_node(Now::default());
+    node.require_block_check(Now::default());
+    assert_eq!(describe_claims(&mut node), (true, false, false));
+    let run = start_fetch(&mut node);
+    report_check(&mut node, BlockCheck::Full { percent: 40 });
+    assert_eq!(describe_claims(&mut node), (true, false, true));
+    report_check(&mut node, BlockCheck::Passed);
+    assert_eq!(describe_claims(&mut node), (false, true, false));
+    let disks = vec![DiskStatus { returns: 1, ..crate::testing::create_disk("data") }];
+    node.record_disks(Now::default(), DiskReport { disks, ..DiskReport::default() });
+    assert_eq!(describe_claims(&mut node), (true, false, false));
+    report_check(&mut node, BlockCheck::Passed);
+    assert_eq!(describe_claims(&mut node), (true, false, false), "that run is older than the disk");
+    node.handle_event(Now::default(), run, NodeEvent::Done);
+    start_fetch(&mut node);
+    report_check(&mut node, BlockCheck::Passed);
+    assert_eq!(describe_claims(&mut node), (false, true, false));
 }
 
 #[test]
@@ -81,10 +106,7 @@ fn jobs_learn_when_a_data_directory_fails_or_returns() {
     let states = [DiskState::Full, DiskState::Missing, DiskState::Missing, DiskState::Ok];
     let changes = states.map(|state| {
         let disks = vec![DiskStatus { state, ..crate::testing::create_disk("data") }];
-        node.record_disks(
-            Now::default(),
-            crate::node::gossip::DiskReport { disks, ..Default::default() },
-        );
+        node.record_disks(Now::default(), DiskReport { disks, ..Default::default() });
         node.view.dir_changes
     });
     assert_eq!(changes, [0, 1, 1, 2]);

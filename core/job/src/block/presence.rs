@@ -1,0 +1,244 @@
+//! Checks that the referenced blocks have files, and queues the others to be fetched. Until the check that is due has
+//! passed, the node counts as incomplete.
+//!
+//! | check | looks for | is due after |
+//! |---|---|---|
+//! | quick | the first blocks and the newest block of each folder | a start, a change of a directory's state, a fetch |
+//! | full | all blocks | a directory was copied, moved, added, removed or away; a restore; a failed quick check |
+//!
+//! At other times, no data disk is touched, so it can sleep.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use mews_base::{id::Hash, time::Timestamp};
+use mews_cluster::{
+    effect::PeerError, job::BlockCheck, node::pace::WorkKind, quorum, task::Cx, view::View,
+};
+use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_store::{
+    Op, Table,
+    block::{
+        chore::BlockChore,
+        presence::{CHECK_KEY, CheckRow, DirIdentities, FullCheck, NEWEST_PREFIX},
+        status::DiskState,
+    },
+    is_damaged,
+    table::{self, block::BlockCountRow, key},
+};
+
+use super::inspect;
+use crate::{
+    JobOutcome, commit_local, get_value, is_referenced, parse_block, read_meta, remove_op,
+    save_meta, scan_from, scan_meta, set_meta_op, yield_to_requests,
+};
+
+/// A full check pauses after this time, so that the missing blocks are fetched meanwhile.
+const TURN_LENGTH: Duration = Duration::from_secs(5);
+
+/// The blocks that a quick check takes from the beginning of a folder, for each data directory.
+const BLOCKS_PER_FOLDER: usize = 2;
+
+/// Enough rows for the first blocks of a folder, in most cases.
+const FOLDER_PAGE_ROWS: usize = 64;
+
+/// The number of folders in a data directory.
+const FOLDER_COUNT: usize = 256;
+
+/// The key of a row in [`Table::Meta`] that requests a quick check.
+const REQUEST_KEY: &[u8] = b"block-check-due";
+
+/// Makes or continues the check that is due.
+pub(super) async fn run_due_check(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    // Its blocks would all count as missing. The check stays due.
+    if view.faulty_dirs.values().any(|state| *state == DiskState::Hung) {
+        return Ok(JobOutcome::Done);
+    }
+    let mut row = load_row(cx, view).await?;
+    if !is_current(&row, view) {
+        // A disk with the only copies may be back.
+        inspect::retry_all(cx, view).await?;
+        row = begin_check(cx, view, row).await?;
+        save_meta(cx, view, CHECK_KEY, &row).await?;
+    }
+    let end = cx.now().mono.after(TURN_LENGTH);
+    while let Some(full) = row.full.take() {
+        let began = cx.now().mono;
+        if began >= end {
+            return Ok(JobOutcome::Paused);
+        }
+        row.full = continue_full_check(cx, view, full).await?;
+        save_meta(cx, view, CHECK_KEY, &row).await?;
+        if row.full.is_some() {
+            yield_to_requests(cx, WorkKind::Recovery, began, 1).await;
+        }
+    }
+    Ok(JobOutcome::Done)
+}
+
+pub(super) async fn read_state(cx: Cx, view: &View) -> Result<BlockCheck, PeerError> {
+    let row = load_row(cx, view).await?;
+    Ok(match &row.full {
+        Some(full) => BlockCheck::Full { percent: key::thousandths_before(&full.from) / 10 },
+        None if is_current(&row, view) => BlockCheck::Passed,
+        None => BlockCheck::Due,
+    })
+}
+
+/// Requests a quick check, because a file was missing, and that is rarely the only one. The disks are awake then anyway.
+pub(super) fn request_check_op() -> Op {
+    set_meta_op(REQUEST_KEY, &true)
+}
+
+/// Makes the quick check that was requested, unless another check is due.
+pub(super) async fn run_requested_check(cx: Cx, view: &View) -> Result<(), PeerError> {
+    if get_value(cx, view, Table::Meta, REQUEST_KEY).await?.is_none() {
+        return Ok(());
+    }
+    let row = load_row(cx, view).await?;
+    if !is_current(&row, view) || row.full.is_some() {
+        return Ok(());
+    }
+    let mut ops = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
+    if !passes_quick_check(cx, view, &row.dirs).await? {
+        ops.push(set_meta_op(CHECK_KEY, &CheckRow::unchecked()));
+    }
+    commit_local(cx, view, ops).await
+}
+
+/// A damaged row proves nothing.
+async fn load_row(cx: Cx, view: &View) -> Result<CheckRow, PeerError> {
+    Ok(read_meta(cx, view, CHECK_KEY).await?.flatten().unwrap_or_else(CheckRow::unchecked))
+}
+
+fn is_current(row: &CheckRow, view: &View) -> bool {
+    (row.boot, row.dir_changes) == (view.boot, view.dir_changes) && *row != CheckRow::unchecked()
+}
+
+/// Keeps the result or the progress of the last check, if the directories are the same and pass the quick check.
+async fn begin_check(cx: Cx, view: &View, last: CheckRow) -> Result<CheckRow, PeerError> {
+    let dirs = cx.run_chore(BlockChore::IdentifyDirs).await?.into_dirs();
+    let known_returns = if last.boot == view.boot { last.dirs.returns } else { 0 };
+    let is_same = dirs.markers == last.dirs.markers && dirs.returns == known_returns;
+    let full = if is_same && passes_quick_check(cx, view, &dirs).await? {
+        last.full
+    } else {
+        Some(FullCheck::default())
+    };
+    Ok(CheckRow { boot: view.boot, dir_changes: view.dir_changes, dirs, full })
+}
+
+/// Checks the next page. Returns `None` after the last one.
+async fn continue_full_check(
+    cx: Cx,
+    view: &View,
+    mut check: FullCheck,
+) -> Result<Option<FullCheck>, PeerError> {
+    let started = *check.started.get_or_insert(cx.now().wall);
+    let page = check_page(cx, view, &check.from, Some(started)).await?;
+    check.checked += page.checked;
+    check.missing += page.missing;
+    let FullCheck { checked, missing, .. } = check;
+    if page.next.is_none() && checked > 0 {
+        log::info!("checked the files of all {checked} blocks; {missing} are missing");
+    }
+    Ok(page.next.map(|from| FullCheck { from, ..check }))
+}
+
+pub(crate) struct CheckedPage {
+    pub checked: u64,
+    pub missing: u64,
+    /// The first key of the next page.
+    pub next: Option<Vec<u8>>,
+}
+
+/// Checks a page of referenced blocks, and queues the missing ones. See [`BlockChore::Search`] for `copied_before`.
+pub(crate) async fn check_page(
+    cx: Cx,
+    view: &View,
+    from: &[u8],
+    copied_before: Option<Timestamp>,
+) -> Result<CheckedPage, PeerError> {
+    let page = scan_from(cx, view, Table::BlockCount, from).await?;
+    let mut blocks = Vec::new();
+    for (row_key, value) in page.rows {
+        blocks.extend(parse_referenced(&row_key, &value)?);
+    }
+    let checked = blocks.len() as u64;
+    let missing = search_files(cx, blocks, copied_before).await?;
+    inspect::queue_retry(cx, view, &missing).await?;
+    Ok(CheckedPage { checked, missing: missing.len() as u64, next: page.next })
+}
+
+/// False if a block has no file, and is not known to be missing.
+async fn passes_quick_check(cx: Cx, view: &View, dirs: &DirIdentities) -> Result<bool, PeerError> {
+    let mut blocks = list_first_blocks(cx, view, BLOCKS_PER_FOLDER * dirs.markers.len()).await?;
+    // An older copy of a directory lacks these.
+    let newest = scan_meta(cx, view, NEWEST_PREFIX, FOLDER_COUNT).await?.rows;
+    blocks.extend(
+        newest.iter().filter_map(|(_, value)| table::decode::<Hash>(Table::Meta, value).ok()),
+    );
+    for page in Vec::from_iter(blocks).chunks(PAGE_ROWS) {
+        for block in search_files(cx, page.to_vec(), None).await? {
+            if is_unknown_loss(cx, view, block).await? {
+                log::error!(
+                    "block {block} is in use but has no file. Check for a new data directory or a failed disk. Checking all blocks now and fetching missing ones from other nodes"
+                );
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Whether a block that had no file is still referenced, is not queued to be fetched, and has not arrived since.
+async fn is_unknown_loss(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
+    if !is_referenced(cx, view, block).await? {
+        return Ok(false);
+    }
+    let keys = [Table::Fetch, Table::BlockError].map(|table| (table, key::block_count(block)));
+    let is_queued = quorum::get_local(cx, view, keys.to_vec()).await?.iter().any(Option::is_some);
+    Ok(!is_queued && !search_files(cx, vec![block], None).await?.is_empty())
+}
+
+/// The first `count` referenced blocks of each folder.
+async fn list_first_blocks(cx: Cx, view: &View, count: usize) -> Result<BTreeSet<Hash>, PeerError> {
+    let mut blocks = BTreeSet::new();
+    let mut taken = [0; FOLDER_COUNT];
+    let mut next = Some(Vec::new());
+    while let Some(from) = next {
+        let pager = Pager::local(cx, view, Table::BlockCount, (from, None));
+        let page = pager.limit(FOLDER_PAGE_ROWS).first_page().await?;
+        next = page.next;
+        for (row_key, value) in page.rows {
+            let Some(block) = parse_referenced(&row_key, &value)? else { continue };
+            let taken = &mut taken[usize::from(block.0[0])];
+            if *taken < count {
+                *taken += 1;
+                blocks.insert(block);
+            }
+        }
+        let folder = next.as_ref().and_then(|from| from.first().copied());
+        if let Some(folder) = folder.filter(|it| taken[usize::from(*it)] == count) {
+            next = key::after_prefix(&[folder]);
+        }
+    }
+    Ok(blocks)
+}
+
+/// The block in a row of [`Table::BlockCount`], if it has references. A damaged count means yes.
+fn parse_referenced(row_key: &[u8], value: &[u8]) -> Result<Option<Hash>, PeerError> {
+    let is_referenced = is_damaged(Table::BlockCount, value)
+        || table::decode::<BlockCountRow>(Table::BlockCount, value)?.refs > 0;
+    is_referenced.then(|| parse_block(Table::BlockCount, row_key)).transpose()
+}
+
+async fn search_files(
+    cx: Cx,
+    blocks: Vec<Hash>,
+    copied_before: Option<Timestamp>,
+) -> Result<Vec<Hash>, PeerError> {
+    if blocks.is_empty() {
+        return Ok(blocks);
+    }
+    Ok(cx.run_chore(BlockChore::Search { blocks, copied_before }).await?.into_files())
+}

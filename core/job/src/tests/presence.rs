@@ -1,0 +1,141 @@
+//! A node is complete only after a check that fits the way in which its data directory can be wrong.
+
+use mews_cluster::job::BlockCheck;
+use mews_store::block::disk::Disk;
+
+use super::*;
+use crate::block::inspect;
+
+/// Several for each folder, so that a quick check skips most.
+const BLOCK_COUNT: u64 = 2000;
+
+/// A single node whose check has passed.
+fn start_checked_host() -> Host {
+    let mut host = bare_host(1);
+    store_blocks(&mut host, 0..BLOCK_COUNT);
+    assert_eq!(list_found_losses(&mut host), []);
+    host
+}
+
+fn store_blocks(host: &mut Host, numbers: std::ops::Range<u64>) {
+    for block in numbers.map(test_block) {
+        assert_eq!(host.files.store(std::slice::from_ref(&block)), [Ok(())]);
+        let batch = Batch::new(host.now.wall, vec![ref_row(test_id(1), &block)]);
+        host.apply(&batch.with_stored_block(block.hash())).unwrap();
+    }
+}
+
+fn read_check(host: &mut Host) -> BlockCheck {
+    let read = |cx, view: Arc<View>| async move { inspect::read_resync_progress(cx, &view).await };
+    host.run_flow(read).unwrap().check
+}
+
+/// Lets the check pass. A single node cannot fetch the blocks that it finds missing.
+fn list_found_losses(host: &mut Host) -> Vec<Hash> {
+    while host.run(Job::Fetch) == JobOutcome::Paused {}
+    assert_eq!((read_check(host), host.count(Table::Fetch)), (BlockCheck::Passed, 0));
+    host.store.rows(Table::BlockError).map(|(key, _)| Hash::from_slice(key).unwrap()).collect()
+}
+
+/// The last block that is neither among the first ones of its folder nor its newest.
+fn find_skipped_block(host: &Host) -> Hash {
+    let blocks = Vec::from_iter(host.blocks());
+    let is_newest =
+        |block: Hash| host.store.rows(Table::Meta).any(|(_, value)| value == table::encode(&block));
+    let found = blocks.windows(3).rfind(|it| it[0].0[0] == it[2].0[0] && !is_newest(it[2]));
+    found.unwrap()[2]
+}
+
+fn copy_without(host: &Host, block: Hash) {
+    let name = block.to_string();
+    host.disk.replace_with_copy("data", |path| !path.contains(&name));
+}
+
+/// The host's monitor looks at the marker, and the node tells its jobs.
+fn notice_dir_change(host: &mut Host) {
+    host.files.tick(host.now.wall);
+    let _state_is_recorded = host.files.has_files(&[Hash::default()]);
+    host.view_mut().dir_changes += 1;
+}
+
+#[test]
+fn plain_restart_gets_only_a_quick_check() {
+    let mut host = start_checked_host();
+    host.lose_block(find_skipped_block(&host));
+    host.crash();
+    assert_eq!(read_check(&mut host), BlockCheck::Due);
+    assert_eq!(list_found_losses(&mut host), []);
+}
+
+#[test]
+fn loss_of_any_folder_leads_to_a_full_check() {
+    for folder in [0x00, 0x7f, 0xff] {
+        let mut host = bare_host(1);
+        // Earlier releases have not recorded the newest blocks.
+        host.put_data(POSITION, test_id(1), &Vec::from_iter((0..BLOCK_COUNT).map(test_block)));
+        assert_eq!(list_found_losses(&mut host), []);
+        host.crash();
+        let lost: Vec<Hash> = host.blocks().into_iter().filter(|it| it.0[0] == folder).collect();
+        assert!(lost.len() > 2, "more than the quick check takes");
+        lost.iter().for_each(|block| host.lose_block(*block));
+        assert_eq!(list_found_losses(&mut host), lost);
+    }
+}
+
+#[test]
+fn older_state_of_a_directory_is_noticed_by_its_newest_blocks() {
+    let mut host = start_checked_host();
+    let lost = find_skipped_block(&host);
+    let number = (0..BLOCK_COUNT).find(|it| test_block(*it).hash() == lost).unwrap();
+    store_blocks(&mut host, number..number + 1);
+    host.crash();
+    host.lose_block(lost);
+    assert_eq!(list_found_losses(&mut host), [lost]);
+}
+
+#[test]
+fn copied_directory_is_checked_in_full_despite_a_restart() {
+    let mut host = start_checked_host();
+    let lost = find_skipped_block(&host);
+    copy_without(&host, lost);
+    host.crash();
+    assert!(host.interrupt_job(Job::Fetch, 16));
+    host.crash();
+    assert!(matches!(read_check(&mut host), BlockCheck::Full { percent: 1..100 }));
+    assert_eq!(list_found_losses(&mut host), [lost]);
+}
+
+#[test]
+fn file_that_a_copy_has_truncated_is_found() {
+    let mut host = start_checked_host();
+    let torn = find_skipped_block(&host);
+    let path = host.block_path(torn).unwrap();
+    host.disk.replace_with_copy("data", |_| true);
+    host.elapse(Duration::from_secs(60));
+    host.disk.set_clock(host.now.wall.0);
+    host.disk.touch(&path).unwrap();
+    host.disk.damage_file(&path, |bytes| bytes.truncate(3));
+    host.crash();
+    assert_eq!(list_found_losses(&mut host), [torn]);
+}
+
+#[test]
+fn directory_that_is_replaced_while_the_node_runs_is_checked_in_full() {
+    let mut host = start_checked_host();
+    let lost = find_skipped_block(&host);
+    copy_without(&host, lost);
+    notice_dir_change(&mut host);
+    assert_eq!(list_found_losses(&mut host), [lost]);
+}
+
+#[test]
+fn directory_that_was_away_for_a_moment_is_checked_in_full() {
+    let mut host = start_checked_host();
+    let lost = find_skipped_block(&host);
+    host.disk.rename("data/mews-marker", "data/away").unwrap();
+    notice_dir_change(&mut host);
+    host.lose_block(lost);
+    host.disk.rename("data/away", "data/mews-marker").unwrap();
+    notice_dir_change(&mut host);
+    assert_eq!(list_found_losses(&mut host), [lost]);
+}
