@@ -43,6 +43,8 @@ pub enum Invocation {
         /// The store.
         store: RestoreTarget,
     },
+    /// `salvage`: replace a damaged database by its readable rows.
+    Salvage(RestoreTarget),
     /// `export`: write the objects of stopped nodes to a folder.
     Export(ExportArgs),
     /// `init-disk`: write the marker of a data directory.
@@ -55,13 +57,23 @@ pub enum Invocation {
     UsageError(String),
 }
 
-/// The store whose database is restored.
+/// The store whose database is replaced.
 #[derive(Debug, PartialEq, Eq)]
 pub enum RestoreTarget {
     /// The path of its configuration file.
     Config(String),
     /// The arguments of its quickstart.
     Quickstart(Box<Quickstart>),
+}
+
+impl RestoreTarget {
+    fn from_options(config: Option<String>, dir: Option<String>) -> Result<Self, String> {
+        match (config, dir) {
+            (Some(config), None) => Ok(Self::Config(config)),
+            (None, Some(dir)) => Ok(Self::Quickstart(Box::new(Quickstart::with_dir(dir)))),
+            _ => Err("missing --config or --dir".to_owned()),
+        }
+    }
 }
 
 pub const EXIT_SUCCESS: u8 = 0;
@@ -95,6 +107,7 @@ enum DaemonCommand {
     Check(CheckArgs),
     Reference(ReferenceArgs),
     Restore(RestoreArgs),
+    Salvage(SalvageArgs),
     Export(ExportArgs),
     InitDisk(InitDiskArgs),
 }
@@ -122,6 +135,18 @@ struct RestoreArgs {
     /// snapshot: a name in the snapshots directory, or a path
     #[argh(option)]
     from: String,
+    /// configuration file of the node
+    #[argh(option)]
+    config: Option<String>,
+    /// data directory of quickstart
+    #[argh(option)]
+    dir: Option<String>,
+}
+
+/// Copy all that is readable in a damaged metadata database into a new one. Stop the daemon first. The damaged file is kept.
+#[derive(FromArgs, Debug)]
+#[argh(subcommand, name = "salvage", example = "  {command_name} --dir ./mews-data")]
+struct SalvageArgs {
     /// configuration file of the node
     #[argh(option)]
     config: Option<String>,
@@ -260,12 +285,10 @@ fn check_command(
         DaemonCommand::InitDisk(InitDiskArgs { dir, force }) => Invocation::InitDisk { dir, force },
         DaemonCommand::Reference(ReferenceArgs {}) => Invocation::Print(config::format_reference()),
         DaemonCommand::Restore(RestoreArgs { from, config, dir }) => {
-            let store = match (config, dir) {
-                (Some(config), None) => RestoreTarget::Config(config),
-                (None, Some(dir)) => RestoreTarget::Quickstart(Box::new(Quickstart::with_dir(dir))),
-                _ => return Err("missing --config or --dir".to_owned()),
-            };
-            Invocation::Restore { from, store }
+            Invocation::Restore { from, store: RestoreTarget::from_options(config, dir)? }
+        }
+        DaemonCommand::Salvage(SalvageArgs { config, dir }) => {
+            Invocation::Salvage(RestoreTarget::from_options(config, dir)?)
         }
     })
 }

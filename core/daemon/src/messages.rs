@@ -204,7 +204,7 @@ pub const NEEDS_TLS: Reject =
 pub const INTERNAL_ERROR: Reject = Reject::new(500, "Internal error. See the server log.");
 
 /// The advice that ends the log line when the writer of the database has panicked.
-pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: check the disk, then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them";
+pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: check the disk, then run `mewsd salvage` with the same --dir or --config";
 
 /// Logged at a start with a database older than the files beside it. `alone`: no other node has any data.
 pub fn older_database(alone: bool) -> &'static str {

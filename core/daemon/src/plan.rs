@@ -28,6 +28,8 @@ pub const FOREIGN_JOURNAL: &str = "journal.foreign";
 pub const DAMAGED_PREFIX: &str = "db.redb.damaged-";
 /// In the metadata directory: an empty file that makes the next run look for damaged pages.
 pub const DAMAGE_MARKER: &str = "verify-database";
+/// In the metadata directory: an empty file that makes the next start salvage the database.
+pub const SALVAGE_MARKER: &str = "salvage-database";
 /// In the metadata directory: an empty file that tells the next run of a fatal panic.
 pub const ABORT_MARKER: &str = "aborted";
 /// In the metadata directory: the node's private key, hexadecimal. [`SECRET_MODE`].

@@ -1,6 +1,7 @@
 //! Errors that prevent a start, with their solutions.
 
 use mews_base::id::NodeId;
+use mews_store::{StoreError, redb::is_page_damage};
 
 use crate::{
     messages::UNKNOWN_BLOCKS,
@@ -72,6 +73,11 @@ pub enum StartupError {
         "cannot open the database {path}: {reason}. Nothing in {DATA_DIR} was changed. Check the disk. Then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config, or restore the {META_DIR} directory from a backup. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them."
     )]
     Database { path: String, reason: String },
+    /// The start has met damage in the database.
+    #[error(
+        "cannot open the metadata database: it is damaged ({reason}). Nothing in {DATA_DIR} was changed. Check the disk. Then keep all that is readable with `mewsd salvage`, or restore a snapshot with `mewsd restore --from SNAPSHOT`, each with the same --dir or --config."
+    )]
+    DamagedDatabase { reason: String },
     /// The restore was given no valid snapshot.
     #[error("cannot restore {from}: {reason}. Nothing was changed.")]
     Snapshot {
@@ -168,6 +174,15 @@ pub enum StartupError {
 }
 
 impl StartupError {
+    /// [`Self::DamagedDatabase`] for damage. `explain` gets any other error.
+    pub fn from_store_error(error: StoreError, explain: impl FnOnce(StoreError) -> Self) -> Self {
+        if matches!(error, StoreError::Damaged { .. }) || is_page_damage(&error) {
+            Self::DamagedDatabase { reason: error.to_string() }
+        } else {
+            explain(error)
+        }
+    }
+
     /// Classifies a file error by its solution.
     #[allow(clippy::wildcard_enum_match_arm, reason = "the enum is not ours and may grow")]
     pub fn from_file_error(path: &str, error: &std::io::Error) -> Self {

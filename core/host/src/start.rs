@@ -14,6 +14,8 @@ pub mod machine;
 mod probe;
 pub mod process;
 mod reload;
+#[cfg(test)]
+mod salvage_tests;
 mod steps;
 pub(crate) mod store_dir;
 #[cfg(test)]

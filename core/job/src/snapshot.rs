@@ -22,7 +22,10 @@ use mews_store::{
     table,
 };
 
-use crate::{Job, JobOutcome, commit_if, get_value, meta_guard, repair, set_meta_op};
+use crate::{
+    Job, JobOutcome, commit_if, get_value, meta_guard, repair, set_meta_op,
+    watch::salvage::read_salvage,
+};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -143,6 +146,9 @@ async fn remove_surplus(
         own.iter().map(to_id).filter(|id| on_disk.contains(id)).collect();
     let kept = count_kept(tuning, is_daily);
     surplus.truncate(surplus.len().saturating_sub(kept));
+    if let Some(salvage) = read_salvage(cx, view).await?.filter(|_| kept > 0) {
+        surplus.retain(|id| !salvage.snapshots.contains(&id.at));
+    }
     if kept > 0 && !surplus.is_empty() && repair::read_damage_count(cx, view).await?.is_some() {
         // The later snapshots have copied the damage. The oldest may have the last sound copy of those rows.
         surplus.remove(0);

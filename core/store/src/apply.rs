@@ -51,16 +51,9 @@ pub fn apply_batch(
     if let Some(guard) = guard::find_failing_guard(batch, writer)? {
         return Ok(Outcome::Refused { guard });
     }
-    let mut applier = BatchApplier {
-        writer,
-        at: batch.at,
-        stored_block: batch.stored,
-        ops: &batch.ops,
-        op_index: 0,
-        delays: *delays,
-        applied: Applied::default(),
-        replaces_damaged: false,
-    };
+    let mut applier = BatchApplier::new(writer, batch.at, *delays);
+    applier.stored_block = batch.stored;
+    applier.ops = &batch.ops;
     for (index, op) in batch.ops.iter().enumerate() {
         applier.op_index = index;
         applier.apply_op(op)?;
@@ -106,7 +99,20 @@ pub(super) struct BatchApplier<'a> {
     pub(super) replaces_damaged: bool,
 }
 
-impl BatchApplier<'_> {
+impl<'a> BatchApplier<'a> {
+    pub(super) fn new(writer: &'a mut dyn Writer, at: Timestamp, delays: DeletionDelays) -> Self {
+        Self {
+            writer,
+            at,
+            stored_block: None,
+            ops: &[],
+            op_index: 0,
+            delays,
+            applied: Applied::default(),
+            replaces_damaged: false,
+        }
+    }
+
     fn apply_op(&mut self, op: &Op) -> Result<(), StoreError> {
         match op {
             Op::Merge { table, key, value, inline } => {
@@ -239,7 +245,7 @@ impl BatchApplier<'_> {
     }
 
     /// Replaces a row's value, or removes the row, and updates its fingerprint.
-    fn replace_row(
+    pub(super) fn replace_row(
         &mut self,
         table: Table,
         row_key: &[u8],

@@ -9,7 +9,7 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClaimReply, ObjectReply, Table,
+    ClaimReply, DAMAGED_COUNT_KEY, ObjectReply, Table,
     digest::SHARDED_TABLES,
     recount,
     table::{encode, key, merge::Row},
@@ -36,6 +36,14 @@ impl Batch {
     /// An unconditional batch.
     pub fn new(at: Timestamp, ops: Vec<Op>) -> Self {
         Self { shard: 0, at, guards: Vec::new(), ops, stored: None }
+    }
+
+    /// Records that a row is damaged on this node, unless that is known. See [`DAMAGED_COUNT_KEY`].
+    pub fn record_damage(at: Timestamp) -> Self {
+        let key = DAMAGED_COUNT_KEY.to_vec();
+        let op =
+            Op::Merge { table: Table::Meta, key: key.clone(), value: encode(&0_u64), inline: None };
+        Self::new(at, vec![op]).with_guard(Guard::Absent { table: Table::Meta, key })
     }
 
     /// Whether it writes rows that other replicas get, too.

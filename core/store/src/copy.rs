@@ -3,10 +3,13 @@
 //! Each step reads the latest state: it updates the copied rows that have changed since the last step, and adds the next
 //! ones. So the copy equals the database at the last step, and no read transaction lasts longer than a step.
 
-use ::redb::{Builder, Database, ReadableDatabase, StorageBackend, WriteTransaction};
+use ::redb::{
+    Builder, Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, WriteTransaction,
+};
+use mews_base::time::Timestamp;
 
 use super::{
-    BOOT_COUNT_KEY, COPY_MARKER_KEY, JOURNAL_KEY, NO_JOURNAL, Snapshot, StoreError, Table,
+    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, JOURNAL_KEY, NO_JOURNAL, Snapshot, StoreError, Table,
     redb::{
         Db, DbSnapshot, FollowedState, Format, OpenError, catch_redb_panic, engine_error,
         table_definition,
@@ -28,6 +31,8 @@ type CopyCursor = Option<(Table, Vec<u8>)>;
 /// between two steps, and may block. The copy is marked as one: a node that opens it lacks all later changes. It does not
 /// need the journal, whose blocks are durable by then.
 ///
+/// Each row is verified. Damage is recorded in `db`, so that no earlier copy is removed in favour of this one.
+///
 /// After an error, the contents of `backend` are of no use.
 pub fn copy_database(
     db: &Db,
@@ -39,14 +44,18 @@ pub fn copy_database(
     let database = builder.create_with_backend(backend).map_err(engine_error)?;
     let follower = db.follow_changes()?;
     let (mut cursor, mut last_state) = (Some((Table::ALL[0], Vec::new())), None);
+    let mut is_sound = true;
     let rows = loop {
         let mut state = last_state.take().map_or_else(|| follower.take_state(), Ok)?;
         let mut transaction = database.begin_write().map_err(engine_error)?;
         transaction.set_quick_repair(true);
         update_changed_rows(&transaction, &mut state, &cursor)?;
-        copy_chunk(&transaction, &state.rows, &mut cursor)?;
+        is_sound &= copy_chunk(&transaction, &state.rows, &mut cursor)?;
         let rows =
             Table::ALL.into_iter().map(|table| state.rows.count(table)).sum::<Result<u64, _>>()?;
+        if cursor.is_none() {
+            check_row_counts(&transaction, &state.rows)?;
+        }
         last_state = Some(state).filter(|state| state.is_last);
         transaction.commit().map_err(engine_error)?;
         if cursor.is_none() {
@@ -55,6 +64,9 @@ pub fn copy_database(
         pause();
     };
     drop((follower, last_state));
+    if !is_sound {
+        db.commit(&[Batch::record_damage(Timestamp(0))])?.remove(0)?;
+    }
     db.sync_committed_blocks()?;
     match db.format() {
         Format(1) => {
@@ -63,6 +75,17 @@ pub fn copy_database(
         format => mark_as_copy(&database, format).map_err(engine_error)?,
     }
     Ok(rows)
+}
+
+/// Damage can hide rows from a scan without an error. [`Table::Meta`] is left out, because checkpoints change it unnoticed.
+fn check_row_counts(transaction: &WriteTransaction, source: &DbSnapshot) -> Result<(), StoreError> {
+    for table in Table::ALL.into_iter().filter(|table| *table != Table::Meta) {
+        let copied = transaction.open_table(table_definition(table)).map_err(engine_error)?;
+        if copied.len().map_err(engine_error)? != source.count(table)? {
+            return Err(source.damage.record_page(&format!("table {} lacks rows", table.name())));
+        }
+    }
+    Ok(())
 }
 
 /// Makes a copy of format 1 older than the start that has made it, so that a start notices its restore. Release 0.1.0
@@ -108,13 +131,14 @@ fn update_changed_rows(
 }
 
 /// Copies the next rows, and advances the cursor. Values keep their checksums, so that damaged ones stay recognisable.
-/// Creates tables even if they have no rows.
+/// Creates tables even if they have no rows. Returns whether all these rows are sound.
 fn copy_chunk(
     transaction: &WriteTransaction,
     rows: &DbSnapshot,
     cursor: &mut CopyCursor,
-) -> Result<(), StoreError> {
+) -> Result<bool, StoreError> {
     let mut bytes = 0;
+    let mut is_sound = true;
     while let Some((table, from)) = cursor.take() {
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
         let source = rows.table(table)?;
@@ -126,15 +150,16 @@ fn copy_chunk(
         while let Some((key, value)) = rows.damage.guard_read(&mut read_next)? {
             if bytes >= CHUNK_BYTES {
                 *cursor = Some((table, key));
-                return Ok(());
+                return Ok(is_sound);
             }
+            is_sound &= rows.verify_stored(table, &key, &value);
             target.insert(&key[..], &value[..]).map_err(engine_error)?;
             bytes += key.len() + value.len();
         }
         let next = Table::ALL.into_iter().filter(|next| *next > table).min();
         *cursor = next.map(|next| (next, Vec::new()));
     }
-    Ok(())
+    Ok(is_sound)
 }
 
 /// Checks that `backend` has a complete database of a known format, and marks it as a copy. Repairs a database that was not

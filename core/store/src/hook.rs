@@ -48,7 +48,7 @@ pub(super) fn counter_contribution(row_key: &[u8], row: Option<&ObjectRow>) -> (
     }
 }
 
-fn count_object(
+pub(super) fn count_object(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     before: Option<&ObjectRow>,
@@ -244,7 +244,7 @@ fn drop_content(
     }
 }
 
-fn queue_collection(
+pub(super) fn queue_collection(
     applier: &mut BatchApplier<'_>,
     table: Table,
     row_key: &[u8],
@@ -288,7 +288,7 @@ pub(super) fn on_upload_merged(
     count_upload(applier, row_key, before.as_ref(), Some(after))
 }
 
-fn count_upload(
+pub(super) fn count_upload(
     applier: &mut BatchApplier<'_>,
     row_key: &[u8],
     before: Option<&UploadRow>,

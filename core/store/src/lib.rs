@@ -80,6 +80,9 @@ pub const CLAIM_SUSPENSION_KEY: &[u8] = b"claims";
 /// until all rows are verified.
 pub const DAMAGED_COUNT_KEY: &[u8] = b"damaged";
 
+/// Key in [`Table::Meta`] of the number of [held rows](table::key::held_row). Missing if there are none.
+pub const HELD_COUNT_KEY: &[u8] = b"held";
+
 /// Key in [`Table::Meta`] of the last [`journal`] record that the database contains: a big-endian `u64`, and the ID of
 /// the run that has written it. Zeros instead of the ID mean that the database is complete without a journal. Missing if
 /// there never was one.

@@ -14,6 +14,8 @@ mod journaled;
 mod journaled_blocks;
 mod migration;
 mod parked_blocks;
+pub mod salvage;
+mod sectors;
 mod tables;
 
 use std::{
@@ -44,6 +46,7 @@ use journaled::Journal;
 pub use journaled::JournalReplay;
 pub use journaled_blocks::SyncRunner;
 use mews_base::metrics::Metrics;
+use sectors::SectorGuard;
 pub use tables::DbSnapshot;
 use tables::WriteTables;
 
@@ -89,9 +92,13 @@ impl Db {
         cache_bytes: usize,
         delays: DeletionDelays,
     ) -> Result<Self, OpenError> {
+        let damage = Arc::<Damage>::default();
         let open = || {
             if is_half_created(&backend).map_err(disk_error)? {
                 backend.set_len(0).map_err(disk_error)?;
+            }
+            if is_header_erased(&backend).map_err(disk_error)? {
+                return Err(OpenError::Damaged("its header is erased".to_owned()));
             }
             let mut builder = Builder::new();
             builder.set_cache_size(cache_bytes);
@@ -99,7 +106,8 @@ impl Db {
                 let done = session.progress() * 100.0;
                 log::warn!("checking the metadata database after an unclean shutdown: {done:.0} %");
             });
-            let database = builder.create_with_backend(backend)?;
+            let database = builder
+                .create_with_backend(SectorGuard { file: backend, damage: Arc::clone(&damage) })?;
             let (format, boot) = increment_boot_counter(&database)?;
             let (shared_snapshot, journal) = (Mutex::default(), Mutex::default());
             let (replaced, metrics) = (Mutex::default(), Arc::default());
@@ -111,7 +119,7 @@ impl Db {
                 shared_snapshot,
                 journal,
                 files: None,
-                damage: Arc::default(),
+                damage: Arc::clone(&damage),
                 run_sync: |sync| sync(),
                 change_log: Mutex::default(),
                 replaced,
@@ -152,6 +160,16 @@ impl Db {
     pub fn set_meta(&self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let transaction = self.begin_durable()?;
         self.damage.guard_write(|| self.format.put_meta(&transaction, key, value))?;
+        self.damage.guard_write(|| transaction.commit())?;
+        self.drop_shared_snapshot();
+        Ok(())
+    }
+
+    /// Removes a row of [`Table::Meta`], as [`Db::set_meta`] writes one.
+    pub fn remove_meta(&self, key: &[u8]) -> Result<(), StoreError> {
+        let transaction = self.begin_durable()?;
+        WriteTables::new(&transaction, self, &mut ReplacedVersions::default())
+            .delete(Table::Meta, key)?;
         self.damage.guard_write(|| transaction.commit())?;
         self.drop_shared_snapshot();
         Ok(())
@@ -339,6 +357,15 @@ fn is_half_created(backend: &impl StorageBackend) -> std::io::Result<bool> {
     let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
     backend.read(0, &mut bytes)?;
     Ok(bytes[HEADER..].iter().all(|byte| *byte == 0))
+}
+
+/// Whether the first sector has zeros, which redb would take for the file of another program.
+fn is_header_erased(backend: &impl StorageBackend) -> std::io::Result<bool> {
+    let mut sector = [1; 512];
+    if backend.len()? >= sector.len() as u64 {
+        backend.read(0, &mut sector)?;
+    }
+    Ok(sector == [0; 512])
 }
 
 /// Checks the format marker and increments the boot counter. In an empty database, creates marker and tables.

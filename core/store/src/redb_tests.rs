@@ -6,6 +6,8 @@ mod damage;
 mod journaled_blocks;
 #[path = "redb/migration_tests.rs"]
 mod migration;
+#[path = "redb/salvage_tests.rs"]
+mod salvage;
 
 use std::{
     io,

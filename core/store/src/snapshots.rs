@@ -42,7 +42,30 @@ pub struct HoldRow {
     pub since: Timestamp,
 }
 
-crate::impl_decode!(Vec<OwnSnapshot>, HoldRow);
+/// The key of the [`SalvageRow`].
+pub const SALVAGED_KEY: &[u8] = b"salvaged";
+
+/// A [salvage](crate::redb::salvage) has lost rows. The row stays until the node has recovered them, or the operator has
+/// confirmed the loss. Until then no block is reaped, because an earlier snapshot may be restored instead.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SalvageRow {
+    /// The times of the earlier snapshots, which stay.
+    #[serde(rename = "s")]
+    pub snapshots: Vec<Timestamp>,
+    /// Whether the search for unreadable objects was launched.
+    #[serde(rename = "c")]
+    pub is_checked: bool,
+}
+
+crate::impl_decode!(Vec<OwnSnapshot>, HoldRow, SalvageRow);
+
+impl SalvageRow {
+    /// The row for a salvage that has just lost some of these rows.
+    pub fn begin(rows: &dyn Snapshot) -> Result<Self, StoreError> {
+        let own: Option<Vec<OwnSnapshot>> = read_sound(rows, Table::Meta, OWN_SNAPSHOTS_KEY)?;
+        Ok(Self { snapshots: own.iter().flatten().map(|own| own.at).collect(), is_checked: false })
+    }
+}
 
 impl HoldRow {
     pub fn new(epoch: u64, since: Timestamp) -> Self {

@@ -78,6 +78,11 @@ pub fn has_one_copy(saved: Option<&[u8]>) -> bool {
     history.is_some_and(|history| history.active().any(|layout| layout.parameters.replication == 1))
 }
 
+/// Whether each saved layout in force keeps several copies of each object.
+pub fn has_other_copies(saved: Option<&[u8]>) -> bool {
+    saved.is_some_and(|saved| History::decode(saved).is_ok()) && !has_one_copy(saved)
+}
+
 /// The fewest copies that a saved layout in force keeps; 0 if `node` stores data in none.
 pub fn count_copies_of(node: NodeId, saved: Option<&[u8]>) -> u16 {
     let history = saved.and_then(|saved| History::decode(saved).ok());

@@ -29,9 +29,9 @@ mod peers;
 mod problems;
 mod publish;
 mod ready;
-pub mod rebuild;
 mod relayed;
 mod revocations;
+pub mod salvage;
 mod schedule;
 mod service;
 mod setup;
@@ -220,8 +220,8 @@ pub struct Node {
     disks: Disks,
     /// The time of the last failed client request.
     failed_at: Instant,
-    /// When the damaged database is replaced, unless an obstacle appears.
-    rebuild_at: Option<Instant>,
+    /// Since when nothing speaks against a salvage of the damaged database.
+    may_salvage_since: Option<Instant>,
     effects: Effects,
 }
 
@@ -283,7 +283,7 @@ impl Node {
             certificates: Certificates::default(),
             problems: Problems::default(),
             disks: Disks::default(),
-            rebuild_at: None,
+            may_salvage_since: None,
             failed_at: now.mono,
             effects: Effects::default(),
         };

@@ -21,10 +21,6 @@ pub(super) struct Problems {
 }
 
 impl Problems {
-    pub(super) fn has_report_of(&self, reporter: &str) -> bool {
-        self.reported.contains_key(reporter)
-    }
-
     pub(super) fn list_first_seen(&self, now: Now) -> BTreeMap<ProblemKey, Timestamp> {
         self.first_seen.iter().map(|(key, at)| (key.clone(), to_wall(now, *at))).collect()
     }

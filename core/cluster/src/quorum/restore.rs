@@ -2,7 +2,7 @@
 
 use mews_base::id::NodeId;
 use mews_store::{
-    Answer, Batch, DAMAGED_COUNT_KEY, Guard, Op, Read, StoreError, Table, is_damaged,
+    Answer, Batch, Op, Read, StoreError, Table, is_damaged,
     table::{
         self,
         object::{Content, ObjectRow},
@@ -19,11 +19,7 @@ pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
 /// Records that a row is damaged on this node, unless that is known. Damaged rows are rarely alone, so the repair of
 /// tables then verifies all.
 pub async fn record_damage(cx: Cx, view: &View) {
-    let (table, key) = (Table::Meta, DAMAGED_COUNT_KEY.to_vec());
-    let value = table::encode(&0_u64);
-    let op = Op::Merge { table, key: key.clone(), value, inline: None };
-    let batch = Batch::new(cx.now().wall, vec![op]).with_guard(Guard::Absent { table, key });
-    if let Err(error) = cx.commit(view.node, batch).await {
+    if let Err(error) = cx.commit(view.node, Batch::record_damage(cx.now().wall)).await {
         log::error!("cannot record a damaged row: {error}");
     }
 }

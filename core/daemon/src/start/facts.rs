@@ -12,7 +12,11 @@ use mews_store::{
     block::{Payload, files::BlockStore},
     journal::{self, JournalError},
     read,
-    redb::{Db, Format, JournalReplay},
+    redb::{
+        Db, Format, JournalReplay,
+        salvage::{SalvageLoss, SalvageReport},
+    },
+    snapshots::SalvageRow,
     table::{self, block::BlockCountRow},
 };
 
@@ -31,6 +35,8 @@ pub enum Purpose {
     },
     /// `mewsd restore` completes the database that it is about to set aside.
     Restore,
+    /// `mewsd salvage`.
+    Salvage,
 }
 
 /// The directories as a start finds them.
@@ -54,6 +60,8 @@ pub struct Facts {
     /// Whether the database's file exists and is not empty.
     pub has_database: bool,
     pub has_journal: bool,
+    /// Whether the last run has left [`SALVAGE_MARKER`](crate::plan::SALVAGE_MARKER).
+    pub is_salvage_due: bool,
     /// The contents of the layout file.
     pub layout: Option<Vec<u8>>,
     /// The contents of the peers file.
@@ -102,6 +110,8 @@ pub fn is_successor(node: NodeId, former: NodeId, dirs: &[DataDirFacts]) -> bool
 /// The facts that only a [`Step`](super::Step) can find out. Each is set once.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
+    /// From [`Step::Salvage`](super::Step::Salvage): its report, or why it has failed.
+    pub salvage: Option<Result<SalvageReport, String>>,
     /// From [`Step::OpenDatabase`](super::Step::OpenDatabase).
     pub database: Option<DatabaseFacts>,
     /// From [`Step::SearchBlocks`](super::Step::SearchBlocks).
@@ -144,6 +154,8 @@ pub struct RowFacts {
     pub id: Option<DatabaseId>,
     /// Whether it is a snapshot that no start has noticed yet.
     pub is_copy: bool,
+    /// Set if that copy is from a salvage: what it has lost, and the row that records it.
+    pub salvage: Option<(SalvageLoss, SalvageRow)>,
     pub has_block_counts: bool,
     /// See [`SavedState`](mews_cluster::node::SavedState).
     pub synced_version: u64,
@@ -163,9 +175,14 @@ impl RowFacts {
         // The row is only a safeguard, so a damaged one must not prevent a start.
         let data_dirs = rows.get(Table::Meta, DATA_DIRS_KEY)?;
         let data_dirs = data_dirs.and_then(|value| table::decode(Table::Meta, &value).ok());
+        let salvage = match SalvageLoss::read(rows)? {
+            Some(loss) => Some((loss, SalvageRow::begin(rows)?)),
+            None => None,
+        };
         Ok(Self {
             id: id.transpose()?,
             is_copy: rows.get(Table::Meta, COPY_MARKER_KEY)?.is_some(),
+            salvage,
             has_block_counts: read::has_block_counts(rows)?,
             synced_version: read::read_synced_layout(rows)?,
             has_lost_rows: read::has_lost_rows(rows)?,
@@ -184,9 +201,10 @@ pub fn replay_journal(
     boot_id: &str,
 ) -> Result<(JournalState, Vec<Payload>), StartupError> {
     // Another database would not help: the changes are in the journal.
-    let unusable = |error: StoreError| {
+    let explain = |error: StoreError| {
         StartupError::explained(messages::unusable_journal(path, &error.to_string()))
     };
+    let unusable = |error| StartupError::from_store_error(error, explain);
     if db.has_journal_ended().map_err(unusable)? {
         return Ok((JournalState::Ended, Vec::new()));
     }

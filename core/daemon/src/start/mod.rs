@@ -6,6 +6,7 @@
 pub mod dirs;
 mod facts;
 pub mod mounts;
+mod salvage;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use mews_store::{
     redb::Format,
     table,
 };
+pub use salvage::describe_salvage;
 
 use crate::{messages, owner::DataDirOwner, plan, startup::StartupError};
 
@@ -34,12 +36,21 @@ pub enum Step {
     Log(Level, String),
     /// Writes the key of [`Facts::node`].
     SaveKey,
+    /// Closes the database if it is open, and replaces it by its [salvage](mews_store::redb::salvage). Keeps the damaged
+    /// file and the journal. Removes [`plan::SALVAGE_MARKER`], and sets [`Findings::salvage`], also if it fails.
+    Salvage {
+        has_other_copies: bool,
+    },
     /// Opens or creates the database, and [replays](replay_journal) its journal. Sets [`Findings::database`].
     OpenDatabase,
     /// Writes a row of [`Table::Meta`](mews_store::Table::Meta).
     WriteRow {
         key: &'static [u8],
         value: Vec<u8>,
+    },
+    /// Removes such a row.
+    RemoveRow {
+        key: &'static [u8],
     },
     /// [`Db::advance_boot_past`](mews_store::redb::Db::advance_boot_past).
     AdvanceBoot {
@@ -104,14 +115,32 @@ pub fn plan_start(facts: &Facts, found: &Findings) -> Plan {
     let end = match facts.purpose {
         Purpose::Serve | Purpose::Quickstart { .. } => planner.plan_serving(),
         Purpose::Restore => planner.plan_restore(),
+        Purpose::Salvage => planner.plan_salvage_command().map(|()| SavedState::default()),
     };
     Plan { steps: planner.steps, end }
 }
 
 /// Lets `perform` take each step of [`plan_start`] once. Returns the state with which the node begins.
+///
+/// If a step fails with [`StartupError::DamagedDatabase`] and other nodes have copies, the start begins again with a salvage.
 pub fn run_start(
     facts: &Facts,
     mut perform: impl FnMut(Step, &mut Findings) -> Result<(), StartupError>,
+) -> Result<SavedState, StartupError> {
+    match run_plan(facts, &mut perform) {
+        Err(StartupError::DamagedDatabase { reason }) if facts.may_salvage() => {
+            let text =
+                format!("a part of the metadata database is unreadable. Check the disk: {reason}");
+            perform(Step::Log(Level::Error, text), &mut Findings::default())?;
+            run_plan(&Facts { is_salvage_due: true, ..facts.clone() }, &mut perform)
+        }
+        result => result,
+    }
+}
+
+fn run_plan(
+    facts: &Facts,
+    perform: &mut dyn FnMut(Step, &mut Findings) -> Result<(), StartupError>,
 ) -> Result<SavedState, StartupError> {
     let (mut found, mut done) = (Findings::default(), 0);
     loop {
@@ -141,6 +170,7 @@ impl Planner<'_> {
         if !facts.has_key {
             self.steps.push(Step::SaveKey);
         }
+        self.salvage_if_due()?;
         let (db, id) = self.recover_database()?;
         self.steps.push(Step::Compact);
         self.check_owners(id)?;
@@ -287,6 +317,7 @@ impl Planner<'_> {
             self.steps.push(Step::WriteRow { key: CHECK_KEY, value });
         }
         let cause = match db.journal {
+            _ if db.rows.salvage.is_some() => salvage::describe_lost_rows(is_alone),
             _ if is_restored && db.boot == 1 => messages::new_database(is_alone),
             _ if is_restored => messages::older_database(is_alone),
             JournalState::Unsynced => messages::unsynced_lost(is_alone),
@@ -306,8 +337,13 @@ impl Planner<'_> {
         if facts.layout.is_some() || facts.purpose == Purpose::Serve {
             self.log(Level::Warn, cause);
         }
+        if let Some((loss, row)) = &db.rows.salvage {
+            self.record_salvage(*loss, row);
+        }
         // With other members, the recovery finds out whether something is lost.
-        if is_alone {
+        if is_alone && db.rows.salvage.is_some() {
+            self.record_loss(cause);
+        } else if is_alone {
             self.record_loss(&messages::loss_with_orphans(cause));
         } else {
             (db.rows.synced_version, db.rows.has_lost_rows) = (ROWS_LOST, true);

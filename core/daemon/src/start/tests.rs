@@ -2,6 +2,7 @@
 
 use mews_base::id::{ClusterId, NodeId};
 use mews_cluster::placement::{history::History, layout::Parameters};
+use mews_store::redb::salvage::SalvageLoss;
 
 use super::*;
 
@@ -37,6 +38,7 @@ impl Disks {
             meta_owner: owner,
             has_database: true,
             has_journal: false,
+            is_salvage_due: false,
             layout: Some(layouts::encode_first_layout(NODE, layouts::default_role(1), CLUSTER)),
             peers: None,
             data_dirs: vec![DataDirFacts {
@@ -67,6 +69,8 @@ impl Disks {
         let result = run_start(&self.facts, |step, found| {
             if step == Step::OpenDatabase {
                 found.database = Some(self.db.clone());
+            } else if let Step::Salvage { .. } = step {
+                found.salvage = Some(Ok(Default::default()));
             } else if step == Step::SearchBlocks {
                 found.has_missing_blocks = Some(self.has_missing_blocks);
             } else if step == Step::BeginJournal {
@@ -88,6 +92,8 @@ fn name_step(step: &Step) -> String {
     let name = match step {
         Step::Log(..) => "log",
         Step::SaveKey => "key",
+        Step::Salvage { .. } => "salvage",
+        Step::RemoveRow { key } => return format!("no-{}", std::str::from_utf8(key).unwrap()),
         Step::OpenDatabase => "open",
         Step::WriteRow { key: DATABASE_ID_KEY, value } => return format!("id={}", value[0]),
         Step::WriteRow { key: SYNCED_LAYOUT_KEY, .. } => "synced",
@@ -139,6 +145,11 @@ const NEWER_JOURNAL: Change = |disks| {
 };
 const OLDER: Change = |disks| disks.db.boot = 5;
 const SNAPSHOT: Change = |disks| disks.db.rows.is_copy = true;
+const SALVAGED: Change = |disks| {
+    disks.facts.is_salvage_due = true;
+    disks.db.rows.is_copy = true;
+    disks.db.rows.salvage = Some((SalvageLoss::Rows, Default::default()));
+};
 const NO_DATABASE: Change = |disks| {
     (disks.facts.has_database, disks.db.boot, disks.db.rows) = (false, 1, RowFacts::default());
 };
@@ -168,7 +179,7 @@ fn apply_changes(changes: &[Change]) -> Disks {
 #[test]
 fn starts_take_their_steps_in_a_crash_safe_order() {
     #[rustfmt::skip]
-    let table: [(&str, &[Change], &str); 26] = [
+    let table: [(&str, &[Change], &str); _] = [
         ("clean", &[], "open end compact blocks owner=8"),
         ("first quickstart", &[NO_META, NO_DATABASE, EMPTY_DATA], "key open id=5 end compact new-blocks data_dirs owner=1 witness synced layout"),
         ("first serve", &[NO_META, NO_DATABASE, EMPTY_DATA, SERVE], "key open id=5 end compact new-blocks data_dirs owner=1"),
@@ -182,6 +193,10 @@ fn starts_take_their_steps_in_a_crash_safe_order() {
         ("snapshot", &[SNAPSHOT, IN_CLUSTER], "open block-check recover end compact blocks owner=8"),
         ("snapshot beside the journal of another database", &[SNAPSHOT, |it| it.facts.has_journal = true], "open block-check aside loss advance end compact blocks owner=8"),
         ("downgrade", &[OLDER, NEWER_JOURNAL], "open block-check loss advance end aside compact blocks owner=8"),
+        ("salvage", &[SALVAGED, KILLED, IN_CLUSTER], "salvage open block-check salvaged no-witness recover end compact blocks owner=8"),
+        ("salvage without held rows", &[SALVAGED, IN_CLUSTER, |it| it.db.rows.salvage = Some((SalvageLoss::HeldRows, Default::default()))], "salvage open block-check salvaged no-witness loss recover end compact blocks owner=8"),
+        ("salvage of the only copy", &[SALVAGED], "salvage open block-check salvaged no-witness loss advance end compact blocks owner=8"),
+        ("salvage without a loss", &[|it| it.facts.is_salvage_due = true], "salvage open end compact blocks owner=8"),
         ("upgrade", &[FORMAT_3, KILLED], "open end compact snapshot migrate blocks owner=8"),
         ("upgrade from format 1", &[|it| (it.db.format, it.db.rows.id) = (Format(1), None)], "open id=3 end compact snapshot migrate blocks owner=8"),
         ("older data directory", &[|it| it.facts.data_dirs[0].owner.as_mut().unwrap().start_count = 6], "open block-check end compact blocks owner=8"),
@@ -283,4 +298,27 @@ fn restore_removes_the_journal_only_after_its_replay() {
     for (changes, expected) in table {
         assert_eq!(apply_changes(changes).start().0, expected);
     }
+}
+
+#[test]
+fn a_start_that_meets_damage_salvages_once_if_other_nodes_have_copies() {
+    let mut disks = Disks::new();
+    let count_salvages = |facts: &Facts| {
+        let mut salvages = 0;
+        let result = run_start(facts, |step, found| {
+            if step == (Step::Salvage { has_other_copies: true }) {
+                salvages += 1;
+                found.salvage = Some(Err("no space".to_owned()));
+            } else if step == Step::OpenDatabase {
+                return Err(StartupError::DamagedDatabase { reason: "a page".to_owned() });
+            }
+            Ok(())
+        });
+        assert!(result.unwrap_err().to_string().contains("`mewsd salvage`"));
+        salvages
+    };
+    assert_eq!(count_salvages(&disks.facts), 0);
+    let layout = mews_cluster::testing::build_layout(1, 3, |_| vec![0, 1, 2]);
+    disks.facts.layout = Some(History::new(CLUSTER, layout).encode());
+    assert_eq!(count_salvages(&disks.facts), 1);
 }

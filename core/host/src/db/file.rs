@@ -70,6 +70,11 @@ impl DatabaseFile {
 impl StorageBackend for DatabaseFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.backlog.read(offset, out, |out| {
+            if offset == 0 {
+                // After an error, a read of the header tells a bad sector from a failed disk.
+                system::drop_first_page_from_cache(&self.file)?;
+                return self.backend.read(offset, out);
+            }
             match system::read_from_page_cache(&self.file, offset, out) {
                 Some(true) => return Ok(()),
                 Some(false) => self.misses.0.store(SLOW_READS_AFTER_MISS, Relaxed),
@@ -140,9 +145,9 @@ mod tests {
         let can_tell = system::read_from_page_cache(&file, 0, &mut [0]).is_some();
         let ballast = Arc::new(Ballast::new(Path::new("unused")));
         let database = DatabaseFile::new(file, Arc::clone(&misses), ballast).unwrap();
-        database.write(0, b"page").unwrap();
+        database.write(1, b"page").unwrap();
         let mut read = [0; 4];
-        database.read(0, &mut read).unwrap();
+        database.read(1, &mut read).unwrap();
         assert_eq!((&read, misses.are_recent()), (b"page", false));
         // The kernel also returns only a part of a range if the rest is not in its cache.
         assert!(database.read(2, &mut read).is_err(), "a part is never taken for the whole");

@@ -4,7 +4,7 @@ mod backlog;
 pub(crate) mod commit_timer;
 pub(crate) mod file;
 pub(crate) mod journal;
-pub(crate) mod rebuild;
 pub(crate) mod rows;
+pub(crate) mod salvage;
 pub(crate) mod snapshots;
 pub(crate) mod writer;

@@ -214,8 +214,12 @@ impl Snapshots {
 
     /// Adds the names of the snapshots to the error of a database that is missing, or does not open.
     pub(crate) fn name_in_refusal(&self, error: StartupError) -> StartupError {
-        let is_lost =
-            matches!(error, StartupError::NoDatabase { .. } | StartupError::Database { .. });
+        let is_lost = matches!(
+            error,
+            StartupError::NoDatabase { .. }
+                | StartupError::Database { .. }
+                | StartupError::DamagedDatabase { .. }
+        );
         let names = if is_lost { self.list_names() } else { Vec::new() };
         if names.is_empty() {
             return error;

@@ -154,7 +154,7 @@ fn run_writer(
     Ok(())
 }
 
-/// A damaged database refuses unsafe commits itself. The node must keep running, to report the damage and to rebuild it.
+/// A damaged database refuses unsafe commits itself. The node must keep running, to report the damage and to salvage it.
 fn survive_damage(error: StoreError) -> Result<(), StoreError> {
     if is_page_damage(&error) { Ok(()) } else { Err(error) }
 }

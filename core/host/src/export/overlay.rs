@@ -65,11 +65,7 @@ impl StorageBackend for Overlay {
         if offset.saturating_add(out.len() as u64) > changes.len {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        if let Err(error) = self.read_file(changes.file_len, offset, out) {
-            // After an error, redb would refuse all further reads. Zeros count as damage of this page alone.
-            log::error!("cannot read a page of a database: {error}");
-            out.fill(0);
-        }
+        self.read_file(changes.file_len, offset, out)?;
         for (page, in_page, in_buffer) in split_into_pages(offset, out.len()) {
             if let Some(bytes) = changes.pages.get(&page) {
                 out[in_buffer].copy_from_slice(&bytes[in_page]);

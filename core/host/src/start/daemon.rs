@@ -22,7 +22,7 @@ use mews_core::{
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::{
-    db::{journal, rebuild},
+    db::{journal, salvage},
     host::Host,
     http::serve::Server,
     peer::links,
@@ -70,7 +70,8 @@ pub async fn run<R: Runtime>(
         return joined
             .and(ended.map_err(|it| StartupError::DatabaseFailed { reason: it.to_string() }));
     }
-    let rebuild_due = rebuild::spawn_watcher(&host, &setup.metadata_dir)?;
+    let salvage_failure = store_dir.salvage_failure.get().cloned();
+    let salvage_due = salvage::spawn_watcher(&host, &setup.metadata_dir, salvage_failure)?;
     let late_disk = late_disks::spawn_watcher(&store_dir, setup, &host.blocks.files)?;
     let prepared = match &setup.quickstart {
         Some(options) => start::run_quickstart(&host, options).await?,
@@ -102,9 +103,11 @@ pub async fn run<R: Runtime>(
     report_state("READY=1");
 
     store_dir.ballast.allow_waiting(true);
-    let (mut signalled, mut failed, mut rebuild) = (pin!(signalled), None, None);
+    let mut signalled = pin!(signalled);
+    let mut failed = None;
+    let mut is_salvage_due = false;
     let database_ended = race(async { failed = database_failure.await.ok().flatten() }, async {
-        rebuild = rebuild_due.await.ok()
+        is_salvage_due = salvage_due.await.is_ok();
     });
     let mut has_new_disk = false;
     let disk_found = async {
@@ -119,7 +122,7 @@ pub async fn run<R: Runtime>(
         host.wake_node.notify_one();
         sleep::<R>(host.clock, Some(end)).await;
     }
-    let restarts = has_new_disk || rebuild.is_some();
+    let restarts = has_new_disk || is_salvage_due;
     store_dir.ballast.allow_waiting(false);
     if !restarts {
         report_state("STOPPING=1");
@@ -142,10 +145,12 @@ pub async fn run<R: Runtime>(
             true
         };
         if !race(is_stopped, async { false }).await {
-            match rebuild {
-                Some(rebuild) => rebuild.replace_database(host.clock.now().wall)?,
-                None => ended
-                    .map_err(|error| StartupError::DatabaseFailed { reason: error.to_string() })?,
+            if is_salvage_due {
+                // If the journal has not ended, it stays for the salvaged database.
+                salvage::request_salvage(&store_dir.meta)?;
+            } else {
+                ended
+                    .map_err(|error| StartupError::DatabaseFailed { reason: error.to_string() })?;
             }
             return Err(process::restart(program));
         }

@@ -92,11 +92,12 @@ fn run_command(
         }
         Invocation::Check { config } => return check_config(name, &config),
         Invocation::Restore { from, store } => {
-            let setup = match store {
-                RestoreTarget::Quickstart(quickstart) => Setup::from(*quickstart),
-                RestoreTarget::Config(config) => read_config(name, &config)?.setup,
-            };
+            let setup = read_target(name, store)?;
             return StoreDir::restore(&setup, &from, Clock::start().now().wall).map_err(failed);
+        }
+        Invocation::Salvage(store) => {
+            let setup = read_target(name, store)?;
+            return StoreDir::salvage(&setup, Clock::start().now().wall).map_err(failed);
         }
         Invocation::Export(args) => {
             let setups = args.config.iter().map(|path| Ok(read_config(name, path)?.setup));
@@ -175,4 +176,11 @@ pub(super) fn print_text(text: &str) {
     if let Err(error) = io::stdout().write_all(text.as_bytes()) {
         log::warn!("cannot write to standard output: {error}");
     }
+}
+
+fn read_target(name: &str, store: RestoreTarget) -> Result<Setup, Exit> {
+    Ok(match store {
+        RestoreTarget::Quickstart(quickstart) => Setup::from(*quickstart),
+        RestoreTarget::Config(config) => read_config(name, &config)?.setup,
+    })
 }

@@ -16,7 +16,7 @@ use mews_core::{
     store::{
         apply::DeletionDelays,
         journal::JOURNAL_BYTES,
-        redb::{Db, OpenError},
+        redb::{Db, OpenError, salvage::SalvageOptions},
     },
     time::Timestamp,
 };
@@ -24,7 +24,7 @@ use mews_core::{
 use crate::{
     db::{
         file::{DatabaseFile, measure_allocated},
-        journal,
+        journal, salvage,
         snapshots::Snapshots,
     },
     disk::{self, if_found, state_files::StateFiles},
@@ -47,6 +47,8 @@ pub(super) struct Starter<'a> {
     db: Option<Db>,
     journaled_blocks: Vec<Payload>,
     files: Option<BlockStore>,
+    /// The report of a salvage, for the operator.
+    salvaged: Option<String>,
 }
 
 /// The result of a start.
@@ -71,7 +73,17 @@ impl<'a> Starter<'a> {
             None => NodeKey::from_random(random_bytes()?),
         };
         let (has_key, journaled_blocks) = (text.is_some(), Vec::new());
-        Ok(Self { dir, setup, cache_bytes, key, has_key, db: None, journaled_blocks, files: None })
+        Ok(Self {
+            dir,
+            setup,
+            cache_bytes,
+            key,
+            has_key,
+            db: None,
+            journaled_blocks,
+            files: None,
+            salvaged: None,
+        })
     }
 
     /// The start of `serve` or `quickstart`.
@@ -98,7 +110,25 @@ impl<'a> Starter<'a> {
         now: Timestamp,
     ) -> Result<SavedState, StartupError> {
         let facts = self.gather_facts(purpose, now)?;
-        start::run_start(&facts, |step, found| self.perform(step, found))
+        start::run_start(&facts, |step, found| {
+            self.perform(step, found, now).map_err(|error| self.blame_damage(error))
+        })
+    }
+
+    /// `mewsd salvage`. Returns its output.
+    pub(super) fn salvage_by_command(mut self, now: Timestamp) -> Result<String, StartupError> {
+        self.run(Purpose::Salvage, now)?;
+        Ok(self.salvaged.expect("the plan refuses if the salvage fails"))
+    }
+
+    /// Any step that uses the database may fail because of a damaged page.
+    fn blame_damage(&self, error: StartupError) -> StartupError {
+        let is_named = matches!(error, StartupError::DamagedDatabase { .. });
+        if is_named || !self.db.as_ref().is_some_and(Db::is_damaged) {
+            return error;
+        }
+        log::error!("{error}");
+        StartupError::DamagedDatabase { reason: "a page is unreadable".to_owned() }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -131,6 +161,7 @@ impl<'a> Starter<'a> {
             meta_owner: data_dirs::read_owner(&setup.metadata_dir),
             has_database,
             has_journal: self.path(plan::JOURNAL).exists(),
+            is_salvage_due: self.path(plan::SALVAGE_MARKER).exists(),
             layout,
             peers,
             data_dirs: dirs,
@@ -146,10 +177,15 @@ impl<'a> Starter<'a> {
         self.files.as_ref().expect("an earlier step has opened the block store")
     }
 
-    fn perform(&mut self, step: Step, found: &mut Findings) -> Result<(), StartupError> {
+    fn perform(
+        &mut self,
+        step: Step,
+        found: &mut Findings,
+        now: Timestamp,
+    ) -> Result<(), StartupError> {
         let (dir, setup) = (self.dir, self.setup);
         let (meta, fsync) = (&dir.meta, setup.config.metadata_fsync);
-        let failed = |error| dir.database_error(error);
+        let failed = |error| dir.explain_store_error(error);
         match step {
             Step::Log(level, text) => log::log!(level, "{text}"),
             Step::SaveKey => {
@@ -157,6 +193,24 @@ impl<'a> Starter<'a> {
                 let saved = disk::replace_file(&path, self.key.to_text().as_bytes());
                 saved.map_err(startup_error(&path))?;
             }
+            Step::Salvage { has_other_copies } => {
+                if let Some(db) = self.db.take() {
+                    db.close_damaged();
+                }
+                let options =
+                    SalvageOptions { now, delays: self.deletion_delays(), has_other_copies };
+                let result = salvage::replace_database(dir, options)?;
+                match &result {
+                    Ok(report) => {
+                        let kept = self.path(&salvage::name_kept_file(options));
+                        self.salvaged =
+                            Some(start::describe_salvage(report, &kept.display().to_string()));
+                    }
+                    Err(reason) => drop(dir.salvage_failure.set(reason.clone())),
+                }
+                found.salvage = Some(result);
+            }
+            Step::RemoveRow { key } => self.db().remove_meta(key).map_err(failed)?,
             Step::OpenDatabase => found.database = Some(self.open_and_replay()?),
             Step::WriteRow { key, value } => self.db().set_meta(key, &value).map_err(failed)?,
             Step::AdvanceBoot { past, has_lost_rows } => {
@@ -190,7 +244,9 @@ impl<'a> Starter<'a> {
                 let path = self.path(plan::DATABASE);
                 let len = measure_allocated(&path).map_err(startup_error(&path))?;
                 let (space, _) = disk::read_space(meta).map_err(startup_error(&path))?;
-                self.db().compact(len, space.available).map_err(StartupError::explained)?;
+                self.db()
+                    .compact(len, space.available)
+                    .map_err(|error| explain_open_error(dir, error))?;
             }
             Step::TakeSnapshot(name) => {
                 self.snapshots().take_snapshot(self.db(), &name, 0).map_err(|error| {
@@ -218,20 +274,28 @@ impl<'a> Starter<'a> {
     }
 
     fn open_and_replay(&mut self) -> Result<DatabaseFacts, StartupError> {
-        let (db, path) = (self.open_database()?, self.path(plan::JOURNAL));
+        let opened = self.open_database()?;
+        // Stored first, so that a salvage closes it with care.
+        let db = &*self.db.insert(opened);
+        let path = self.dir.meta.join(plan::JOURNAL);
         let read = || if_found(fs::read(&path)).map_err(startup_error(&path));
         let name = path.display().to_string();
-        let (journal, blocks) = start::replay_journal(&db, &name, read, &system::read_boot_id())?;
+        let (journal, blocks) = start::replay_journal(db, &name, read, &system::read_boot_id())?;
         let rows = db.snapshot().and_then(|rows| RowFacts::read(&rows));
         let facts = DatabaseFacts {
             boot: db.boot_count(),
             format: db.format(),
             journal,
             has_journaled_blocks: !blocks.is_empty(),
-            rows: rows.map_err(|error| self.dir.database_error(error))?,
+            rows: rows.map_err(|error| self.dir.explain_store_error(error))?,
         };
-        (self.db, self.journaled_blocks) = (Some(db), blocks);
+        self.journaled_blocks = blocks;
         Ok(facts)
+    }
+
+    fn deletion_delays(&self) -> DeletionDelays {
+        let config = &self.setup.config;
+        DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay }
     }
 
     fn open_database(&self) -> Result<Db, StartupError> {
@@ -240,18 +304,21 @@ impl<'a> Starter<'a> {
         let backend =
             DatabaseFile::new(file, Arc::clone(&self.dir.misses), Arc::clone(&self.dir.ballast));
         let backend = backend.map_err(|error| self.dir.database_error(error))?;
-        let config = &self.setup.config;
-        let delays =
-            DeletionDelays { block: config.block_delay, tombstone: config.tombstone_delay };
-        Db::open(backend, self.cache_bytes, delays).map_err(|error| match &error {
-            OpenError::Damaged(reason) => {
-                self.dir.database_error(format!("it is damaged ({reason})"))
-            }
-            // The texts of these errors say what to do. A restore would not help.
-            OpenError::Foreign(_)
-            | OpenError::Newer { .. }
-            | OpenError::Busy
-            | OpenError::Disk(_) => StartupError::explained(error),
-        })
+        Db::open(backend, self.cache_bytes, self.deletion_delays())
+            .map_err(|error| explain_open_error(self.dir, error))
+    }
+}
+
+fn explain_open_error(dir: &StoreDir, error: OpenError) -> StartupError {
+    match error {
+        OpenError::Damaged(reason) => StartupError::DamagedDatabase { reason },
+        // A node has run in this directory, so the file is not that of another program.
+        OpenError::Foreign(reason) if dir.meta.join(plan::OWNER_FILE).exists() => {
+            StartupError::DamagedDatabase { reason }
+        }
+        // The texts of these errors say what to do. A restore would not help.
+        OpenError::Foreign(_) | OpenError::Newer { .. } | OpenError::Busy | OpenError::Disk(_) => {
+            StartupError::explained(error)
+        }
     }
 }

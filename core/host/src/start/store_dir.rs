@@ -5,7 +5,7 @@ use std::{
     io::{Read, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use mews_core::{
@@ -69,6 +69,8 @@ pub struct StoreDir {
     /// Page cache misses of the database file.
     pub(crate) misses: Arc<PageCacheMisses>,
     pub(super) data: Mutex<DataDirs>,
+    /// Why the start could not salvage the database.
+    pub(super) salvage_failure: OnceLock<String>,
     _lock: DirLock,
 }
 
@@ -123,7 +125,15 @@ impl StoreDir {
         let lock = try_lock_file(&setup.metadata_dir, plan::LOCK_FILE)
             .map_err(|error| error.into_refusal(name))?;
         let data = Mutex::new(DataDirs::open(setup)?);
-        Ok(Self { home, meta, ballast, misses: Arc::default(), data, _lock: lock })
+        Ok(Self {
+            home,
+            meta,
+            ballast,
+            misses: Arc::default(),
+            data,
+            salvage_failure: OnceLock::new(),
+            _lock: lock,
+        })
     }
 
     /// The setup without the data directories that the start has left out.
@@ -170,7 +180,7 @@ impl StoreDir {
             write_if_changed(&home.join(plan::ADMIN_TOKEN), &format!("{token}\n"))?;
         }
         let (id, state) = (key.id(), StateFiles { meta: self.meta.clone() });
-        let database = |error: StoreError| self.database_error(error);
+        let database = |error| self.explain_store_error(error);
         let rows = db.snapshot().map_err(database)?;
         let mut config = setup.config.clone();
         config.s3_ports = bound.ports(Api::S3);
@@ -235,6 +245,19 @@ impl StoreDir {
     pub(super) fn database_error(&self, reason: impl ToString) -> StartupError {
         let path = self.meta.join(plan::DATABASE).display().to_string();
         StartupError::Database { path, reason: reason.to_string() }
+    }
+
+    pub(super) fn explain_store_error(&self, error: StoreError) -> StartupError {
+        StartupError::from_store_error(error, |error| self.database_error(error))
+    }
+
+    /// Replaces a damaged database by its readable rows, and returns a report. Keeps the damaged file beside it.
+    pub fn salvage(setup: &Setup, now: Timestamp) -> Result<String, StartupError> {
+        let database = Path::new(&setup.metadata_dir).join(plan::DATABASE);
+        // Before anything is created at a mistyped path.
+        fs::metadata(&database).map_err(startup_error(&database))?;
+        let store_dir = Self::open(setup)?;
+        Starter::new(&store_dir, setup, RESTORE_CACHE_BYTES)?.salvage_by_command(now)
     }
 
     /// Replaces the database by a snapshot, or by a database that an earlier restore has kept. Keeps the current one

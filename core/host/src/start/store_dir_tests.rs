@@ -82,19 +82,6 @@ pub(super) fn store_a_block(opened: &OpenedNode) {
     assert_eq!(opened.files.store(&[block]), [Ok(())]);
 }
 
-#[test]
-fn the_successor_of_a_damaged_database_starts_with_its_blocks() {
-    let home = TestHome::new("rebuild");
-    let opened = home.open_ok();
-    store_a_block(&opened);
-    let rebuild = crate::db::rebuild::Rebuild::prepare(&opened.db, &home.meta("")).unwrap();
-    rebuild.replace_database(Timestamp(0)).unwrap();
-    let db = home.open_ok().db;
-    assert!(db.boot_count() > opened.db.boot_count());
-    assert!(home.meta("db.redb.damaged-1970-01-01T00-00-00.000Z").exists());
-    assert!(home.meta(plan::FOREIGN_JOURNAL).exists());
-}
-
 impl Drop for TestHome {
     fn drop(&mut self) {
         drop(fs::remove_dir_all(&self.0));

@@ -66,6 +66,11 @@ pub fn drop_from_page_cache(path: &Path) -> io::Result<()> {
     Ok(fadvise(File::open(path)?, 0, None, Advice::DontNeed)?)
 }
 
+/// The same for the beginning of an open file. The kernel drops only whole folios, which have up to 2 MiB.
+pub fn drop_first_page_from_cache(file: &File) -> io::Result<()> {
+    Ok(fadvise(file, 0, std::num::NonZeroU64::new(2 << 20), Advice::DontNeed)?)
+}
+
 /// Reads without waiting for the disk. `out` is complete only after a hit.
 pub fn read_from_page_cache(file: &File, offset: u64, out: &mut [u8]) -> CacheHit {
     match preadv2(file, &mut [IoSliceMut::new(out)], offset, ReadWriteFlags::NOWAIT) {

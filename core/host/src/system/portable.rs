@@ -48,6 +48,10 @@ pub fn drop_from_page_cache(_: &Path) -> io::Result<()> {
     Ok(())
 }
 
+pub fn drop_first_page_from_cache(_: &File) -> io::Result<()> {
+    Ok(())
+}
+
 pub fn read_from_page_cache(_: &File, _: u64, _: &mut [u8]) -> CacheHit {
     None
 }

@@ -102,12 +102,14 @@ struct Keeper<'a> {
 pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let site = view.ring.find_site(view.node);
     let state = read_meta::<KeepState>(cx, view, STATE_KEY).await?;
-    if view.ring.version() == 0 || (state.is_none() && !site.may_lag) {
+    let switch = read_meta::<KeepSwitch>(cx, view, kept::SWITCH_KEY).await?.flatten();
+    if view.ring.version() == 0 || (state.is_none() && switch.is_none() && !site.may_lag) {
         return Ok(JobOutcome::Done);
     }
-    let switch = read_meta(cx, view, kept::SWITCH_KEY).await?.flatten();
     let saved = state.flatten();
-    let first = KeepState { forced_version: view.ring.forced_version(), ..KeepState::default() };
+    // Beside a switch, the state was lost. The node may not have seen the last loss of nodes then.
+    let forced_version = if switch.is_some() { 0 } else { view.ring.forced_version() };
+    let first = KeepState { forced_version, ..KeepState::default() };
     let state = saved.clone().unwrap_or(first);
     let mut keeper = Keeper { cx, view, site, switch: switch.unwrap_or_default(), state };
     if saved.is_none() || switch.is_none_or(|it| it.keeps_objects != keeper.keeps_objects()) {

@@ -14,12 +14,14 @@ use mews_store::{
     table::{self, block::BlockCountRow, key, queue::QueueItem},
 };
 
-use crate::{commit_local, read_meta, remove_op, scan_meta, set_meta_op};
+use crate::{
+    commit_local, read_meta, remove_op, scan_meta, set_meta_op, watch::salvage::read_salvage,
+};
 
 /// The limit of a scan: more snapshots than are ever kept.
 const SNAPSHOTS_MAX: usize = 2000;
 
-/// The wait of a block whose hold has ended by this node's clock, but not by the agreed time.
+/// The wait of a block whose hold has no known end, or has ended by this node's clock but not by the agreed time.
 const RECHECK_DELAY: Duration = Duration::from_secs(600);
 
 /// All holds, with the keys of their rows.
@@ -112,6 +114,8 @@ async fn recheck_blocks(cx: Cx, view: &View, since: Timestamp) -> Result<(), Pee
 /// The snapshots that keep blocks from being deleted.
 pub(crate) struct SnapshotHold {
     holds: Vec<HoldRow>,
+    /// After a salvage, any snapshot may be restored, and lost rows may refer to any block.
+    holds_all: bool,
     duration: Duration,
     now: Timestamp,
 }
@@ -131,11 +135,12 @@ impl SnapshotHold {
             }
         }
         commit_local(cx, view, ops).await?;
-        Ok(Self { holds, duration, now: now.wall })
+        let holds_all = read_salvage(cx, view).await?.is_some();
+        Ok(Self { holds, holds_all, duration, now: now.wall })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.holds.is_empty()
+        self.holds.is_empty() && !self.holds_all
     }
 
     /// The due times of held blocks in the queue.
@@ -145,11 +150,14 @@ impl SnapshotHold {
 
     /// When to judge a block again; `None` if no snapshot holds it.
     pub(crate) fn held_until(&self, count: &BlockCountRow) -> Option<Timestamp> {
+        let soon = self.now.after(RECHECK_DELAY);
+        if self.holds_all && count.refs == 0 {
+            return Some(soon);
+        }
         let holds = self.holds.iter().filter(|hold| hold.covers(count));
         let end = holds.map(|hold| hold.since).max()?.after(self.duration);
         // If this node's clock is behind, the queue would take the end for a wrong date.
         let is_near = end.is_pending(self.now, self.duration);
-        let soon = self.now.after(RECHECK_DELAY);
         Some(if is_near { end.max(soon) } else { soon })
     }
 }

@@ -8,8 +8,9 @@ use mews_base::id::Position;
 use mews_cluster::{effect::PeerError, node::control::Command, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Table,
+    Batch, Guard, HELD_COUNT_KEY, Op, Outcome, Read, Table,
     digest::{self, CompareQuery, FullRow, RowKey},
+    snapshots::SALVAGED_KEY,
     table::{self, key},
 };
 use serde_bytes::ByteBuf;
@@ -24,9 +25,6 @@ use crate::{
     save_meta, set_meta_op,
 };
 
-/// The key of the number of held rows.
-const COUNT_KEY: &[u8] = b"held";
-
 /// The key of a row that exists from the operator's request to publish the rows until the last one is back in its table.
 const PUBLISH_KEY: &[u8] = b"publish";
 
@@ -38,7 +36,7 @@ struct HeldCount(Option<Vec<u8>>);
 
 impl HeldCount {
     async fn read(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        get_value(cx, view, Table::Meta, COUNT_KEY).await.map(Self)
+        get_value(cx, view, Table::Meta, HELD_COUNT_KEY).await.map(Self)
     }
 
     /// A damaged number counts as one, so that the data stays.
@@ -55,10 +53,10 @@ impl HeldCount {
         rows: u64,
     ) -> Result<(), PeerError> {
         batch.ops.push(match rows {
-            0 => remove_op(Table::Meta, COUNT_KEY.to_vec()),
-            rows => set_meta_op(COUNT_KEY, &rows),
+            0 => remove_op(Table::Meta, HELD_COUNT_KEY.to_vec()),
+            rows => set_meta_op(HELD_COUNT_KEY, &rows),
         });
-        batch.guards.push(meta_guard(COUNT_KEY, self.0));
+        batch.guards.push(meta_guard(HELD_COUNT_KEY, self.0));
         match cx.commit(view.node, batch).await? {
             Outcome::Applied(_) => Ok(()),
             // A client or the operator has changed one of them just now.
@@ -106,7 +104,8 @@ pub async fn count_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
     Ok(HeldCount::read(cx, view).await?.rows())
 }
 
-/// Whether any node holds back rows at this position. They may name any data there.
+/// Whether any node holds back rows at this position, or has lost rows in a salvage that a snapshot may bring back. They may
+/// name any data there.
 pub(crate) async fn has_rows_at(
     cx: Cx,
     view: &View,
@@ -118,6 +117,10 @@ pub(crate) async fn has_rows_at(
     for node in nodes {
         let range = key::held_range(&key::position_range(position).0);
         if Pager::holder(cx, view, node, Table::Meta, range).has_rows().await? {
+            return Ok(true);
+        }
+        let salvaged = key::prefix_range(SALVAGED_KEY);
+        if Pager::holder(cx, view, node, Table::Meta, salvaged).has_rows().await? {
             return Ok(true);
         }
     }

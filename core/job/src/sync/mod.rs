@@ -32,6 +32,7 @@ use mews_base::{
 use mews_cluster::{
     effect::PeerError,
     node::{control::Command, pace::WorkKind},
+    problem::{self, Problem, Subject, code},
     task::Cx,
     view::{Replicas, View},
 };
@@ -39,9 +40,10 @@ use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{
     Read, Table,
     digest::{CompareQuery, CompareResult, FULL_COPY_TABLES, SHARDED_TABLES},
+    redb::is_page_damage,
 };
 
-use crate::{JobOutcome, keep::catch_up, yield_to_requests};
+use crate::{Job, JobOutcome, keep::catch_up, yield_to_requests};
 
 /// Partitions whose fingerprints are requested at a time: with seven tables, a question of some 5 KiB and an answer of
 /// 12 KiB.
@@ -71,6 +73,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         incomplete_peers: BTreeSet::new(),
         damaged_peers: BTreeSet::new(),
         failed_peers: BTreeSet::new(),
+        unreadable_peer: None,
         skipped_reachable: false,
         has_read_quorums: true,
         pulled: 0,
@@ -86,6 +89,11 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     if run.pulled > 0 {
         log::info!("sync: fetched {} rows from other replicas", run.pulled);
+    }
+    if view.recovering {
+        let is_blocked = copies.min(coverage) == Coverage::TooFew;
+        let problem = run.unreadable_peer.filter(|_| is_blocked).map(describe_blocked_recovery);
+        problem::report(cx, code::JOB_STALLED, problem).await;
     }
     if copies.min(coverage) == Coverage::TooFew {
         return Ok(JobOutcome::Failed);
@@ -106,6 +114,18 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     } else {
         JobOutcome::Synced { version }
     })
+}
+
+/// That peer salvages its database at once when it sees this problem.
+fn describe_blocked_recovery(peer: NodeId) -> Problem {
+    let peer = problem::format_id(peer);
+    code::JOB_STALLED.report(
+        Subject::Job(Job::Sync.name().to_owned()),
+        format!("Its recovery needs records that are unreadable on {peer}."),
+        format!(
+            "It continues once {peer} has salvaged its database, which needs release 0.5.0 there."
+        ),
+    )
 }
 
 /// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the run.
@@ -147,6 +167,8 @@ struct SyncRun<'a> {
     damaged_peers: BTreeSet<NodeId>,
     /// Peers that have failed to answer in this run.
     failed_peers: BTreeSet<NodeId>,
+    /// One of them that has met a damaged page.
+    unreadable_peer: Option<NodeId>,
     /// Whether a failed peer is reachable. For an unreachable one, a sync begins as soon as it is back.
     skipped_reachable: bool,
     /// Whether each partition was compared with a read quorum, so that this node has all acknowledged rows.
@@ -246,6 +268,9 @@ impl SyncRun<'_> {
                 log::info!("sync: skipped unreachable node {peer}: {error}");
                 self.skipped_reachable |= error != PeerError::Unreachable;
                 self.failed_peers.insert(peer);
+                if matches!(&error, PeerError::Store(error) if is_page_damage(error)) {
+                    self.unreadable_peer = Some(peer);
+                }
                 Ok(())
             }
         }

@@ -226,6 +226,39 @@ fn last_snapshot_from_before_damaged_rows_is_kept() {
 }
 
 #[test]
+fn a_salvage_keeps_blocks_and_earlier_snapshots_until_its_loss_is_confirmed() {
+    let mut host = bare_host(21);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    let earlier = run_job_after(&mut host, Duration::ZERO)[0];
+    let salvage = snapshots::SalvageRow { snapshots: vec![earlier.at], is_checked: false };
+    let loss = watch::record_loss(host.now.wall, "a part of the database was unreadable");
+    host.apply_ops(vec![set_meta_op(snapshots::SALVAGED_KEY, &salvage), loss]);
+    drop_data(&mut host, test_id(1));
+    for _ in 0..3 {
+        host.run(Job::Watch);
+        let daily = run_job_after(&mut host, DAY);
+        assert_eq!((daily.len(), daily[0]), (2, earlier));
+        assert_eq!(run_queue_after(&mut host, HOUR).len(), 1);
+    }
+    host.run_flow(|cx, view| async move { watch::confirm_loss(cx, &view).await.unwrap() });
+    host.run(Job::Watch);
+    assert_eq!(run_queue_after(&mut host, HOUR), BTreeSet::new());
+    assert_eq!(run_job_after(&mut host, DAY).len(), 1);
+}
+
+#[test]
+fn a_salvage_ends_with_a_recovery_that_finds_no_loss() {
+    let mut host = bare_host(22);
+    host.apply_ops(vec![set_meta_op(snapshots::SALVAGED_KEY, &snapshots::SalvageRow::default())]);
+    for is_recovering in [true, false] {
+        host.view_mut().recovering = is_recovering;
+        host.run(Job::Watch);
+        let row = host.store.get(Table::Meta, snapshots::SALVAGED_KEY).unwrap();
+        assert_eq!(row.is_some(), is_recovering);
+    }
+}
+
+#[test]
 fn snapshots_are_made_and_rotated_in_order_after_a_wrong_clock() {
     for wrong in [START.after(YEAR), START.before(YEAR)] {
         let mut host = bare_host(12);

@@ -4,6 +4,7 @@
 
 mod clock;
 mod disks;
+pub(crate) mod salvage;
 
 use std::collections::BTreeSet;
 
@@ -62,11 +63,16 @@ pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let node = format!("--node {:.16}", view.node.to_string());
     let (mut notices, mut problems) = (Notices::default(), Vec::new());
-    if let Some(loss) = read_meta::<String>(cx, view, LOSS_KEY).await? {
+    let loss = read_meta::<String>(cx, view, LOSS_KEY).await?;
+    let keeps_blocks = salvage::follow_salvage(cx, view, loss.is_some()).await?;
+    if let Some(loss) = loss {
         let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
-        let advice = format!(
+        let mut advice = format!(
             "`mews lost` lists the objects that lack data; others may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
         );
+        if keeps_blocks {
+            advice += " Until then, the node keeps its earlier snapshots, and deletions free no space on it.";
+        }
         let since = parse_loss_time(&loss);
         problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
     }

@@ -116,6 +116,7 @@ impl Host {
             meta_owner: self.meta_owner,
             has_database,
             has_journal: self.database_disk.disk_image.has_journal(),
+            is_salvage_due: false,
             layout: self.state_files.layout.clone(),
             peers: self.state_files.peers.clone(),
             data_dirs: vec![DataDirFacts {
@@ -149,6 +150,9 @@ impl Host {
                 world.trace.record(world.now, format_args!("host {}: {text}", self.number));
             }
             Step::SaveKey => self.has_key = true,
+            Step::Salvage { .. } | Step::RemoveRow { .. } => {
+                return Err("no simulated disk has damaged pages".into());
+            }
             Step::OpenDatabase => {
                 let (db, journal, blocks) = self.database_disk.open(self.deletion_delays())?;
                 found.database = Some(DatabaseFacts {

@@ -86,3 +86,18 @@ fn copy_owns_no_snapshots() {
     let value = open_db(&copied).snapshot().unwrap().get(Table::Meta, OWN_SNAPSHOTS_KEY).unwrap();
     assert_eq!(table::decode::<Vec<OwnSnapshot>>(Table::Meta, &value.unwrap()), Ok(Vec::new()));
 }
+
+#[test]
+fn a_copy_records_rot_that_nobody_has_read() {
+    let disk = TestDisk::default();
+    let is_recorded = |db: &Db| {
+        copy_database(db, TestDisk::default(), &mut || {}).unwrap();
+        db.snapshot().unwrap().get(Table::Meta, crate::DAMAGED_COUNT_KEY).unwrap().is_some()
+    };
+    let db = open_db(&disk);
+    db.commit(&[put_batch("the only copy", 7)]).unwrap();
+    assert!(!is_recorded(&db));
+    drop(db);
+    flip_bits(&disk, b"the only copy 7");
+    assert!(is_recorded(&open_db(&disk)));
+}

@@ -13,9 +13,7 @@ use std::{
 };
 
 use super::{Db, engine_error};
-use crate::{
-    BOOT_COUNT_KEY, COPY_MARKER_KEY, DATABASE_ID_KEY, StoreError, Table, block::status::DiskStatus,
-};
+use crate::{StoreError, Table, block::status::DiskStatus};
 
 /// Begins the text of the error. Nodes of earlier releases could not decode a new variant.
 const DAMAGED_PAGE: &str = "damaged page";
@@ -26,9 +24,24 @@ pub(crate) struct Damage {
     is_found: AtomicBool,
     /// Set if damage has interrupted a change. redb's state in memory is then unfit for any further commit.
     write_error: OnceLock<StoreError>,
+    /// The disk's error for the first bad sector.
+    read_error: OnceLock<String>,
 }
 
 impl Damage {
+    pub(super) fn record_bad_sector(&self, offset: u64, error: &std::io::Error) {
+        self.is_found.store(true, Relaxed);
+        if self.read_error.set(error.to_string()).is_ok() {
+            log::error!("cannot read the metadata database at byte {offset}: {error}");
+        }
+    }
+
+    /// Records damage that redb has not noticed, and returns its error.
+    pub(crate) fn record_page(&self, reason: &str) -> StoreError {
+        self.is_found.store(true, Relaxed);
+        StoreError::Engine(format!("{DAMAGED_PAGE} ({reason})"))
+    }
+
     /// Runs a call of redb that changes nothing.
     pub(crate) fn guard_read<T, E: Into<::redb::Error>>(
         &self,
@@ -39,8 +52,7 @@ impl Damage {
             Ok(result) => return result.map_err(engine_error),
             Err(panic) => describe_panic(&*panic),
         };
-        self.is_found.store(true, Relaxed);
-        Err(StoreError::Engine(format!("{DAMAGED_PAGE} ({reason})")))
+        Err(self.record_page(&reason))
     }
 
     /// Runs a call of redb that changes the database, unless damage has interrupted an earlier one.
@@ -87,7 +99,11 @@ impl Db {
 
     /// Counts the damage as one error of the metadata disk. Each request may meet the same page again.
     pub fn add_damage_to(&self, disk: &mut DiskStatus) {
-        if self.is_damaged() {
+        if let Some(error) = self.damage.read_error.get() {
+            disk.errors.read += 1;
+            disk.seen
+                .get_or_insert_with(|| format!("a page of the database is unreadable: {error}"));
+        } else if self.is_damaged() {
             disk.errors.checksum += 1;
             disk.seen.get_or_insert_with(|| "a page of the database is damaged".to_owned());
         }
@@ -109,12 +125,10 @@ impl Db {
         })
     }
 
-    /// Makes a new database the successor of the one with this ID. A start then accepts the data directories, and knows
-    /// that all rows are lost.
-    pub fn mark_as_successor(self, id: &[u8]) -> Result<(), StoreError> {
-        self.end_journal()?;
-        self.set_meta(DATABASE_ID_KEY, id)?;
-        self.set_meta(COPY_MARKER_KEY, b"1")?;
-        self.set_meta(BOOT_COUNT_KEY, &0_u64.to_be_bytes())
+    /// Closes a database that may be damaged. redb commits once more when it closes a file, and may panic over that.
+    pub fn close_damaged(self) {
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| drop(self))) {
+            log::warn!("cannot close the metadata database: {}", describe_panic(&*panic));
+        }
     }
 }

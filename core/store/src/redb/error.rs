@@ -18,7 +18,7 @@ pub enum OpenError {
     )]
     Newer { format: u32 },
     #[error(
-        "the metadata database is damaged ({0}). First, back up the metadata directory and check the disk. Then restore a snapshot, or, if other nodes have replicas, move the database away and start with --adopt-data. The data blocks are not affected"
+        "the metadata database is damaged ({0}). Check the disk. Then run `mewsd salvage`, or restore a snapshot. The data blocks are not affected"
     )]
     Damaged(String),
     /// Another process has it open.

@@ -33,14 +33,13 @@ impl Format {
     pub(crate) fn read(meta: &impl ReadableTable<RawBytes, RawBytes>) -> Result<Self, OpenError> {
         let foreign = || OpenError::Foreign("it has no format marker of ours".to_owned());
         let marker = meta.get(FORMAT_KEY)?.ok_or_else(foreign)?;
-        let marker = std::str::from_utf8(marker.value()).map_err(|_| foreign())?;
-        let number = marker.split_once(' ').filter(|(name, _)| *name == MARKER_NAME);
-        let format = number.and_then(|(_, number)| number.parse().ok()).ok_or_else(foreign)?;
-        if Self(format) > Self::CURRENT {
-            Err(OpenError::Newer { format })
-        } else {
-            Ok(Self(format))
-        }
+        let format = Self::parse_marker(marker.value()).ok_or_else(foreign)?;
+        if format > Self::CURRENT { Err(OpenError::Newer { format: format.0 }) } else { Ok(format) }
+    }
+
+    pub(super) fn parse_marker(marker: &[u8]) -> Option<Self> {
+        let (name, number) = std::str::from_utf8(marker).ok()?.split_once(' ')?;
+        number.parse().ok().filter(|_| name == MARKER_NAME).map(Self)
     }
 
     pub(super) fn write_marker(self, transaction: &WriteTransaction) -> Result<(), OpenError> {

@@ -5,9 +5,9 @@ use std::sync::{MutexGuard, PoisonError};
 use ::redb::{Durability, StorageBackend, WriteTransaction};
 use mews_base::id::Hash;
 
-use super::{Db, Format, engine_error};
+use super::{Db, Format, engine_error, salvage::SalvageLoss};
 use crate::{
-    Batch, JOURNAL_KEY, Snapshot, StoreError, Table,
+    Batch, JOURNAL_KEY, Op, Snapshot, StoreError, Table,
     block::deferred::{DeferredBlock, DeferredFile},
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
@@ -233,6 +233,11 @@ impl Db {
             None => return Ok(JournalReplay::Records { count, is_complete: whole }),
         };
         let mut records = journal.records.clone();
+        let is_salvaged = SalvageLoss::read(&self.snapshot()?)?.is_some();
+        if last == 0 && is_salvaged {
+            // The position is lost. Repeated merges do no harm, and the node recovers anyway.
+            last = records.clone().next().map_or(0, |(first, _)| first.saturating_sub(1));
+        }
         for (number, record) in &mut records {
             if number <= last {
                 continue;
@@ -240,7 +245,14 @@ impl Db {
             if number > last + 1 {
                 return Ok(JournalReplay::Foreign);
             }
-            let batches = record.map_err(|error| undecodable_record_error(number, &error))?.batches;
+            let mut batches =
+                record.map_err(|error| undecodable_record_error(number, &error))?.batches;
+            if is_salvaged {
+                // The salvage has computed all counts anew.
+                batches
+                    .iter_mut()
+                    .for_each(|batch| batch.ops.retain(|op| !matches!(op, Op::Correct(_))));
+            }
             let outcomes = self.apply_and_commit(&batches, true, |transaction, _| {
                 write_position(transaction, self, JournalPosition { number, ..position })?;
                 transaction.set_durability(Durability::None).map_err(engine_error)

@@ -41,7 +41,7 @@ use crate::{
 };
 
 /// Key in [`Table::Meta`] of the [`MigrationRow`], while a migration is unfinished.
-const PROGRESS_KEY: &[u8] = b"migration";
+pub(super) const PROGRESS_KEY: &[u8] = b"migration";
 
 /// Key in [`Table::Meta`] with which format 2 records that its counters include the parts of open uploads.
 const UPLOADS_COUNTED_KEY: &[u8] = b"uploads_counted";
@@ -157,26 +157,34 @@ fn locate_payload(row_key: &[u8], row: &[u8]) -> Option<(Vec<u8>, u64)> {
 /// Whether these stored bytes are exactly a value of the table, without a checksum. Any bytes can be a payload: only its
 /// object's row knows its size.
 pub(super) fn is_legacy_value(table: Table, row_key: &[u8], stored: &[u8]) -> bool {
-    fn decodes_as<R: table::Decode>(table: Table, stored: &[u8]) -> bool {
-        table::decode::<R>(table, stored).is_ok()
-    }
     // A damaged length inside a row can make the checksum a part of its last field.
     if stored.ends_with(&checksum::CHECKSUM_TRAILER) {
         return false;
     }
+    if table != Table::Meta {
+        return decodes_as_row(table, stored);
+    }
+    match row_key {
+        BOOT_COUNT_KEY | SYNCED_LAYOUT_KEY | COLLECTED_COUNT_KEY | CLAIM_SUSPENSION_KEY => {
+            stored.len() == 8
+        }
+        DATABASE_ID_KEY => stored.len() == 16,
+        JOURNAL_KEY => matches!(stored.len(), 8 | 24),
+        COPY_MARKER_KEY | UPLOADS_COUNTED_KEY | FINGERPRINTED_KEY => stored == b"1",
+        _ if row_key.starts_with(UNFINISHED_PREFIX) => stored == b"1",
+        // The jobs know the types of their rows.
+        _ => decodes_as::<IgnoredAny>(table, stored),
+    }
+}
+
+fn decodes_as<R: table::Decode>(table: Table, stored: &[u8]) -> bool {
+    table::decode::<R>(table, stored).is_ok()
+}
+
+/// Whether these bytes are a value of the table. Payloads and the rows of [`Table::Meta`] have no common type.
+pub(super) fn decodes_as_row(table: Table, stored: &[u8]) -> bool {
     match table {
-        Table::Meta => match row_key {
-            BOOT_COUNT_KEY | SYNCED_LAYOUT_KEY | COLLECTED_COUNT_KEY | CLAIM_SUSPENSION_KEY => {
-                stored.len() == 8
-            }
-            DATABASE_ID_KEY => stored.len() == 16,
-            JOURNAL_KEY => matches!(stored.len(), 8 | 24),
-            COPY_MARKER_KEY | UPLOADS_COUNTED_KEY | FINGERPRINTED_KEY => stored == b"1",
-            _ if row_key.starts_with(UNFINISHED_PREFIX) => stored == b"1",
-            // The jobs know the types of their rows.
-            _ => decodes_as::<IgnoredAny>(table, stored),
-        },
-        Table::Inline => true,
+        Table::Meta | Table::Inline => true,
         Table::Alias => decodes_as::<AliasRow>(table, stored),
         Table::Bucket => decodes_as::<BucketRow>(table, stored),
         Table::AccessKey => decodes_as::<AccessKeyRow>(table, stored),

@@ -15,7 +15,7 @@ use mews_base::metrics::Metrics;
 use super::{
     Db, Format, RawBytes, changes::ChangeLog, damage::Damage, engine_error, table_definition,
 };
-use crate::{Cursor, ReplacedVersions, Snapshot, StoreError, Table, Writer};
+use crate::{Cursor, FORMAT_KEY, ReplacedVersions, Snapshot, StoreError, Table, Writer};
 
 type TableCells<T> = [T; Table::ALL.len()];
 
@@ -42,6 +42,12 @@ impl DbSnapshot {
 
     fn verifier(&self, table: Table) -> ValueVerifier<'_> {
         ValueVerifier { table, format: self.format, metrics: &self.metrics, damage: &self.damage }
+    }
+
+    /// Whether a value as it is stored has its checksum. Logs and counts a damaged one.
+    pub(crate) fn verify_stored(&self, table: Table, key: &[u8], stored: &[u8]) -> bool {
+        (table == Table::Meta && key == FORMAT_KEY)
+            || self.verifier(table).verify(key, stored).is_some()
     }
 
     /// Every row of a table, with values as stored: with their checksums, damaged or not.
@@ -108,11 +114,16 @@ impl ValueVerifier<'_> {
 
     /// The value without its checksum; empty if it [is damaged](crate::is_damaged).
     fn verify_or_empty<'v>(&self, key: &[u8], stored: &'v [u8]) -> &'v [u8] {
-        self.format.verify(self.table, key, stored).unwrap_or_else(|| {
+        self.verify(key, stored).unwrap_or_default()
+    }
+
+    fn verify<'v>(&self, key: &[u8], stored: &'v [u8]) -> Option<&'v [u8]> {
+        let value = self.format.verify(self.table, key, stored);
+        if value.is_none() {
             log::error!("damaged row {} in table {}", hex::encode(key), self.table.name());
             self.metrics.table(self.table).damaged.increment();
-            &[]
-        })
+        }
+        value
     }
 }
 

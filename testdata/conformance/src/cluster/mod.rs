@@ -7,8 +7,8 @@ mod growth;
 mod homes;
 mod load;
 mod net;
-mod rebuild;
 mod restarts;
+mod salvage;
 mod upgrade;
 
 use std::{

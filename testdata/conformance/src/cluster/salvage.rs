@@ -32,7 +32,7 @@ fn zero_pages_with(database: &Path, text: &[u8]) {
 
 #[test]
 #[ignore = "runs a cluster"]
-fn a_node_restarts_to_rebuild_its_damaged_database() {
+fn a_node_restarts_to_salvage_its_damaged_database() {
     let mut cluster = Cluster::start(&mixed_nodes());
     let keys: Vec<String> = (0..OBJECTS).map(|number| format!("photo-{number}")).collect();
     let body = [7; 500];
@@ -48,16 +48,16 @@ fn a_node_restarts_to_rebuild_its_damaged_database() {
     // Each start prints its addresses.
     cluster.wait_until(|| {
         let output = cluster.nodes[2].output();
-        let restart = output.split_once("restarting with an empty metadata database");
+        let restart = output.split_once("restarting to salvage the metadata database");
         let is_back = restart.is_some_and(|(_, rest)| rest.contains("Stop with Ctrl-C"));
         is_back.then_some(()).ok_or(output)
     });
     // Reads of the damaged page have panicked, and the Admin API has another port now.
-    cluster.nodes[2].forget_output_until("restarting with an empty metadata database");
+    cluster.nodes[2].forget_output_until("restarting to salvage the metadata database");
     cluster.wait_until_healed(2);
     let mut files = fs::read_dir(&meta).expect("a folder").flatten();
     assert!(files.any(|it| it.file_name().to_string_lossy().starts_with(plan::DAMAGED_PREFIX)));
-    // Now each quorum needs the rebuilt node.
+    // Now each quorum needs the salvaged node.
     cluster.kill(0);
     for key in &keys {
         assert!(retry_until_status(&cluster.nodes[2], "GET", key, b"", 200).body == body);
