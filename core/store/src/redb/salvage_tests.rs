@@ -121,8 +121,6 @@ fn fill_disk() -> TestDisk {
     }
     batches.push(Batch::new(Timestamp(1), ops));
     assert!(open_db(&disk).commit(&batches).unwrap().iter().all(Result::is_ok));
-    // So that the last two commits have all rows.
-    drop(open_db(&disk));
     disk
 }
 
@@ -217,7 +215,10 @@ fn a_salvage_loses_only_the_rows_on_the_damaged_leaf() {
             disk.lock_state().0[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
             salvage(&disk, false)
         };
-        let (report, db) = result.unwrap();
+        let Ok((report, db)) = result else {
+            assert!(contains(content, b"block_count"), "only the list of tables is essential");
+            continue;
+        };
         let left = list_rows(&db, &tables);
         let is_lost =
             |row: &&(Table, Vec<u8>, Vec<u8>)| !left.contains(row) && row.1 != HELD_COUNT_KEY;
@@ -256,8 +257,9 @@ fn a_flipped_bit_costs_few_rows_and_invents_none() {
             let left = list_rows(&db, &tables);
             assert!(left.is_subset(&all), "page {page}, byte {offset}");
             assert!(left == all || !report.damaged_tables.is_empty(), "page {page}, byte {offset}");
+            // Two neighbours at most, each with its row and its payload.
             let is_leaf = bytes[page * PAGE_BYTES] == 1;
-            assert!(!is_leaf || all.len() - left.len() <= 2, "page {page}, byte {offset}");
+            assert!(!is_leaf || all.len() - left.len() <= 4, "page {page}, byte {offset}");
         }
     }
 }
@@ -324,6 +326,26 @@ fn the_journal_applies_to_a_salvage_that_has_lost_its_position() {
     let replayed = salvaged.replay(Some(journal::parse_journal(&bytes, "").unwrap()));
     assert_eq!(replayed, Ok(JournalReplay::Records { count: 1, is_complete: true }));
     assert!(read_text(&salvaged, "in the journal").is_some());
+}
+
+#[test]
+fn the_commit_before_makes_up_for_an_unreadable_list_of_tables() {
+    let disk = fill_disk();
+    let db = open_db(&disk);
+    let earlier = find_leaves(&disk, b"block_count");
+    let before = disk.lock_state().0.clone();
+    db.commit(&[put_batch("the last object", 1)]).unwrap();
+    let crashed = copy_disk(&disk);
+    for page in find_leaves(&crashed, b"block_count") {
+        let range = page * PAGE_BYTES..(page + 1) * PAGE_BYTES;
+        let bytes = &mut crashed.lock_state().0[range.clone()];
+        if !earlier.contains(&page) || *bytes != before[range] {
+            bytes.fill(0);
+        }
+    }
+    let (report, salvaged) = salvage(&crashed, false).unwrap();
+    assert!(report.damaged_tables.contains(&Table::Object));
+    assert_eq!(list_rows(&salvaged, &[Table::Object]).len(), usize::from(OBJECTS));
 }
 
 #[test]

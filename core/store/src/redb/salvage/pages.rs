@@ -46,7 +46,7 @@ pub(super) struct Tree {
     root: Option<Link>,
     /// The number of rows that it should have.
     pub(super) rows: u64,
-    /// Whether it is from the commit before the last one, in which its root was unreadable.
+    /// Whether it may be from an earlier commit than the last one.
     pub(super) is_outdated: bool,
 }
 
@@ -143,7 +143,9 @@ impl<'a> PageReader<'a> {
         is_outdated: bool,
     ) -> Result<BTreeMap<Vec<u8>, Tree>, OpenError> {
         let mut tables = BTreeMap::new();
-        let root = parse_link(&self.header[64 + 128 * slot..], 8, !is_outdated);
+        let slot = &self.header[64 + 128 * slot..];
+        let has_root = slot[1] != 0;
+        let root = parse_link(slot, 8, !is_outdated).filter(|_| has_root);
         self.visit_rows(Tree { root, rows: 0, is_outdated }, &mut |row| {
             tables.extend(parse_definition(&row, is_outdated).map(|tree| (row.key.to_vec(), tree)));
             Ok(())
@@ -316,6 +318,7 @@ fn parse_definition(row: &StoredRow<'_>, is_outdated: bool) -> Option<Tree> {
         // Erased bytes look the same.
         return row.is_verified.then_some(Tree { root: None, rows, is_outdated });
     }
-    let root = parse_link(row.value, 10, row.is_verified && !is_outdated)?;
+    let is_outdated = is_outdated || !row.is_verified;
+    let root = parse_link(row.value, 10, !is_outdated)?;
     Some(Tree { root: Some(root), rows, is_outdated })
 }

@@ -6,8 +6,8 @@ use mews_base::id::{Hash, VersionId};
 
 use super::{CHUNK_BYTES, SalvageLoss, SalvageOptions, pages::Gap};
 use crate::{
-    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, HELD_COUNT_KEY, ReplacedVersions, Rows,
-    Snapshot, StoreError, Table,
+    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, HELD_COUNT_KEY, ReplacedVersions, Rows, Snapshot,
+    StoreError, Table,
     apply::BatchApplier,
     digest,
     events::{self, QueueRow},
