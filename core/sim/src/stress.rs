@@ -131,9 +131,9 @@ impl Stress {
         if plan.disasters.iter().any(|disaster| Disaster::AT_START.contains(disaster)) {
             plan.options.engine = Engine::Redb;
         }
-        // Disasters may permanently remove the only relays, and the previous release has none.
-        plan.network.has_nat &=
-            plan.disasters.is_empty() && plan.options.level == mews_core::level::Level::CURRENT;
+        // Disasters may permanently remove the only relays, and the oldest release has none.
+        plan.network.has_nat &= plan.disasters.is_empty()
+            && plan.options.level >= mews_core::level::Feature::Relays.level();
         let mut clients = Clients::new(plan.workload.clone(), rng.child());
         let block = plan.workload.block_size;
         let bucket_clients = BucketClients::new(Rng::new(seed ^ 0x666f_756e), 3 * block);

@@ -187,6 +187,12 @@ fn has_upgrade(seed: u64) -> bool {
     seed > 40 && [2, 14].contains(&(seed % 23))
 }
 
+/// The level at which a seed's upgrade begins: that of any earlier release that can be a peer.
+fn choose_earlier_level(seed: u64) -> Level {
+    let levels: Vec<u8> = (Level::OLDEST_PEER.0..Level::CURRENT.0).collect();
+    Level(Rng::new(seed ^ 0x6c65_7665_6c00).pick(&levels))
+}
+
 /// Whether a seed's clients enable and suspend versioning.
 fn has_null_versions(seed: u64) -> bool {
     seed > 40 && seed % 25 == 13
@@ -234,7 +240,7 @@ impl RunPlan {
             plan.enable_resharding(seed);
         }
         if has_upgrade(seed) {
-            plan.enable_upgrade(if seed.is_multiple_of(2) { Level::OLDEST_PEER } else { Level(3) });
+            plan.enable_upgrade(choose_earlier_level(seed));
         }
         if has_null_versions(seed) {
             plan.toggle_versioning();

@@ -17,7 +17,8 @@ impl Stress {
         let level = if goes_back {
             lowest
         } else if self.rng.one_in(3) {
-            Level(lowest.0 + 1).min(Level::CURRENT)
+            let later: Vec<u8> = (lowest.0 + 1..Level::CURRENT.0).collect();
+            if later.is_empty() { Level::CURRENT } else { Level(self.rng.pick(&later)) }
         } else {
             Level::CURRENT
         };
