@@ -20,7 +20,7 @@ use crate::{
     daemon::{BUCKET, Daemon},
     programs, signed,
     upgrade::{
-        FIRST_RELEASE, PREVIOUS_RELEASE, SECOND_RELEASE,
+        PREVIOUS_RELEASE, RELEASES, THIRD_RELEASE,
         features::{self, make_content},
         stores::{list_files, unpack_store},
     },
@@ -141,7 +141,7 @@ fn find_block_file(dir: &Path, content: &[u8]) -> PathBuf {
 
 fn killed_node_is_exported_without_a_change_of_its_files(binary: &Path) {
     let mut daemon = Daemon::start(binary);
-    features::store_all(daemon.s3(), "old", Level::CURRENT);
+    features::store_all(&daemon, &admin::root_token(&daemon), "old", Level::CURRENT);
     daemon.kill();
     let (before, target) = (fingerprint_tree(daemon.dir()), Target::new());
     target.export(binary, 0, &[("--dir", daemon.dir())], &["--yes", "--keys"]);
@@ -277,9 +277,9 @@ fn encrypted_objects_need_consent_and_their_key(binary: &Path) {
 }
 
 fn stores_of_earlier_releases_are_exported(binary: &Path) {
-    for release in [FIRST_RELEASE, SECOND_RELEASE, PREVIOUS_RELEASE] {
+    for release in RELEASES {
         let (store, target) = (unpack_store(release), Target::new());
-        if release.level == PREVIOUS_RELEASE.level {
+        if release.level >= THIRD_RELEASE.level {
             // A power failure may lose the files of blocks that are in the journal.
             fs::remove_file(find_block_file(store.path(), &make_content(40_000))).expect("a file");
         }

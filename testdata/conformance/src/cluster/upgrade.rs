@@ -1,15 +1,15 @@
 //! A rolling upgrade from the real programs of the previous release.
 
-use std::{path::Path, process::Command};
+use std::{fs, path::Path, process::Command};
 
-use mews_core::{level::Level, release::VERSION, store::redb::Format};
+use mews_core::{daemon::plan, level::Level, placement::history::History, release::VERSION};
 use serde_json::Value;
 
 use super::{ADMIN_TOKEN, Cluster, ExtraConfig, restarts::keep_clients_busy};
 use crate::{
-    lifecycle::run_to_exit,
-    programs,
-    upgrade::{PREVIOUS_RELEASE, features, stores::list_upgrade_snapshots},
+    daemon::Daemon,
+    programs, signed,
+    upgrade::{PREVIOUS_RELEASE, features},
 };
 
 /// Commands that each `mews` must be able to run with the daemon of the other release.
@@ -39,11 +39,10 @@ const COMMANDS: [&str; 22] = [
 ];
 
 impl Cluster {
-    /// Stops a node, and starts it with another daemon. `meanwhile` runs while it is down.
-    fn restart_with_binary(&mut self, node: usize, binary: &Path, meanwhile: impl FnOnce(&Path)) {
+    /// Stops a node, and starts it with another daemon.
+    fn restart_with_binary(&mut self, node: usize, binary: &Path) {
         let daemon = &mut self.nodes[node];
         assert!(daemon.terminate().success(), "{}", daemon.output());
-        meanwhile(daemon.dir());
         daemon.set_binary(binary);
         self.start_again(node);
     }
@@ -73,50 +72,70 @@ impl Cluster {
         self.call_admin(node, "GetClusterStatus")["level"].clone()
     }
 
+    fn wait_for_level(&self, expected: Level) {
+        for node in 0..3 {
+            self.wait_until(|| {
+                let level = self.read_level(node);
+                (level["current"] == expected.0).then_some(()).ok_or_else(|| level.to_string())
+            });
+        }
+    }
+
+    /// Waits until the status names this node as one of too early a release.
+    fn wait_for_refusal(&self, node: usize) {
+        let version = PREVIOUS_RELEASE.version();
+        let id = self.id(node);
+        let is_refusal = |line: &str| {
+            line.contains(&id[..16])
+                && line.contains(&format!("runs {version}, but this cluster needs"))
+        };
+        self.wait_until(|| {
+            let status = self.run_cli(0, &["status"]);
+            status.lines().any(is_refusal).then_some(()).ok_or(status)
+        });
+    }
+
+    fn store_features(&self, node: usize, prefix: &str, level: Level) {
+        features::store_all(&self.nodes[node], ADMIN_TOKEN, prefix, level);
+    }
+
     /// Checks at each node what was stored under these prefixes.
     fn verify_everywhere(&self, prefixes: &[&str], level: Level) {
         for node in &self.nodes[..3] {
-            prefixes.iter().for_each(|prefix| features::verify_all(node.s3(), prefix, level));
+            prefixes
+                .iter()
+                .for_each(|prefix| features::verify_all(node, ADMIN_TOKEN, prefix, level));
         }
     }
 }
 
-/// Downgrades node 0 by the steps in the documentation.
-fn downgrade_first_node(cluster: &mut Cluster, old: &Path) {
-    cluster.restart_with_binary(0, old, |dir| {
-        let (config, snapshots) = (dir.join("mews.toml"), list_upgrade_snapshots(dir));
-        let config = config.to_str().expect("a plain path");
-        let started = run_to_exit(old, &["serve", "--config", config]);
-        let refusal = format!("has format {}", Format::CURRENT);
-        assert!(String::from_utf8_lossy(&started.stderr).contains(&refusal), "{started:?}");
-        let restored = run_to_exit(old, &["restore", "--config", config, "--from", &snapshots[0]]);
-        assert!(restored.status.success(), "{restored:?}");
-    });
+/// Three nodes with this daemon.
+fn start_cluster(daemon: &Path) -> Cluster {
+    let key = ("MEWS_ENCRYPTION_KEY".to_owned(), "12".repeat(32));
+    let nodes = ["a", "b", "c"].map(|zone| (daemon.to_owned(), zone));
+    Cluster::start_with(&nodes, ExtraConfig { env_vars: vec![key], ..ExtraConfig::default() })
 }
 
 #[test]
 #[ignore = "builds the release before, and runs a cluster"]
 fn a_rolling_upgrade_fails_no_request() {
     let built = PREVIOUS_RELEASE.build();
-    let (old, old_level) = (built.join("mewsd"), PREVIOUS_RELEASE.level);
-    let key = ("MEWS_ENCRYPTION_KEY".to_owned(), "12".repeat(32));
-    let nodes = ["a", "b", "c"].map(|zone| (old.clone(), zone));
-    let mut cluster =
-        Cluster::start_with(&nodes, ExtraConfig { env_vars: vec![key], ..ExtraConfig::default() });
-    features::store_all(cluster.nodes[0].s3(), "before", old_level);
+    let old = built.join("mewsd");
+    let old_level = PREVIOUS_RELEASE.level;
+    let mut cluster = start_cluster(&old);
+    cluster.store_features(0, "before", old_level);
 
     keep_clients_busy(&mut cluster, |cluster| {
-        cluster.restart_with_binary(0, &programs::mewsd(), |_| {});
+        cluster.restart_with_binary(0, &programs::mewsd());
         cluster.wait_until_healthy();
-        features::store_all(cluster.nodes[0].s3(), "at-new", old_level);
-        downgrade_first_node(cluster, &old);
-        cluster.wait_until_healthy();
-        for (node, daemon) in [(2, programs::mewsd_smol()), (0, programs::mewsd())] {
-            cluster.restart_with_binary(node, &daemon, |_| {});
+        cluster.store_features(0, "at-new", old_level);
+        // Both releases have the same storage format, so the way back needs no restore.
+        for (node, daemon) in [(0, &old), (2, &programs::mewsd_smol()), (0, &programs::mewsd())] {
+            cluster.restart_with_binary(node, daemon);
             cluster.wait_until_healthy();
         }
     });
-    features::store_all(cluster.nodes[1].s3(), "at-old", old_level);
+    cluster.store_features(1, "at-old", old_level);
     let prefixes = ["before", "at-new", "at-old"];
     cluster.verify_everywhere(&prefixes, old_level);
     cluster.run_commands(&programs::mews(), 1);
@@ -128,24 +147,72 @@ fn a_rolling_upgrade_fails_no_request() {
     assert!(status.contains(&waits) && status.contains(VERSION), "{status}");
 
     keep_clients_busy(&mut cluster, |cluster| {
-        cluster.restart_with_binary(1, &programs::mewsd(), |_| {});
-        for node in 0..3 {
-            cluster.wait_until(|| {
-                let level = cluster.read_level(node);
-                (level["current"] == Level::CURRENT.0)
-                    .then_some(())
-                    .ok_or_else(|| level.to_string())
-            });
-        }
+        cluster.restart_with_binary(1, &programs::mewsd());
+        cluster.wait_for_level(Level::CURRENT);
     });
     cluster.verify_everywhere(&prefixes, old_level);
-    features::store_all(cluster.nodes[1].s3(), "after", Level::CURRENT);
+    cluster.store_features(1, "after", Level::CURRENT);
+    cluster.verify_everywhere(&["after"], Level::CURRENT);
+
+    // A node that goes back too late is refused. It takes no write, and loses nothing.
+    assert!(cluster.nodes[2].terminate().success());
+    cluster.nodes[2].set_binary(&old);
+    cluster.nodes[2].start_again();
+    cluster.wait_for_refusal(2);
+    assert_eq!(signed::send(&cluster.nodes[2], "PUT", "too-late", b"x").status, 503);
+    cluster.restart_with_binary(2, &programs::mewsd());
+    cluster.wait_until_healthy();
+    cluster.wait_for_level(Level::CURRENT);
     cluster.verify_everywhere(&["after"], Level::CURRENT);
 
     let late = cluster.add_node(&old);
-    cluster.wait_until(|| {
-        let status = cluster.run_cli(0, &["status"]);
-        status.contains("but this cluster needs").then_some(()).ok_or(status)
-    });
+    cluster.wait_for_refusal(late);
     assert_eq!(cluster.call_admin(late, "GetClusterStatus")["layoutVersion"], 0);
+}
+
+/// Sets the level in the saved layout of a stopped node, as if its cluster had never had a higher one.
+fn lower_level(node: &Daemon, level: Level) {
+    let file = node.dir().join(plan::META_DIR).join(plan::LAYOUT_FILE);
+    let mut history = History::decode(&fs::read(&file).expect("a file")).expect("a layout");
+    history.cap_levels(level);
+    fs::write(file, history.encode()).expect("a writable file");
+}
+
+#[test]
+#[ignore = "builds the release before, and runs a cluster"]
+fn a_rolling_upgrade_from_a_lower_level_fails_no_request() {
+    let old = PREVIOUS_RELEASE.build().join("mewsd");
+    for level in (Level::OLDEST_PEER.0..PREVIOUS_RELEASE.level.0).map(Level) {
+        // A gateway that stays down keeps the level from rising.
+        let mut cluster = start_cluster(&old);
+        let gateway = cluster.add_node(&old);
+        cluster.wait_for_peers(&[0, 1, 2, gateway]);
+        cluster.run_cli(0, &["layout", "assign", &cluster.id(gateway), "--gateway"]);
+        cluster.run_cli(0, &["layout", "apply", "--wait"]);
+        for node in &mut cluster.nodes {
+            assert!(node.terminate().success(), "{}", node.output());
+            lower_level(node, level);
+        }
+        let mut gateway = cluster.nodes.pop().expect("the gateway");
+        (0..3).for_each(|node| cluster.start_again(node));
+        cluster.wait_until_healthy();
+        cluster.wait_for_level(level);
+        cluster.store_features(0, "before", level);
+
+        keep_clients_busy(&mut cluster, |cluster| {
+            for node in 0..3 {
+                cluster.restart_with_binary(node, &programs::mewsd());
+                cluster.wait_until_healthy();
+                cluster.store_features(node, &format!("at-{node}"), level);
+            }
+            cluster.wait_for_level(level);
+            gateway.set_binary(&programs::mewsd());
+            cluster.nodes.push(gateway);
+            cluster.start_again(3);
+            cluster.wait_for_level(Level::CURRENT);
+        });
+        cluster.verify_everywhere(&["before", "at-0", "at-1", "at-2"], level);
+        cluster.store_features(1, "after", Level::CURRENT);
+        cluster.verify_everywhere(&["after"], Level::CURRENT);
+    }
 }

@@ -1,13 +1,17 @@
 //! The features of each release: how to store data with them, and how to verify it after an upgrade.
 //!
-//! A change that adds a message, a table or a field adds its feature to [`FEATURES`], with the new level.
+//! A change that adds a message, a table or a field adds its feature to [`FEATURES`], with the new level. The dates of
+//! level 5 are not among them: only a wrong clock causes one, so the simulator and the tests in memory cover them.
 
-use std::{net::SocketAddr, thread, time::Duration};
+use std::{thread, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_core::{domain::digest::md5, level::Level};
+use serde_json::{Value, json};
 
 use crate::{
+    admin,
+    daemon::Daemon,
     signed::{self, BucketAccess},
     wire::{RawConnection, Response},
 };
@@ -17,11 +21,11 @@ pub struct Feature {
     name: &'static str,
     /// The level of the first release that has it.
     level: Level,
-    store: fn(&BucketClient),
-    verify: fn(&BucketClient),
+    store: fn(&BucketClient<'_>),
+    verify: fn(&BucketClient<'_>),
 }
 
-const FEATURES: [Feature; 11] = [
+const FEATURES: [Feature; 14] = [
     Feature { name: "objects", level: Level(1), store: store_objects, verify: verify_objects },
     Feature { name: "uploads", level: Level(1), store: store_uploads, verify: verify_uploads },
     Feature { name: "website", level: Level(1), store: store_website, verify: verify_website },
@@ -48,33 +52,41 @@ const FEATURES: [Feature; 11] = [
         verify: verify_conditional,
     },
     Feature { name: "blocked", level: Level(3), store: store_blocked, verify: verify_blocked },
+    Feature { name: "rotation", level: Level(4), store: store_rotation, verify: verify_rotation },
+    Feature { name: "key-quota", level: Level(4), store: store_quota, verify: verify_quota },
+    Feature { name: "backups", level: Level(4), store: store_report, verify: verify_report },
 ];
 
-/// Stores all features up to this level, in buckets whose names begin with `prefix`.
-pub fn store_all(address: SocketAddr, prefix: &str, level: Level) {
+/// Stores all features up to this level, in buckets whose names begin with `prefix`. `token` is for the Admin API.
+pub fn store_all(daemon: &Daemon, token: &str, prefix: &str, level: Level) {
     for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
-        let bucket = BucketClient { address, name: format!("{prefix}-{}", feature.name) };
+        let bucket = BucketClient { daemon, token, name: format!("{prefix}-{}", feature.name) };
         bucket.expect(200, "PUT", "", &[], b"");
         (feature.store)(&bucket);
     }
 }
 
 /// Checks all that [`store_all`] has stored.
-pub fn verify_all(address: SocketAddr, prefix: &str, level: Level) {
+pub fn verify_all(daemon: &Daemon, token: &str, prefix: &str, level: Level) {
     for feature in FEATURES.iter().filter(|feature| feature.level <= level) {
-        (feature.verify)(&BucketClient { address, name: format!("{prefix}-{}", feature.name) });
+        (feature.verify)(&BucketClient {
+            daemon,
+            token,
+            name: format!("{prefix}-{}", feature.name),
+        });
     }
 }
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
 /// A bucket at one node.
-struct BucketClient {
-    address: SocketAddr,
+struct BucketClient<'a> {
+    daemon: &'a Daemon,
+    token: &'a str,
     name: String,
 }
 
-impl BucketClient {
+impl BucketClient<'_> {
     /// How often a request is repeated after a 503. A node that has just got its role refuses locks for a minute.
     const RETRIES: usize = 240;
 
@@ -91,7 +103,7 @@ impl BucketClient {
         let access = BucketAccess { bucket: &self.name, ..signed::DEFAULT_ACCESS };
         let mut retries = 0;
         let response = loop {
-            let target = access.presign_at(self.address, method, key, headers);
+            let target = access.presign_at(self.daemon.s3(), method, key, headers);
             let response = self.send(method, &target, headers, body);
             if response.status != 503 || retries == Self::RETRIES {
                 break response;
@@ -112,14 +124,32 @@ impl BucketClient {
         } else {
             format!("Content-MD5: {}\r\n", STANDARD.encode(md5(body)))
         };
-        let (host, length) = (self.address, body.len());
+        let (host, length) = (self.daemon.s3(), body.len());
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}{digest}Content-Length: {length}\r\nConnection: close\r\n\r\n"
         );
-        let mut conn = RawConnection::connect(self.address);
+        let mut conn = RawConnection::connect(self.daemon.s3());
         conn.send(&[head.as_bytes(), body].concat());
         let response = conn.response(false, Duration::from_secs(120));
         response.unwrap_or_else(|error| panic!("{method} {target}: {error:?}"))
+    }
+
+    /// Makes a call `METHOD CALL?QUERY` of the Admin API, which must succeed.
+    #[track_caller]
+    fn call(&self, call: &str, body: Option<Value>) -> Value {
+        let (status, answer) = admin::call_admin(self.daemon, Some(self.token), call, body);
+        assert_eq!(status, 200, "{call}: {answer}");
+        answer
+    }
+
+    /// Creates an access key with the name of the bucket, and returns its ID.
+    fn create_key(&self) -> String {
+        let key = self.call("POST CreateKey", Some(json!({ "name": self.name })));
+        key["accessKeyId"].as_str().expect("an ID").to_owned()
+    }
+
+    fn read_key(&self) -> Value {
+        self.call(&format!("GET GetKeyInfo?search={}&showSecretKey=true", self.name), None)
     }
 
     #[track_caller]
@@ -159,7 +189,7 @@ pub fn make_content(len: usize) -> Vec<u8> {
 /// Empty, in a row, in one block, in two.
 const SIZES: [usize; 4] = [0, 100, 9000, (1 << 20) + 1];
 
-fn store_objects(bucket: &BucketClient) {
+fn store_objects(bucket: &BucketClient<'_>) {
     for size in SIZES {
         bucket.put(&format!("size/{size}"), make_content(size));
     }
@@ -172,7 +202,7 @@ fn store_objects(bucket: &BucketClient) {
     bucket.expect(204, "DELETE", "deleted", &[], b"");
 }
 
-fn verify_objects(bucket: &BucketClient) {
+fn verify_objects(bucket: &BucketClient<'_>) {
     for size in SIZES {
         bucket.check_body(&format!("size/{size}"), &make_content(size));
     }
@@ -186,7 +216,7 @@ fn verify_objects(bucket: &BucketClient) {
 }
 
 /// Begins an upload with one part. Returns its ID, and the document that completes it.
-fn begin_upload(bucket: &BucketClient, key: &str) -> (String, String) {
+fn begin_upload(bucket: &BucketClient<'_>, key: &str) -> (String, String) {
     let begun = bucket.expect(200, "POST", &format!("{key}?uploads="), &[], b"");
     let id = find_texts(&String::from_utf8_lossy(&begun.body), "UploadId").remove(0);
     let part = bucket.put(&format!("{key}?partNumber=1&uploadId={id}"), make_content(40_000));
@@ -195,20 +225,20 @@ fn begin_upload(bucket: &BucketClient, key: &str) -> (String, String) {
     (id, format!("<CompleteMultipartUpload>{part}</CompleteMultipartUpload>"))
 }
 
-fn store_uploads(bucket: &BucketClient) {
+fn store_uploads(bucket: &BucketClient<'_>) {
     let (id, document) = begin_upload(bucket, "completed");
     bucket.expect(200, "POST", &format!("completed?uploadId={id}"), &[], document.as_bytes());
     begin_upload(bucket, "open");
 }
 
-fn verify_uploads(bucket: &BucketClient) {
+fn verify_uploads(bucket: &BucketClient<'_>) {
     bucket.check_body("completed", &make_content(40_000));
     let ids = find_texts(&bucket.get_text("?uploads="), "UploadId");
     let [id] = &ids[..] else { panic!("one upload is open, not {ids:?}") };
     bucket.check_contains(&format!("open?uploadId={id}"), "<Size>40000</Size>");
 }
 
-fn store_website(bucket: &BucketClient) {
+fn store_website(bucket: &BucketClient<'_>) {
     let index = "<IndexDocument><Suffix>start.html</Suffix></IndexDocument>";
     bucket.put("?website=", format!("<WebsiteConfiguration>{index}</WebsiteConfiguration>"));
     let rule =
@@ -219,12 +249,12 @@ fn store_website(bucket: &BucketClient) {
     );
 }
 
-fn verify_website(bucket: &BucketClient) {
+fn verify_website(bucket: &BucketClient<'_>) {
     bucket.check_contains("?website=", "start.html");
     bucket.check_contains("?cors=", "https://example.org");
 }
 
-fn enable_versioning(bucket: &BucketClient) {
+fn enable_versioning(bucket: &BucketClient<'_>) {
     let status = "<Status>Enabled</Status>";
     bucket.put(
         "?versioning=",
@@ -232,7 +262,7 @@ fn enable_versioning(bucket: &BucketClient) {
     );
 }
 
-fn store_versions(bucket: &BucketClient) {
+fn store_versions(bucket: &BucketClient<'_>) {
     bucket.put("k", make_content(SIZES[2]));
     enable_versioning(bucket);
     bucket.put("k", make_content(10_000));
@@ -240,7 +270,7 @@ fn store_versions(bucket: &BucketClient) {
     bucket.expect(204, "DELETE", "k", &[], b"");
 }
 
-fn verify_versions(bucket: &BucketClient) {
+fn verify_versions(bucket: &BucketClient<'_>) {
     bucket.expect(404, "GET", "k", &[], b"");
     // The first is the delete marker.
     let ids = find_texts(&bucket.get_text("?versions="), "VersionId");
@@ -250,7 +280,7 @@ fn verify_versions(bucket: &BucketClient) {
     }
 }
 
-fn store_lock(bucket: &BucketClient) {
+fn store_lock(bucket: &BucketClient<'_>) {
     enable_versioning(bucket);
     let enabled = "<ObjectLockEnabled>Enabled</ObjectLockEnabled>";
     bucket.put(
@@ -261,38 +291,38 @@ fn store_lock(bucket: &BucketClient) {
     bucket.expect(200, "PUT", "k", &[("x-amz-object-lock-mode", "COMPLIANCE"), until], b"kept");
 }
 
-fn verify_lock(bucket: &BucketClient) {
+fn verify_lock(bucket: &BucketClient<'_>) {
     bucket.check_body("k", b"kept");
     bucket.check_contains("k?retention=", "<Mode>COMPLIANCE</Mode>");
     bucket.expect(409, "DELETE", "", &[], b"");
 }
 
-fn store_tags(bucket: &BucketClient) {
+fn store_tags(bucket: &BucketClient<'_>) {
     bucket.expect(200, "PUT", "k", &[("x-amz-tagging", "colour=blue")], b"tagged");
     let tags = b"<Tagging><TagSet><Tag><Key>team</Key><Value>cats</Value></Tag></TagSet></Tagging>";
     bucket.expect(204, "PUT", "?tagging=", &[], tags);
 }
 
-fn verify_tags(bucket: &BucketClient) {
+fn verify_tags(bucket: &BucketClient<'_>) {
     bucket.check_contains("k?tagging=", "<Value>blue</Value>");
     bucket.check_contains("?tagging=", "<Value>cats</Value>");
 }
 
-fn store_policy(bucket: &BucketClient) {
+fn store_policy(bucket: &BucketClient<'_>) {
     let resource = format!("arn:aws:s3:::{}/*", bucket.name);
-    let statement = |effect, action| serde_json::json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": resource });
+    let statement = |effect, action| json!({ "Effect": effect, "Principal": "*", "Action": action, "Resource": resource });
     let statements = [statement("Allow", "s3:GetObject"), statement("Deny", "s3:DeleteObject")];
-    let policy = serde_json::json!({ "Version": "2012-10-17", "Statement": statements });
+    let policy = json!({ "Version": "2012-10-17", "Statement": statements });
     bucket.expect(204, "PUT", "?policy=", &[], policy.to_string().as_bytes());
     bucket.put("k", "public");
 }
 
-fn verify_policy(bucket: &BucketClient) {
+fn verify_policy(bucket: &BucketClient<'_>) {
     bucket.expect(403, "DELETE", "k", &[], b"");
     assert_eq!(bucket.send("GET", &format!("/{}/k", bucket.name), &[], b"").body, b"public");
 }
 
-fn store_lifecycle(bucket: &BucketClient) {
+fn store_lifecycle(bucket: &BucketClient<'_>) {
     let rule = "<Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter><Expiration><Days>7</Days></Expiration>";
     bucket.put(
         "?lifecycle=",
@@ -300,18 +330,18 @@ fn store_lifecycle(bucket: &BucketClient) {
     );
 }
 
-fn verify_lifecycle(bucket: &BucketClient) {
+fn verify_lifecycle(bucket: &BucketClient<'_>) {
     bucket.check_contains("?lifecycle=", "<Days>7</Days>");
 }
 
-fn store_encrypted(bucket: &BucketClient) {
+fn store_encrypted(bucket: &BucketClient<'_>) {
     for size in [100, 9000] {
         let encrypted = [("x-amz-server-side-encryption", "AES256")];
         bucket.expect(200, "PUT", &size.to_string(), &encrypted, &make_content(size));
     }
 }
 
-fn verify_encrypted(bucket: &BucketClient) {
+fn verify_encrypted(bucket: &BucketClient<'_>) {
     for size in [100, 9000] {
         let response = bucket.expect(200, "GET", &size.to_string(), &[], b"");
         assert_eq!(response.header("x-amz-server-side-encryption"), Some("AES256"));
@@ -319,11 +349,11 @@ fn verify_encrypted(bucket: &BucketClient) {
     }
 }
 
-fn store_conditional(bucket: &BucketClient) {
+fn store_conditional(bucket: &BucketClient<'_>) {
     bucket.expect(200, "PUT", "k", &[("if-none-match", "*")], b"first");
 }
 
-fn verify_conditional(bucket: &BucketClient) {
+fn verify_conditional(bucket: &BucketClient<'_>) {
     bucket.expect(412, "PUT", "k", &[("if-none-match", "*")], b"second");
     bucket.check_body("k", b"first");
 }
@@ -331,11 +361,51 @@ fn verify_conditional(bucket: &BucketClient) {
 const BLOCKED_XML: &str =
     "<BlockedEncryptionTypes><EncryptionType>SSE-C</EncryptionType></BlockedEncryptionTypes>";
 
-fn store_blocked(bucket: &BucketClient) {
+fn store_blocked(bucket: &BucketClient<'_>) {
     let root = "ServerSideEncryptionConfiguration";
     bucket.put("?encryption=", format!("<{root}><Rule>{BLOCKED_XML}</Rule></{root}>"));
 }
 
-fn verify_blocked(bucket: &BucketClient) {
+fn verify_blocked(bucket: &BucketClient<'_>) {
     bucket.check_contains("?encryption=", BLOCKED_XML);
+}
+
+fn store_rotation(bucket: &BucketClient<'_>) {
+    let id = bucket.create_key();
+    let info = bucket.call(&format!("GET GetBucketInfo?globalAlias={}", bucket.name), None);
+    let grant =
+        json!({ "bucketId": info["id"], "accessKeyId": id, "permissions": { "read": true } });
+    bucket.call("POST AllowBucketKey", Some(grant));
+    bucket.put("first-secret", bucket.read_key()["secretAccessKey"].as_str().expect("a secret"));
+    bucket.call(&format!("POST RotateKey?id={id}"), Some(json!({ "overlapSecs": 0 })));
+}
+
+fn verify_rotation(bucket: &BucketClient<'_>) {
+    let key = bucket.read_key();
+    let [id, rotated] =
+        ["accessKeyId", "secretAccessKey"].map(|field| key[field].as_str().expect("a text"));
+    for (secret, status) in [(&*bucket.get_text("first-secret"), 403), (rotated, 200)] {
+        let access = BucketAccess { id, secret, bucket: &bucket.name };
+        assert_eq!(access.send(bucket.daemon, "GET", "first-secret", b"").status, status);
+    }
+}
+
+fn store_quota(bucket: &BucketClient<'_>) {
+    let id = bucket.create_key();
+    bucket.call(&format!("POST UpdateKey?id={id}"), Some(json!({ "quotas": { "maxSize": 5000 } })));
+}
+
+fn verify_quota(bucket: &BucketClient<'_>) {
+    assert_eq!(bucket.read_key()["quotas"]["maxSize"], 5000);
+}
+
+fn store_report(bucket: &BucketClient<'_>) {
+    bucket
+        .call("POST ReportBackup", Some(json!({ "name": bucket.name, "objects": 7, "bytes": 9 })));
+}
+
+fn verify_report(bucket: &BucketClient<'_>) {
+    let reports = bucket.call("GET ListBackups", None);
+    let own = reports.as_array().expect("a list").iter().find(|it| it["name"] == bucket.name);
+    assert_eq!(own.map(|report| &report["objects"]), Some(&json!(7)), "{reports}");
 }

@@ -10,7 +10,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use mews_core::level::Level;
+use mews_core::{level::Level, store::redb::Format};
 
 use crate::programs;
 
@@ -18,16 +18,28 @@ use crate::programs;
 #[derive(Clone, Copy, Debug)]
 pub struct Release {
     pub level: Level,
+    pub format: Format,
     pub commit: &'static str,
 }
 
-pub const FIRST_RELEASE: Release = Release { level: Level(1), commit: "728e1c5" };
+pub const FIRST_RELEASE: Release =
+    Release { level: Level(1), format: Format(1), commit: "728e1c5" };
 
 /// The oldest release that can share a cluster with this one.
-pub const SECOND_RELEASE: Release = Release { level: Level(2), commit: "f93ced2" };
+pub const SECOND_RELEASE: Release =
+    Release { level: Level(2), format: Format(2), commit: "f93ced2" };
+
+/// The last release with an earlier storage format.
+pub const THIRD_RELEASE: Release =
+    Release { level: Level(3), format: Format(3), commit: "c517953" };
 
 /// The release before this one.
-pub const PREVIOUS_RELEASE: Release = Release { level: Level(3), commit: "c517953" };
+pub const PREVIOUS_RELEASE: Release =
+    Release { level: Level(4), format: Format(4), commit: "2669bbd" };
+
+/// All earlier releases, oldest first.
+pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] =
+    [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, PREVIOUS_RELEASE];
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -68,15 +80,17 @@ impl Release {
 }
 
 #[test]
-fn the_table_of_releases_has_their_commits_and_levels() {
+fn the_table_of_releases_has_their_commits_formats_and_levels() {
     let page = include_str!("../../../../core/docs/upgrades.md");
-    assert_eq!(PREVIOUS_RELEASE.level.0 + 1, Level::CURRENT.0);
-    for release in [FIRST_RELEASE, SECOND_RELEASE, PREVIOUS_RELEASE] {
-        let begins = format!("| {} | `{}` |", release.version(), release.commit);
+    let check_row = |commit: &str, format: Format, level: Level| {
+        let begins = format!("| {} | {commit} | {format} |", level.release());
         let row = page.lines().find(|line| line.starts_with(&begins));
-        assert!(
-            row.is_some_and(|row| row.ends_with(&format!("| {} |", release.level))),
-            "{begins}"
-        );
+        let ends = format!("{} | {level} |", level.protocol());
+        assert!(row.is_some_and(|row| row.ends_with(&ends)), "{begins}");
+    };
+    for (level, release) in (1..).zip(RELEASES) {
+        assert_eq!(release.level, Level(level));
+        check_row(&format!("`{}`", release.commit), release.format, release.level);
     }
+    check_row("not released yet", Format::CURRENT, Level::CURRENT);
 }

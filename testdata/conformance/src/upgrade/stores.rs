@@ -10,10 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use mews_core::{daemon::plan, level::Level, release::VERSION};
+use mews_core::{daemon::plan, level::Level, release::VERSION, store::redb::Format};
 use tempfile::TempDir;
 
-use super::{FIRST_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE, features, find_repository};
+use super::{
+    FIRST_RELEASE, PREVIOUS_RELEASE, Release, SECOND_RELEASE, THIRD_RELEASE, features,
+    find_repository,
+};
 use crate::{
     admin,
     daemon::Daemon,
@@ -26,6 +29,7 @@ const BUCKET_PREFIX: &str = "old";
 test_both_daemons! {
     store_of_the_first_release_upgrades_without_data_loss,
     store_of_the_second_release_upgrades_without_data_loss,
+    store_of_the_third_release_upgrades_without_data_loss,
     store_of_the_previous_release_upgrades_without_data_loss,
     migration_does_not_start_if_its_snapshot_fails,
 }
@@ -53,11 +57,15 @@ fn write_private(path: &Path, bytes: &[u8]) {
     file.expect("a writable folder").write_all(bytes).expect("there is space");
 }
 
+fn verify_store(daemon: &Daemon, release: Release) {
+    features::verify_all(daemon, &admin::root_token(daemon), BUCKET_PREFIX, release.level);
+}
+
 /// Lets a release write its store, and packs that into `packed`.
 fn record_store(release: Release, packed: &Path) {
     let mut daemon = Daemon::start(release.build().join("mewsd"));
-    features::store_all(daemon.s3(), BUCKET_PREFIX, release.level);
-    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
+    features::store_all(&daemon, &admin::root_token(&daemon), BUCKET_PREFIX, release.level);
+    verify_store(&daemon, release);
     daemon.kill();
     for file in list_files(daemon.dir()) {
         let bytes = fs::read(daemon.dir().join(&file)).expect("a readable file");
@@ -105,9 +113,12 @@ fn write_config(dir: &Path, options: &str) -> Vec<String> {
 }
 
 /// The names of the snapshots that starts of this release have taken before a migration.
-pub fn list_upgrade_snapshots(dir: &Path) -> Vec<String> {
-    let entries =
-        fs::read_dir(dir.join(plan::META_DIR).join(plan::SNAPSHOTS_DIR)).expect("snapshots");
+fn list_upgrade_snapshots(dir: &Path) -> Vec<String> {
+    let folder = dir.join(plan::META_DIR).join(plan::SNAPSHOTS_DIR);
+    if !folder.exists() {
+        return Vec::new();
+    }
+    let entries = fs::read_dir(folder).expect("a readable folder");
     let names = entries.map(|entry| entry.expect("readable").file_name().display().to_string());
     names.filter(|name| name.ends_with(&format!("-before-{VERSION}"))).collect()
 }
@@ -116,7 +127,7 @@ fn check_store_upgrade(binary: &Path, release: Release) {
     let dir = unpack_store(release);
     let args = write_config(dir.path(), "");
     let mut daemon = Daemon::launch(binary, Arc::clone(&dir), args.clone());
-    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
+    verify_store(&daemon, release);
     assert!(!daemon.output().contains("ERROR"), "{}", daemon.output());
     let status = admin::call_ok(&daemon, "GET GetClusterStatus", None);
     assert_eq!(status["level"]["current"], Level::CURRENT.0, "{status}");
@@ -124,16 +135,17 @@ fn check_store_upgrade(binary: &Path, release: Release) {
     assert_eq!(usage["unfinishedMultipartUploadBytes"], 40_000, "{usage}");
 
     daemon.kill_and_restart();
+    verify_store(&daemon, release);
     let snapshots = list_upgrade_snapshots(dir.path());
-    let [snapshot] = &snapshots[..] else { panic!("one migration, but {snapshots:?}") };
-    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
+    assert_eq!(snapshots.len(), usize::from(release.format < Format::CURRENT), "{snapshots:?}");
+    let Some(snapshot) = snapshots.first() else { return };
 
     // The snapshot has the writes that only the journal had.
     daemon.kill();
     let restored = run_to_exit(binary, &["restore", "--config", &args[2], "--from", snapshot]);
     assert!(restored.status.success(), "{restored:?}");
     daemon.start_again();
-    features::verify_all(daemon.s3(), BUCKET_PREFIX, release.level);
+    verify_store(&daemon, release);
 }
 
 fn store_of_the_first_release_upgrades_without_data_loss(binary: &Path) {
@@ -144,17 +156,21 @@ fn store_of_the_second_release_upgrades_without_data_loss(binary: &Path) {
     check_store_upgrade(binary, SECOND_RELEASE);
 }
 
+fn store_of_the_third_release_upgrades_without_data_loss(binary: &Path) {
+    check_store_upgrade(binary, THIRD_RELEASE);
+}
+
 fn store_of_the_previous_release_upgrades_without_data_loss(binary: &Path) {
     check_store_upgrade(binary, PREVIOUS_RELEASE);
 }
 
 fn migration_does_not_start_if_its_snapshot_fails(binary: &Path) {
-    let dir = unpack_store(PREVIOUS_RELEASE);
+    let dir = unpack_store(THIRD_RELEASE);
     let file = dir.path().join(plan::CREDENTIALS);
     let args = write_config(dir.path(), &format!("metadata_snapshots_dir = {:?}", file.join("x")));
     let text = expect_exit(binary, &args.iter().map(String::as_str).collect::<Vec<_>>(), 1);
     assert!(text.contains("the earlier release still starts"), "{text}");
     let daemon = Daemon::launch(binary, Arc::clone(&dir), write_config(dir.path(), ""));
-    features::verify_all(daemon.s3(), BUCKET_PREFIX, PREVIOUS_RELEASE.level);
+    verify_store(&daemon, THIRD_RELEASE);
     assert_eq!(list_upgrade_snapshots(dir.path()).len(), 1, "this start has found the old format");
 }

@@ -135,6 +135,25 @@ fn cluster_below_the_level_of_its_release_is_upgraded_node_by_node() {
 }
 
 #[test]
+fn cluster_of_the_previous_release_is_upgraded_from_each_level() {
+    let previous = Level(NEW_LEVEL.0 - 1);
+    for level in (OLD_LEVEL.0..=previous.0).map(Level) {
+        let mut net = start_old_cluster(3);
+        install_release(&mut net, &[0, 1, 2], level);
+        net.stop(2);
+        install_release(&mut net, &[0, 1], previous);
+        for host in [0, 1] {
+            install_release(&mut net, &[host], NEW_LEVEL);
+            assert!(net.is_mesh(&[0, 1]));
+            assert_eq!(list_levels(&net, &[0, 1]), [level; 2]);
+        }
+        net.machines[2].level = NEW_LEVEL;
+        net.start(2);
+        net.run_until(30 * SECOND, |net| list_levels(net, &[0, 1, 2]) == [NEW_LEVEL; 3]);
+    }
+}
+
+#[test]
 fn first_layout_of_two_releases_has_the_level_of_the_older_one() {
     let mut net = Net::new(3);
     net.machines[2].level = MIDDLE_LEVEL;
