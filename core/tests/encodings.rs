@@ -162,6 +162,8 @@ fn check_object_rows(samples: &mut EncodingSamples) {
     check_row(samples, object, "object.null", &version);
     let lock = ObjectRow { lock: Some(sample_lock()), ..row(Content::Inline(Meta::default())) };
     check_row(samples, object, "object.lock", &lock);
+    let dated = ObjectRow { date: Some(Timestamp(1_700_000_000_000)), ..row(Content::Marker) };
+    check_row(samples, object, "object.date", &dated);
     let counter = CounterRow { objects: 1, bytes: 1 << 40, uploads: 2, ..CounterRow::default() };
     check_row(samples, Table::Counter, "counter", &counter);
     let counter = CounterRow { parts: 1 << 30, ..counter };

@@ -62,6 +62,8 @@ pub enum Feature {
     DiskStates,
     /// Events in the format of MinIO.
     MinioEvents,
+    /// Object rows with a date beside their stamp.
+    ObjectDates,
 }
 
 impl Feature {
@@ -91,6 +93,7 @@ impl Feature {
             | Self::TypedProblems
             | Self::MachineIdentity
             | Self::DiskStates => Level(4),
+            Self::ObjectDates => Level(5),
         }
     }
 }

@@ -33,6 +33,9 @@ pub struct Timestamp(pub u64);
 /// A stored time may be this far ahead of a clock without being wrong: clocks differ, and are corrected in small steps.
 const CLOCK_SLACK: Duration = Duration::from_secs(15 * 60);
 
+/// The beginning of 2020, which is earlier than every release.
+const PRESENT_MIN: Timestamp = Timestamp(1_577_836_800_000);
+
 impl Timestamp {
     /// The timestamp `wait` later; saturates.
     pub fn after(self, wait: Duration) -> Self {
@@ -42,6 +45,11 @@ impl Timestamp {
     /// The timestamp `wait` earlier; stops at the epoch.
     pub fn before(self, wait: Duration) -> Self {
         Self(self.0.saturating_sub(u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)))
+    }
+
+    /// Whether the clock that showed this time was set. A board without a battery starts in 1970.
+    pub fn is_set(self) -> bool {
+        self >= PRESENT_MIN
     }
 
     /// Whether this stored time of a past event is from a clock that was ahead.
@@ -94,7 +102,7 @@ impl Stamp {
         Self::from_wall(wall).max(Self(seen.0.saturating_add(1)))
     }
 
-    /// The wall-clock part, as shown to users.
+    /// The wall-clock part.
     pub fn wall(self) -> Timestamp {
         Timestamp(self.0 >> 16)
     }

@@ -38,7 +38,8 @@ pub fn deletion_op(cx: Cx, view: &View, target: &Target, version: Version, row: 
     let id = cx.new_version_after(row.stamp());
     let tombstone =
         ObjectRow::conditional(id, Content::Deleted, Some(row), id, oldest_place_time(view, id));
-    Op::merge(target.version_key(version), &tombstone)
+    let date = view.choose_date(id.stamp(), cx.now());
+    Op::merge(target.version_key(version), &ObjectRow { date, ..tombstone })
 }
 
 /// See [`ObjectRow::conditional`].
@@ -127,7 +128,7 @@ async fn promote_newest(
             Some(newest) => {
                 let found = read_successor(cx, view, position, row_key, newest).await?;
                 let Some((
-                    ObjectRow { version, content, marks, slot, lock, written_at, .. },
+                    ObjectRow { version, content, marks, slot, lock, written_at, date, .. },
                     inline,
                 )) = found
                 else {
@@ -137,7 +138,7 @@ async fn promote_newest(
                 // The null version has another place than its own row, and must not replace that one.
                 let lock = lock.filter(|_| slot == Some(VersionSlot::Id));
                 let lock = lock.map(|lock| Lock { ballot: None, ..lock });
-                (ObjectRow { marks, slot, lock, written_at, ..row }, inline)
+                (ObjectRow { marks, slot, lock, written_at, date, ..row }, inline)
             }
         };
         let found = ObjectReply { row: table::encode(&row), inline, blocks: Vec::new() };

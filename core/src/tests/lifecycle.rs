@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::{
-    deletion_race::cluster_with_gateways, get_object, put_object, schedules::run_in_random_order,
-    test_bytes,
+    dates::put_under_fast_clock, deletion_race::cluster_with_gateways, get_object, put_object,
+    schedules::run_in_random_order, test_bytes,
 };
 use crate::{
     job::Job,
@@ -19,7 +19,14 @@ const EXPIRE_RULE: &str =
 
 /// A cluster in which the object `k` is due, and the job that has found it.
 fn begin_expiration(body: Vec<u8>, versioning: bool) -> (Cluster, Session) {
-    let mut cluster = cluster_with_gateways(3);
+    begin_expiration_in(cluster_with_gateways(3), body, versioning)
+}
+
+fn begin_expiration_in(
+    mut cluster: Cluster,
+    body: Vec<u8>,
+    versioning: bool,
+) -> (Cluster, Session) {
     assert_eq!(cluster.send(0, Req::put_lifecycle(EXPIRE_RULE)).outcome(), "200");
     if versioning {
         let status = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -71,14 +78,18 @@ fn concurrent_write_survives_expiration() {
 fn concurrent_copy_onto_itself_survives_expiration() {
     let (mut copied, mut expired) = (0, 0);
     for seed in 0..24 {
-        for len in [5, 3500] {
-            let (mut cluster, job) = begin_expiration(test_bytes(len), false);
+        for (len, had_fast_clock) in [(5, false), (3500, false), (5, true), (3500, true)] {
+            let mut cluster = cluster_with_gateways(3);
+            if had_fast_clock {
+                put_under_fast_clock(&mut cluster);
+            }
+            let (mut cluster, job) = begin_expiration_in(cluster, test_bytes(len), false);
             let copy = Req::put("/bucket/k", "")
                 .header("x-amz-copy-source", "/bucket/k")
                 .header("x-amz-metadata-directive", "REPLACE");
             let mut sessions = [job, cluster.begin(4, copy)];
             run_in_random_order(&mut cluster, &mut sessions, seed);
-            let what = format!("seed {seed}, {len} bytes");
+            let what = format!("seed {seed}, {len} bytes, fast clock {had_fast_clock}");
             let found = read_on_all_nodes(&mut cluster, &what);
             match &sessions[1].running.reply.outcome()[..] {
                 "200" => {

@@ -35,7 +35,7 @@ fn delete_version(id: &str) -> Req {
 }
 
 /// The ids of all versions, newest first. The first one must be the latest.
-fn list_versions(cluster: &mut Cluster, at: usize) -> Vec<String> {
+pub(super) fn list_versions(cluster: &mut Cluster, at: usize) -> Vec<String> {
     let reply = cluster.send(at, Req::get("/bucket?versions"));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     let latest = reply.elements("IsLatest");

@@ -174,7 +174,7 @@ async fn plan_object_repair(
     };
     if collected.is_none()
         && row.content != Content::Deleted
-        && may_be_collected(view, row.last_modified(), now)
+        && may_be_collected(view, row.stamped_at(), now)
     {
         return Ok(Err(RepairOutcome::MaybeCollected));
     }
@@ -429,7 +429,7 @@ async fn plan_full_repair(
             let gone = |answer: &Answer| {
                 matches!(answer, Answer::Object(None)) || has_row(answer, &found.row)
             };
-            if may_be_collected(view, row.last_modified(), source.cx.now().wall)
+            if may_be_collected(view, row.stamped_at(), source.cx.now().wall)
                 && answers.iter().all(gone)
                 && read_other_replicas(source, view, row_key, nodes)
                     .await

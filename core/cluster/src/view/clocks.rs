@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use mews_base::{
     id::NodeId,
-    time::{Instant, Now, Timestamp},
+    level::Feature,
+    time::{Instant, Now, Stamp, Timestamp},
 };
 
 use super::View;
@@ -77,6 +78,15 @@ impl View {
     pub fn corrected_time(&self, now: Now) -> Timestamp {
         let trusted = self.trusted_clock.map(|clock| clock.time_at(now.mono));
         self.median_time(now).max(trusted.unwrap_or_default())
+    }
+
+    /// The `date` for an object row with this new stamp: the present time if the stamp is far ahead of it. A clock that is
+    /// itself behind must not make an object old, so the clocks of most nodes count too.
+    pub fn choose_date(&self, stamp: Stamp, now: Now) -> Option<Timestamp> {
+        if !stamp.wall().is_ahead_of(now.wall) || !self.supports(Feature::ObjectDates) {
+            return None;
+        }
+        Some(self.median_time(now)).filter(|date| stamp.wall().is_ahead_of(*date) && date.is_set())
     }
 
     /// Whether to keep waiting for a time in a shared row: [`Timestamp::is_pending`], by [`Self::latest_time`].

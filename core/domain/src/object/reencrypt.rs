@@ -95,7 +95,12 @@ pub async fn reencrypt_object(
         lock: version_row
             .and_then(|version_row| version_row.lock)
             .map(|lock| Lock { ballot: None, ..lock }),
-        written_at: (!is_new_version).then(|| Stamp::from_wall(source.last_modified())),
+        written_at: (!is_new_version).then(|| Stamp::from_wall(source.stamped_at())),
+        date: if is_new_version {
+            view.choose_date(version.stamp(), cx.now())
+        } else {
+            source.date
+        },
         ..ObjectRow::self_copy(source, version, write.content.clone())
     };
     let written = row::commit_self_copy(cx, view, target, &copy, write, read_at).await?;

@@ -164,13 +164,6 @@ impl WriteOutcome {
     }
 }
 
-impl From<VersionId> for WriteOutcome {
-    /// The version of an ordinary write.
-    fn from(version: VersionId) -> Self {
-        Self::Done(version, version.stamp().wall())
-    }
-}
-
 /// The stamp of the current version, tombstones included; 0 if there is none.
 pub async fn read_stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, ObjectError> {
     let current = read(cx, view, target, false).await?;
@@ -249,8 +242,10 @@ pub async fn write_self_copy(
     write: ObjectWrite,
     base: &SelfCopyBase,
 ) -> Result<WriteOutcome, ObjectError> {
-    let version = cx.new_version_after(base.row.version.stamp());
+    // A concurrent expiration takes the next stamp if that is ahead of the clock, and must lose.
+    let version = cx.new_version_after(Stamp(base.row.stamp().0.saturating_add(1)));
     let mut row = ObjectRow::self_copy(&base.row, version, write.content.clone());
+    row.date = view.choose_date(version.stamp(), cx.now());
     row.marks.set(write.marks.clone(), cx.now().wall);
     commit_self_copy(cx, view, target, &row, write, base.read_at).await
 }
@@ -272,7 +267,7 @@ pub async fn commit_self_copy(
     let mut ops = write.ops;
     ops.extend(object_row_ops(&target.row_key, row, write.inline).chain(target.event_op(row)));
     match write_lifting_seal(cx, view, target, &row.content, guards, &ops).await? {
-        Ok(()) => Ok(row.version.into()),
+        Ok(()) => Ok(WriteOutcome::of(row)),
         Err(guard) => refusal_outcome(&write.guards, guard),
     }
 }
@@ -305,7 +300,7 @@ async fn write_single_replica(
 ) -> Result<WriteOutcome, ObjectError> {
     let (mut seen, mut tried) = (Stamp(0), None);
     for _ in 0..RETRIES_MAX {
-        let attempt = WriteAttempt::next(cx, tried, seen);
+        let attempt = WriteAttempt::next(cx, view, tried, seen);
         let mut guards = write.guards.clone();
         if owns_data(&write.content) {
             guards.push(Guard::Newest { key: target.row_key.clone(), version: attempt.version });
@@ -317,7 +312,7 @@ async fn write_single_replica(
             Ok(Outcome::Applied(Applied { superseded_by: Some(stamp), .. })) => {
                 (seen, tried) = (stamp, Some(attempt));
             }
-            Ok(_) => return Ok(attempt.version.into()),
+            Ok(_) => return Ok(attempt.outcome()),
             Err(Guard::Newest { .. }) => seen = seen.max(read_stamp(cx, view, target).await?),
             Err(guard) => return refusal_outcome(&write.guards, guard),
         }
@@ -341,7 +336,7 @@ async fn write_replicated_once(
         Some(seen) => seen,
         None => read_stamp(cx, view, target).await?,
     };
-    let attempt = WriteAttempt::next(cx, None, seen);
+    let attempt = WriteAttempt::next(cx, view, None, seen);
     let mut guards = write.guards.clone();
     match &write.content {
         Content::Blocks(_, data) => {
@@ -358,7 +353,7 @@ async fn write_replicated_once(
         Content::Deleted | Content::Marker | Content::Inline(_) => {}
     }
     match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
-        Ok(_) => Ok(attempt.version.into()),
+        Ok(_) => Ok(attempt.outcome()),
         Err(guard) => refusal_outcome(&write.guards, guard),
     }
 }
@@ -374,7 +369,7 @@ async fn write_replicated_until_latest(
 ) -> Result<WriteOutcome, ObjectError> {
     let (mut seen, mut tried) = (Stamp(0), None);
     for _ in 0..RETRIES_MAX {
-        let attempt = WriteAttempt::next(cx, tried, seen);
+        let attempt = WriteAttempt::next(cx, view, tried, seen);
         tried = Some(attempt);
         let send = |guards| {
             let batch = build_batch(cx, target, attempt, guards, &write);
@@ -384,7 +379,7 @@ async fn write_replicated_until_latest(
             .await?
         {
             Err(guard) => return refusal_outcome(&write.guards, guard),
-            Ok(LatestWrite::Done) => return Ok(attempt.version.into()),
+            Ok(LatestWrite::Done) => return Ok(attempt.outcome()),
             Ok(LatestWrite::Superseded(stamp)) => seen = stamp,
             Ok(_undecided) => {
                 read(cx, view, target, false).await?;
@@ -399,19 +394,28 @@ async fn write_replicated_until_latest(
 #[derive(Clone, Copy)]
 pub struct WriteAttempt {
     pub version: VersionId,
+    /// See [`ObjectRow::date`].
+    date: Option<Timestamp>,
     /// The last try, which was superseded.
     superseded: Option<VersionId>,
 }
 
 impl WriteAttempt {
     /// Returns an attempt past the stamp of the version that superseded the last one.
-    pub fn next(cx: Cx, tried: Option<Self>, seen: Stamp) -> Self {
-        Self { version: cx.new_version_after(seen), superseded: tried.map(|tried| tried.version) }
+    pub fn next(cx: Cx, view: &View, tried: Option<Self>, seen: Stamp) -> Self {
+        let version = cx.new_version_after(seen);
+        let date = view.choose_date(version.stamp(), cx.now());
+        Self { version, date, superseded: tried.map(|tried| tried.version) }
+    }
+
+    /// The outcome of its success.
+    fn outcome(self) -> WriteOutcome {
+        WriteOutcome::Done(self.version, self.date.unwrap_or(self.version.stamp().wall()))
     }
 
     pub fn row(self, target: &Target, content: Content) -> ObjectRow {
         let Target { slot, lock, .. } = *target;
-        ObjectRow { slot, lock, ..ObjectRow::new(self.version, content) }
+        ObjectRow { slot, lock, date: self.date, ..ObjectRow::new(self.version, content) }
     }
 
     /// The changes that write the row. In a bucket with versioning, the last try has made a version. It is deleted, and

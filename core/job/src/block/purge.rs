@@ -220,7 +220,8 @@ async fn delete_version(
             None => ObjectRow::self_copy(row, id, Content::Deleted),
             Some(_) => ObjectRow::new(id, Content::Deleted),
         };
-        let tombstone = table::encode(&tombstone);
+        let date = view.choose_date(id.stamp(), cx.now());
+        let tombstone = table::encode(&ObjectRow { date, ..tombstone });
         replace_if_unchanged(cx, view, position, Table::Object, row_key, value, tombstone).await?
     };
     if let Some(current) = version_of {

@@ -117,6 +117,7 @@ fn place_row<'a>(
         marks: old.marks.clone(),
         lock: lock.map(|lock| Lock { ballot: None, ..lock }),
         written_at: Some(old.written_at.unwrap_or(old.version.stamp())),
+        date: old.date,
         ..row
     };
     (row, lost)

@@ -59,7 +59,7 @@ impl Remover<'_> {
     /// not know of replaces it. That includes copies of the object onto itself, whose places differ by their dates only: the
     /// tombstone has an earlier date than any that is in flight.
     async fn expire_current(self, candidate: &Candidate) -> Result<bool, PeerError> {
-        let Self { cx, bucket, now, .. } = self;
+        let Self { cx, view, bucket, now } = self;
         let target = bucket.target(key::parse_object_key(&candidate.row_key));
         let Some(row) = self.read_object_row(target.position, &target.row_key).await? else {
             return Ok(false);
@@ -72,7 +72,8 @@ impl Remover<'_> {
         let stamp = Stamp::later_than(now.before(TOMBSTONE_BACKDATING), seen);
         let version = VersionId::new(stamp, cx.random());
         let tombstone = ObjectRow::self_copy(&candidate.row, version, Content::Deleted);
-        let tombstone = ObjectRow { slot: target.slot, ..tombstone };
+        let date = view.choose_date(stamp, cx.now());
+        let tombstone = ObjectRow { slot: target.slot, date, ..tombstone };
         let ops = object_row_ops(&target.row_key, &tombstone, None)
             .chain(target.event_op(&tombstone))
             .collect();

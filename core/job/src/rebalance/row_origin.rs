@@ -43,7 +43,7 @@ pub(super) fn parse_origin(
     }
     if table == Table::Object {
         let row: ObjectRow = table::decode(table, value)?;
-        let written = Some(row.last_modified());
+        let written = Some(row.stamped_at());
         return Ok(match row.content {
             Content::Blocks(_, data) => made(written, Some(data.data)),
             Content::Parts(_, parts) => {

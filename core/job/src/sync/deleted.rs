@@ -391,7 +391,7 @@ impl SyncRun<'_> {
 fn find_live_write_time(table: Table, row_key: &[u8], value: &[u8]) -> Option<Timestamp> {
     let id = if table == Table::Object {
         let row: ObjectRow = table::decode(table, value).ok()?;
-        return (row.content != Content::Deleted).then(|| row.last_modified());
+        return (row.content != Content::Deleted).then(|| row.stamped_at());
     } else if table == Table::Upload {
         let row: UploadRow = table::decode(table, value).ok()?;
         key::parse_key_and_id(row_key).filter(|_| row.is_open()).map(|parts| parts.1)

@@ -341,9 +341,10 @@ impl ObjectCopy<'_> {
                 // The source was replaced. The copy counts as written and overwritten just before that.
                 Some(_) | None => {
                     let version = self.cx.new_version_after(base.row.version.stamp());
-                    let row = ObjectRow::new(version, content);
+                    let date = self.call.view.choose_date(version.stamp(), self.cx.now());
+                    let row = ObjectRow { date, ..ObjectRow::new(version, content) };
                     event::report_change(self.cx, &self.call.view, self.target, &row).await?;
-                    return Ok((version.into(), new));
+                    return Ok((WriteOutcome::of(&row), new));
                 }
             }
         }

@@ -413,9 +413,10 @@ impl ConsensusWrite<'_> {
         let mut row = row.with_request_id(self.condition.invocation_id);
         row.marks = MutableAttrs::new(self.id.stamp(), marks);
         (row.slot, row.lock) = (self.register.target.slot, self.register.target.lock);
-        let row = match &self.last_proposal {
-            Some(before) => {
-                ObjectRow { version: before.version, written_at: before.written_at, ..row }
+        row.date = self.register.view.choose_date(self.id.stamp(), self.register.cx.now());
+        let row = match self.last_proposal.as_ref() {
+            Some(&ObjectRow { version, written_at, date, .. }) => {
+                ObjectRow { version, written_at, date, ..row }
             }
             None if row.slot.is_some() => row.with_id_after(base),
             None => row,

@@ -474,7 +474,7 @@ async fn delete_group<'a>(
         // Each key has an attempt of its own, because its version is the ID of the delete marker.
         let attempts: Vec<_> = live
             .iter()
-            .map(|(each, tried)| (*each, WriteAttempt::next(cx, *tried, seen)))
+            .map(|(each, tried)| (*each, WriteAttempt::next(cx, view, *tried, seen)))
             .collect();
         let batch = build_deletions(cx, &attempts);
         let mut superseded = Vec::new();
@@ -519,7 +519,7 @@ async fn delete_once<'a>(
 ) -> Result<NewMarkers<'a>, S3Error> {
     let row_keys: Vec<Vec<u8>> = live.iter().map(|(row_key, _)| (*row_key).clone()).collect();
     let stamps = quorum::read_stamps(cx, view, position, row_keys).await?;
-    let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, None, seen));
+    let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, view, None, seen));
     let attempts: Vec<_> = live.iter().copied().zip(attempts).collect();
     let outcome = quorum::write(cx, view, position, build_deletions(cx, &attempts)).await?;
     if let (Outcome::Refused { .. }, Some((_, target))) = (outcome, live.first()) {

@@ -163,7 +163,7 @@ pub(crate) async fn delete_by_id(
         let stored = row::read_from_write_quorum(cx, view, &target.version_row(version)).await?;
         if let (Some(StoredObject { row, .. }), Version::Id(id)) = (stored, version) {
             let event = target.removal_event_op(version, id, row.version);
-            event::enqueue_event(cx, view, target, row.version.stamp().wall(), event).await?;
+            event::enqueue_event(cx, view, target, row.last_modified(), event).await?;
         }
     }
     let removal = |row: &ObjectRow| {

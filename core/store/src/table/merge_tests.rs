@@ -81,6 +81,7 @@ fn any_object() -> impl Strategy<Value = ObjectRow> {
     let row = (any_version(), option::of(any_version()), cas_order, content, marks, slot, lock);
     row.prop_map(|(version, copy_source, cas_order, content, marks, slot, lock)| ObjectRow {
         written_at: None,
+        date: None,
         version,
         copy_source,
         cas_order,
@@ -515,11 +516,12 @@ proptest! {
     }
 
     #[test]
-    fn object_summary_matches_the_fully_decoded_row(mut row in any_object(), full in any_full_meta(), late in option::of(any::<u64>())) {
+    fn object_summary_matches_the_fully_decoded_row(mut row in any_object(), full in any_full_meta(), late in option::of(any::<u64>()), date in option::of(any::<u64>())) {
         if let Content::Inline(meta) | Content::Blocks(meta, _) | Content::Parts(meta, _) = &mut row.content {
             *meta = full;
         }
         row.written_at = late.map(Stamp);
+        row.date = date.map(Timestamp);
         let encoded = crate::table::encode(&row);
         let summary = ObjectSummary::decode(&encoded).unwrap();
         prop_assert_eq!(summary.is_some(), row.content.meta().is_some());

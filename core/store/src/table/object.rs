@@ -44,6 +44,9 @@ pub struct ObjectRow {
     /// When the version was written, if its id has another time. See [`ObjectRow::with_id_after`].
     #[serde(rename = "w", default, skip_serializing_if = "Option::is_none")]
     pub written_at: Option<Stamp>,
+    /// The time of the write, if its stamp had to follow one from a clock that was far ahead. It orders nothing.
+    #[serde(rename = "d", default, skip_serializing_if = "Option::is_none")]
+    pub date: Option<Timestamp>,
 }
 
 /// The kind of version row that keeps a version.
@@ -176,16 +179,16 @@ impl WriteOrder {
 impl ObjectRow {
     /// The row of an ordinary write.
     pub fn new(version: VersionId, content: Content) -> Self {
-        let (copy_source, cas_order, slot, lock, written_at) = (None, None, None, None, None);
         Self {
             version,
             content,
-            copy_source,
-            cas_order,
+            copy_source: None,
+            cas_order: None,
             marks: MutableAttrs::default(),
-            slot,
-            lock,
-            written_at,
+            slot: None,
+            lock: None,
+            written_at: None,
+            date: None,
         }
     }
 
@@ -301,6 +304,7 @@ impl ObjectRow {
             slot,
             lock: None,
             written_at: None,
+            date: None,
         }
     }
 
@@ -337,13 +341,20 @@ impl ObjectRow {
             slot: _,
             lock: _,
             written_at: _,
+            date: _,
         } = self;
         (version, content, copy_source, cas_order)
             == (&other.version, &other.content, &other.copy_source, &other.cas_order)
     }
 
-    /// When the version was written, as shown to users.
+    /// When the version was written, as shown to users and counted by lifecycle rules.
     pub fn last_modified(&self) -> Timestamp {
+        self.date.unwrap_or(self.stamped_at())
+    }
+
+    /// When the version was written, by its stamp. Tombstones age by their stamps too, so this tells whether one that has
+    /// replaced the row may be collected by now.
+    pub fn stamped_at(&self) -> Timestamp {
         self.written_at.unwrap_or(self.version.stamp()).wall()
     }
 

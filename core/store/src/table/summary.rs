@@ -60,16 +60,18 @@ impl<'a> ObjectSummary<'a> {
 
     fn read_row(mut cbor: CborReader<'a>) -> Option<Option<Self>> {
         let (mut version, mut written_at, mut content) = (None, None, None);
+        let mut date = None;
         for _ in 0..cbor.read_head(MAP)? {
             match cbor.read_string(TEXT)? {
                 b"v" => version = VersionId::from_slice(cbor.read_string(BYTES)?),
                 b"c" => content = Some(Self::read_content(&mut cbor)?),
                 b"w" => written_at = Some(Stamp(cbor.read_head(UNSIGNED)?)),
+                b"d" => date = Some(Timestamp(cbor.read_head(UNSIGNED)?)),
                 _ => drop(cbor.skip_item()?),
             }
         }
         let version = version?;
-        let last_modified = written_at.unwrap_or(version.stamp()).wall();
+        let last_modified = date.unwrap_or(written_at.unwrap_or(version.stamp()).wall());
         Some(content?.map(|summary| Self { version, last_modified, ..summary }))
     }
 
