@@ -24,7 +24,7 @@ use mews_store::{
 
 use crate::{
     Job, JobOutcome, commit_if, get_value, meta_guard, repair, set_meta_op,
-    watch::salvage::read_salvage,
+    watch::{ClockState, assess_clock, salvage::read_salvage},
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -35,12 +35,18 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     // Before its first layout, and while it fetches lost rows, a node has nothing worth restoring.
     let wants_daily = tuning.daily_snapshot && view.ring.version() > 0 && !view.recovering;
     let schedules = [(false, view.config.snapshot_interval), (true, wants_daily.then_some(DAY))];
+    // Each start in 1970 would otherwise replace two snapshots: one at once, and one after the correction of the clock.
+    let known_time = match assess_clock(cx, view).await? {
+        ClockState::Behind(time) => Some(time),
+        ClockState::Trusted | ClockState::Ahead => None,
+    };
     let mut failure = None;
     for (is_daily, every) in schedules {
         let Some(every) = every.filter(|_| tuning.snapshots_kept > 0) else { continue };
         let (own, _) = load_own(cx, view).await?;
         let last = own.iter().rfind(|own| own.is_daily == is_daily && own.is_complete);
-        if last.is_some_and(|last| last.at.after(every).is_pending(cx.now().wall, every)) {
+        let is_pending = |now| last.is_some_and(|last| last.at.after(every).is_pending(now, every));
+        if is_pending(cx.now().wall) || known_time.is_some_and(is_pending) {
             continue;
         }
         // The two kinds may be on different disks, so one may still work.

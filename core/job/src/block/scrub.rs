@@ -28,7 +28,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     JobOutcome, TimeSlice, commit_if, get_row, is_referenced, load_progress_row, meta_guard,
-    parse_block, remove_op, save_meta, yield_to_requests,
+    parse_block, remove_op, save_meta,
+    watch::{ClockState, assess_clock},
+    yield_to_requests,
 };
 
 /// The default duration of a pass.
@@ -47,6 +49,8 @@ const BATCH_MILLIS: u64 = 24 * 3600 * 1000;
 /// The rest after each block, as a multiple of the time that the block took. So the scrub uses a third of the disk,
 /// unless an operator has requested the pass.
 const REST_FACTOR: u32 = 2;
+
+const CLOCK_IN_DOUBT: &str = "the clock has jumped by over a day; correct it, or if it is right, run `mews node confirm clock`";
 
 /// The progress of the scrub: the value of the row at [`PROGRESS_KEY`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,9 +99,11 @@ impl ScrubRow {
         if self.ended { 10 } else { self.after.map_or(0, |hash| hash.0[0] / 26) }
     }
 
-    /// Whether the interval of a complete pass is over. Also if the clock was set back to before the start of the pass.
+    /// Whether the interval of a complete pass is over. Also if the pass began under a wrong clock: it would wait for that
+    /// date, or read all blocks at once to catch up.
     fn is_new_pass_due(&self, now: Timestamp, interval: Duration) -> bool {
-        now < self.started || (self.ended && now >= self.started.after(interval))
+        let is_misdated = now < self.started || (now.is_set() && !self.started.is_set());
+        is_misdated || (self.ended && now >= self.started.after(interval))
     }
 }
 
@@ -240,7 +246,8 @@ async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
     let stored: ScrubControl =
         get_row(cx, view, Table::Meta, CONTROL_KEY).await?.unwrap_or_default();
     let control = stored.without_misdated(cx.now().wall);
-    if control != stored {
+    // If this clock is the wrong one, the commands apply again after its correction.
+    if control != stored && assess_clock(cx, view).await? == ClockState::Trusted {
         save_meta(cx, view, CONTROL_KEY, &control).await?;
     }
     Ok(control)
@@ -257,6 +264,9 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let control = load_control(cx, view).await?;
     if control.is_paused(cx.now().wall) {
         return Ok(JobOutcome::Done);
+    }
+    if control.start.is_none() && assess_clock(cx, view).await? != ClockState::Trusted {
+        return Ok(JobOutcome::Stalled(CLOCK_IN_DOUBT));
     }
     let is_current = |row: &ScrubRow| {
         !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(row)
@@ -285,6 +295,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         let is_requested = control.has_requested(&row);
         let target = match row.find_batch_time(cx.now().wall, view.config.tuning) {
             _ if is_requested => None,
+            // The clock may jump during a run, too.
+            _ if assess_clock(cx, view).await? != ClockState::Trusted => break,
             Some(time) => row.scheduled_hash(time, interval),
             None => break,
         };

@@ -36,7 +36,7 @@ use super::{
 };
 use crate::{
     JobOutcome, commit_local, get_value, parse_position, remove_op, rest_after_page, scan_meta,
-    snapshot::hold::SnapshotHold,
+    snapshot::hold::SnapshotHold, watch,
 };
 
 /// Concurrent jobs: enough to share commits, few enough that their pages (256 rows of some 100 bytes each) stay small.
@@ -68,6 +68,10 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let now = cx.now().wall;
     let until = key::queue_from(now.after(Duration::from_millis(1)));
     let due = process_range(cx, view, (Vec::new(), Some(until))).await?;
+    if matches!(watch::assess_clock(cx, view).await?, watch::ClockState::Behind(_)) {
+        // All jobs would look misdated, and get new dates that have passed once the clock is corrected.
+        return Ok(due);
+    }
     // No job is due later than this, unless it was queued under a wrong clock. It would wait for as long as that clock
     // was off.
     let config = &view.config;

@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     JobOutcome, NO_AGREED_TIME, TimeSlice, commit_if, commit_local, meta_guard, read_meta,
-    remove_op, save_meta, scan_meta, set_meta_op, yield_to_requests,
+    remove_op, save_meta, scan_meta, set_meta_op, watch, yield_to_requests,
 };
 
 mews_base::named_enum! {
@@ -329,7 +329,7 @@ impl RepairRun<'_> {
             } else {
                 let RepairRow { checked, repaired, .. } = row;
                 log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
-                let ended = set_meta_op(repair.ended_key(), &cx.now().wall);
+                let ended = set_meta_op(repair.ended_key(), &view.corrected_time(cx.now()));
                 [vec![remove_op(Table::Meta, repair.key()), ended], unrepaired_ops(repair, row)]
                     .concat()
             };
@@ -354,10 +354,12 @@ impl RepairRun<'_> {
 async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
     let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_key())).to_vec();
     let ended = quorum::get_local(cx, view, keys).await?;
+    let is_trusted = watch::assess_clock(cx, view).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
         match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {
-            Some(Ok(ended)) if ended <= now => {
+            Some(_) if !is_trusted => {}
+            Some(Ok(ended)) if ended <= now && ended.is_set() == now.is_set() => {
                 if now >= ended.after(every) {
                     launch(cx, view, repair).await?;
                 }

@@ -189,3 +189,67 @@ fn upload_from_a_clock_that_was_ahead_can_be_aborted() {
     let all = serde_json::json!({ "bucketId": id, "olderThanSecs": 0 });
     assert_eq!(host.admin("CleanupIncompleteUploads", &all).ok()["uploadsDeleted"], 1);
 }
+
+fn read_end_of_repair(host: &Host) -> Timestamp {
+    let value = host.store.get(Table::Meta, b"repaired/tables").unwrap().unwrap();
+    table::decode(Table::Meta, &value).unwrap()
+}
+
+#[test]
+fn wrong_clock_moves_no_monthly_repair() {
+    for wrong in [Timestamp(0), START.before(YEAR), START.after(YEAR)] {
+        let mut host = bare_host(3);
+        host.run(Job::Watch);
+        host.run(Job::Repair);
+        let before = read_end_of_repair(&host);
+        for date in [wrong, START.after(DAY / 2)] {
+            host.set_date(date);
+            assert_eq!(host.run(Job::Repair), JobOutcome::Done);
+            assert_eq!(read_end_of_repair(&host), before, "{wrong:?}");
+        }
+    }
+}
+
+#[test]
+fn start_in_1970_replaces_no_snapshot() {
+    let mut host = bare_host(4);
+    host.run(Job::Watch);
+    host.run(Job::Snapshot);
+    let before = host.snapshots.clone();
+    assert_eq!(before.len(), 1);
+    for date in [Timestamp(0), START.after(DAY / 2)] {
+        host.set_date(date);
+        assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
+        assert_eq!(host.snapshots, before);
+    }
+}
+
+#[test]
+fn start_in_1970_keeps_the_due_times_in_the_queue() {
+    let mut host = bare_host(5);
+    host.run(Job::Watch);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    host.apply_ops(vec![drop_data_op(host.now.wall, test_id(1))]);
+    host.run(Job::Queue);
+    let files = host.disk.list_files();
+    let queued = host.count(Table::Queue);
+    assert!(queued > 0);
+    for date in [Timestamp(0), START.after(Duration::from_secs(60))] {
+        host.set_date(date);
+        assert_eq!(host.run(Job::Queue), JobOutcome::Done);
+    }
+    assert_eq!((host.disk.list_files(), host.count(Table::Queue)), (files, queued));
+}
+
+#[test]
+fn other_nodes_confirm_a_later_time_but_not_an_earlier_one() {
+    let mut cluster = Cluster::replicated(3);
+    cluster.run(0, Job::Watch);
+    cluster.skew.fill(YEAR.as_millis() as u64);
+    cluster.gossip_clocks();
+    assert_eq!(cluster.run(0, Job::Scrub), JobOutcome::Done);
+    cluster.run_flow(0, |cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    cluster.skew.fill(0);
+    cluster.gossip_clocks();
+    assert!(matches!(cluster.run(0, Job::Scrub), JobOutcome::Stalled(_)));
+}

@@ -169,3 +169,71 @@ fn an_idle_node_reads_blocks_at_its_start_and_in_one_batch_a_day() {
     assert_eq!(list_busy_hours("any"), [0, 24, 48]);
     assert_eq!(list_busy_hours("12-20 UTC+2"), [0, 10, 34, 58]);
 }
+
+/// A node on the third day of a pass, which has stored its time.
+fn host_in_a_pass() -> Host {
+    let mut host = bare_host(8);
+    host.put_data(POSITION, test_id(1), &(0..100).map(test_block).collect::<Vec<_>>());
+    host.run(Job::Scrub);
+    host.elapse(DEFAULT_INTERVAL / 10);
+    host.run(Job::Watch);
+    host.run(Job::Scrub);
+    host
+}
+
+#[test]
+fn scrub_keeps_its_position_and_pace_after_a_wrong_clock() {
+    use mews_core::testing::{START, YEAR};
+    for wrong in [Timestamp(0), START.before(YEAR), START.after(YEAR)] {
+        let mut host = host_in_a_pass();
+        let before = read_scrub_row(&host);
+        assert!((1..30).contains(&before.checked), "{before:?}");
+        let right = host.now.wall;
+        host.set_date(wrong);
+        assert!(matches!(host.run(Job::Scrub), JobOutcome::Stalled(_)), "{wrong:?}");
+        host.set_date(right);
+        assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+        assert_eq!(read_scrub_row(&host), before, "{wrong:?}");
+    }
+}
+
+#[test]
+fn scrub_stays_paused_after_a_start_in_1970() {
+    let mut host = host_in_a_pass();
+    send_command(&mut host, scrub::ScrubRequest::Pause(DEFAULT_INTERVAL));
+    let before = read_scrub_row(&host);
+    for date in [Timestamp(0), host.now.wall.after(DEFAULT_INTERVAL / 10)] {
+        host.set_date(date);
+        host.run(Job::Scrub);
+    }
+    host.run_flow(|cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(read_scrub_row(&host), before);
+}
+
+#[test]
+fn requested_scrub_runs_under_a_wrong_clock() {
+    let mut host = host_in_a_pass();
+    host.set_date(Timestamp(1000));
+    send_command(&mut host, scrub::ScrubRequest::Start);
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(read_scrub_row(&host).checked, 100);
+}
+
+#[test]
+fn scrub_runs_under_a_clock_that_stays_in_1970_and_does_not_catch_up_afterwards() {
+    let mut host = host_in_a_pass();
+    let right = host.now.wall;
+    host.set_date(Timestamp(0));
+    for _ in 0..4 {
+        host.run(Job::Watch);
+        host.run(Job::Scrub);
+        host.elapse(DEFAULT_INTERVAL / 30);
+    }
+    let row = read_scrub_row(&host);
+    assert!(!row.started.is_set() && row.checked > 0, "{row:?}");
+    host.set_date(right);
+    host.run_flow(|cx, view| async move { watch::confirm_clock(cx, &view).await }).unwrap();
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!(read_scrub_row(&host).checked, 0);
+}

@@ -1,5 +1,5 @@
-//! Notices a jump of the clock. The only storage node of a cluster has nobody to ask for the time, so it compares its
-//! clock with the time that it has stored last.
+//! Notices a jump of the clock, by the time that this node has stored last. The only storage node of a cluster has nobody
+//! to ask for the time. And after a power failure, all nodes may agree that it is 1970.
 
 use std::time::Duration;
 
@@ -67,6 +67,31 @@ impl ClockRow {
             (Self::trusted_now(view, now), is_new || has_jumped || uptime >= SAVE_INTERVAL)
         }
     }
+}
+
+/// Whether a schedule can go by the wall clock. Doubt ends after [`DOUBT_MAX`] of uptime, so no job waits for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClockState {
+    Trusted,
+    /// It is far behind this time, which is the last known one plus the uptime since.
+    Behind(Timestamp),
+    /// It is far ahead, or the node was off for long. No other nodes confirm it.
+    Ahead,
+}
+
+/// Reads the row itself, because a job may run before the view has the trusted clock.
+pub(crate) async fn assess_clock(cx: Cx, view: &View) -> Result<ClockState, PeerError> {
+    let stored = read_meta::<ClockRow>(cx, view, CLOCK_KEY).await?.flatten();
+    let now = cx.now();
+    let row = stored.map(|stored| stored.advance(view, now).0);
+    let Some(row) = row.filter(|row| row.doubted_seconds.is_some()) else {
+        return Ok(ClockState::Trusted);
+    };
+    if now.wall < row.time {
+        return Ok(ClockState::Behind(row.time));
+    }
+    let is_confirmed = view.ring.full_copy().nodes.len() > 1 && view.agreed_time(now).is_some();
+    Ok(if is_confirmed { ClockState::Trusted } else { ClockState::Ahead })
 }
 
 /// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.

@@ -9,6 +9,7 @@ pub(crate) mod salvage;
 use std::collections::BTreeSet;
 
 pub use clock::confirm_clock;
+pub(crate) use clock::{ClockState, assess_clock};
 pub use disks::clear_disk_errors;
 use mews_base::time::Timestamp;
 use mews_cluster::{
