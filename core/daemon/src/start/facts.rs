@@ -237,6 +237,15 @@ pub fn replay_journal(
     Ok((JournalState::Incomplete, blocks))
 }
 
+/// Why a start cannot read the journal. A bad sector in it would prevent each later start, too.
+pub fn explain_journal_error(path: &str, error: &std::io::Error) -> StartupError {
+    let error = StartupError::from_file_error(path, error);
+    let StartupError::File { reason, .. } = &error else { return error };
+    StartupError::explained(format!(
+        "cannot read {path}, which has the latest changes of the metadata database: {reason}. Check the disk. If the file stays unreadable, move it away: these changes are then fetched from other nodes, or lost"
+    ))
+}
+
 /// Whether a block in use has no file, other than those that were known to be missing.
 pub fn has_missing_blocks(rows: &dyn Snapshot, files: &BlockStore) -> Result<bool, StartupError> {
     let search = || -> Result<bool, PeerError> {

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 pub use facts::{
     DataDirFacts, DatabaseFacts, Facts, Findings, JournalState, Purpose, RowFacts,
-    has_missing_blocks, is_successor, replay_journal,
+    explain_journal_error, has_missing_blocks, is_successor, replay_journal,
 };
 use log::Level;
 use mews_base::{id::DatabaseId, time::Timestamp};

@@ -278,8 +278,10 @@ impl<'a> Starter<'a> {
         // Stored first, so that a salvage closes it with care.
         let db = &*self.db.insert(opened);
         let path = self.dir.meta.join(plan::JOURNAL);
-        let read = || if_found(fs::read(&path)).map_err(startup_error(&path));
         let name = path.display().to_string();
+        let read = || {
+            if_found(fs::read(&path)).map_err(|error| start::explain_journal_error(&name, &error))
+        };
         let (journal, blocks) = start::replay_journal(db, &name, read, &system::read_boot_id())?;
         let rows = db.snapshot().and_then(|rows| RowFacts::read(&rows));
         let facts = DatabaseFacts {
