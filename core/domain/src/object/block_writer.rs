@@ -22,7 +22,7 @@ use mews_base::{
     time::Stamp,
 };
 use mews_cluster::{
-    effect::{Chunk, PeerError, PulledChunk},
+    effect::{Chunk, PeerError, PulledChunk, choose_log_level},
     flow::{self, Window},
     quorum,
     task::Cx,
@@ -37,7 +37,6 @@ use mews_store::{
         block::{BlockListRow, BlockRefRow},
         key,
         object::BlockListRef,
-        queue::QueueItem,
         upload::{IntentRow, RowRef},
     },
 };
@@ -110,9 +109,9 @@ pub async fn store_body(
     }
 }
 
-/// Commits `ops` as the batch that names the data. Also stores the pending block, or closes the intent. If a guard
-/// refuses or the commit fails where one replica decides, nothing has changed, and the caller retries or calls
-/// [`discard_body`]. Among several replicas, some may have applied it.
+/// Commits `ops` as the batch that names the data. Also stores the pending block, or closes the intent. After a
+/// refusal or a failure where one replica decides, the caller retries or calls [`discard_body`]. A failed commit may have
+/// been applied, or arrive later. Among several replicas, so may a refused one.
 pub async fn commit_body(
     cx: Cx,
     view: &View,
@@ -151,8 +150,8 @@ pub fn new_intent(view: &View, named_by: RowRef) -> IntentRow {
     IntentRow::writing(view.boot, view.node, Some(named_by))
 }
 
-/// Queues data to be dropped, unless its intent is closed. Among several replicas, only for data whose final batch was
-/// never sent: this proves that no row names it.
+/// Drops data, unless its intent is closed. Among several replicas, only for data whose final batch was never sent: this
+/// proves that no row names it. A single replica may still get that batch, and then refuses it ([`Guard::Wanted`]).
 pub async fn drop_data(
     cx: Cx,
     view: &View,
@@ -160,25 +159,17 @@ pub async fn drop_data(
     data: VersionId,
     intent: &IntentRow,
 ) {
-    let now = cx.now().wall;
-    if !quorum::has_single_replica(view, position) {
-        let batch = Batch::new(now, vec![intent_op(position, data, IntentRow::Dropped)]);
-        if let Err(error) = quorum::write(cx, view, position, batch).await {
-            log::debug!("cannot drop data {data:?}, left to the intents job: {error}");
-        }
-        return;
+    let mut batch = Batch::new(cx.now().wall, vec![intent_op(position, data, IntentRow::Dropped)]);
+    if quorum::has_single_replica(view, position) {
+        batch = batch.with_guard(Guard::Unchanged {
+            table: Table::Intent,
+            key: key::intent(position, data),
+            value: table::encode(intent),
+        });
     }
-    let ops = vec![
-        Op::Enqueue { due: now, job: QueueItem::DropData { position, data, unless: None } },
-        intent_op(position, data, IntentRow::Done),
-    ];
-    let batch = Batch::new(now, ops).with_guard(Guard::Unchanged {
-        table: Table::Intent,
-        key: key::intent(position, data),
-        value: table::encode(intent),
-    });
     if let Err(error) = quorum::write(cx, view, position, batch).await {
-        log::warn!("cannot drop data {data:?}, left to the intents job: {error}");
+        let level = choose_log_level(&error);
+        log::log!(level, "cannot drop data {data:?}, left to the intents job: {error}");
     }
 }
 

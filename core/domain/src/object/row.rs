@@ -305,7 +305,10 @@ async fn write_single_replica(
         if owns_data(&write.content) {
             guards.push(Guard::Newest { key: target.row_key.clone(), version: attempt.version });
         }
-        if let Some(data) = body.filter(|data| data.intent.is_some()) {
+        // After a failure, the caller drops data with an intent. This batch may arrive later than that.
+        if let Content::Blocks(_, data) = &write.content
+            && body.is_none_or(|body| body.intent.is_some())
+        {
             guards.push(Guard::Wanted { position: target.position, data: data.data });
         }
         match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {

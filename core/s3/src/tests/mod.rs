@@ -80,7 +80,7 @@ fn assert_no_open_intent(host: &Host) {
     use mews_store::table::{self, upload::IntentRow};
     for (_, value) in host.store.rows(Table::Intent) {
         let row: IntentRow = table::decode(Table::Intent, value).expect("an intent");
-        assert_eq!(row, IntentRow::Done);
+        assert!(matches!(row, IntentRow::Done | IntentRow::Dropped), "{row:?}");
     }
 }
 

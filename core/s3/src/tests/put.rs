@@ -96,9 +96,9 @@ fn client_disconnect_during_put_leaves_no_data() {
         let effects = take_trace(&mut host);
         assert!(!effects.contains("object"), "{effects}");
         if effects.contains("StoreBlock") {
-            assert!(effects.contains("Commit: queue DropData, intent done if intent unchanged"));
+            assert!(effects.contains("Commit: intent dropped if intent unchanged"));
             let last_block = effects.rfind("StoreBlock");
-            assert!(last_block < effects.find("queue DropData"), "{effects}");
+            assert!(last_block < effects.find("intent dropped"), "{effects}");
             assert_eq!(host.count(Table::Queue), 2, "the drop, and the collection of the intent");
         }
         assert_no_open_intent(&host);
@@ -130,7 +130,7 @@ fn commit_that_times_out_but_was_applied_keeps_its_blocks() {
     let reply = host.send(Req::put("/bucket/k", test_data(4500)));
     assert_eq!(reply.outcome(), "503 ServiceUnavailable");
     let effects = take_trace(&mut host);
-    assert!(effects.contains("queue DropData"), "{effects}");
+    assert!(effects.contains("intent dropped"), "{effects}");
     // Dropping the data was refused, so the object is complete.
     assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(4500));
     assert!(host.store.rows(Table::Queue).all(|(_, value)| !is_drop_job(value)));
