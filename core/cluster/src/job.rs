@@ -41,6 +41,9 @@ pub enum Job {
     Keep,
     /// Sends alerts and heartbeats.
     Alerts,
+    /// Compares keys, tokens and buckets with a quorum, after this node may have missed a revocation. Only
+    /// [`JobOutcome::Done`] means that it has.
+    Access,
 }
 
 impl Job {
@@ -64,6 +67,7 @@ impl Job {
             Self::Watch => "watch",
             Self::Keep => "keep",
             Self::Alerts => "alerts",
+            Self::Access => "access",
         }
     }
 
@@ -86,6 +90,7 @@ impl Job {
             | Self::Certificates
             | Self::Events
             | Self::Alerts
+            | Self::Access
             | Self::Watch
             | Self::Keep => false,
         }

@@ -78,6 +78,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Scrub => block::scrub::run(cx, &view).await,
             Job::Fetch => block::fetch::run(cx, &view).await,
             Job::Sync => sync::run(cx, &view).await,
+            Job::Access => sync::compare_access_rows(cx, &view).await,
             Job::Offload => rebalance::offload::run(cx, &view).await,
             Job::Repair => repair::run(cx, &view).await,
             Job::Snapshot => snapshot::run(cx, &view).await,

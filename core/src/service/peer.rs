@@ -112,8 +112,12 @@ async fn handle_request(
                 return Err(PeerError::Syncing);
             }
             let ops = if view.recovering { batch.ops.clone() } else { Vec::new() };
-            let outcome = cx.commit(at, with_local_time(cx, batch)).await?;
-            Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
+            let may_revoke = batch.writes_full_copy();
+            let outcome = cx.commit(at, with_local_time(cx, batch)).await;
+            if may_revoke && outcome.is_err() {
+                quorum::distrust_full_copies(cx).await;
+            }
+            Reply::Outcome(adjust_for_recovery(view, outcome?, &ops))
         }
         Request::StoreBlock { layout, block, then, .. } => {
             check_layout(view, layout)?;

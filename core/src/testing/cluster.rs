@@ -49,6 +49,8 @@ pub enum Delivery {
     Lost,
     /// The peer serves it, but the caller times out.
     AnswerLost,
+    /// It fails at once, as on a broken connection, but arrives at [`Cluster::deliver_delayed`].
+    Delayed,
 }
 
 /// A call to another node, as a test sees it.
@@ -127,6 +129,7 @@ pub struct Cluster {
     /// The nodes that may have rows of forgotten layouts.
     former_holders: BTreeSet<NodeId>,
     network: DeliveryFn,
+    delayed: Vec<(PeerCall, Message)>,
     pub(super) seed: Seed,
 }
 
@@ -170,6 +173,7 @@ impl Cluster {
             layouts: BTreeMap::new(),
             former_holders: BTreeSet::new(),
             network: Box::new(|_| Delivery::Answered),
+            delayed: Vec::new(),
             seed: Seed::new([9; 32]),
         };
         cluster.set_layouts(&[layout], layout.version);
@@ -226,6 +230,15 @@ impl Cluster {
     pub fn set_down(&mut self, nodes: &[usize]) {
         self.set_network(|_| Delivery::Answered);
         self.down.extend(nodes);
+    }
+
+    /// Serves the [delayed](Delivery::Delayed) calls, and returns their number.
+    pub fn deliver_delayed(&mut self) -> usize {
+        let delayed = std::mem::take(&mut self.delayed);
+        for (call, message) in &delayed {
+            self.serve_peer(call.from, call.to, message.clone());
+        }
+        delayed.len()
     }
 
     /// Runs a request at a node to its end, including its detached calls.
@@ -423,10 +436,13 @@ impl Session {
     fn handle_due_call(&mut self, cluster: &mut Cluster, at: Instant, id: EffectId) {
         let Some(mut pending) = self.calls.remove(&id) else { return };
         if pending.answer.is_some()
-            || matches!(pending.delivery, Delivery::Unreachable | Delivery::Lost)
+            || matches!(
+                pending.delivery,
+                Delivery::Unreachable | Delivery::Delayed | Delivery::Lost
+            )
         {
             let error = match pending.delivery {
-                Delivery::Unreachable => Some(PeerError::Unreachable),
+                Delivery::Unreachable | Delivery::Delayed => Some(PeerError::Unreachable),
                 Delivery::Lost | Delivery::AnswerLost => Some(PeerError::TimedOut),
                 Delivery::Answered | Delivery::Slow(_) => None,
             };
@@ -442,7 +458,9 @@ impl Session {
             Delivery::Answered => RTT / 2,
             Delivery::Slow(time) => time / 2,
             Delivery::AnswerLost => RPC_TIMEOUT,
-            Delivery::Unreachable | Delivery::Lost => unreachable!("handled above"),
+            Delivery::Unreachable | Delivery::Delayed | Delivery::Lost => {
+                unreachable!("handled above")
+            }
         };
         self.due.insert((at.after(rest), id), ());
         self.calls.insert(id, pending);
@@ -519,9 +537,12 @@ impl Session {
         let wait = match delivery {
             Delivery::Answered | Delivery::AnswerLost => RTT / 2,
             Delivery::Slow(time) => time / 2,
-            Delivery::Unreachable => Duration::ZERO,
+            Delivery::Unreachable | Delivery::Delayed => Duration::ZERO,
             Delivery::Lost => RPC_TIMEOUT,
         };
+        if delivery == Delivery::Delayed {
+            cluster.delayed.push((call.clone(), sent.message.clone()));
+        }
         self.due.insert((cluster.now.mono.after(wait), id), ());
         let pending = PendingCall {
             call,

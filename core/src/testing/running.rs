@@ -384,7 +384,11 @@ impl Host {
                 self.load_scheduler.end_load(now, block, from, has_arrived);
                 Report::Done
             }
-            Command::Start(_) | Command::FullCopiesSynced => Report::Done,
+            Command::Start(_) => Report::Done,
+            Command::DistrustFullCopies => {
+                self.view_mut().access_rows = crate::view::AccessRows::Unconfirmed;
+                Report::Done
+            }
             // A host has no `Node`, so this is the status of a new single node with its ID.
             Command::Status => {
                 let (config, seed) = (crate::view::Config::default(), self.seed.child());

@@ -3,9 +3,14 @@
 use std::time::Duration;
 
 use super::put_object;
-use crate::testing::{
-    Req,
-    cluster::{Cluster, Delivery},
+use crate::{
+    effect::PeerError,
+    job::{Job, JobOutcome},
+    store::digest::FULL_COPY_TABLES,
+    testing::{
+        CommitFault, Req,
+        cluster::{Cluster, Delivery},
+    },
 };
 
 const PUBLIC_ACCESS_BLOCK: &str = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets>\
@@ -92,4 +97,39 @@ fn read_that_depends_on_the_object_takes_one_round_trip() {
             assert_eq!(cluster.send_timed(2, read), ("200".to_owned(), 1), "{method}");
         }
     }
+}
+
+#[test]
+fn node_that_fails_to_store_a_revocation_asks_a_quorum() {
+    for at in [0, 2] {
+        let mut cluster = Cluster::replicated(3);
+        put_object(&mut cluster, 0, "k", "x");
+        assert!(cluster.send(0, put_policy("Allow")).status < 300);
+        cluster.hosts[2].faults.commit =
+            Some((0, CommitFault::NotApplied(PeerError::MetadataFull)));
+        assert!(cluster.send(at, Req::new("DELETE", "/bucket?policy")).status < 300);
+        let read = Req::get("/bucket/k").anonymous();
+        assert_eq!(cluster.send(2, read).outcome(), "403 AccessDenied", "revoked at {at}");
+    }
+}
+
+#[test]
+fn comparison_of_keys_and_buckets_needs_only_a_quorum_that_is_ready() {
+    let mut cluster = cluster_with_missed_policy();
+    let are_equal = |cluster: &Cluster| {
+        let [ahead, behind] = [0, 2].map(|at| &cluster.hosts[at].store);
+        FULL_COPY_TABLES.iter().all(|table| ahead.rows(*table).eq(behind.rows(*table)))
+    };
+    assert!(!are_equal(&cluster));
+    cluster.hosts[..2].iter_mut().for_each(|host| host.view_mut().recovering = true);
+    assert_eq!(cluster.run(2, Job::Access), JobOutcome::Paused);
+    cluster.hosts[0].view_mut().recovering = false;
+    cluster.set_network(|call| {
+        assert_eq!(call.to, 0, "the nearest peer makes a quorum");
+        Delivery::Answered
+    });
+    assert_eq!(cluster.run(2, Job::Access), JobOutcome::Done);
+    assert!(are_equal(&cluster));
+    cluster.set_network(|_| Delivery::Lost);
+    assert_eq!(cluster.run(2, Job::Access), JobOutcome::Failed);
 }

@@ -10,6 +10,7 @@ mod deletion;
 mod deletion_race;
 mod digests;
 mod events;
+mod late_commits;
 mod layouts;
 mod lifecycle;
 mod linearizable;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     ClaimReply, DAMAGED_COUNT_KEY, ObjectReply, Table,
-    digest::SHARDED_TABLES,
+    digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     recount,
     table::{encode, key, merge::Row},
 };
@@ -51,6 +51,13 @@ impl Batch {
         self.ops
             .iter()
             .any(|op| matches!(op, Op::Merge { table, .. } if SHARDED_TABLES.contains(table)))
+    }
+
+    /// Whether it writes rows that every node has.
+    pub fn writes_full_copy(&self) -> bool {
+        self.ops
+            .iter()
+            .any(|op| matches!(op, Op::Merge { table, .. } if FULL_COPY_TABLES.contains(table)))
     }
 
     #[must_use]

@@ -88,8 +88,8 @@ pub enum Command {
     Start(Job),
     /// Tell the other members that they lack rows of this node → [`Report::Done`].
     AskPeersToSync,
-    /// The running sync has compared the full-copy tables with a quorum → [`Report::Done`].
-    FullCopiesSynced,
+    /// This node has failed to commit rows of the full-copy tables → [`Report::Done`].
+    DistrustFullCopies,
     /// Return how long a job has to rest now → [`Report::Rest`].
     Rest(RestQuery),
     /// Return whether a request may run on a crowded node → [`Report::Admission`].
@@ -374,7 +374,9 @@ impl Node {
                     self.membership.record_missed_write(member, 0);
                 }
             }
-            Command::FullCopiesSynced => self.membership.full_copy_sync.record_success(),
+            Command::DistrustFullCopies => {
+                self.membership.full_copy_sync.record_failed_commit(now.mono)
+            }
             Command::Start(job) => self.schedule.make_due(now.mono, job),
         }
         Ok(Report::Done)

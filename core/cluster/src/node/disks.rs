@@ -116,6 +116,7 @@ impl Node {
             }
         }
         self.membership.info.disks = disks;
+        self.watch_access_rows(now.mono);
         if has_news {
             let peers: Vec<NodeId> = self.membership.up_peers().map(|(id, _)| id).collect();
             peers.into_iter().for_each(|peer| self.membership.schedule_gossip(peer));

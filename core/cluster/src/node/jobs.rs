@@ -2,13 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use mews_base::{id::NodeId, time::Now};
+use mews_base::{
+    id::NodeId,
+    time::{Instant, Now},
+};
 
 use super::{CatchUpState, Node, NodeEffect, gossip::MissingBlocks};
 use crate::{
     effect::EffectId,
     job::{self, BlockCheck, FetchProgress, Job, JobOutcome, JobResult, OffloadProgress},
-    rpc::Origin,
+    rpc::{ACK_LIFETIME, Origin},
 };
 
 /// How long a job may continue with an outdated view before it is aborted. The whole cluster waits for it, several
@@ -47,10 +50,20 @@ impl Node {
                 self.schedule.end_run(now.mono, job, JobOutcome::Done);
                 continue;
             }
+            if job == Job::Access && !self.is_access_job_due(now.mono) {
+                self.schedule.end_run(now.mono, job, JobOutcome::Done);
+                continue;
+            }
+            if job == Job::Sync
+                && let Some(due) = self.find_recovery_start().filter(|due| now.mono < *due)
+            {
+                self.schedule.postpone_run(due, job);
+                continue;
+            }
             if job == Job::Sync && std::mem::take(&mut self.membership.needs_sync) {
                 self.catch_up = CatchUpState::NeedsSync;
             }
-            if job == Job::Sync {
+            if job == Job::Access {
                 self.membership.full_copy_sync.record_start();
             }
             self.catch_up = self.catch_up.after_start(job);
@@ -81,6 +94,14 @@ impl Node {
             };
             self.running_jobs.insert(id, running);
         }
+    }
+
+    /// The earliest time for a sync that recovers lost rows. Until then, a writer may count an acknowledgement of the previous
+    /// process, and the other replicas may still lack that write.
+    fn find_recovery_start(&self) -> Option<Instant> {
+        let has_lost_rows = self.layouts.is_recovering() || self.membership.lacks_rows();
+        let has_peers = self.layouts.summary().members.len() > 1;
+        (has_lost_rows && has_peers).then(|| self.membership.started_at.after(ACK_LIFETIME))
     }
 
     /// Starts a sync early in two cases. A layout that all nodes have acknowledged waits only for the nodes that fetch
@@ -186,6 +207,9 @@ impl Node {
             .catch_up
             .after_end(job, ended.as_ref().map_or(JobOutcome::Failed, |ended| ended.outcome));
         if ended.is_none() && stopped {
+            if job == Job::Access {
+                self.membership.full_copy_sync.distrust_rows();
+            }
             return self.schedule.record_cancel(now.mono, job);
         }
         let JobResult { outcome, error, missing, offloaded } = ended.unwrap_or_else(|| {
@@ -207,6 +231,9 @@ impl Node {
             self.membership.info.handed_over = Some(handed_over);
         }
         let wait = self.schedule.end_run(now.mono, job, outcome);
+        if job == Job::Access {
+            self.membership.full_copy_sync.record_end(now.mono, outcome, wait);
+        }
         if matches!(outcome, JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. }) {
             let reason = error.unwrap_or_else(|| INCOMPLETE_MESSAGE.to_owned());
             self.schedule.record_error(now.mono, job, reason);

@@ -574,7 +574,7 @@ impl Node {
             self.publish_view(now);
         }
         self.report_lag();
-        self.watch_full_copy_quorum();
+        self.watch_access_rows(now.mono);
         self.schedule.allow_deletion(self.has_synced && !self.layouts.is_recovering());
     }
 

@@ -2,8 +2,8 @@
 //!
 //! The queue has a slot of its own because deletes wait for it. Fetching and the sync have their own
 //! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
-//! wait for their authority, events and alerts because webhooks may be slow, resharding because requests wait for it,
-//! the watch because the status does, and kept data because a recovery does.
+//! wait for their authority, events and alerts because webhooks may be slow, resharding and the comparison
+//! of keys because requests wait for them, the watch because the status does, and kept data because a recovery does.
 //! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
 //! waited longest runs first.
 
@@ -50,7 +50,7 @@ const fn timing(
 
 /// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
 /// that are due at the same time.
-const JOB_TIMINGS: [JobTiming; 17] = [
+const JOB_TIMINGS: [JobTiming; 18] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
@@ -87,6 +87,8 @@ const JOB_TIMINGS: [JobTiming; 17] = [
     timing(Job::Keep, SECOND, seconds(30), seconds(2)..MINUTE),
     // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
     timing(Job::Alerts, seconds(10), seconds(10), seconds(5)..seconds(10)),
+    // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
+    timing(Job::Access, DAY, DAY, SECOND..seconds(30)),
 ];
 
 struct JobState {
@@ -186,8 +188,14 @@ impl Schedule {
 
     /// Makes an aborted job due again at once.
     pub(super) fn record_cancel(&mut self, now: Instant, job: Job) {
+        self.postpone_run(now, job);
+    }
+
+    /// Takes back the start of a job, which is due again at this time.
+    pub(super) fn postpone_run(&mut self, due: Instant, job: Job) {
         let state = self.state_mut(job);
-        (state.status.due, state.rerun) = (Some(now), false);
+        state.status.due = Some(due);
+        state.rerun = false;
     }
 
     /// Makes a job due now. If it is running, it runs once more after that.
@@ -240,6 +248,7 @@ fn slot_number(job: Job) -> u8 {
         Job::Watch => 8,
         Job::Keep => 9,
         Job::Alerts => 10,
+        Job::Access => 11,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle

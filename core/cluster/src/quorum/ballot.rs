@@ -27,7 +27,10 @@ use mews_store::{
     },
 };
 
-use super::{get_local, hedged::PendingCalls, prefer_temporary, write_full_copy_to_majority};
+use super::{
+    get_local, hedged::PendingCalls, prefer_temporary, timer::WriteTimer,
+    write_full_copy_to_majority,
+};
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},
@@ -262,12 +265,13 @@ impl<'a> Proposer<'a> {
             let batch = Batch::new(self.cx.now().wall, vec![op]).with_guard(guard);
             pending.push((node, row), self.cx.commit(node, batch));
         }
+        let mut timer = WriteTimer::for_commit(self.cx, self.view, &self.sets);
         let (mut swapped, mut failure) = (Vec::new(), None);
         while !self.is_majority(&swapped, |(node, _)| *node) {
             if pending.is_empty() {
                 return failure.map_or(Ok(None), |error| Err(RoundError::Interrupted(error)));
             }
-            let (what, outcome) = pending.next().await;
+            let (what, outcome) = timer.wait_for_answer(&mut pending, |(node, _)| *node).await;
             match outcome {
                 Ok(Outcome::Applied(_)) => swapped.push(what),
                 Ok(Outcome::Refused { .. }) => {}

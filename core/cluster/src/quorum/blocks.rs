@@ -16,7 +16,8 @@ use super::{
     get_local,
     hedged::{PendingCalls, max_rtt, order_for_read},
     slow_lines,
-    write::{write_or_give_up, write_to_sets},
+    timer::WriteTimer,
+    write::{write, write_or_give_up, write_to_sets},
 };
 use crate::{
     effect::PeerError,
@@ -35,13 +36,24 @@ pub async fn store_block(
     block: Payload,
     then: Batch,
 ) -> Result<Outcome, PeerError> {
+    let position = Position::of_block(block.hash());
+    let sets = view.ring.write_sets(position);
+    let timer = &mut WriteTimer::for_block(cx, view, &sets);
     let slow = slow_lines::list_slow_holders(cx, view, &block);
-    if !slow.is_empty() {
+    let outcome = if slow.is_empty() {
+        let call = |node| cx.store_block(node, block.clone(), then.clone());
+        write_to_sets(timer, &sets, &[], call).await?
+    } else {
         let spare = slow.into_iter().map(|(node, _)| node).collect();
-        return Box::pin(slow_lines::store_on_quorum(cx, view, block, then, spare)).await;
+        Box::pin(slow_lines::store_on_quorum(cx, view, timer, block.clone(), then.clone(), spare))
+            .await?
+    };
+    drop(block);
+    if matches!(outcome, Outcome::Applied(_)) && timer.has_expired_ack() {
+        // A replica that has lost the rows meanwhile gets them again, and then fetches the block.
+        return Box::pin(write(cx, view, position, then)).await;
     }
-    let sets = view.ring.write_sets(Position::of_block(block.hash()));
-    write_to_sets(&sets, &[], |node| cx.store_block(node, block.clone(), then.clone())).await
+    Ok(outcome)
 }
 
 /// The round-trip time of [`store_block`]: to the farthest node of the nearest write quorum.
@@ -78,7 +90,8 @@ pub async fn write_references(
     let call = |node| cx.commit(node, batch.clone());
     // If one replica lacks a block and another is late, storing the block again is faster than waiting.
     let late: Vec<NodeId> = view.late_nodes.iter().copied().collect();
-    let outcome = write_or_give_up(&sets, &[], call, |_| true, &late, &mut applied).await?;
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let outcome = write_or_give_up(timer, &sets, &[], call, |_| true, &late, &mut applied).await?;
     if let Outcome::Refused { .. } = outcome {
         return Ok((outcome, Vec::new()));
     }

@@ -17,6 +17,7 @@ use super::{
     prefer_temporary,
     read::merge_replica_answers,
     repair::{self, RepairConditions, RepairOutcome},
+    timer::WriteTimer,
 };
 use crate::{
     effect::PeerError,
@@ -238,6 +239,7 @@ async fn collect_grants(
     let mut nodes: Vec<NodeId> = sets.iter().flat_map(|set| set.nodes).copied().collect();
     nodes.sort_unstable();
     nodes.dedup();
+    let mut timer = WriteTimer::for_claim(cx, view, sets);
     let mut answers = ClaimResponses::default();
     for node in nodes {
         if node == view.node && view.recovering {
@@ -248,7 +250,7 @@ async fn collect_grants(
         pending.push(node, cx.commit(node, batch.clone()));
     }
     while !pending.is_empty() && (grant == ClaimQuorum::All || !answers.is_majority(sets)) {
-        let (node, answer) = pending.next().await;
+        let (node, answer) = timer.wait_for_answer(&mut pending, |node| *node).await;
         let error = match answer {
             Ok(Outcome::Applied(applied)) => match applied.claimed.map(|claimed| *claimed) {
                 Some(ClaimReply::Granted { row, proposal, abandoned, writer }) => {

@@ -12,9 +12,10 @@ use super::{
     read::{check_answer, merge_replica_answers},
     repair,
     restore::{check_intact, is_damaged_row_error, restore_rows},
+    timer::WriteTimer,
     write::{write_to_sets, write_until_decided},
 };
-use crate::{effect::PeerError, task::Cx, view::View};
+use crate::{effect::PeerError, node::control::Command, task::Cx, view::View};
 
 /// The maximum number of rows to read in one message. A bucket's row has at most about 260 KiB, with all possible
 /// settings and the space for its names. Twice as many rows fit into a message
@@ -161,7 +162,8 @@ pub async fn write_full_copy_to_majority(
     batch: Batch,
 ) -> Result<Outcome, PeerError> {
     let sets = view.ring.full_copy_write_sets();
-    write_to_sets(&sets, view.ring.members(), |node| cx.commit(node, batch.clone())).await
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    write_to_sets(timer, &sets, view.ring.members(), |node| cx.commit(node, batch.clone())).await
 }
 
 /// [`write_full_copy_to_majority`], but returns only once each other node has applied it too or is unreachable. So a revoked
@@ -173,7 +175,21 @@ pub async fn write_full_copy_everywhere(
 ) -> Result<Outcome, PeerError> {
     let sets = view.ring.full_copy_write_sets();
     let call = |node| cx.commit(node, batch.clone());
-    write_until_decided(&sets, view.ring.members(), call, |_| false, &mut Vec::new()).await
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let mut applied = Vec::new();
+    let outcome =
+        write_until_decided(timer, &sets, view.ring.members(), call, |_| false, &mut applied)
+            .await?;
+    if matches!(outcome, Outcome::Applied(_)) && applied.iter().all(|(node, _)| *node != view.node)
+    {
+        distrust_full_copies(cx).await;
+    }
+    Ok(outcome)
+}
+
+/// Reports that the own node has failed to commit rows of the full-copy tables, which may have revoked a permission.
+pub async fn distrust_full_copies(cx: Cx) {
+    cx.control(Command::DistrustFullCopies).await.expect("a report is never refused");
 }
 
 /// [`write_full_copy_to_majority`], but returns only once a write quorum of each of `positions` has it too. From then on, no write
@@ -195,7 +211,10 @@ pub async fn write_full_copy_at(
     }
     let mut applied = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    match write_until_decided(&sets, view.ring.members(), call, |_| true, &mut applied).await? {
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    match write_until_decided(timer, &sets, view.ring.members(), call, |_| true, &mut applied)
+        .await?
+    {
         Outcome::Applied(_) => Ok(applied.into_iter().map(|(node, _)| node).collect()),
         Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
     }

@@ -80,6 +80,11 @@ where
         self.calls.iter().map(|(key, _)| key)
     }
 
+    /// Stops waiting for the newest call, and returns it.
+    pub(super) fn pop(&mut self) -> Option<(K, F)> {
+        self.calls.pop()
+    }
+
     /// The calls that are still in flight.
     pub(super) fn into_calls(self) -> impl Iterator<Item = F> {
         self.calls.into_iter().map(|(_, call)| call)

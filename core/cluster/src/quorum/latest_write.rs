@@ -18,6 +18,7 @@ use mews_store::{
 
 use super::{
     read::read_and_repair,
+    timer::WriteTimer,
     write::{PendingCommit, write_until_decided},
 };
 use crate::{
@@ -120,7 +121,8 @@ pub async fn write_each_as_latest(
     let mut answers = Vec::new();
     let began = cx.now().mono;
     let call = |node| cx.commit(node, batch.clone());
-    Ok(match write_until_decided(&sets, &[], call, is_decided, &mut answers).await? {
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    Ok(match write_until_decided(timer, &sets, &[], call, is_decided, &mut answers).await? {
         Outcome::Refused { guard } => vec![LatestWrite::Refused { guard }; rows.len()],
         Outcome::Applied(_) => {
             // By then, a replica may have forgotten that it once had the row (`store::replaced`).
@@ -141,6 +143,7 @@ pub async fn write_each_as_latest(
 /// stand, as far as is known once a write quorum has them. A new read finds out more than waiting does, unless a member
 /// of the quorum lacks rows.
 pub(super) async fn write_back_objects(
+    timer: &mut WriteTimer<'_>,
     view: &View,
     sets: &[Replicas<'_>],
     ops: &[Op],
@@ -157,7 +160,7 @@ pub(super) async fn write_back_objects(
     };
     let is_decided = |answers: &[(NodeId, Applied)]| !answers.iter().any(lacks) || stand(answers);
     let mut answers = Vec::new();
-    Ok(match write_until_decided(sets, &[], call, is_decided, &mut answers).await? {
+    Ok(match write_until_decided(timer, sets, &[], call, is_decided, &mut answers).await? {
         Outcome::Refused { guard } => LatestWrite::Refused { guard },
         Outcome::Applied(_) if stand(&answers) => LatestWrite::Done,
         Outcome::Applied(_) => LatestWrite::Undecided,

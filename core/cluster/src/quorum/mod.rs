@@ -19,6 +19,7 @@ mod read;
 mod repair;
 mod restore;
 mod slow_lines;
+mod timer;
 mod usage;
 mod write;
 
@@ -30,8 +31,8 @@ pub use claim::{
 };
 pub use edit::{edit_row, get_confirmed_row, list_confirmed_rows};
 pub use full_copy::{
-    FULL_COPY_PAGE, get_confirmed, get_local, read_holder, read_local, scan_confirmed,
-    write_full_copy_at, write_full_copy_everywhere, write_full_copy_to_majority,
+    FULL_COPY_PAGE, distrust_full_copies, get_confirmed, get_local, read_holder, read_local,
+    scan_confirmed, write_full_copy_at, write_full_copy_everywhere, write_full_copy_to_majority,
 };
 pub use latest_write::{
     LatestWrite, has_late_replica, read_stamps, write_as_latest, write_each_as_latest,

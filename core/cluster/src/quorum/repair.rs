@@ -20,6 +20,7 @@ use super::{
     hedged::PendingCalls,
     latest_write::{LatestWrite, write_back_objects},
     read::check_answer,
+    timer::WriteTimer,
     write::write_to_sets,
 };
 use crate::{effect::PeerError, task::Cx, view::View};
@@ -117,10 +118,11 @@ pub(super) async fn repair_sharded(
         None => batch.clone(),
     };
     let call = |node| cx.commit(node, guarded(node));
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
     let written = if is_object {
-        write_back_objects(view, &sets, &batch.ops, call).await
+        write_back_objects(timer, view, &sets, &batch.ops, call).await
     } else {
-        write_to_sets(&sets, &[], call).await.map(|outcome| match outcome {
+        write_to_sets(timer, &sets, &[], call).await.map(|outcome| match outcome {
             Outcome::Applied(_) => LatestWrite::Done,
             Outcome::Refused { guard } => LatestWrite::Refused { guard },
         })

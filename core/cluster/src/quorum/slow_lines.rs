@@ -15,6 +15,7 @@ use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
 use super::{
     hedged::{PendingCalls, hedge_delay},
     prefer_temporary,
+    timer::WriteTimer,
     write::{PendingCommit, merge_outcomes},
 };
 use crate::{
@@ -226,6 +227,7 @@ impl BlockDelivery<'_> {
 pub(super) async fn store_on_quorum(
     cx: Cx,
     view: &View,
+    timer: &mut WriteTimer<'_>,
     block: Payload,
     then: Batch,
     mut spare: Vec<NodeId>,
@@ -252,7 +254,8 @@ pub(super) async fn store_on_quorum(
             return refused.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable));
         }
         let check = cx.sleep(STALL_CHECK_INTERVAL, Reason("a block on a slow line"));
-        let Either::Left(((node, _), answer)) = either(delivery.pending.next(), check).await else {
+        let next = timer.wait_for_answer(&mut delivery.pending, |(node, _)| *node);
+        let Either::Left(((node, _), answer)) = either(next, check).await else {
             delivery.discount_stalled(view.node, timeout).await;
             continue;
         };

@@ -3,7 +3,7 @@
 use mews_base::id::{NodeId, Position};
 use mews_store::{Applied, Batch, Outcome};
 
-use super::{hedged::PendingCalls, prefer_temporary};
+use super::{hedged::PendingCalls, prefer_temporary, timer::WriteTimer};
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
@@ -20,7 +20,7 @@ pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
 /// for good would have a quorum of its own, and the two would overlap.
 ///
 /// # Errors
-/// [`PeerError`] if too few replicas answer. Any of them may have applied the batch.
+/// [`PeerError`] if too few replicas answer in time. Any of them may have applied the batch, or apply it later.
 pub async fn write(
     cx: Cx,
     view: &View,
@@ -28,32 +28,36 @@ pub async fn write(
     batch: Batch,
 ) -> Result<Outcome, PeerError> {
     let sets = view.ring.write_sets(position);
-    write_to_sets(&sets, &[], |node| cx.commit(node, batch.clone())).await
+    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    write_to_sets(timer, &sets, &[], |node| cx.commit(node, batch.clone())).await
 }
 
 /// Calls every node of `sets` and of `extra_nodes`. Those of `extra_nodes` do not count for quorums.
 pub(super) async fn write_to_sets(
+    timer: &mut WriteTimer<'_>,
     sets: &[Replicas<'_>],
     extra_nodes: &[NodeId],
     call: impl Fn(NodeId) -> PendingCommit,
 ) -> Result<Outcome, PeerError> {
-    write_until_decided(sets, extra_nodes, call, |_| true, &mut Vec::new()).await
+    write_until_decided(timer, sets, extra_nodes, call, |_| true, &mut Vec::new()).await
 }
 
 /// [`write_to_sets`], but then waits until the answers make the outcome clear (`is_decided`), or all nodes have answered.
 /// `answers` collects those of the nodes that have applied the batch.
 pub(super) fn write_until_decided(
+    timer: &mut WriteTimer<'_>,
     sets: &[Replicas<'_>],
     extra_nodes: &[NodeId],
     call: impl Fn(NodeId) -> PendingCommit,
     is_decided: impl Fn(&[(NodeId, Applied)]) -> bool,
     answers: &mut Vec<(NodeId, Applied)>,
 ) -> impl Future<Output = Result<Outcome, PeerError>> {
-    write_or_give_up(sets, extra_nodes, call, is_decided, &[], answers)
+    write_or_give_up(timer, sets, extra_nodes, call, is_decided, &[], answers)
 }
 
 /// [`write_until_decided`], but a refusal counts as soon as only `late_nodes` could still overrule it.
 pub(super) async fn write_or_give_up(
+    timer: &mut WriteTimer<'_>,
     sets: &[Replicas<'_>],
     extra_nodes: &[NodeId],
     call: impl Fn(NodeId) -> PendingCommit,
@@ -77,7 +81,7 @@ pub(super) async fn write_or_give_up(
                 None => Err(failure.unwrap_or(PeerError::Unreachable)),
             };
         }
-        let (node, answer) = pending.next().await;
+        let (node, answer) = timer.wait_for_answer(&mut pending, |node| *node).await;
         let applied = matches!(answer, Ok(Outcome::Applied(_)));
         match answer {
             Ok(Outcome::Applied(applied)) => answers.push((node, applied)),

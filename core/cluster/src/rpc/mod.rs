@@ -43,6 +43,10 @@ pub const RPC_TIMEOUT: Duration = Duration::from_secs(10);
 /// the bytes that TCP has already taken need longer than [`RPC_TIMEOUT`].
 pub const RPC_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
+/// How long after the beginning of a write an acknowledgement counts for its quorum, also that of the own node. No recovery
+/// begins sooner after a start, so none can miss a write that the node has acknowledged before it lost its rows.
+pub const ACK_LIFETIME: Duration = RPC_TIMEOUT_MAX;
+
 // Replicas remember replaced versions for longer than `quorum::latest_write` trusts their answers.
 const _: () = assert!(RPC_TIMEOUT.as_secs() < VERSION_RETENTION.as_secs());
 

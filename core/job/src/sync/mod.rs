@@ -31,7 +31,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    node::{control::Command, pace::WorkKind},
+    node::pace::WorkKind,
     problem::{self, Problem, Subject, code},
     task::Cx,
     view::{Replicas, View},
@@ -65,20 +65,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     origin::record_cluster(cx, view).await?;
     let round = catch_up::Step::begin_sync(cx, view).await?;
-    let mut run = SyncRun {
-        cx,
-        view,
-        began: cx.now().wall,
-        complete_peers: BTreeMap::new(),
-        incomplete_peers: BTreeSet::new(),
-        damaged_peers: BTreeSet::new(),
-        failed_peers: BTreeSet::new(),
-        unreadable_peer: None,
-        skipped_reachable: false,
-        has_read_quorums: true,
-        pulled: 0,
-        window_rows: FIRST_WINDOW,
-    };
+    let mut run = SyncRun::new(cx, view);
     let copies = run.sync_full_copies().await?;
     let mut coverage = Coverage::Quorum;
     let held = |partition: &(Position, Position)| view.ring.holds(view.node, partition.0);
@@ -126,6 +113,31 @@ fn describe_blocked_recovery(peer: NodeId) -> Problem {
             "It continues once {peer} has salvaged its database, which needs release 0.5.0 there."
         ),
     )
+}
+
+/// Fetches the keys, tokens and buckets that this node lacks from the nearest quorum. Then it has every acknowledged
+/// revocation. The other nodes, which may be slow, are left to the next sync.
+pub(super) async fn compare_access_rows(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+    let replicas = view.ring.full_copy();
+    let mut peers: Vec<NodeId> = replicas.nodes.to_vec();
+    peers.retain(|node| *node != view.node && view.is_up(*node));
+    peers.sort_by_key(|node| view.is_late(*node));
+    let own = usize::from(replicas.nodes.contains(&view.node) && !view.recovering);
+    let mut peers = peers.into_iter();
+    let mut run = SyncRun::new(cx, view);
+    let mut responders = Responders::default();
+    while own + responders.complete.len() < replicas.sync_quorum() {
+        let Some(peer) = peers.next() else {
+            // It is no failure that the peers of a new cluster do not use its layout yet.
+            return Ok(if run.skipped_reachable { JobOutcome::Failed } else { JobOutcome::Paused });
+        };
+        run.pull_from_peer(peer, &list_full_copy_ranges(), &mut responders).await?;
+    }
+    Ok(JobOutcome::Done)
+}
+
+fn list_full_copy_ranges() -> Vec<(Table, Position, Position)> {
+    FULL_COPY_TABLES.iter().map(|table| (*table, Position(0), Position(0))).collect()
 }
 
 /// The side that failed. A peer is skipped for the rest of the run. A failure of this node ends the run.
@@ -178,22 +190,33 @@ struct SyncRun<'a> {
     window_rows: u64,
 }
 
-impl SyncRun<'_> {
+impl<'a> SyncRun<'a> {
+    fn new(cx: Cx, view: &'a View) -> Self {
+        Self {
+            cx,
+            view,
+            began: cx.now().wall,
+            complete_peers: BTreeMap::new(),
+            incomplete_peers: BTreeSet::new(),
+            damaged_peers: BTreeSet::new(),
+            failed_peers: BTreeSet::new(),
+            unreadable_peer: None,
+            skipped_reachable: false,
+            has_read_quorums: true,
+            pulled: 0,
+            window_rows: FIRST_WINDOW,
+        }
+    }
+
     /// Compares the tables of which every node has a full copy.
     async fn sync_full_copies(&mut self) -> Result<Coverage, PeerError> {
         let ring = &self.view.ring;
-        let ranges: Vec<_> =
-            FULL_COPY_TABLES.iter().map(|table| (*table, Position(0), Position(0))).collect();
+        let ranges = list_full_copy_ranges();
         let mut responders = Responders::default();
         for peer in ring.members() {
             if *peer != self.view.node {
                 self.pull_from_peer(*peer, &ranges, &mut responders).await?;
             }
-        }
-        let own = (!self.view.recovering).then_some(self.view.node);
-        let compared: Vec<NodeId> = responders.complete.iter().copied().chain(own).collect();
-        if ring.full_copy().count_among(&compared) >= ring.full_copy().sync_quorum() {
-            self.cx.control(Command::FullCopiesSynced).detach();
         }
         Ok(assess_coverage(self.view, &ring.full_copy_write_sets(), &responders))
     }

@@ -290,7 +290,7 @@ impl Membership {
         self.needs_sync |= gossip.missed_write;
         // Only on a new connection: a saturated line misses writes of objects all the time.
         if gossip.missed_write && (entry.digest.is_none() || entry.gossiped_at.is_none()) {
-            self.full_copy_sync = super::FullCopySync::Needed;
+            self.full_copy_sync.distrust_rows();
         }
         if !is_comparing && !entry.missed_write {
             entry.missed_bytes = 0;

@@ -198,7 +198,7 @@ impl Membership {
             save_at: None,
             progress: ProgressCounter::default(),
             needs_sync: false,
-            full_copy_sync: FullCopySync::Needed,
+            full_copy_sync: FullCopySync::default(),
             next_warning_at: now.mono,
             seed,
         };

@@ -13,6 +13,7 @@ mod net;
 mod paths;
 mod ready;
 mod recovering;
+mod revocations;
 mod schedule;
 mod slowness;
 mod trust;

@@ -11,14 +11,17 @@ use mews_base::{
     seed::Seed,
     time::{Instant, Now, Timestamp},
 };
+use mews_store::Answer;
 use mews_wire::Message;
 
 use crate::{
-    effect::{EffectId, PeerError},
+    effect::{Completion, EffectId, PeerError},
+    job::Job,
     node::{
         Contact, LinkId, Node, NodeEffect, NodeEvent, PeerResponse, SavedState, Setup, StateFile,
         Ticket,
     },
+    task::Task,
     view::Config,
 };
 
@@ -65,6 +68,7 @@ pub(super) struct TestMachine {
     pub(super) sync_hangs: bool,
     /// Its jobs end only when they are cancelled.
     pub(super) jobs_hang: bool,
+    pub(super) access_job_fails: bool,
     /// Delays its replies.
     pub(super) uplink_mbit: Option<u64>,
     boot: u64,
@@ -101,6 +105,13 @@ pub(super) fn host_id(number: usize) -> NodeId {
     NodeId(mews_base::id::Hash::of(&number.to_le_bytes()).0)
 }
 
+/// Answers the only read of a job, which then succeeds. A job whose task is dropped instead has failed.
+fn complete_idle_job(mut task: Task, now: Now) {
+    task.start(now);
+    let (id, _) = task.poll_effect().expect("the job reads");
+    task.handle_event(now, id, Completion::Read(Ok(Answer::Counts(vec![0]))));
+}
+
 impl Net {
     /// Stopped machines; all but the first know the first one's address.
     pub(super) fn new(count: usize) -> Self {
@@ -117,6 +128,7 @@ impl Net {
                 hangs_up: false,
                 sync_hangs: false,
                 jobs_hang: false,
+                access_job_fails: false,
                 uplink_mbit: None,
                 boot: 0,
                 syncing: None,
@@ -291,7 +303,9 @@ impl Net {
             let to = (host, id);
             match effect {
                 NodeEffect::Run(task) => {
-                    drop(task);
+                    if task.name() == Job::Access.name() && !self.machines[host].access_job_fails {
+                        complete_idle_job(task, self.clock(host));
+                    }
                     if !self.machines[host].jobs_hang {
                         self.schedule_event(JOB_DURATION, host, NetEvent::Done { to });
                     }

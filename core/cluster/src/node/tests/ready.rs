@@ -4,7 +4,6 @@ use super::{
     layouts::{apply_layout, start_quickstart_mesh, use_only_version},
     net::Net,
 };
-use crate::{job::Job, node::control::Command, view::AccessRows};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -58,29 +57,4 @@ fn node_without_a_layout_is_ready_at_once() {
     let mut net = Net::new(1);
     net.start(0);
     assert!(is_ready(&mut net, 0));
-}
-
-#[test]
-fn returning_node_trusts_its_access_rows_only_after_a_new_sync() {
-    let net = &mut stop_two_of_three();
-    let assess = |net: &Net| net.node(0).build_request_view().access_rows;
-    let control = |net: &mut Net, command| {
-        net.with_node(0, |node, now| node.control(now, command)).expect("accepted");
-    };
-    let sync = |net: &mut Net| {
-        control(net, Command::Start(Job::Sync));
-        net.run_for(SECOND * 2);
-        control(net, Command::FullCopiesSynced);
-    };
-    for _ in 0..2 {
-        sync(net);
-        assert_eq!(assess(net), AccessRows::CutOff);
-        net.start(1);
-        net.run_until(SECOND * 60, |net| net.is_mesh(&[0, 1]));
-        net.run_for(SECOND);
-        assert_eq!(assess(net), AccessRows::Unconfirmed);
-        sync(net);
-        assert_eq!(assess(net), AccessRows::Current, "one absent node costs no round trips");
-        net.stop(1);
-    }
 }

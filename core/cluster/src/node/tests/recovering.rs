@@ -13,8 +13,10 @@ use super::{
     net::{Net, host_id},
 };
 use crate::{
+    job::Job,
     node::{SavedState, layouts::Layouts},
     placement::{history::History, layout::Layout, trackers::Step},
+    rpc::ACK_LIFETIME,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -148,4 +150,30 @@ fn isolated_node_trusts_its_rows_after_a_timeout() {
     assert!(net.node(1).view().recovering);
     net.run_for(SECOND * 6);
     assert!(!net.node(1).view().recovering);
+}
+
+#[test]
+fn recovery_begins_only_after_the_acknowledgements_of_the_last_process_have_expired() {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    net.run_for(SECOND * 60);
+    for has_lost_rows in [false, true] {
+        net.stop(1);
+        net.machines[1].saved.has_lost_rows = has_lost_rows;
+        if has_lost_rows {
+            net.machines[1].saved.synced_version = 0;
+        }
+        // Only the node's own job counts here.
+        net.machines[1].sync_hangs = true;
+        net.machines[1].jobs_hang = true;
+        net.start(1);
+        let started_at = net.now;
+        let is_syncing = |net: &Net| {
+            let mut jobs = net.node(1).schedule.list_statuses();
+            jobs.any(|status| status.job == Job::Sync && status.due.is_none())
+        };
+        net.run_until(ACK_LIFETIME + SECOND, is_syncing);
+        assert_eq!(net.now.since(started_at) >= ACK_LIFETIME, has_lost_rows);
+    }
 }

@@ -1,0 +1,123 @@
+//! When a node trusts its own copy of keys and buckets.
+
+use std::time::Duration;
+
+use mews_base::time::Now;
+use mews_store::block::status::{DiskState, DiskStatus};
+
+use super::{
+    layouts::{apply_layout, start_quickstart_mesh, use_only_version},
+    net::{Net, host_id},
+};
+use crate::{
+    node::{Node, control::Command, gossip::DiskReport},
+    problem::{Subject, code},
+    rpc::ACK_LIFETIME,
+    testing::{create_disk, create_single_node},
+    view::AccessRows::{self, Current, CutOff, Unconfirmed},
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn assess(net: &Net, host: usize) -> AccessRows {
+    net.node(host).build_request_view().access_rows
+}
+
+fn are_all_current(net: &Net) -> bool {
+    (0..3).all(|host| assess(net, host) == Current)
+}
+
+fn start_three_nodes() -> Net {
+    let mut net = start_quickstart_mesh(3);
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    net.run_until(SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
+    net.run_for(SECOND * 40);
+    assert!(are_all_current(&net));
+    net
+}
+
+fn report_metadata_disk(node: &mut Node, now: Now, state: DiskState) {
+    let disk = DiskStatus { state, is_metadata: true, ..create_disk("/meta") };
+    node.record_disks(now, DiskReport { disks: vec![disk], ..DiskReport::default() });
+}
+
+#[test]
+fn new_cluster_repeats_the_comparison_until_it_succeeds() {
+    let net = &mut Net::running(3);
+    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
+    net.machines[0].access_job_fails = true;
+    apply_layout(net, 0, &[0, 1, 2], 3);
+    net.run_for(SECOND * 2);
+    assert_eq!([0, 1, 2].map(|host| assess(net, host)), [Unconfirmed, Current, Current]);
+    net.machines[0].access_job_fails = false;
+    net.run_until(SECOND * 3, are_all_current);
+}
+
+#[test]
+fn returning_node_trusts_its_rows_only_after_a_comparison() {
+    let net = &mut start_three_nodes();
+    net.stop(2);
+    for _ in 0..2 {
+        net.stop(1);
+        net.run_for(SECOND * 2);
+        assert_eq!(assess(net, 0), CutOff);
+        net.start(1);
+        net.run_until(SECOND * 60, |net| assess(net, 0) != CutOff);
+        assert_eq!(assess(net, 0), Unconfirmed);
+        net.run_for(SECOND * 2);
+        assert_eq!(assess(net, 0), Current, "one absent node costs no round trips");
+    }
+}
+
+#[test]
+fn missed_write_of_a_returning_peer_costs_round_trips_only_for_a_moment() {
+    let net = &mut start_three_nodes();
+    [0, 1].into_iter().for_each(|host| net.set_cut(host, 2, true));
+    net.run_until(SECOND * 60, |net| !net.node(0).view().is_up(host_id(2)));
+    net.with_node(2, |node, _| node.record_missed_write(host_id(0), 1));
+    net.cut_pairs.clear();
+    net.run_until(SECOND * 60, |net| assess(net, 0) == Unconfirmed);
+    net.run_until(SECOND * 2, |net| assess(net, 0) == Current);
+}
+
+#[test]
+fn node_distrusts_its_rows_while_its_metadata_disk_takes_no_writes() {
+    let net = &mut start_three_nodes();
+    for state in [DiskState::Hung, DiskState::Full, DiskState::Failing] {
+        net.with_node(0, |node, now| report_metadata_disk(node, now, state));
+        assert_eq!(assess(net, 0), Unconfirmed, "{state:?}");
+        net.run_for(SECOND * 10);
+        assert_eq!(assess(net, 0), Unconfirmed, "{state:?}");
+        net.with_node(0, |node, now| report_metadata_disk(node, now, DiskState::Ok));
+        assert_eq!(assess(net, 0), Unconfirmed, "it has not compared them yet");
+        net.run_until(SECOND * 2, are_all_current);
+    }
+}
+
+#[test]
+fn node_distrusts_a_damaged_database_unless_no_quorum_is_left() {
+    let net = &mut start_three_nodes();
+    let damage = code::DATABASE_DAMAGED.report(Subject::Node, "", "");
+    net.with_node(0, |node, now| node.set_problems(now, code::DATABASE_DAMAGED, [damage]));
+    net.run_for(SECOND * 5);
+    assert_eq!(assess(net, 0), Unconfirmed);
+    [1, 2].into_iter().for_each(|host| net.stop(host));
+    net.run_for(SECOND * 2);
+    assert_eq!(assess(net, 0), CutOff, "its own rows decide");
+}
+
+#[test]
+fn comparison_after_a_failed_commit_waits_for_the_end_of_that_write() {
+    let net = &mut start_three_nodes();
+    net.with_node(0, |node, now| node.control(now, Command::DistrustFullCopies)).unwrap();
+    net.run_for(ACK_LIFETIME - SECOND);
+    assert_eq!(assess(net, 0), Unconfirmed);
+    net.run_until(SECOND * 4, are_all_current);
+}
+
+#[test]
+fn single_node_trusts_its_rows_on_a_hung_disk() {
+    let mut node = create_single_node(Now::default());
+    report_metadata_disk(&mut node, Now::default(), DiskState::Hung);
+    assert_eq!(node.build_request_view().access_rows, Current);
+}
