@@ -187,7 +187,8 @@ fn a_rolling_upgrade_from_a_lower_level_fails_no_request() {
         let mut cluster = start_cluster(&old);
         let gateway = cluster.add_node(&old);
         cluster.wait_for_peers(&[0, 1, 2, gateway]);
-        cluster.run_cli(0, &["layout", "assign", &cluster.id(gateway), "--gateway"]);
+        let id = cluster.id(gateway);
+        cluster.run_cli(0, &["layout", "assign", &id, "--zone", "a", "--gateway"]);
         cluster.run_cli(0, &["layout", "apply", "--wait"]);
         for node in &mut cluster.nodes {
             assert!(node.terminate().success(), "{}", node.output());
