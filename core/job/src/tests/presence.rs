@@ -1,7 +1,7 @@
 //! A node is complete only after a check that fits the way in which its data directory can be wrong.
 
 use mews_cluster::job::BlockCheck;
-use mews_store::block::disk::Disk;
+use mews_store::block::{disk::Disk, presence::NEWEST_PREFIX};
 
 use super::*;
 use crate::block::inspect;
@@ -18,8 +18,9 @@ fn start_checked_host() -> Host {
 }
 
 fn store_blocks(host: &mut Host, numbers: std::ops::Range<u64>) {
-    for block in numbers.map(test_block) {
-        assert_eq!(host.files.store(std::slice::from_ref(&block)), [Ok(())]);
+    let blocks: Vec<Payload> = numbers.map(test_block).collect();
+    assert!(host.files.store(&blocks).iter().all(Result::is_ok));
+    for block in blocks {
         let batch = Batch::new(host.now.wall, vec![ref_row(test_id(1), &block)]);
         host.apply(&batch.with_stored_block(block.hash())).unwrap();
     }
@@ -69,15 +70,18 @@ fn plain_restart_gets_only_a_quick_check() {
 
 #[test]
 fn loss_of_any_folder_leads_to_a_full_check() {
+    let mut host = start_checked_host();
+    // Only the first blocks of each folder are to reveal the loss.
+    let rows = host.store.rows(Table::Meta).filter(|(it, _)| it.starts_with(NEWEST_PREFIX));
+    let removals = rows.map(|(row_key, _)| remove_op(Table::Meta, row_key.to_vec())).collect();
+    host.apply_ops(removals);
+    let mut lost = Vec::new();
     for folder in [0x00, 0x7f, 0xff] {
-        let mut host = bare_host(1);
-        // Earlier releases have not recorded the newest blocks.
-        host.put_data(POSITION, test_id(1), &Vec::from_iter((0..BLOCK_COUNT).map(test_block)));
-        assert_eq!(list_found_losses(&mut host), []);
         host.crash();
-        let lost: Vec<Hash> = host.blocks().into_iter().filter(|it| it.0[0] == folder).collect();
-        assert!(lost.len() > 2, "more than the quick check takes");
-        lost.iter().for_each(|block| host.lose_block(*block));
+        let blocks: Vec<Hash> = host.blocks().into_iter().filter(|it| it.0[0] == folder).collect();
+        assert!(blocks.len() > 2, "more than the quick check takes");
+        blocks.iter().for_each(|block| host.lose_block(*block));
+        lost.extend(blocks);
         assert_eq!(list_found_losses(&mut host), lost);
     }
 }
