@@ -91,7 +91,11 @@ pub fn run_command(
     let client = || Client::new(options);
     match command {
         Command::Status(_) => admin::cluster::run_status(&client()?),
-        Command::Health(args) => admin::cluster::run_health(&client()?, &args),
+        Command::Health(args) => {
+            let output = admin::cluster::run_health(&client()?, &args)?;
+            // The JSON has the reason, except for the warnings of `--strict`.
+            Ok(if as_json && !args.strict { output.without_reason() } else { output })
+        }
         Command::Alert(args) => run_with_node_names(&client()?, admin::alert::run_alert, args),
         Command::Lost(_) => admin::lost::run_lost(client()?, as_json),
         Command::Stats(_) => admin::cluster::run_stats(&client()?),

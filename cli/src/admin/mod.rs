@@ -105,6 +105,11 @@ impl Output {
         Self { failure, ..self }
     }
 
+    /// A failure then shows only in the exit code.
+    pub fn without_reason(self) -> Self {
+        Self { failure: self.failure.map(|_| String::new()), ..self }
+    }
+
     /// The text to print, and the reason for a failure, if any.
     pub fn render(self, as_json: bool, screen: Screen) -> (String, Option<String>) {
         let text = match self.json.filter(|_| as_json) {
