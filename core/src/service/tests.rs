@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::*;
 use crate::{
+    block::presence::{CHECK_KEY, CheckRow},
     effect::{ClientEffect, Completion, Effect, PeerEffect, ResponseBody},
     id::Hash,
     node::{Node, NodeEffect, NodeEvent, REQUESTS_MAX, Setup},
@@ -95,6 +96,8 @@ fn fetch_job_updates_missing_blocks_in_the_status() {
     };
     let row_key = key::block_count(Hash([7; 32]));
     store.put(Table::BlockError, &row_key, &table::encode(&row)).unwrap();
+    let passed = CheckRow { boot: 1, full: None, ..CheckRow::unchecked() };
+    store.put(Table::Meta, CHECK_KEY, &table::encode(&passed)).unwrap();
     let now = Now { mono: now.mono.after(SECOND), wall: now.wall.after(SECOND) };
     node.handle_timeout(now);
     let (run, mut task) = loop {
