@@ -306,6 +306,9 @@ fn foreign_database_file_error_does_not_suggest_restore() {
     home.open_ok();
     fs::write(home.meta(plan::DATABASE), "rubbish").expect("written");
     let error = home.open().err().expect("it does not open");
+    assert!(error.contains("it is damaged"), "a node has run in this directory: {error}");
+    fs::remove_file(home.meta(plan::OWNER_FILE)).expect("removed");
+    let error = home.open().err().expect("it does not open");
     assert!(
         error.contains("this is not a metadata database of Mews") && !error.contains("snapshot"),
         "{error}"
