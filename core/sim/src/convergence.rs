@@ -134,16 +134,7 @@ pub(crate) fn read_rows(
     host: usize,
     table: Table,
 ) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
-    let (db, _) = cluster.hosts[host].stores().ok_or_else(|| format!("host {host} is down"))?;
-    let rows = db.read(|snapshot| {
-        let mut rows = BTreeMap::new();
-        let mut cursor = snapshot.cursor(table, &[], None)?;
-        while cursor.advance()? {
-            rows.insert(cursor.key().to_vec(), cursor.value().to_vec());
-        }
-        Ok(rows)
-    });
-    rows.map_err(|error| format!("host {host}: {error}"))
+    cluster.hosts[host].read_rows(table)
 }
 
 /// The errors in a table. `belongs` tells whether a node must have a row; `None` if either is right.

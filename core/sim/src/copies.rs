@@ -73,6 +73,18 @@ pub(crate) fn locate_blocks(
     cluster: &Cluster,
     observer: &Host,
 ) -> Result<Vec<(String, Vec<NodeId>)>, String> {
+    let locate = |(name, block)| {
+        let holders = cluster.hosts.iter().filter(|host| has_file(host, block));
+        (name, holders.map(|host| host.node).collect())
+    };
+    Ok(list_blocks(cluster, observer)?.into_iter().map(locate).collect())
+}
+
+/// Each block of each object that a write quorum has, with the object's key.
+pub(crate) fn list_blocks(
+    cluster: &Cluster,
+    observer: &Host,
+) -> Result<Vec<(String, Hash)>, String> {
     let ring = &observer.view().ok_or("it is down")?.ring;
     let running = || cluster.hosts.iter().filter(|host| host.is_up());
     let load = |table| -> Result<Vec<(NodeId, TableRows)>, String> {
@@ -113,8 +125,7 @@ pub(crate) fn locate_blocks(
                 lines.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix));
             for line in list.filter_map(|(_, it)| decode::<BlockListRow>(Table::BlockList, it).ok())
             {
-                let holders = running().filter(|host| has_file(host, line.block));
-                found.push((name.to_string(), holders.map(|host| host.node).collect()));
+                found.push((name.to_string(), line.block));
             }
         }
     }

@@ -10,7 +10,10 @@ use std::{
 };
 
 use mews_core::block::{Payload, deferred::DeferredBlock, files::BlockStore};
-use mews_core::daemon::start::{self, JournalState};
+use mews_core::daemon::{
+    start::{self, JournalState},
+    startup::StartupError,
+};
 use mews_core::store::{
     BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, Outcome, ROWS_LOST, ReplacedVersions,
     SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
@@ -18,7 +21,7 @@ use mews_core::store::{
     copy,
     journal::{self, SyncPolicy},
     map::MapStore,
-    redb::{Db, Format},
+    redb::{Db, Format, OpenError},
 };
 
 use crate::{disk_image::DiskImage, rng::Rng};
@@ -107,6 +110,28 @@ impl DatabaseDisk {
         }
     }
 
+    #[must_use]
+    pub fn copy_without_damage(&self) -> Self {
+        let copy = self.copy();
+        copy.disk_image.forget_damage();
+        copy
+    }
+
+    /// Reads the rows of a copy, so that this disk and its process notice nothing.
+    ///
+    /// # Errors
+    /// The database does not open, or `read` fails.
+    pub fn read_copy<R>(
+        &self,
+        delays: DeletionDelays,
+        read: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
+    ) -> Result<R, String> {
+        let db = self.copy().open(delays)?;
+        let result = db.read(read);
+        db.close();
+        result.map_err(|error| error.to_string())
+    }
+
     /// Reads the in-memory tables, also while no process has them open. `None` with redb.
     pub fn peek<R>(&self, read: impl FnOnce(&dyn Snapshot) -> R) -> Option<R> {
         (self.engine == Engine::Map).then(|| read(&self.lock_tables().store))
@@ -155,39 +180,63 @@ impl DatabaseDisk {
         }
     }
 
-    /// Opens or creates the database, counts the boot, and replays the journal. Also returns the journal's blocks.
+    /// Opens the database and replays its journal, for a look at its rows.
+    ///
+    /// # Errors
+    /// It does not open.
+    pub fn open(&self, delays: DeletionDelays) -> Result<Database, String> {
+        let db = self.open_without_journal(delays).map_err(|error| error.to_string())?;
+        match self.replay_journal(&db) {
+            Ok(_) => Ok(db),
+            Err(error) => {
+                db.close();
+                Err(error.to_string())
+            }
+        }
+    }
+
+    /// Also returns the journal's blocks.
+    ///
+    /// # Errors
+    /// The error that the operator gets if it does not replay.
+    pub fn replay_journal(
+        &self,
+        db: &Database,
+    ) -> Result<(JournalState, Vec<Payload>), StartupError> {
+        let Database::Redb(db) = db else { return Ok((JournalState::Ended, Vec::new())) };
+        let read = || Ok(Some(self.disk_image.journal()).filter(|bytes| !bytes.is_empty()));
+        let (journal, blocks) = start::replay_journal(db, "journal", read, "")?;
+        let is_lost = matches!(journal, JournalState::Incomplete | JournalState::Newer);
+        if is_lost && !self.has_lost_journal {
+            return Err(StartupError::explained(format!(
+                "the journal was not replayed: {journal:?}"
+            )));
+        }
+        Ok((journal, blocks))
+    }
+
+    /// Opens or creates the database, and counts the boot.
     ///
     /// # Errors
     /// The error that the operator gets if it does not open.
-    pub fn open(
-        &self,
-        delays: DeletionDelays,
-    ) -> Result<(Database, JournalState, Vec<Payload>), String> {
+    pub fn open_without_journal(&self, delays: DeletionDelays) -> Result<Database, StartupError> {
         match self.engine {
-            Engine::Redb => {
-                let db = Db::open(self.disk_image.open(), CACHE_SIZE, delays);
-                let db = db.map_err(|error| error.to_string())?;
-                let read = || Ok(Some(self.disk_image.journal()).filter(|bytes| !bytes.is_empty()));
-                let replayed = start::replay_journal(&db, "journal", read, "");
-                let (journal, blocks) = replayed.map_err(|error| error.to_string())?;
-                let is_lost = matches!(journal, JournalState::Incomplete | JournalState::Newer);
-                if is_lost && !self.has_lost_journal {
-                    return Err(format!("the journal was not replayed: {journal:?}"));
-                }
-                Ok((Database::Redb(Box::new(db)), journal, blocks))
-            }
+            Engine::Redb => match Db::open(self.disk_image.open(), CACHE_SIZE, delays) {
+                Ok(db) => Ok(Database::Redb(Box::new(db))),
+                Err(OpenError::Damaged(reason)) => Err(StartupError::DamagedDatabase { reason }),
+                Err(error) => Err(StartupError::explained(error)),
+            },
             Engine::Map => {
                 let mut rows = self.lock_tables();
                 let before =
-                    rows.store.get(Table::Meta, BOOT_COUNT_KEY).map_err(|e| e.to_string())?;
+                    rows.store.get(Table::Meta, BOOT_COUNT_KEY).map_err(StartupError::explained)?;
                 let before = before.and_then(|bytes| bytes.try_into().ok());
                 let boot = before.map_or(0, u64::from_be_bytes) + 1;
                 let put = rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes());
-                put.map_err(|error| error.to_string())?;
+                put.map_err(StartupError::explained)?;
                 *rows.store.replaced_versions() = ReplacedVersions::default();
                 drop(rows);
-                let db = Database::Map { map: self.tables.clone(), boot, delays };
-                Ok((db, JournalState::Ended, Vec::new()))
+                Ok(Database::Map { map: self.tables.clone(), boot, delays })
             }
         }
     }
@@ -216,7 +265,7 @@ impl DatabaseDisk {
     pub fn copy_without_journal(&self, delays: DeletionDelays) -> Result<Self, String> {
         let copy = self.copy();
         if self.engine == Engine::Redb
-            && let (Database::Redb(db), ..) = copy.open(delays)?
+            && let Database::Redb(db) = copy.open(delays)?
         {
             db.end_journal().map_err(|error| error.to_string())?;
             copy.disk_image.replace_journal(Vec::new()).map_err(|error| error.to_string())?;
@@ -262,6 +311,19 @@ impl Database {
         }
     }
 
+    pub fn is_damaged(&self) -> bool {
+        matches!(self, Self::Redb(db) if db.is_damaged())
+    }
+
+    /// redb may panic when it closes a damaged database.
+    pub fn close(self) {
+        if let Self::Redb(db) = self
+            && db.is_damaged()
+        {
+            db.close_damaged();
+        }
+    }
+
     pub fn format(&self) -> Format {
         match self {
             Self::Redb(db) => db.format(),
@@ -281,6 +343,19 @@ impl Database {
                 key,
                 value,
             ),
+        }
+    }
+
+    /// As [`Db::remove_meta`].
+    ///
+    /// # Errors
+    /// Errors of the engine.
+    pub fn remove_meta(&self, key: &[u8]) -> Result<(), StoreError> {
+        match self {
+            Self::Redb(db) => db.remove_meta(key),
+            Self::Map { map, .. } => {
+                map.lock().unwrap_or_else(PoisonError::into_inner).store.delete(Table::Meta, key)
+            }
         }
     }
 

@@ -2,8 +2,8 @@
 //! faults.
 
 use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use mews_core::{
@@ -19,7 +19,7 @@ use mews_core::{
 
 use crate::fault::PlantedFault;
 
-/// The directory of the database. It can be full or hung; a dead one ends the process.
+/// The directory of the database. It can be full, hung or dead.
 pub const METADATA_DIR: &str = "meta";
 
 /// A lasting fault of one directory.
@@ -41,11 +41,19 @@ pub struct SimDisk {
     owner: Mutex<Option<DataDirOwner>>,
     fault: Option<PlantedFault>,
     dir_faults: Mutex<BTreeMap<String, DirFault>>,
+    /// The files with a bad sector.
+    unreadable: Mutex<BTreeSet<String>>,
 }
 
 impl SimDisk {
     pub fn new(fault: Option<PlantedFault>) -> Self {
-        Self { mem: MemDisk::new(), owner: Mutex::default(), fault, dir_faults: Mutex::default() }
+        Self {
+            mem: MemDisk::new(),
+            owner: Mutex::default(),
+            fault,
+            dir_faults: Mutex::default(),
+            unreadable: Mutex::default(),
+        }
     }
 
     /// Another disk with the same files.
@@ -88,13 +96,26 @@ impl SimDisk {
             .copied()
     }
 
+    /// Reads of this file fail with EIO, until it is replaced.
+    pub fn set_unreadable(&self, path: &str) {
+        self.lock_unreadable().insert(path.to_owned());
+    }
+
+    pub fn is_unreadable(&self, path: &str) -> bool {
+        self.lock_unreadable().contains(path)
+    }
+
+    fn lock_unreadable(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.unreadable.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn check_dir(&self, path: &str) -> Result<(), DiskError> {
         match self.find_dir_fault(path) {
             None | Some(DirFault::Full) => Ok(()),
             Some(DirFault::Hung) => {
                 Err(DiskError::Other("a call has reached a hung disk".to_owned()))
             }
-            Some(DirFault::Dead) => Err(DiskError::Other("Input/output error".to_owned())),
+            Some(DirFault::Dead) => Err(describe_eio()),
             Some(DirFault::Vanished) => Err(DiskError::NotFound),
         }
     }
@@ -110,9 +131,14 @@ impl SimDisk {
     }
 }
 
+fn describe_eio() -> DiskError {
+    DiskError::Other("Input/output error".to_owned())
+}
+
 impl Disk for SimDisk {
     fn create(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.check_dir(path)?;
+        self.lock_unreadable().remove(path);
         self.mem.create(path, bytes)
     }
 
@@ -123,7 +149,13 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         self.check_dir(from)?;
-        self.mem.rename(from, to)
+        self.mem.rename(from, to)?;
+        let mut unreadable = self.lock_unreadable();
+        unreadable.remove(to);
+        if unreadable.remove(from) {
+            unreadable.insert(to.to_owned());
+        }
+        Ok(())
     }
 
     fn sync_dirs(&self, paths: &[String]) -> Result<(), DiskError> {
@@ -137,7 +169,9 @@ impl Disk for SimDisk {
 
     fn overwrite(&self, path: &str, bytes: &[u8]) -> Result<(), DiskError> {
         self.check_dir(path)?;
-        self.mem.overwrite(path, bytes)
+        self.mem.overwrite(path, bytes)?;
+        self.lock_unreadable().remove(path);
+        Ok(())
     }
 
     fn watch_file_system(&self, dir: &str) -> Result<bool, DiskError> {
@@ -166,7 +200,8 @@ impl Disk for SimDisk {
 
     fn read(&self, path: &str) -> Result<Vec<u8>, DiskError> {
         self.check_dir(path)?;
-        self.mem.read(path)
+        let bytes = self.mem.read(path)?;
+        if self.is_unreadable(path) { Err(describe_eio()) } else { Ok(bytes) }
     }
 
     fn stat(&self, path: &str) -> Result<Option<DirEntry>, DiskError> {

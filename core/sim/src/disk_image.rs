@@ -1,8 +1,10 @@
 //! The disk under the metadata database and its journal. It has 512-byte sectors, and loses or tears writes that were not synced.
+//! Damage lies over the sound bytes, so that the checkers can still read those.
 
 use std::{
     collections::BTreeMap,
     fmt, io,
+    ops::Range,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -13,6 +15,33 @@ use redb::StorageBackend;
 const SECTOR_SIZE: usize = 512;
 
 type Sector = [u8; SECTOR_SIZE];
+
+/// The size of redb's pages. Larger ones consist of several.
+const PAGE_SIZE: usize = 4096;
+
+const EIO: i32 = 5;
+
+/// Damage to a page of the database. It lasts until the page is written again, when a real disk takes a spare sector.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PageDamage {
+    Zeroed,
+    /// Reads fail with EIO.
+    Unreadable,
+    /// A bit of the byte at this offset in the file.
+    Flipped {
+        offset: usize,
+    },
+}
+
+impl PageDamage {
+    /// The damaged bytes of the file.
+    fn find_range(self, page: usize) -> Range<usize> {
+        match self {
+            Self::Zeroed | Self::Unreadable => page..page + PAGE_SIZE,
+            Self::Flipped { offset } => offset..offset + 1,
+        }
+    }
+}
 
 /// A disk with the database and its journal. Outlives the processes that have them open.
 #[derive(Clone, Default)]
@@ -30,6 +59,14 @@ struct DiskState {
     is_full: bool,
     /// A planted fault: syncs do nothing.
     ignores_syncs: bool,
+    /// Each with its offset.
+    bad_pages: Vec<(usize, PageDamage)>,
+    /// Every call fails with EIO.
+    is_failing: bool,
+    /// Whether it has had bad pages, or has been failing.
+    has_failed: bool,
+    /// The offsets of the latest reads, if they are recorded.
+    reads: Option<Vec<usize>>,
 }
 
 #[derive(Clone, Default)]
@@ -158,6 +195,61 @@ impl DiskImage {
         state.stop_at.is_some_and(|stop| state.steps > stop)
     }
 
+    pub fn is_failing(&self) -> bool {
+        self.lock().is_failing
+    }
+
+    pub fn set_failing(&self, is_failing: bool) {
+        let mut state = self.lock();
+        state.is_failing = is_failing;
+        state.has_failed |= is_failing;
+    }
+
+    pub fn damage_page(&self, offset: usize, damage: PageDamage) {
+        let mut state = self.lock();
+        state.bad_pages.push((offset, damage));
+        state.has_failed = true;
+    }
+
+    pub fn list_bad_pages(&self) -> Vec<(usize, PageDamage)> {
+        self.lock().bad_pages.clone()
+    }
+
+    /// Whether a read may fail, or may have failed.
+    pub fn has_failed(&self) -> bool {
+        self.lock().has_failed
+    }
+
+    pub fn forget_damage(&self) {
+        let mut state = self.lock();
+        state.bad_pages.clear();
+        state.has_failed = false;
+    }
+
+    /// The offset of these bytes in the database's file, from this one on.
+    pub fn find_bytes(&self, from: usize, wanted: &[u8]) -> Option<usize> {
+        let state = self.lock();
+        let mut windows = state.database.current.get(from..)?.windows(wanted.len());
+        windows.position(|bytes| bytes == wanted).map(|at| from + at)
+    }
+
+    /// Returns the offsets of the reads since the last call.
+    pub fn record_reads(&self) -> Vec<usize> {
+        self.lock().reads.replace(Vec::new()).unwrap_or_default()
+    }
+
+    /// Renames the database of another disk over this one's, which lies on other sectors. The journal stays.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    pub fn replace_database(&self, other: &Self) -> io::Result<()> {
+        let handle = self.open();
+        let mut state = handle.count_step()?;
+        state.database = other.lock().database.clone();
+        state.bad_pages.clear();
+        Ok(())
+    }
+
     /// Plants a fault: from now on, syncs do nothing.
     pub fn ignore_syncs(&self) {
         self.lock().ignores_syncs = true;
@@ -187,8 +279,16 @@ impl DiskImage {
             database: SimFile::from_bytes(database.clone()),
             journal: SimFile::from_bytes(journal.clone()),
             ignores_syncs: state.ignores_syncs,
+            bad_pages: state.bad_pages.clone(),
             ..DiskState::default()
         })))
+    }
+
+    #[must_use]
+    pub fn copy_without_damage(&self) -> Self {
+        let copy = self.copy();
+        copy.forget_damage();
+        copy
     }
 
     /// A fingerprint of the database's file, as a process reads it.
@@ -223,9 +323,14 @@ impl FileHandle {
         }
     }
 
+    fn lock_if_working(&self) -> io::Result<MutexGuard<'_, DiskState>> {
+        let state = self.lock_if_alive()?;
+        if state.is_failing { Err(io::Error::from_raw_os_error(EIO)) } else { Ok(state) }
+    }
+
     /// Counts a step that changes the disk. Fails from the step at which the power fails.
     fn count_step(&self) -> io::Result<MutexGuard<'_, DiskState>> {
-        let mut state = self.lock_if_alive()?;
+        let mut state = self.lock_if_working()?;
         state.steps += 1;
         match state.stop_at {
             Some(stop) if state.steps > stop => Err(io::Error::other("the power has failed")),
@@ -248,11 +353,24 @@ impl StorageBackend for FileHandle {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut state = self.lock_if_alive()?;
+        let mut state = self.lock_if_working()?;
         let at = to_index(offset);
+        state.reads.iter_mut().for_each(|reads| reads.push(at));
         let current = &self.file(&mut state).current;
         let bytes = current.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
         out.copy_from_slice(bytes);
+        for (page, damage) in state.bad_pages.iter().filter(|_| !self.is_journal) {
+            let hit = damage.find_range(*page);
+            let hit = hit.start.max(at)..hit.end.min(at + out.len());
+            if hit.is_empty() {
+                continue;
+            }
+            match damage {
+                PageDamage::Zeroed => out[hit.start - at..hit.end - at].fill(0),
+                PageDamage::Unreadable => return Err(io::Error::from_raw_os_error(EIO)),
+                PageDamage::Flipped { offset } => out[offset - at] ^= 0x10,
+            }
+        }
         Ok(())
     }
 
@@ -270,7 +388,12 @@ impl StorageBackend for FileHandle {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file(&mut *self.count_step()?).write(offset, data)
+        let mut state = self.count_step()?;
+        if !self.is_journal {
+            let written = to_index(offset)..to_index(offset) + data.len();
+            state.bad_pages.retain(|(page, it)| !written.contains(&it.find_range(*page).start));
+        }
+        self.file(&mut state).write(offset, data)
     }
 }
 
@@ -303,6 +426,26 @@ mod tests {
             }
         }
         assert!(kept > 2 && lost > 2 && torn > 10, "{kept} kept, {lost} lost, {torn} torn");
+    }
+
+    #[test]
+    fn damage_lasts_until_its_page_is_written() {
+        let disk_image = DiskImage::default();
+        let file = disk_image.open();
+        file.set_len(3 * 4096).unwrap();
+        file.write(0, &[1; 3 * 4096]).unwrap();
+        disk_image.damage_page(0, PageDamage::Flipped { offset: 4095 });
+        disk_image.damage_page(4096, PageDamage::Zeroed);
+        disk_image.damage_page(8192, PageDamage::Unreadable);
+        let mut bytes = [0; 3];
+        file.read(4094, &mut bytes).unwrap();
+        assert_eq!(bytes, [1, 0x11, 0]);
+        assert!(file.read(8190, &mut bytes).is_err());
+        disk_image.copy_without_damage().open().read(8190, &mut bytes).unwrap();
+        assert_eq!(bytes, [1; 3]);
+        file.write(8192, &[2; 4096]).unwrap();
+        file.read(8190, &mut bytes).unwrap();
+        assert_eq!(bytes, [0, 0, 2]);
     }
 
     #[test]

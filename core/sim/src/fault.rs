@@ -113,11 +113,19 @@ pub enum PlantedFault {
     AlwaysHealthy,
     /// The status counts the copies that the layout assigns, whether they exist or not.
     AssumedCopies,
+    /// A salvage begins with no objects, and relies on the other nodes.
+    EmptySalvage,
+    /// A snapshot does not report the damaged rows that it copies.
+    UnverifiedSnapshot,
+    /// A node that announces a salvage waits for ever.
+    EndlessWait,
+    /// A copied data directory is assumed to have all its files.
+    UncheckedCopy,
 }
 
 impl PlantedFault {
     /// Faults that show on a single node.
-    pub const SINGLE_NODE: [Self; 20] = [
+    pub const SINGLE_NODE: [Self; 23] = [
         Self::NoDatabaseSync,
         Self::NoJournalSync,
         Self::NoFileSync,
@@ -138,10 +146,13 @@ impl PlantedFault {
         Self::WrongCounters,
         Self::LostQueueItems,
         Self::SelfCopyWins,
+        Self::EmptySalvage,
+        Self::UnverifiedSnapshot,
+        Self::UncheckedCopy,
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 36] = [
+    pub const CLUSTER: [Self; 39] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -178,6 +189,9 @@ impl PlantedFault {
         Self::ForgedLevel,
         Self::AlwaysHealthy,
         Self::AssumedCopies,
+        Self::EmptySalvage,
+        Self::EndlessWait,
+        Self::UncheckedCopy,
     ];
 
     /// The name on the command line and in scenarios.
@@ -237,6 +251,10 @@ impl PlantedFault {
             Self::ForgedLevel => "levels",
             Self::AlwaysHealthy => "health",
             Self::AssumedCopies => "copies",
+            Self::EmptySalvage => "empty-salvage",
+            Self::UnverifiedSnapshot => "unverified-snapshot",
+            Self::EndlessWait => "endless-wait",
+            Self::UncheckedCopy => "unchecked-copy",
         }
     }
 

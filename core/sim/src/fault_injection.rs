@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mews_core::{
+    block::chore::{BlockChore, ChoreReport},
     effect::{ClientEffect, Completion, Effect, LocalEffect, PeerEffect, PeerError},
     id::VersionId,
     job::Job,
@@ -91,6 +92,10 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::LostEvents
         | PlantedFault::ForgedLevel
         | PlantedFault::AssumedCopies
+        | PlantedFault::EmptySalvage
+        | PlantedFault::UnverifiedSnapshot
+        | PlantedFault::EndlessWait
+        | PlantedFault::UncheckedCopy
         | PlantedFault::AlwaysHealthy => {}
     }
 }
@@ -110,6 +115,13 @@ pub fn forge_completion(fault: PlantedFault, task: &str, effect: &Effect) -> Opt
         (fault, task, effect)
     {
         return Some(Completion::Held(Ok(vec![true; blocks.len()])));
+    }
+    if let (
+        PlantedFault::UncheckedCopy,
+        Effect::Local(LocalEffect::Chore(BlockChore::Search { .. })),
+    ) = (fault, effect)
+    {
+        return Some(Completion::Chore(Ok(ChoreReport::Files(Vec::new()))));
     }
     let Effect::At(_, PeerEffect::Read(read)) = effect else { return None };
     if fault != PlantedFault::BlindIntentDrop || task != Job::Intents.name() {

@@ -2,6 +2,7 @@
 
 use std::{
     ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
     process::ExitCode,
     sync::{
         Mutex, PoisonError,
@@ -12,10 +13,11 @@ use std::{
 
 use argh::FromArgs;
 use mews_sim::{
+    disk_faults::DiskFaultChoice,
     fault::PlantedFault,
     planted,
     scale::{self, TrafficCost},
-    scenario::{self, RunSetup},
+    scenario::{self, PlanOverrides, RunSetup},
     workload::{RunReport, SingleNodeScenario},
     world::RunStats,
 };
@@ -123,8 +125,11 @@ fn load_setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<RunS
             let text = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
             scenario::parse(&text).map_err(|error| format!("{path}: {error}"))?.setup
         }
-        None if single => RunSetup::SingleNode(Box::<SingleNodeScenario>::default()),
-        None => RunSetup::default(),
+        None if single => RunSetup::SingleNode(Box::new(SingleNodeScenario {
+            disk_faults: DiskFaultChoice::Random,
+            ..SingleNodeScenario::default()
+        })),
+        None => RunSetup::Cluster(PlanOverrides::default().with("disk_faults", "random")),
     };
     if let Some(ops) = ops {
         setup.set_ops(ops);
@@ -134,6 +139,7 @@ fn load_setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<RunS
 
 fn main() -> ExitCode {
     let arguments: Arguments = argh::from_env();
+    hide_panics_of_redb();
     let passed = match arguments.command {
         Command::Run(run) => run_seeds(&run),
         Command::Replay(replay) => replay_seed(&replay),
@@ -150,6 +156,16 @@ fn main() -> ExitCode {
     }
 }
 
+/// redb panics on each damaged page, and the store catches that. A panic that is not caught still fails the run.
+fn hide_panics_of_redb() {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.location().is_some_and(|location| location.file().contains("/redb-")) {
+            report(panic);
+        }
+    }));
+}
+
 fn format_stats(stats: &RunStats) -> String {
     let numbers = [
         (stats.effects, "effects"),
@@ -164,6 +180,11 @@ fn format_stats(stats: &RunStats) -> String {
         (stats.slowdowns, "slow links and disks"),
         (stats.disk_errors, "disk errors"),
         (stats.corruptions, "rotten blocks"),
+        (stats.outages, "outages of disks"),
+        (stats.bad_pages, "bad pages"),
+        (stats.partial_copies, "disks copied partly"),
+        (stats.salvages, "salvages"),
+        (stats.snapshots, "snapshots"),
         (stats.wipes, "disks lost"),
         (stats.restores, "old databases put back"),
         (stats.losses, "partial losses"),
@@ -210,7 +231,7 @@ fn run_seeds(run: &RunCommand) -> Result<bool, String> {
                     if seed >= run.seeds.end || is_over() {
                         return;
                     }
-                    let report = setup.run(seed);
+                    let report = run_catching_panics(&setup, seed);
                     let mut sum = sum.lock().unwrap_or_else(PoisonError::into_inner);
                     if !run.brief || !report.errors.is_empty() {
                         print_report(&report);
@@ -248,6 +269,15 @@ fn run_seeds(run: &RunCommand) -> Result<bool, String> {
     Ok(sum.failed.is_empty())
 }
 
+/// A panic fails its seed, and names it.
+fn run_catching_panics(setup: &RunSetup, seed: u64) -> RunReport {
+    catch_unwind(AssertUnwindSafe(|| setup.run(seed))).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        RunReport::failed(seed, format!("panic: {}", text.unwrap_or_default()))
+    })
+}
+
 fn replay_command(run: &RunCommand, seed: u64) -> String {
     let mut command = format!("cargo run --profile sim -p mews-sim -- replay {seed}");
     if let Some(ops) = run.ops {
@@ -265,7 +295,7 @@ fn replay_command(run: &RunCommand, seed: u64) -> String {
 fn replay_seed(replay: &ReplayCommand) -> Result<bool, String> {
     let mut setup = load_setup(replay.scenario.as_deref(), replay.single, replay.ops)?;
     setup.keep_trace();
-    let report = setup.run(replay.seed);
+    let report = run_catching_panics(&setup, replay.seed);
     for line in &report.trace_lines {
         println!("{line}");
     }

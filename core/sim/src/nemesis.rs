@@ -9,7 +9,10 @@ use mews_core::{
 
 use crate::{
     host::{Crash, Host},
-    stress::{NEMESIS_WAKE, Stress},
+    stress::{
+        NEMESIS_WAKE, Stress,
+        failing_disks::{WAKE_CHECK_COPY, WAKE_END_OUTAGE},
+    },
     swarm::Disruption,
 };
 
@@ -18,6 +21,9 @@ const WAKE_NEXT_FAULT: u64 = NEMESIS_WAKE;
 const WAKE_HEAL_NET: u64 = 2 * NEMESIS_WAKE;
 const WAKE_BOOT: u64 = 3 * NEMESIS_WAKE;
 const WAKE_FAST_DISK: u64 = 4 * NEMESIS_WAKE;
+
+/// The pause after which the supervisor starts a process that has ended by itself.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
 
 impl Stress {
     pub(crate) fn schedule_fault(&mut self) {
@@ -35,6 +41,8 @@ impl Stress {
         match number - number % NEMESIS_WAKE {
             WAKE_BOOT if !self.cluster.hosts[host].is_up() => self.boot(host)?,
             WAKE_FAST_DISK => self.cluster.hosts[host].set_slowdown(1),
+            WAKE_END_OUTAGE => self.end_outage(host)?,
+            WAKE_CHECK_COPY => self.watch_copied_dir(host)?,
             WAKE_HEAL_NET => self.cluster.net.heal(&mut self.cluster.world),
             WAKE_NEXT_FAULT if !self.faults_stopped => {
                 let disruption = self.rng.pick(&self.plan.faults.clone());
@@ -55,7 +63,7 @@ impl Stress {
         self.rng.index(self.cluster.hosts.len())
     }
 
-    fn inject_fault(&mut self, disruption: Disruption) -> Result<(), String> {
+    pub(crate) fn inject_fault(&mut self, disruption: Disruption) -> Result<(), String> {
         match disruption {
             Disruption::Kill => self.inject_crash(Crash::Kill),
             Disruption::PowerFailure => self.inject_crash(Crash::Power),
@@ -146,6 +154,17 @@ impl Stress {
             self.allow_to_break(request);
         }
         self.cluster.crash(host, how);
+    }
+
+    pub(crate) fn handle_exit(&mut self, host: usize) {
+        if self.cluster.hosts[host].is_up() {
+            self.stop_host(host, Crash::Kill);
+            self.schedule_restart(host);
+        }
+    }
+
+    pub(crate) fn schedule_restart(&mut self, host: usize) {
+        self.cluster.wake_in(RESTART_DELAY, WAKE_BOOT + host as u64);
     }
 
     fn inject_crash(&mut self, how: Crash) {

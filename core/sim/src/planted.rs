@@ -17,6 +17,9 @@
 //! | the status claims only copies that exist | `Stress::check_copy_claims` | copies |
 //! | no command destroys the last copy | `operator` | origin |
 //! | one bucket per name; its deletion loses no object | `bucket_history::find_order` | promises, seal |
+//! | [`KEEPS_READABLE`] | `Host::check_salvage`, `Host::check_removal` | empty-salvage, unverified-snapshot |
+//! | [`BECOMES_WHOLE`] | `Stress::wait_until_whole` | endless-wait |
+//! | [`COUNTS_ON_EVIDENCE`] | `Stress::find_false_claim`, `Stress::check_copied_dir` | unchecked-copy |
 //!
 //! Bugs that have lost acknowledged data, and the faults that reproduce them:
 //!
@@ -46,6 +49,7 @@
 
 use crate::{
     disaster::Disaster,
+    disk_faults::{DiskFault, DiskFaultChoice},
     fault::PlantedFault,
     race,
     scenario::PlanOverrides,
@@ -53,6 +57,17 @@ use crate::{
     stress,
     workload::{self, SingleNodeScenario},
 };
+
+// The properties of self-repair. An error begins with the one that it violates.
+
+/// An automatic remedy discards nothing that can still be read.
+pub const KEEPS_READABLE: &str = "a remedy discards readable data";
+
+/// When faults end, the cluster becomes whole by itself, or a problem names what the operator must do.
+pub const BECOMES_WHOLE: &str = "it does not become whole";
+
+/// A copy counts only on evidence that fits the way in which it can be wrong.
+pub const COUNTS_ON_EVIDENCE: &str = "a copy counts without evidence";
 
 /// The maximum number of seeds to try for each fault. The rarest shows in about one of 40.
 const SEEDS_MAX: u64 = 200;
@@ -81,6 +96,8 @@ enum FaultSetting {
     Disaster(Disaster, &'static [(&'static str, &'static str)]),
     /// A cluster in which a script forces the necessary coincidence.
     Scripted(Script),
+    /// Disks fail in this way, and the check of this property must catch the fault.
+    FailingDisks { by: DiskFault, property: &'static str, is_alone: bool },
 }
 
 const fn on_single_node(fault: PlantedFault) -> FaultCase {
@@ -106,8 +123,24 @@ const fn in_script(fault: PlantedFault, script: Script) -> FaultCase {
     FaultCase { fault, setting: FaultSetting::Scripted(script) }
 }
 
+const fn with_failing_disks(
+    fault: PlantedFault,
+    by: DiskFault,
+    property: &'static str,
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::FailingDisks { by, property, is_alone: false } }
+}
+
+const fn with_failing_disk_alone(
+    fault: PlantedFault,
+    by: DiskFault,
+    property: &'static str,
+) -> FaultCase {
+    FaultCase { fault, setting: FaultSetting::FailingDisks { by, property, is_alone: true } }
+}
+
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 57] = [
+pub const ALL: [FaultCase; 63] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -128,6 +161,13 @@ pub const ALL: [FaultCase; 57] = [
     on_single_node(PlantedFault::WrongCounters),
     on_single_node(PlantedFault::LostQueueItems),
     on_single_node(PlantedFault::SelfCopyWins),
+    with_failing_disk_alone(PlantedFault::EmptySalvage, DiskFault::ZeroedPage, KEEPS_READABLE),
+    with_failing_disk_alone(PlantedFault::UnverifiedSnapshot, DiskFault::RowRot, KEEPS_READABLE),
+    with_failing_disk_alone(
+        PlantedFault::UncheckedCopy,
+        DiskFault::PartialReturn,
+        COUNTS_ON_EVIDENCE,
+    ),
     in_cluster(PlantedFault::QuorumOfOne, &[("faults", "cut, kill"), ("night", "no")]),
     in_cluster(PlantedFault::EarlyCommitAck, &[("faults", "power"), ("night", "no")]),
     in_cluster(PlantedFault::NoAntiEntropy, &[("faults", "kill"), ("night", "no")]),
@@ -279,6 +319,9 @@ pub const ALL: [FaultCase; 57] = [
         ],
     ),
     in_script(PlantedFault::AssumedCopies, scripts::growth::EARLY_DEATH),
+    with_failing_disks(PlantedFault::EmptySalvage, DiskFault::PageSector, KEEPS_READABLE),
+    with_failing_disks(PlantedFault::EndlessWait, DiskFault::ZeroedPage, BECOMES_WHOLE),
+    with_failing_disks(PlantedFault::UncheckedCopy, DiskFault::PartialReturn, COUNTS_ON_EVIDENCE),
 ];
 
 /// Many clients create and delete one object concurrently.
@@ -341,10 +384,11 @@ impl FaultCase {
     /// The setting, in words.
     pub fn setting_name(&self) -> &'static str {
         match self.setting {
-            FaultSetting::SingleNode => "alone",
-            FaultSetting::Cluster(_) | FaultSetting::Disaster(..) | FaultSetting::Scripted(_) => {
-                "cluster"
-            }
+            FaultSetting::SingleNode | FaultSetting::FailingDisks { is_alone: true, .. } => "alone",
+            FaultSetting::Cluster(_)
+            | FaultSetting::Disaster(..)
+            | FaultSetting::Scripted(_)
+            | FaultSetting::FailingDisks { .. } => "cluster",
         }
     }
 
@@ -353,6 +397,11 @@ impl FaultCase {
     pub fn detect(&self) -> Option<Detection> {
         (1..=SEEDS_MAX).find_map(|seed| {
             let error = self.find_first_error(seed, Some(self.fault))?;
+            if let FaultSetting::FailingDisks { property, .. } = self.setting
+                && !error.starts_with(property)
+            {
+                return None;
+            }
             self.find_first_error(seed, None).is_none().then_some(Detection { seed, error })
         })
     }
@@ -372,6 +421,22 @@ impl FaultCase {
             FaultSetting::Scripted(script) => scripts::run_script(script, seed, fault),
             FaultSetting::Cluster(lines) => {
                 run_cluster(&with_lines(small_cluster(), lines), seed, fault)
+            }
+            FaultSetting::FailingDisks { by, is_alone: true, .. } => {
+                let disk_faults = DiskFaultChoice::Listed(vec![by]);
+                let mut scenario =
+                    SingleNodeScenario { ops: 60, disk_faults, ..SingleNodeScenario::default() };
+                scenario.options.fault = fault;
+                workload::run(seed, &scenario).errors.into_iter().next()
+            }
+            FaultSetting::FailingDisks { by, .. } => {
+                let lines = [
+                    ("faults", ""),
+                    ("small_only", "no"),
+                    ("night", "no"),
+                    ("disk_faults", by.name()),
+                ];
+                run_cluster(&with_lines(small_cluster(), &lines), seed, fault)
             }
             FaultSetting::Disaster(by, lines) => {
                 let quiet = with_lines(small_cluster(), NO_FAULTS).with("disasters", by.name());

@@ -10,6 +10,7 @@ use mews_core::{level::Level, view::Consistency};
 
 use crate::{
     disaster::Disaster,
+    disk_faults::DiskFaultChoice,
     fault::PlantedFault,
     operator::Move,
     scripts::{disks, forks, lines, seams, sites},
@@ -239,6 +240,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             });
             plan.faults = faults.collect::<Result<_, _>>()?;
         }
+        "disk_faults" => plan.enable_disk_faults(seed, &DiskFaultChoice::parse(value)?),
         "reshard" if value == "yes" => plan.enable_resharding(seed),
         "reshard" if value == "no" => plan.options.config.resharding = None,
         "upgrade" if value == "no" => {
@@ -286,6 +288,7 @@ fn set_scenario_value(
         "pool" => scenario.pool_size = number()?.max(1),
         "blocks_max" => scenario.blocks_max = number()?.max(2),
         "skew_ms" => scenario.skew_ms = number()?,
+        "disk_faults" => scenario.disk_faults = DiskFaultChoice::parse(value)?,
         "block_size" => config.block_size = small()?,
         "inline_max" => config.inline_max = small()?,
         "block_delay_ms" => config.block_delay = Duration::from_millis(number()?),

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use mews_core::{
+    admin_api::call::Call,
     daemon::{
         identity::KeyPair,
         quickstart::{self, QuickstartOptions},
@@ -10,16 +11,17 @@ use mews_core::{
     seed::Seed,
     time::Instant,
 };
+use serde_json::Value;
 
 use crate::{
     client::{BUCKET, ClientRequest, SigningClient},
     cluster::Cluster,
     consistency,
-    host::{ClientEvent, Crash, Host, HostOptions, HttpResponse},
+    host::{ClientEvent, Crash, Host, HostOptions, HttpResponse, SentRequest},
 };
 
 /// Longer than all automatic work after a start: the search for orphans begins after five minutes.
-const STARTUP_WORK_TIME: Duration = Duration::from_secs(320);
+pub(crate) const STARTUP_WORK_TIME: Duration = Duration::from_secs(320);
 
 /// The maximum time until a node must be idle.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(900);
@@ -74,7 +76,7 @@ impl SingleNodeSim {
     }
 
     /// Creates the bucket and the key, as `quickstart` does.
-    fn run_quickstart(&mut self) -> Result<(), String> {
+    pub(crate) fn run_quickstart(&mut self) -> Result<(), String> {
         let view = self.host().view().ok_or("the node is not running")?;
         let wanted = QuickstartOptions {
             buckets: vec![BUCKET.into()],
@@ -103,6 +105,26 @@ impl SingleNodeSim {
     pub fn call(&mut self, s3_op: &ClientRequest) -> Option<HttpResponse> {
         let number = self.send(s3_op);
         self.wait_for_response(number)
+    }
+
+    /// Makes a call of the Admin API that must succeed.
+    pub(crate) fn call_admin(&mut self, call: Call, body: &Value) -> Result<(), String> {
+        let number = self.next_request;
+        self.next_request += 1;
+        self.cluster.send(0, number, SentRequest::for_admin(call, "node=self", body));
+        let response = self.wait_for_response(number).ok_or("the node does not answer")?;
+        if response.head.status == 200 {
+            return Ok(());
+        }
+        Err(format!("{call:?} is refused: {}", String::from_utf8_lossy(&response.body)))
+    }
+
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        let until = self.cluster.world.now.after(time);
+        while self.cluster.next_event_at().is_some_and(|at| at <= until) {
+            self.cluster.step();
+        }
+        self.cluster.world.now = until;
     }
 
     pub fn wait_for_response(&mut self, number: u64) -> Option<HttpResponse> {

@@ -5,6 +5,8 @@ mod bad_starts;
 mod calls;
 mod claims;
 mod events;
+pub(crate) mod failing_disks;
+mod healing;
 mod health;
 mod lifecycle;
 mod listed;
@@ -14,6 +16,7 @@ mod upgrade;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use failing_disks::FailingDisks;
 use mews_core::time::Instant;
 
 use crate::{
@@ -72,6 +75,7 @@ pub struct Stress {
     pub bucket_clients: BucketClients,
     pub(crate) plan: RunPlan,
     pub(crate) rng: Rng,
+    disks: FailingDisks,
     client: SigningClient,
     /// The host of each request in flight.
     pub(crate) request_hosts: BTreeMap<u64, usize>,
@@ -104,6 +108,7 @@ pub fn run(seed: u64, plan: &RunPlan) -> RunReport {
         None => stress.run_all_phases(),
     };
     if let Err(error) = done {
+        stress.clients.errors.append(&mut stress.cluster.world.errors);
         stress.clients.errors.push(error);
     }
     stress.clients.check_history();
@@ -142,8 +147,12 @@ impl Stress {
         clients.history.degraded = plan.is_degraded();
         let mut zones = plan.zones.clone();
         zones.extend((0..plan.spare_hosts).map(|spare| spare % 3));
+        let mut cluster = Cluster::new(seed, &zones, plan.network.clone(), &plan.options);
+        let disks = FailingDisks::new(seed, &plan);
+        disks.victims.iter().for_each(|host| cluster.hosts[*host].use_real_database());
         Self {
-            cluster: Cluster::new(seed, &zones, plan.network.clone(), &plan.options),
+            cluster,
+            disks,
             clients,
             bucket_clients,
             client: SigningClient::new(&access_key(), rng.seed()),
@@ -179,6 +188,7 @@ impl Stress {
         if self.plan.ends_with_downtime {
             self.check_after_downtime()?;
         }
+        self.lower_copies_beside_rot()?;
         self.clients.errors.extend(self.bucket_clients.find_violations());
         Ok(())
     }
@@ -212,11 +222,13 @@ impl Stress {
         Ok(())
     }
 
-    /// Suspends the machines for a while if all are idle. Only in runs with disasters or an operator, which wait for hours: faults
-    /// that other runs find need the timing of running machines.
+    /// Suspends the machines for a while if all are idle. Only in runs with disasters, failing disks or an operator, which
+    /// wait for hours: faults that other runs find need the timing of running machines.
     fn suspend_if_idle(&mut self, until: Instant) {
         let now = self.cluster.world.now;
-        let is_long = !self.plan.disasters.is_empty() || !self.plan.moves.is_empty();
+        let waits_for_remedies = !self.plan.disk_faults.is_empty() && self.faults_stopped;
+        let is_long =
+            !self.plan.disasters.is_empty() || !self.plan.moves.is_empty() || waits_for_remedies;
         let waits = is_long && self.pending_count() == 0;
         if waits && now >= self.suspend_at && self.cluster.is_idle() {
             self.cluster.skip_time(SUSPEND_TIME.min(until.since(now)));
@@ -231,7 +243,11 @@ impl Stress {
                 ClientEvent::Wake(number) if number >= NEMESIS_WAKE => {
                     self.handle_nemesis_wake(number)?
                 }
-                ClientEvent::Wake(client) => self.send_next_request(client),
+                ClientEvent::Wake(client) => {
+                    self.fail_disks_at_random()?;
+                    self.send_next_request(client);
+                }
+                ClientEvent::Exit(host) => self.handle_exit(host),
                 ClientEvent::Response(request, response) => self.handle_response(request, response),
             }
         }
@@ -420,6 +436,9 @@ impl Stress {
                 self.boot(host)?;
             }
         }
+        if !self.plan.disk_faults.is_empty() {
+            self.wait_until_whole()?;
+        }
         self.watch_health_until(self.cluster.world.now.after(RECOVERY_TIME))?;
         self.reload_members()?;
         self.wait_for_reshards()?;
@@ -469,7 +488,7 @@ impl Stress {
         Err(format!("uploads are listed and cannot be aborted: {}", left.join(", ")))
     }
 
-    /// Starts a host. If a planned fault of its disk prevents that, tries again.
+    /// Starts a host. If a planned fault of its disk prevents that, tries again: during an outage, later.
     pub(crate) fn boot(&mut self, host: usize) -> Result<(), String> {
         let booted = self.cluster.boot(host).or_else(|error| {
             if !error.contains("injected failure") {
@@ -478,6 +497,13 @@ impl Stress {
             self.cluster.hosts[host].disk().mem.kill();
             self.cluster.boot(host)
         });
+        if let Err(refusal) = &booted
+            && self.cluster.hosts[host].find_outage().is_some()
+        {
+            self.add_trace_line(&format!("host {host} does not start: {refusal}"));
+            self.schedule_restart(host);
+            return Ok(());
+        }
         booted.map_err(|error| format!("host {host} does not start again: {error}"))
     }
 

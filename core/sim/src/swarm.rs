@@ -12,6 +12,7 @@ use crate::{
     clients::Workload,
     database::Engine,
     disaster::Disaster,
+    disk_faults::{DiskFault, DiskFaultChoice},
     fault::PlantedFault,
     host::HostOptions,
     net::{NetConditions, ZoneLine},
@@ -51,6 +52,8 @@ pub struct RunPlan {
     pub fault_every: Duration,
     /// The possible faults. Repetition makes a fault more frequent.
     pub faults: Vec<Disruption>,
+    /// The faults of disks, which come on top of the others.
+    pub disk_faults: Vec<DiskFault>,
     /// The disasters that follow, one after the other.
     pub disasters: Vec<Disaster>,
     /// The maximum error of wall clocks, in milliseconds.
@@ -277,6 +280,29 @@ impl RunPlan {
         (self.disasters, self.moves) = (Vec::new(), Move::choose_moves(&mut rng));
     }
 
+    /// Lets disks fail, if the choice has any faults for this seed. They replace the other losses of data, with which they
+    /// could destroy a last copy.
+    pub fn enable_disk_faults(&mut self, seed: u64, choice: &DiskFaultChoice) {
+        self.disk_faults = choice.list_faults(seed);
+        if self.disk_faults.is_empty() {
+            return;
+        }
+        let mut rng = Rng::new(seed ^ 0x6661_696c_696e);
+        let losses = [Disruption::BitRot, Disruption::Wipe, Disruption::RestoreBackup];
+        self.faults.retain(|fault| !losses.contains(fault));
+        self.disasters.clear();
+        self.options.has_failing_disks = true;
+        self.options.data_dirs = Some(1 + rng.index(2));
+        // redb is slow, so there are fewer requests. They last for minutes, because remedies take that long.
+        self.ops /= 2;
+        self.pause_max = self.pause_max.max(Duration::from_millis(rng.pick(&[200, 2_000, 5_000])));
+        self.fault_every = self.fault_every.max(self.pause_max * 2);
+        // With two zones, one of them keeps old data.
+        if rng.one_in(3) && self.network.lines.is_empty() {
+            self.zones = (0..self.zones.len()).map(|host| host % 2).collect();
+        }
+    }
+
     /// Lets clients enable and suspend versioning.
     pub fn toggle_versioning(&mut self) {
         (self.workload.versions, self.workload.null_versions, self.workload.legal_holds) =
@@ -400,6 +426,7 @@ impl RunPlan {
                 Duration::from_millis(rng.pick(&[300, 1_000, 4_000]) * if slow { 20 } else { 1 })
             },
             faults,
+            disk_faults: Vec::new(),
             disasters: choose_disasters(seed),
             skew_ms: rng.pick(&[0, 50, 3_000, 60_000]),
             downtime_max: Duration::from_millis(rng.pick(&[500, 5_000, 30_000])),
@@ -421,7 +448,9 @@ impl RunPlan {
     pub fn emits_events(&self) -> bool {
         let loses =
             |fault: &Disruption| matches!(fault, Disruption::Wipe | Disruption::RestoreBackup);
-        self.workload.events && self.fill_blocks == 0 && !self.faults.iter().any(loses)
+        let loses_rows = self.faults.iter().any(loses)
+            || self.disk_faults.iter().any(|fault| fault.damages_database());
+        self.workload.events && self.fill_blocks == 0 && !loses_rows
     }
 
     pub fn host_count(&self) -> usize {
@@ -444,7 +473,7 @@ fn random_config(rng: &mut Rng) -> Config {
         part_min: 1,
         index_shards: rng.pick(&[1, 4, 16]),
         resharding: None,
-        // The hosts have no place for snapshots.
+        // Only runs with failing disks pay for snapshots.
         tuning: mews_core::view::Tuning { daily_snapshot: false, ..Default::default() },
         compression: rng.pick(&[None, None, Some(1)]),
         // Longer than a slow client takes for an object.

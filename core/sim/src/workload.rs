@@ -1,11 +1,16 @@
 //! A run of a single machine: concurrent clients use a few keys, and the machine crashes now and then. Every answer is
 //! checked against the model. In the end, the data on the disks is checked for consistency.
 
+mod failing_disks;
+
 use std::time::Duration;
+
+use failing_disks::{FailingDisks, WAKE_END_OUTAGE};
 
 use crate::{
     client::ClientRequest,
     clients::{COPY_SOURCES, Clients, Workload},
+    disk_faults::DiskFaultChoice,
     host::{ClientEvent, Crash, HostOptions, HttpResponse},
     rng::Rng,
     sim::{LONG_DOWNTIME, SingleNodeSim},
@@ -39,6 +44,7 @@ pub struct SingleNodeScenario {
     pub all_operations: bool,
     /// The maximum lead of the wall clock after a start, in milliseconds.
     pub skew_ms: u64,
+    pub disk_faults: DiskFaultChoice,
 }
 
 impl Default for SingleNodeScenario {
@@ -56,6 +62,7 @@ impl Default for SingleNodeScenario {
             blocks_max: 8,
             all_operations: true,
             skew_ms: 5_000,
+            disk_faults: DiskFaultChoice::None,
         }
     }
 }
@@ -113,25 +120,34 @@ struct SingleNodeRun {
     scenario: SingleNodeScenario,
     rng: Rng,
     clients: Clients,
+    disks: FailingDisks,
     sent: u64,
     crash_at: u64,
 }
 
 pub fn run(seed: u64, scenario: &SingleNodeScenario) -> RunReport {
     let mut rng = Rng::new(seed ^ 0x5e5e);
-    match SingleNodeSim::new(seed, scenario.options.clone()) {
+    let disks = FailingDisks::new(seed, scenario.disk_faults.list_faults(seed));
+    let mut options = scenario.options.clone();
+    if !disks.faults.is_empty() {
+        options.has_failing_disks = true;
+        options.data_dirs = Some(if seed.is_multiple_of(2) { 1 } else { 2 });
+        options.enable_snapshots();
+    }
+    match SingleNodeSim::new(seed, options) {
         Ok(sim) => {
             let mut run = SingleNodeRun {
                 sim,
                 scenario: scenario.clone(),
                 clients: Clients::new(scenario.workload(), rng.child()),
                 rng,
+                disks,
                 sent: 0,
                 crash_at: u64::MAX,
             };
-            if let Err(error) = run.run_all_phases() {
-                run.clients.errors.push(error);
-            }
+            let done = run.run_all_phases();
+            run.clients.errors.append(&mut run.sim.cluster.world.errors);
+            run.clients.errors.extend(done.err());
             run.clients.check_history();
             RunReport {
                 seed,
@@ -168,7 +184,9 @@ impl SingleNodeRun {
             };
             for happened in happened {
                 match happened {
+                    ClientEvent::Wake(WAKE_END_OUTAGE) => self.end_outage(),
                     ClientEvent::Wake(client) => self.send_next_request(client),
+                    ClientEvent::Exit(_) => self.handle_exit()?,
                     ClientEvent::Response(request, response) => {
                         self.handle_response(request, response)
                     }
@@ -178,7 +196,9 @@ impl SingleNodeRun {
                 return Err("too much is wrong to go on".to_owned());
             }
         }
-        self.run_final_checks()
+        self.end_outage();
+        self.run_final_checks()?;
+        self.damage_and_heal()
     }
 
     fn schedule_client(&mut self, client: u64) {
@@ -206,7 +226,9 @@ impl SingleNodeRun {
             if let Some(happened) = self.sim.cluster.step() {
                 for happened in happened {
                     match happened {
+                        ClientEvent::Wake(WAKE_END_OUTAGE) => self.end_outage(),
                         ClientEvent::Wake(client) => self.schedule_client(client),
+                        ClientEvent::Exit(_) => {}
                         ClientEvent::Response(request, _) => self.handle_response(request, None),
                     }
                 }
@@ -219,17 +241,17 @@ impl SingleNodeRun {
         let down = Duration::from_millis(self.rng.below(3_000));
         self.sim.cluster.stay_down(if self.rng.below(8) == 0 { LONG_DOWNTIME } else { down });
         self.schedule_crash();
-        let started = self.sim.boot();
-        started.map_err(|error| format!("it does not start again: {error}"))
+        self.boot()
     }
 
     fn send_next_request(&mut self, client: u64) {
         if self.sent >= self.scenario.ops {
             return;
         }
+        let may_get_503 = self.fail_disks_at_random();
         let s3_op = self.clients.choose_request(client);
         let request = self.sim.send(&s3_op);
-        self.clients.record_request(request, client, s3_op, false);
+        self.clients.record_request(request, client, s3_op, may_get_503);
         self.sent += 1;
         if self.rng.one_in(self.scenario.slow_every) {
             self.sim.cluster.hosts[0].read_slowly(request);

@@ -50,6 +50,14 @@ pub struct RunStats {
     pub disk_errors: u64,
     /// Damaged block files.
     pub corruptions: u64,
+    /// Disks that hung, vanished or failed as a whole for a while.
+    pub outages: u64,
+    /// Damaged pages of databases.
+    pub bad_pages: u64,
+    /// Data directories that were replaced by an incomplete copy.
+    pub partial_copies: u64,
+    pub salvages: u64,
+    pub snapshots: u64,
     /// Nodes that lost all their disks.
     pub wipes: u64,
     /// Databases that were restored from a copy.
@@ -83,6 +91,11 @@ impl std::ops::AddAssign for RunStats {
         self.slowdowns += more.slowdowns;
         self.disk_errors += more.disk_errors;
         self.corruptions += more.corruptions;
+        self.outages += more.outages;
+        self.bad_pages += more.bad_pages;
+        self.partial_copies += more.partial_copies;
+        self.salvages += more.salvages;
+        self.snapshots += more.snapshots;
         self.wipes += more.wipes;
         self.restores += more.restores;
         self.losses += more.losses;

@@ -75,6 +75,14 @@ impl DirPolicy {
     }
 }
 
+/// The directories that are left out until their disks are mounted or initialized. The node restarts to use them.
+/// None if another one hangs, because a restart would wait for that thread.
+pub fn list_awaited(left_out: &BTreeMap<String, DirProblem>) -> Vec<&str> {
+    let may_restart = left_out.values().all(|problem| *problem != DirProblem::Hung);
+    let unmarked = left_out.iter().filter(|(_, it)| may_restart && **it == DirProblem::NoMarker);
+    unmarked.map(|(path, _)| path.as_str()).collect()
+}
+
 /// Why a directory cannot be used. Its text follows the directory's name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DirProblem {

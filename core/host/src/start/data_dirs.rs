@@ -15,7 +15,7 @@ use mews_core::{
         setup::Setup,
         start::{
             DataDirFacts,
-            dirs::{DirPolicy, DirProblem, DirUse},
+            dirs::{DirPolicy, DirProblem, DirUse, list_awaited},
         },
         startup::StartupError,
     },
@@ -91,13 +91,10 @@ impl DataDirs {
         setup
     }
 
-    /// The directories that are left out until their disks are mounted or initialized.
-    /// None if another one hangs, because a restart would wait for that thread.
+    /// See [`list_awaited`].
     pub(super) fn list_awaited(&self, setup: &Setup) -> Vec<DataDir> {
-        let may_restart = self.left_out.values().all(|problem| *problem != DirProblem::Hung);
-        let is_unmarked =
-            |dir: &DataDir| self.left_out.get(&dir.path) == Some(&DirProblem::NoMarker);
-        setup.data_dirs.iter().filter(|dir| may_restart && is_unmarked(dir)).cloned().collect()
+        let awaited = list_awaited(&self.left_out);
+        setup.data_dirs.iter().filter(|dir| awaited.contains(&dir.path.as_str())).cloned().collect()
     }
 
     pub(super) fn open_blocks(

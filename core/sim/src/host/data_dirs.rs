@@ -5,10 +5,13 @@ use std::{sync::Arc, time::Duration};
 use mews_core::{
     block::{
         checks::{FileSystemInfo, describe_metadata_dir},
+        dirs::MARKER_FILE,
         disk::{Disk, Space},
         files::DataDir,
+        status::DiskState,
         watch::{Access, DiskCall},
     },
+    daemon::start::dirs::{self, DirContents, DirProblem},
     effect::{Effect, LocalEffect, PeerEffect, PeerError},
     node::gossip::DiskReport,
     store::{Batch, reserve::SpaceReserve},
@@ -60,8 +63,9 @@ impl Host {
             for dir in 0..process.files.dir_count() {
                 process.files.check_dir(dir, |path| {
                     let space = disk.space(path).map_err(|error| error.to_string())?;
+                    let is_mounted = disk.find_dir_fault(path) != Some(DirFault::Vanished);
                     Ok(FileSystemInfo {
-                        device: dir as u64,
+                        device: if is_mounted { dir as u64 } else { u64::MAX },
                         space,
                         writable: true,
                         lacks_inodes: false,
@@ -74,13 +78,51 @@ impl Host {
             let space = Space { total: 1 << 40, available };
             let info = FileSystemInfo { device: 0, space, writable: true, lacks_inodes: false };
             let is_hung = fault == Some(DirFault::Hung);
-            disks.push((
-                describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, is_hung),
-                Some(info),
-            ));
+            let mut status = describe_metadata_dir(METADATA_DIR, &Ok(info), now.wall, is_hung);
+            if let Database::Redb(db) = &process.db {
+                db.add_damage_to(&mut status);
+            }
+            disks.push((status, Some(info)));
             report = DiskReport::summarize(disks);
         }
         process.node.record_disks(now, report);
+        if self.options.has_failing_disks {
+            self.watch_database(world);
+            self.watch_late_disks(world);
+        }
+    }
+
+    /// Restarts once a disk is back that was not mounted at the start.
+    fn watch_late_disks(&mut self, world: &mut World) {
+        let Some(process) = &self.process else { return };
+        let mut awaited = dirs::list_awaited(&process.left_out).into_iter();
+        let is_back = awaited.any(|dir| self.read_contents(dir) == Ok(DirContents::Marked));
+        if is_back && !process.files.has_stalled_dir() {
+            self.exit(world, "to use a data directory");
+        }
+    }
+
+    /// Whether the node has started without a directory, and will not restart by itself to use it. Its log says so.
+    pub(crate) fn asks_for_restart(&self) -> bool {
+        let mut left_out = self.process.iter().flat_map(|process| &process.left_out);
+        left_out.any(|(dir, problem)| problem.explain_absence(dir).contains("restart the daemon"))
+    }
+
+    /// Whether the node knows that a data directory is missing.
+    pub(crate) fn misses_data_dir(&self) -> bool {
+        let mut disks = self.process.iter().flat_map(|process| process.files.list_disks());
+        disks.any(|(disk, _)| disk.state == DiskState::Missing)
+    }
+
+    pub(super) fn read_contents(&self, dir: &str) -> Result<DirContents, DirProblem> {
+        if self.disk.find_dir_fault(dir) == Some(DirFault::Hung) {
+            return Err(DirProblem::Hung);
+        }
+        match self.disk.stat(&format!("{dir}/{MARKER_FILE}")) {
+            Ok(Some(_)) => Ok(DirContents::Marked),
+            Ok(None) => Ok(DirContents::Unmarked),
+            Err(error) => Err(DirProblem::Failed(error.to_string())),
+        }
     }
 
     /// Refuses the batches that the daemons refuse on a full metadata disk.
@@ -110,9 +152,10 @@ impl Host {
         let (disk, process) = (Arc::clone(&self.disk), self.process());
         if process.dirs.hung_call.is_none() {
             disk.set_dir_fault(&dir, None);
-            let call =
-                process.files.begin_call(&dir, Access::Read).expect("it has worked until now");
+            let call = process.files.begin_call(&dir, Access::Read);
             disk.set_dir_fault(&dir, Some(DirFault::Hung));
+            // No call reaches a directory that the node does without.
+            let Ok(call) = call else { return false };
             process.dirs.hung_call = Some((dir, call));
         }
         !process.files.has_stalled_dir()

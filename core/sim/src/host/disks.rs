@@ -33,6 +33,8 @@ impl Host {
             self.state_files = SavedState::default();
         }
         (self.meta_owner, self.backup) = (None, None);
+        self.snapshots.clear();
+        self.salvage = Default::default();
         self.disk = Arc::new(SimDisk::new(self.options.fault));
     }
 

@@ -5,12 +5,15 @@
 //! stored in groups before their rows. Each stage is an event. A
 //! crash may come before any event, or during it.
 
+mod damage;
 mod data_dirs;
 mod disks;
 mod peers;
 mod perform;
 mod release;
 mod run;
+mod salvage;
+mod snapshots;
 mod start;
 mod trust;
 
@@ -29,8 +32,8 @@ use mews_core::{
         deferred::DeferredBlock,
         files::{BlockPin, BlockStore},
     },
-    daemon::owner::DataDirOwner,
-    effect::{Completion, Effect, EffectId},
+    daemon::{owner::DataDirOwner, start::dirs::DirProblem},
+    effect::{Completion, Effect, EffectId, SnapshotId},
     http::{RequestHead, ResponseHead},
     id::NodeId,
     level::Level,
@@ -71,6 +74,9 @@ pub struct HostOptions {
     pub engine: Engine,
     /// The number of data directories. If it is set, the node also gets reports of their states.
     pub data_dirs: Option<usize>,
+    /// Whether the run has [disk faults](crate::disk_faults). Only then does somebody restart a process that ends by itself,
+    /// or that has started without a data directory.
+    pub has_failing_disks: bool,
     /// Whether it is a single-node cluster.
     pub is_single_node: bool,
     /// The level of its release.
@@ -90,7 +96,7 @@ impl Default for HostOptions {
             part_min: 1,
             index_shards: 4,
             resharding: None,
-            // The hosts have no place for snapshots.
+            // Only runs with failing disks pay for snapshots.
             tuning: mews_core::view::Tuning { daily_snapshot: false, ..Default::default() },
             // Longer than a slow client takes for an object.
             block_delay: Duration::from_secs(20),
@@ -101,6 +107,7 @@ impl Default for HostOptions {
             config,
             engine: Engine::Redb,
             data_dirs: None,
+            has_failing_disks: false,
             is_single_node: true,
             level: Level::CURRENT,
             fault: None,
@@ -144,6 +151,8 @@ pub enum ClientEvent {
     Response(u64, Option<HttpResponse>),
     /// A wake-up requested by [`Cluster::wake_in`](crate::cluster::Cluster::wake_in).
     Wake(u64),
+    /// The process on this host ends by itself.
+    Exit(usize),
 }
 
 /// The ways in which a process can crash.
@@ -222,6 +231,8 @@ struct Process {
     block_queue: Vec<(Payload, BlockPin, Batch, CommitWaiter)>,
     is_storing: bool,
     dirs: data_dirs::DirMonitor,
+    /// The data directories without which it has started.
+    left_out: BTreeMap<String, DirProblem>,
     stale_snapshot: Option<Box<dyn Snapshot>>,
 }
 
@@ -254,6 +265,9 @@ pub struct Host {
     hold_filter: Option<EffectFilter>,
     /// The next start has `--adopt-data`.
     adopts_data: bool,
+    snapshots: BTreeMap<SnapshotId, DatabaseDisk>,
+    damage: damage::DamageRecord,
+    salvage: salvage::SalvageState,
 }
 
 impl Host {
@@ -278,6 +292,9 @@ impl Host {
             backup: None,
             hold_filter: None,
             adopts_data: false,
+            snapshots: BTreeMap::new(),
+            damage: damage::DamageRecord::default(),
+            salvage: salvage::SalvageState::default(),
         }
     }
 
@@ -341,7 +358,8 @@ impl Host {
         }
         let unlinks_orphans = self.options.fault == Some(PlantedFault::BlindOrphanGc);
         let adopt_data = std::mem::take(&mut self.adopts_data) || unlinks_orphans;
-        let (mut db, files, mut saved) = self.start_node(world, adopt_data)?;
+        let start::Started { mut db, files, mut saved, left_out } =
+            self.start_node(world, adopt_data)?;
         db.set_block_store(&files);
         if unlinks_orphans {
             db.read(|rows| self.disk.unlink_uncounted(rows)).map_err(|error| error.to_string())?;
@@ -371,6 +389,7 @@ impl Host {
             block_queue: Vec::new(),
             is_storing: false,
             dirs: data_dirs::DirMonitor::default(),
+            left_out,
             stale_snapshot: None,
         });
         self.drain_node(world);
@@ -425,7 +444,9 @@ impl Host {
             }
         }
         // The destructors no longer have access to the disks.
-        drop(process);
+        if let Some(process) = process {
+            process.db.close();
+        }
     }
 
     /// Sets the lead of the wall clock over true time, in milliseconds.

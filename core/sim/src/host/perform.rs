@@ -15,6 +15,7 @@ use mews_core::{
         Answer, Applied, Batch, Outcome, Read, StoreError, Table,
         group::CommitGroup,
         read::{answer_read, has_accepted_block},
+        redb::is_page_damage,
     },
     table::key,
 };
@@ -88,8 +89,9 @@ impl Host {
                 let counted = |hash| Ok(!skips_recheck && is_counted(&process.db, hash)?);
                 Completion::Chore(process.files.run_chore(&chore, &counted))
             }
-            // No scenario makes snapshots.
-            Effect::Local(LocalEffect::Snapshot(_)) => Completion::Snapshots(Ok(Vec::new())),
+            Effect::Local(LocalEffect::Snapshot(command)) => {
+                Completion::Snapshots(self.perform_snapshot(world, command))
+            }
             // No scenario has an authority.
             Effect::Local(LocalEffect::Acme(_)) => {
                 Completion::Acme(Err(AcmeError::new(AcmeErrorKind::Unavailable, "no authority")))
@@ -313,6 +315,12 @@ impl Host {
         world.stats.commits += 1;
         let count = group.batches().len();
         world.trace.record(world.now, format_args!("{count} batches committed"));
+        if let Err(error) = &committed
+            && self.options.has_failing_disks
+            && !is_page_damage(error)
+        {
+            self.exit(world, &error.to_string());
+        }
         if let Ok(outcomes) = &committed {
             let dropped = drop_check::list_dropped(group.batches(), outcomes);
             world.dropped_data.extend(dropped.into_iter().map(|listed| (self.number, listed)));

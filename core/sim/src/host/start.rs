@@ -1,6 +1,6 @@
 //! Gathers the facts for the [start] from the simulated disks, and performs its steps.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use mews_core::{
     block::{
@@ -10,17 +10,21 @@ use mews_core::{
     },
     daemon::{
         messages,
-        start::{self, DataDirFacts, DatabaseFacts, Facts, Findings, Purpose, RowFacts, Step},
+        start::{
+            self, DataDirFacts, DatabaseFacts, Facts, Findings, Purpose, RowFacts, Step,
+            dirs::{DirPolicy, DirProblem, DirUse},
+        },
         startup::StartupError,
     },
     id::{ClusterId, DatabaseId},
-    node::SavedState,
+    node::{SavedState, layouts},
     store::{apply::DeletionDelays, redb::Db},
 };
 
 use super::Host;
 use crate::{
     database::{Database, JOURNAL_SIZE},
+    disk::METADATA_DIR,
     fault::PlantedFault,
     world::World,
 };
@@ -33,6 +37,15 @@ struct Opened {
     db: Option<Database>,
     journaled_blocks: Vec<Payload>,
     files: Option<BlockStore>,
+    left_out: BTreeMap<String, DirProblem>,
+}
+
+/// The result of a start.
+pub(super) struct Started {
+    pub db: Database,
+    pub files: Arc<BlockStore>,
+    pub saved: SavedState,
+    pub left_out: BTreeMap<String, DirProblem>,
 }
 
 impl Opened {
@@ -48,6 +61,24 @@ impl Opened {
         }
     }
 
+    fn close_database(&mut self) {
+        if let Some(db) = self.db.take() {
+            db.close();
+        }
+    }
+
+    /// Any step that uses the database may fail because of a damaged page.
+    fn explain(&self, error: Box<dyn std::error::Error>) -> StartupError {
+        match error.downcast::<StartupError>() {
+            Ok(error) if matches!(*error, StartupError::DamagedDatabase { .. }) => *error,
+            _ if self.db.as_ref().is_some_and(Database::is_damaged) => {
+                StartupError::DamagedDatabase { reason: "a page is unreadable".to_owned() }
+            }
+            Ok(error) => *error,
+            Err(error) => StartupError::explained(error),
+        }
+    }
+
     fn files(&self) -> &BlockStore {
         self.files.as_ref().expect("an earlier step has opened the block store")
     }
@@ -59,17 +90,23 @@ impl Host {
         &mut self,
         world: &mut World,
         adopt_data: bool,
-    ) -> Result<(Database, Arc<BlockStore>, SavedState), String> {
+    ) -> Result<Started, String> {
         let is_alone = self.options.is_single_node;
         let purpose = if is_alone { Purpose::Quickstart { capacity: 1 } } else { Purpose::Serve };
         let (opened, saved) = self.run_start(world, purpose, adopt_data)?;
         let (db, files) = opened.db.zip(opened.files).expect("a start opens both");
-        Ok((db, Arc::new(files), saved))
+        Ok(Started { db, files: Arc::new(files), saved, left_out: opened.left_out })
     }
 
     /// Adds the changes in the journal to the database, as `mewsd restore` does first.
     pub(super) fn recover_before_restore(&mut self, world: &mut World) -> Result<(), String> {
         self.run_start(world, Purpose::Restore, false).map(drop)
+    }
+
+    /// `mewsd salvage`, on a host that is off.
+    pub(crate) fn salvage_by_command(&mut self, world: &mut World) -> Result<(), String> {
+        assert!(self.process.is_none(), "it is running");
+        self.run_start(world, Purpose::Salvage, false).map(drop)
     }
 
     fn run_start(
@@ -79,12 +116,24 @@ impl Host {
         adopt_data: bool,
     ) -> Result<(Opened, SavedState), String> {
         self.disk.mem.set_clock(self.now(world).wall.0);
-        let facts = self.gather_facts(world, purpose, adopt_data)?;
+        if self.find_outage() == Some(METADATA_DIR) && !self.disk_image().is_failing() {
+            return Err("the start waits for the metadata disk".to_owned());
+        }
         let mut opened = Opened::default();
+        let data_dirs = self.choose_data_dirs(&mut opened.left_out)?;
+        let facts = self.gather_facts(world, purpose, adopt_data, data_dirs);
+        self.salvage.failure = None;
         let saved = start::run_start(&facts, |step, found| {
-            self.perform_step(world, step, found, &mut opened).map_err(StartupError::explained)
+            self.perform_step(world, step, found, &mut opened)
+                .map_err(|error| opened.explain(error))
         });
-        Ok((opened, saved.map_err(|error| error.to_string())?))
+        match saved {
+            Ok(saved) => Ok((opened, saved)),
+            Err(error) => {
+                opened.close_database();
+                Err(error.to_string())
+            }
+        }
     }
 
     /// Bytes that no other call returns, on any host. The host's generator stays untouched, and so do recorded seeds.
@@ -98,13 +147,11 @@ impl Host {
         world: &World,
         purpose: Purpose,
         adopt_data: bool,
-    ) -> Result<Facts, String> {
-        let has_database = self.database_disk.exists();
-        let has_blocks = !has_database
-            && dirs::has_block_files(&*self.disk, DATA_DIR).map_err(|error| error.to_string())?;
+        data_dirs: Vec<DataDirFacts>,
+    ) -> Facts {
         let unique = self.derive_unique_bytes();
         let fresh = *unique.first_chunk().expect("an ID is shorter than a hash");
-        Ok(Facts {
+        Facts {
             purpose,
             adopt_data,
             now: self.now(world).wall,
@@ -114,18 +161,55 @@ impl Host {
             fresh_cluster: ClusterId(fresh),
             meta_dir: "meta".to_owned(),
             meta_owner: self.meta_owner,
-            has_database,
+            has_database: self.database_disk.exists(),
             has_journal: self.database_disk.disk_image.has_journal(),
-            is_salvage_due: false,
+            is_salvage_due: self.salvage.has_salvage_marker,
             layout: self.state_files.layout.clone(),
             peers: self.state_files.peers.clone(),
-            data_dirs: vec![DataDirFacts {
-                owner: self.disk.owner(),
-                has_blocks,
-                ..DataDirFacts::unknown(DATA_DIR)
-            }],
+            data_dirs,
             snapshots: Vec::new(),
-        })
+        }
+    }
+
+    fn read_dir_policy(&self) -> DirPolicy {
+        let copies = layouts::count_copies_of(self.node, self.state_files.layout.as_deref());
+        DirPolicy {
+            has_database: self.database_disk.exists(),
+            has_other_copies: copies > 1 && self.options.has_failing_disks,
+        }
+    }
+
+    /// Decides which data directories the start uses, and adds the others to `left_out`.
+    fn choose_data_dirs(
+        &self,
+        left_out: &mut BTreeMap<String, DirProblem>,
+    ) -> Result<Vec<DataDirFacts>, String> {
+        let policy = self.read_dir_policy();
+        let mut all = Vec::new();
+        for dir in self.list_data_dirs() {
+            let mut facts = DataDirFacts::unknown(&dir.path);
+            let chosen = match self.read_contents(&dir.path).map(|it| policy.choose_use(&dir, it)) {
+                Ok(DirUse::LeaveOut) => Err(DirProblem::NoMarker),
+                // The operator initializes a new disk: see `open_files`.
+                Ok(DirUse::Postpone) if self.disk.find_dir_fault(&dir.path).is_none() => {
+                    Ok(DirUse::Claim)
+                }
+                chosen => chosen,
+            };
+            match chosen {
+                Ok(DirUse::Postpone) => facts.lacks_marker = true,
+                Ok(DirUse::Claim | DirUse::Initialize | DirUse::LeaveOut) => {
+                    facts.owner = self.disk.owner();
+                    facts.has_blocks = !policy.has_database
+                        && dirs::has_block_files(&*self.disk, &dir.path)
+                            .map_err(|error| error.to_string())?;
+                }
+                Err(problem) if policy.has_other_copies => drop(left_out.insert(dir.path, problem)),
+                Err(problem) => return Err(problem.explain(&dir.path)),
+            }
+            all.push(facts);
+        }
+        Ok(all)
     }
 
     pub(super) fn deletion_delays(&self) -> DeletionDelays {
@@ -150,11 +234,21 @@ impl Host {
                 world.trace.record(world.now, format_args!("host {}: {text}", self.number));
             }
             Step::SaveKey => self.has_key = true,
-            Step::Salvage { .. } | Step::RemoveRow { .. } => {
-                return Err("no simulated disk has damaged pages".into());
+            Step::Salvage { has_other_copies } => {
+                opened.close_database();
+                let result = self
+                    .salvage_database(world, has_other_copies)
+                    .map_err(|error| error.to_string());
+                self.salvage.has_salvage_marker = false;
+                self.salvage.failure = result.clone().err();
+                found.salvage = Some(result);
             }
+            Step::RemoveRow { key } => opened.db().remove_meta(key)?,
             Step::OpenDatabase => {
-                let (db, journal, blocks) = self.database_disk.open(self.deletion_delays())?;
+                let db = opened
+                    .db
+                    .insert(self.database_disk.open_without_journal(self.deletion_delays())?);
+                let (journal, blocks) = self.database_disk.replay_journal(db)?;
                 found.database = Some(DatabaseFacts {
                     boot: db.boot(),
                     format: db.format(),
@@ -162,13 +256,15 @@ impl Host {
                     has_journaled_blocks: !blocks.is_empty(),
                     rows: db.read(RowFacts::read)?,
                 });
-                (opened.db, opened.journaled_blocks) = (Some(db), blocks);
+                opened.journaled_blocks = blocks;
             }
             Step::WriteRow { key, value } => opened.db().set_meta(key, &value)?,
             Step::AdvanceBoot { past, has_lost_rows } => {
                 opened.db().advance_boot_past(past, has_lost_rows)?;
             }
-            Step::OpenBlocks { used_before } => opened.files = Some(self.open_files(used_before)?),
+            Step::OpenBlocks { used_before } => {
+                opened.files = Some(self.open_files(used_before, &mut opened.left_out)?)
+            }
             Step::RewriteBlocks { .. }
                 if self.options.fault == Some(PlantedFault::NoBlockReplay) => {}
             Step::RewriteBlocks { may_park } => {
@@ -198,7 +294,10 @@ impl Host {
             Step::Migrate(snapshot) => opened.redb().map_or(Ok(()), |db| db.migrate(snapshot))?,
             Step::SaveOwner(owner) => {
                 self.meta_owner = Some(owner);
-                self.disk.set_owner(owner);
+                // The data directories share one owner file here.
+                if opened.left_out.is_empty() {
+                    self.disk.set_owner(owner);
+                }
             }
             Step::SaveLayout(bytes) => self.state_files.layout = Some(bytes),
             Step::BeginJournal => {
@@ -216,10 +315,15 @@ impl Host {
 
     /// The data directories. A new disk gets its marker file from the operator, as the error of the refused start
     /// demands.
-    fn open_files(&self, used_before: bool) -> Result<BlockStore, BlockStoreError> {
+    fn open_files(
+        &self,
+        used_before: bool,
+        left_out: &mut BTreeMap<String, DirProblem>,
+    ) -> Result<BlockStore, BlockStoreError> {
         let dirs = self.list_data_dirs();
         let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
-        match BlockStore::open(self.disk.clone(), dirs.clone(), options.clone()) {
+        let disk: Arc<dyn Disk> = self.disk.clone();
+        match self.read_dir_policy().open_blocks(&disk, &dirs, &options, left_out) {
             Err(BlockStoreError::NoMarker { marker, .. })
                 if self.disk.mem.list_files().is_empty() =>
             {

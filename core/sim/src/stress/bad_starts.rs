@@ -1,10 +1,15 @@
 //! Disasters at the start of a host. The power may also fail during that start, at any write to the database.
 
 use mews_core::store::{FORMAT_KEY, Table, redb::Format};
-use redb::{Database, ReadableTable, TableDefinition};
+use redb::{Database, ReadableTable};
 
 use super::Stress;
-use crate::{disaster::PHASE_OPS, disk_image::DiskImage, host::Crash};
+use crate::{
+    disaster::PHASE_OPS,
+    disk_image::DiskImage,
+    host::Crash,
+    pages::{CHECKSUM_LEN, define_table},
+};
 
 impl Stress {
     pub(crate) fn run_journal_loss(&mut self, host: usize) -> Result<(), String> {
@@ -79,16 +84,14 @@ impl Stress {
 
 /// Makes a database look as the release of this format has left it. In format 2, every second row has no checksum.
 fn rewrite_in_format(image: &DiskImage, format: Format) -> Result<(), redb::Error> {
-    const CHECKSUM_LEN: usize = 8;
-    let define = |table: Table| TableDefinition::<&[u8], &[u8]>::new(table.name());
     let database = Database::builder().create_with_backend(image.open())?;
     let transaction = database.begin_write()?;
-    let mut meta = transaction.open_table(define(Table::Meta))?;
+    let mut meta = transaction.open_table(define_table(Table::Meta))?;
     meta.insert(FORMAT_KEY, format!("mews {format}").as_bytes())?;
     if format == Format(2) {
         meta.insert(&b"uploads_counted"[..], &b"1"[..])?;
         for table in Table::ALL.into_iter().filter(|table| *table != Table::Meta) {
-            let mut rows = transaction.open_table(define(table))?;
+            let mut rows = transaction.open_table(define_table(table))?;
             let mut legacy = Vec::new();
             for row in rows.iter()?.step_by(2) {
                 let (key, stored) = row?;

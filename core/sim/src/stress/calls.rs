@@ -11,6 +11,22 @@ use crate::{
     host::{ADMIN_TOKEN, ClientEvent, HttpResponse, SentRequest},
 };
 
+impl SentRequest {
+    /// A call of the Admin API.
+    pub(crate) fn for_admin(call: Call, query: &str, body: &Value) -> Self {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let head = RequestHead {
+            method: call.method().name().to_owned(),
+            target: format!("/v2/{}?{query}", call.name()).into_bytes(),
+            headers: vec![("authorization".to_owned(), format!("Bearer {ADMIN_TOKEN}").into())],
+            body_len: Some(body.len() as u64),
+            peer: "operator".to_owned(),
+            is_secure: false,
+        };
+        Self { head, pieces: vec![body.into()], is_broken: false }
+    }
+}
+
 impl Stress {
     pub(crate) fn call(
         &mut self,
@@ -29,22 +45,9 @@ impl Stress {
         query: &str,
         body: &Value,
     ) -> Result<Value, String> {
-        let body = if body.is_null() { String::new() } else { body.to_string() };
-        let head = RequestHead {
-            method: call.method().name().to_owned(),
-            target: format!("/v2/{}?{query}", call.name()).into_bytes(),
-            headers: vec![("authorization".to_owned(), format!("Bearer {ADMIN_TOKEN}").into())],
-            body_len: Some(body.len() as u64),
-            peer: "operator".to_owned(),
-            is_secure: false,
-        };
         let request = self.next_request;
         self.next_request += 1;
-        self.cluster.send(
-            host,
-            request,
-            SentRequest { head, pieces: vec![body.into()], is_broken: false },
-        );
+        self.cluster.send(host, request, SentRequest::for_admin(call, query, body));
         let response = self.wait_for_response(host, request, &call)?;
         let answer: Value =
             serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
@@ -90,6 +93,7 @@ impl Stress {
                     ClientEvent::Wake(number) if number >= NEMESIS_WAKE => {
                         self.handle_nemesis_wake(number)?
                     }
+                    ClientEvent::Exit(host) => self.handle_exit(host),
                     ClientEvent::Wake(client) => self.idle_clients.push(client),
                 }
             }

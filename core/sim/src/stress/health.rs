@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A status can be this old: a hanging connection times out after 15 s, and the calls on it after another 10 s.
-const STATUS_AGE_MAX: Duration = Duration::from_secs(26);
+pub(super) const STATUS_AGE_MAX: Duration = Duration::from_secs(26);
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 

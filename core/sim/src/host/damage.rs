@@ -1,0 +1,284 @@
+//! Failing disks of a host: outages and lasting damage. The checkers look at the disks without the node's noticing.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use mews_core::{
+    block::{
+        BlockEncoding,
+        dirs::list_possible_files,
+        disk::Disk,
+        encoding::{BLOCK_MAX, decode_block},
+    },
+    id::Hash,
+    store::{Snapshot, StoreError, Table, is_damaged, read::has_accepted_block},
+};
+
+use super::{ClientEvent, Host, create_database_disk};
+use crate::{
+    database::Database,
+    disk::{DirFault, METADATA_DIR},
+    disk_faults::DiskFault,
+    disk_image::PageDamage,
+    pages::{self, LocatedRow},
+    rng::Rng,
+    world::World,
+};
+
+/// The faults that a host's disks have had.
+#[derive(Default)]
+pub(super) struct DamageRecord {
+    /// The directory that does not work now.
+    outage: Option<String>,
+    /// Whether the database has had lasting damage since its last salvage.
+    pub(super) is_database_damaged: bool,
+    /// The rows with a flipped bit, and their sound values.
+    pub(super) flipped_rows: BTreeMap<(Table, Vec<u8>), Vec<u8>>,
+    /// A copy of the database without its bad pages, and the disk's step at which it was made.
+    sound_copy: RefCell<Option<(u64, Database)>>,
+}
+
+/// Damage to the database that is chosen, but not done yet.
+pub(crate) struct PlannedDamage {
+    page: usize,
+    damage: PageDamage,
+    /// Exactly the rows that it makes unreadable.
+    pub rows: Vec<LocatedRow>,
+}
+
+impl Host {
+    /// Gives a new host redb, and a place for snapshots.
+    pub(crate) fn use_real_database(&mut self) {
+        assert_eq!(self.boots, 0, "it has a database");
+        self.options.enable_snapshots();
+        self.database_disk = create_database_disk(&self.options);
+    }
+
+    /// Ends the process after the present event. Its supervisor starts it again.
+    pub(super) fn exit(&mut self, world: &mut World, reason: &str) {
+        world.trace.record(world.now, format_args!("host {} exits: {reason}", self.number));
+        world.client_events.push_back(ClientEvent::Exit(self.number));
+    }
+
+    pub(crate) fn find_outage(&self) -> Option<&str> {
+        self.damage.outage.as_deref()
+    }
+
+    /// Lets a disk fail as a whole, until [`Host::end_outage`].
+    pub(crate) fn begin_outage(&mut self, world: &mut World, fault: DiskFault, rng: &mut Rng) {
+        assert!(self.damage.outage.is_none(), "one disk fails at a time");
+        let dirs = self.list_data_dirs();
+        let data = dirs[rng.index(dirs.len())].path.as_str();
+        let (dir, dir_fault) = match fault {
+            DiskFault::DataHangs => (data, DirFault::Hung),
+            DiskFault::DataFails => (data, DirFault::Dead),
+            DiskFault::DataVanishes | DiskFault::PartialReturn => (data, DirFault::Vanished),
+            DiskFault::MetadataHangs => (METADATA_DIR, DirFault::Hung),
+            DiskFault::MetadataFails => (METADATA_DIR, DirFault::Dead),
+            DiskFault::BlockRot
+            | DiskFault::BlockSector
+            | DiskFault::RowRot
+            | DiskFault::ZeroedPage
+            | DiskFault::PageSector
+            | DiskFault::FewerCopies => unreachable!("{fault:?} is no outage"),
+        };
+        self.disk.set_dir_fault(dir, Some(dir_fault));
+        self.disk_image().set_failing(fault == DiskFault::MetadataFails);
+        self.damage.outage = Some(dir.to_owned());
+        world.stats.outages += 1;
+        world.trace.record(world.now, format_args!("host {}: {dir} is {dir_fault:?}", self.number));
+    }
+
+    pub(crate) fn end_outage(&mut self, world: &mut World) {
+        let Some(dir) = self.damage.outage.take() else { return };
+        self.disk.set_dir_fault(&dir, None);
+        self.disk_image().set_failing(false);
+        world.trace.record(world.now, format_args!("host {}: {dir} works again", self.number));
+    }
+
+    /// Chooses a row of one of these tables, and the damage to it. `None` if they are empty, or the database takes no
+    /// checkpoint.
+    pub(crate) fn plan_damage(
+        &self,
+        fault: DiskFault,
+        tables: &[Table],
+        rng: &mut Rng,
+    ) -> Result<Option<PlannedDamage>, String> {
+        let Some((Database::Redb(db), _)) = self.stores() else { return Ok(None) };
+        // Only the pages of a checkpoint are certain to be in the file.
+        if self.damage.outage.is_some() || db.checkpoint().is_err() {
+            return Ok(None);
+        }
+        let mut rows = pages::locate_rows(&self.disk_image(), tables)?;
+        let mut filled: Vec<Table> = rows.iter().map(|row| row.table).collect();
+        filled.dedup();
+        if filled.is_empty() {
+            return Ok(None);
+        }
+        let table = rng.pick(&filled);
+        rows.retain(|row| row.table == table);
+        let chosen = rng.index(rows.len());
+        let LocatedRow { path, stored, key, .. } = &rows[chosen];
+        let leaf = path[path.len() - 1];
+        if fault != DiskFault::RowRot {
+            let page = if rng.one_in(5) { rng.pick(path) } else { leaf };
+            let is_zeroed = fault == DiskFault::ZeroedPage;
+            let damage = if is_zeroed { PageDamage::Zeroed } else { PageDamage::Unreadable };
+            rows.retain(|row| row.path.contains(&page));
+            return Ok(Some(PlannedDamage { page, damage, rows }));
+        }
+        if rows[chosen].value().is_empty() || self.has_flipped(table, key) {
+            return Ok(None);
+        }
+        let value_at =
+            self.disk_image().find_bytes(leaf, stored).ok_or("a row is not in its page")?;
+        let damage = PageDamage::Flipped { offset: value_at + rng.index(stored.len()) };
+        Ok(Some(PlannedDamage { page: leaf, damage, rows: vec![rows.swap_remove(chosen)] }))
+    }
+
+    pub(super) fn has_flipped(&self, table: Table, key: &[u8]) -> bool {
+        self.damage.flipped_rows.contains_key(&(table, key.to_vec()))
+    }
+
+    pub(crate) fn damage_database(&mut self, world: &mut World, planned: PlannedDamage) {
+        let PlannedDamage { page, damage, rows } = planned;
+        let line = format!(
+            "{} rows of {}, first {}",
+            rows.len(),
+            rows[0].table.name(),
+            rows[0].key.escape_ascii()
+        );
+        world.trace.record(
+            world.now,
+            format_args!("host {}: page {page} is {damage:?}: {line}", self.number),
+        );
+        world.stats.bad_pages += 1;
+        self.disk_image().damage_page(page, damage);
+        self.damage.is_database_damaged = true;
+        if let PageDamage::Flipped { .. } = damage {
+            let row = &rows[0];
+            self.damage.flipped_rows.insert((row.table, row.key.clone()), row.value().to_vec());
+        }
+    }
+
+    /// Reads the rows of the running node as if its metadata disk were sound. A read of its own database would find the
+    /// damage for it.
+    pub(crate) fn inspect<R>(
+        &self,
+        read: impl FnOnce(&dyn Snapshot) -> Result<R, StoreError>,
+    ) -> Result<R, String> {
+        let failed = |error: String| format!("host {}: {error}", self.number);
+        let (db, _) = self.stores().ok_or_else(|| format!("host {} is down", self.number))?;
+        if !matches!(db, Database::Redb(_)) || !self.disk_image().has_failed() {
+            return db.read(read).map_err(|error| failed(error.to_string()));
+        }
+        let step = self.disk_image().steps();
+        let mut cached = self.damage.sound_copy.borrow_mut();
+        let copy = match cached.take() {
+            Some((made_at, copy)) if made_at == step => copy,
+            Some(_) | None => {
+                let disk = self.database_disk.copy_without_damage();
+                disk.open(self.deletion_delays()).map_err(failed)?
+            }
+        };
+        cached.insert((step, copy)).1.read(read).map_err(|error| failed(error.to_string()))
+    }
+
+    /// The rows of a table, by [`Host::inspect`]. A row with a flipped bit has its sound value.
+    pub(crate) fn read_rows(&self, table: Table) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
+        self.inspect(|snapshot| {
+            let mut rows = BTreeMap::new();
+            let mut cursor = snapshot.cursor(table, &[], None)?;
+            while cursor.advance()? {
+                let key = cursor.key().to_vec();
+                let flipped = || self.damage.flipped_rows.get(&(table, key.clone()));
+                let sound = cursor.value().is_empty().then(flipped).flatten();
+                let value = sound.map_or(cursor.value(), Vec::as_slice).to_vec();
+                rows.insert(key, value);
+            }
+            Ok(rows)
+        })
+    }
+
+    /// The damage that a read of all rows from the disk would meet, if any.
+    pub(crate) fn find_database_damage(&self) -> Option<String> {
+        if !self.damage.is_database_damaged {
+            return None;
+        }
+        let search = |rows: &dyn Snapshot| {
+            for table in Table::ALL {
+                let mut cursor = rows.cursor(table, &[], None)?;
+                while cursor.advance()? {
+                    let key = cursor.key();
+                    let is_flipped = cursor.value().is_empty() && self.has_flipped(table, key);
+                    if is_flipped || (table != Table::Meta && is_damaged(table, cursor.value())) {
+                        return Ok(Some(format!("row {} of {}", key.escape_ascii(), table.name())));
+                    }
+                }
+            }
+            Ok(None)
+        };
+        self.database_disk.read_copy(self.deletion_delays(), search).unwrap_or_else(Some)
+    }
+
+    /// Call once no row depends on a bad page any more.
+    pub(crate) fn forget_damage(&mut self) {
+        self.disk_image().forget_damage();
+        self.damage = DamageRecord::default();
+    }
+
+    /// The block files in a data directory, or in all of them.
+    pub(crate) fn list_block_files(&self, dir: Option<&str>) -> Vec<(Hash, String)> {
+        let parse = |path: String| {
+            let (top, rest) = path.split_once("/blocks/")?;
+            let block = Hash::from_hex(rest.rsplit('/').next()?.trim_end_matches(".zst"))?;
+            dir.is_none_or(|dir| dir == top).then_some((block, path))
+        };
+        self.disk.mem.list_files().into_iter().filter_map(parse).collect()
+    }
+
+    /// Whether a disk has the bytes of this block, also during an outage.
+    pub(crate) fn has_sound_file(&self, block: Hash) -> bool {
+        let dirs: Vec<String> = self.list_data_dirs().into_iter().map(|dir| dir.path).collect();
+        let is_sound = |(form, path): (BlockEncoding, String)| {
+            let bytes = self.disk.mem.read(&path).ok().filter(|_| !self.disk.is_unreadable(&path));
+            bytes.is_some_and(|bytes| decode_block(block, form, bytes.into(), BLOCK_MAX).is_ok())
+        };
+        list_possible_files(&dirs, block).any(is_sound)
+    }
+
+    /// Those of these blocks that the node has acknowledged, and believes to have.
+    pub(crate) fn select_accepted(&self, blocks: &[Hash]) -> Result<BTreeSet<Hash>, String> {
+        self.inspect(|rows| {
+            let mut accepted = BTreeSet::new();
+            for &block in blocks {
+                accepted.extend(has_accepted_block(rows, block)?.then_some(block));
+            }
+            Ok(accepted)
+        })
+    }
+
+    pub(crate) fn damage_block_file(&self, world: &mut World, path: &str, fault: DiskFault) {
+        if fault == DiskFault::BlockSector {
+            self.disk.set_unreadable(path);
+        } else {
+            // A second flip of the same bit would repair the file.
+            self.disk.mem.damage_file(path, |bytes| {
+                let middle = bytes.len() / 2;
+                bytes.iter_mut().skip(middle).take(1).for_each(|byte| *byte = byte.wrapping_add(1));
+            });
+        }
+        world.stats.corruptions += 1;
+        world.trace.record(world.now, format_args!("host {}: {path}: {fault:?}", self.number));
+    }
+
+    /// Replaces a data directory by a copy that lacks these files.
+    pub(crate) fn copy_partly(&self, world: &mut World, dir: &str, lacking: &BTreeSet<String>) {
+        self.disk.mem.replace_with_copy(dir, |path| !lacking.contains(path));
+        world.stats.partial_copies += 1;
+        let line = format!("{dir} is a copy that lacks {} files", lacking.len());
+        world.trace.record(world.now, format_args!("host {}: {line}", self.number));
+    }
+}

@@ -1,0 +1,115 @@
+//! The snapshots of a host's metadata, and the check that it keeps the last sound one.
+
+use std::time::Duration;
+
+use mews_core::{
+    effect::{PeerError, SnapshotCommand, SnapshotId},
+    job::snapshot,
+    store::{Batch, DAMAGED_COUNT_KEY, Op, Table, copy},
+    task::Task,
+    time::Timestamp,
+};
+
+use super::{Host, HostOptions};
+use crate::{
+    database::{Database, DatabaseDisk, Engine},
+    disk::METADATA_DIR,
+    fault::PlantedFault,
+    planted::KEEPS_READABLE,
+    rng::Rng,
+    world::World,
+};
+
+impl HostOptions {
+    pub(crate) fn enable_snapshots(&mut self) {
+        self.engine = Engine::Redb;
+        self.config.tuning.daily_snapshot = true;
+        // Short, so that holds end during a run.
+        self.config.tuning.snapshot_hold = Duration::from_secs(120);
+    }
+}
+
+impl Host {
+    /// A task that takes a snapshot now, as the operator or the next day would. `None` while the host is off.
+    pub(crate) fn create_snapshot_task(&self, is_daily: bool, rng: &mut Rng) -> Option<Task> {
+        let view = self.view()?;
+        // A failing disk may refuse it.
+        let take = move |cx| async move { drop(snapshot::take(cx, &view, is_daily).await) };
+        Some(Task::new("snapshot", rng.seed(), take))
+    }
+
+    pub(crate) fn list_snapshots(&self) -> Vec<SnapshotId> {
+        self.snapshots.keys().copied().collect()
+    }
+
+    /// As in the daemons, the daily snapshot is in a data directory, and the others are beside the database.
+    pub(super) fn perform_snapshot(
+        &mut self,
+        world: &mut World,
+        command: SnapshotCommand,
+    ) -> Result<Vec<SnapshotId>, PeerError> {
+        let is_daily = command.is_daily();
+        let dir = if is_daily { "data" } else { METADATA_DIR };
+        let is_left_out = self.process().left_out.contains_key(dir);
+        if is_left_out || self.disk.find_dir_fault(dir).is_some() {
+            return match command {
+                SnapshotCommand::List { .. } => Ok(Vec::new()),
+                SnapshotCommand::Take { .. } | SnapshotCommand::Remove { .. } => {
+                    Err(PeerError::Disk(format!("{dir} does not work")))
+                }
+            };
+        }
+        match command {
+            SnapshotCommand::List { .. } => {}
+            SnapshotCommand::Take { id, .. } => {
+                let copy = self.copy_database()?;
+                self.snapshots.insert(id, copy);
+                world.stats.snapshots += 1;
+            }
+            SnapshotCommand::Remove { id } => {
+                if let Some(removed) = self.snapshots.remove(&id) {
+                    world.errors.extend(self.check_removal(&removed).err());
+                }
+            }
+        }
+        Ok(self.snapshots.keys().copied().filter(|id| id.is_daily == is_daily).collect())
+    }
+
+    fn copy_database(&mut self) -> Result<DatabaseDisk, PeerError> {
+        let hides_damage = self.options.fault == Some(PlantedFault::UnverifiedSnapshot);
+        let Database::Redb(db) = &self.process().db else {
+            return Err(PeerError::Disk("the in-memory tables have no snapshots".to_owned()));
+        };
+        let copy = DatabaseDisk::new(Engine::Redb);
+        copy::copy_database(db, copy.disk_image.open(), &mut || ())?;
+        if hides_damage {
+            let remove = Op::Remove { table: Table::Meta, key: DAMAGED_COUNT_KEY.to_vec() };
+            db.commit(&[Batch::new(Timestamp(0), vec![remove])])?;
+        }
+        Ok(copy)
+    }
+
+    /// Fails if only this snapshot had the sound value of a row that is still damaged.
+    fn check_removal(&self, removed: &DatabaseDisk) -> Result<(), String> {
+        for (table, key) in self.damage.flipped_rows.keys() {
+            let read = |disk: &DatabaseDisk| -> Option<Vec<u8>> {
+                disk.read_copy(self.deletion_delays(), |rows| rows.get(*table, key)).ok()?
+            };
+            let is_sound = |disk| read(disk).is_some_and(|value| !value.is_empty());
+            let is_damaged = |disk| read(disk).is_some_and(|value| value.is_empty());
+            // A process may still have the sound page in its cache, and then its snapshots are sound.
+            if is_damaged(&self.database_disk)
+                && is_sound(removed)
+                && !self.snapshots.values().any(is_sound)
+            {
+                return Err(format!(
+                    "{KEEPS_READABLE}: host {} removes the last snapshot in which row {} of {} is sound",
+                    self.number,
+                    key.escape_ascii(),
+                    table.name()
+                ));
+            }
+        }
+        Ok(())
+    }
+}

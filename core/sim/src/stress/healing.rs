@@ -1,0 +1,272 @@
+//! The end of a run with failing disks. The cluster must become whole, by itself or by the advice of its problems, and
+//! its disks must bear out each claim on the way.
+
+use std::time::Duration;
+
+use mews_core::{
+    admin,
+    admin_api::call::Call,
+    id::{ClusterId, Hash, Position},
+    node::status::Status,
+    placement::layout::{Parameters, Redundancy},
+    problem::{Problem, Severity, code},
+};
+use serde_json::json;
+
+use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, Stress, health::STATUS_AGE_MAX};
+use crate::{
+    copies,
+    disk_faults::DiskFault,
+    host::{Crash, Host},
+    planted::{BECOMES_WHOLE, COUNTS_ON_EVIDENCE},
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(4);
+
+/// The operator reacts to a problem when its alert arrives.
+const ALERT_DELAY: Duration = Duration::from_secs(180);
+
+impl Stress {
+    /// Call when the other faults have ended. Afterwards, no disk has any damage.
+    pub(super) fn wait_until_whole(&mut self) -> Result<(), String> {
+        for host in 0..self.cluster.hosts.len() {
+            self.end_outage(host)?;
+            if !self.cluster.hosts[host].is_up() {
+                self.boot(host)?;
+            }
+        }
+        self.wait_for_remedies(Self::find_known_problem)?;
+        if self.find_damage()?.is_some() {
+            // Damage is unknown until a read meets it. Restarts empty the caches, and the monthly jobs read everything.
+            for host in self.disks.victims.clone() {
+                self.restart_host(host)?;
+            }
+            self.wait_for_remedies(Self::find_known_problem)?;
+            self.add_trace_line("a month passes");
+            self.cluster.skip_time(MONTH);
+            self.wait_for_remedies(|stress| {
+                Ok(stress.find_known_problem()?.or(stress.find_damage()?))
+            })?;
+        }
+        self.cluster.hosts.iter_mut().for_each(Host::forget_damage);
+        Ok(())
+    }
+
+    /// Lets time pass until nothing is wrong. Checks the claims of all hosts meanwhile, and follows their advice.
+    fn wait_for_remedies(
+        &mut self,
+        find_wrong: impl Fn(&Self) -> Result<Option<String>, String>,
+    ) -> Result<(), String> {
+        let end = self.cluster.world.now.after(CONVERGE_TIMEOUT);
+        let mut alert_at = self.cluster.world.now.after(ALERT_DELAY);
+        let mut suspicion = None;
+        self.run_until(self.cluster.world.now.after(STATUS_AGE_MAX))?;
+        loop {
+            // Gossip and the writes of jobs may be on their way, so a false claim must last.
+            match self.find_false_claim()? {
+                Some(claim) if suspicion.as_ref() == Some(&claim) => {
+                    return Err(format!("{COUNTS_ON_EVIDENCE}: {claim}"));
+                }
+                claim => suspicion = claim,
+            }
+            let now = self.cluster.world.now;
+            match find_wrong(self)? {
+                None if suspicion.is_none() => return Ok(()),
+                Some(wrong) if now >= end => {
+                    return Err(format!("{BECOMES_WHOLE}: an hour after the faults, {wrong}"));
+                }
+                Some(_) | None => {}
+            }
+            if now >= alert_at {
+                self.follow_advice()?;
+                alert_at = now.after(ALERT_DELAY);
+            }
+            let is_early = end.since(now) > CONVERGE_TIMEOUT - ALERT_DELAY;
+            let pause = if is_early || suspicion.is_some() { POLL_INTERVAL } else { RECOVERY_TIME };
+            self.run_until(self.cluster.world.now.after(pause))?;
+        }
+    }
+
+    fn list_statuses(&self) -> impl Iterator<Item = (&Host, Status)> {
+        let hosts = self.cluster.hosts.iter();
+        hosts.filter_map(|host| Some((host, host.status(&self.cluster.world)?)))
+    }
+
+    /// The reason why a host does not call the cluster healthy.
+    fn find_known_problem(&self) -> Result<Option<String>, String> {
+        if let Some(host) = self.cluster.hosts.iter().find(|host| !host.is_up()) {
+            return Ok(Some(format!("host {} is down", host.number)));
+        }
+        for (host, status) in self.list_statuses() {
+            let mut problems = status.list_problems();
+            problems.retain(|problem| problem.severity >= Severity::Error);
+            let is_failed_fetch =
+                |it: &Problem| it.is_any(&[code::FAILED_BLOCKS, code::MISSING_BLOCKS]);
+            // No host may have the file of an unacknowledged write. Its data is dropped after a day.
+            let lacks_only_garbage = !problems.is_empty()
+                && problems.iter().all(is_failed_fetch)
+                && status.copy_progress().blocks == status.copy_progress().failed
+                && !status.nodes.iter().any(|node| node.is_catching_up())
+                && copies::check_copies(&self.cluster, host).is_ok();
+            let is_healthy = admin::is_healthy(&status, self.plan.options.config.consistency);
+            if !(is_healthy || lacks_only_garbage) || !status.history.waiting_for().is_empty() {
+                let problems = status.list_problems().into_iter();
+                let texts: Vec<String> =
+                    problems.map(|it| format!("{}: {} {}", it.code, it.seen, it.advice)).collect();
+                return Ok(Some(format!("host {} is not healthy: {texts:?}", host.number)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The blocks of all objects, each with the key of its object.
+    fn list_live_blocks(&self) -> Result<Vec<(String, Hash)>, String> {
+        let observer = self.cluster.hosts.iter().find(|host| host.is_up());
+        observer.map_or(Ok(Vec::new()), |observer| copies::list_blocks(&self.cluster, observer))
+    }
+
+    /// Damage on a disk, whether its node knows of it or not.
+    fn find_damage(&self) -> Result<Option<String>, String> {
+        let blocks = self.list_live_blocks()?;
+        for host in &self.cluster.hosts {
+            if let Some(damage) = host.find_database_damage() {
+                return Ok(Some(format!(
+                    "the database of host {} is damaged: {damage}",
+                    host.number
+                )));
+            }
+            let Some(view) = host.view() else { continue };
+            let lacks = |block| {
+                view.ring.holds(host.node, Position::of_block(block)) && !host.has_sound_file(block)
+            };
+            if let Some((key, block)) = blocks.iter().find(|(_, block)| lacks(*block)) {
+                return Ok(Some(format!(
+                    "host {} has no sound file of {block:?} of {key:?}",
+                    host.number
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A claim of health, of complete copies or of a drained node that the disks refute. The deletion of a copy is such a
+    /// claim, too.
+    fn find_false_claim(&self) -> Result<Option<String>, String> {
+        // A host that has just gone down is still in the others' status.
+        if self.count_down_hosts() > 0 {
+            return Ok(None);
+        }
+        let statuses: Vec<(&Host, Status)> = self.list_statuses().collect();
+        let is_drained = |host: &Host| {
+            statuses.iter().any(|(_, status)| {
+                let node = status.nodes.iter().find(|node| node.id == host.node);
+                status.history.role(host.node).is_none()
+                    && node.is_some_and(|it| status.is_drained(it))
+            })
+        };
+        let (drained, needed): (Vec<&Host>, Vec<&Host>) =
+            self.cluster.hosts.iter().partition(|host| is_drained(host));
+        for (key, block) in self.list_live_blocks()? {
+            if !needed.iter().any(|host| host.has_sound_file(block)) {
+                let claim = match drained.iter().find(|host| host.has_sound_file(block)) {
+                    Some(host) => format!("host {} may be switched off with", host.number),
+                    None => "a node has deleted".to_owned(),
+                };
+                return Ok(Some(format!("{claim} the last sound copy of {block:?} of {key:?}")));
+            }
+        }
+        let mode = self.plan.options.config.consistency;
+        let Some((host, _)) = statuses.iter().find(|(_, status)| admin::is_healthy(status, mode))
+        else {
+            return Ok(self.check_copy_claims(self.members[0]).err());
+        };
+        let lack = copies::check_copies(&self.cluster, host).err();
+        Ok(lack.map(|lack| format!("the cluster is called healthy, but {lack}")))
+    }
+
+    /// Fails if a host counts itself as a complete copy, and believes to have a block that its copied directory lacks.
+    pub(super) fn check_copied_dir(&mut self, number: usize) -> Result<(), String> {
+        let host = &self.cluster.hosts[number];
+        let Some(status) = host.status(&self.cluster.world) else { return Ok(()) };
+        let uncopied = &mut self.disks.uncopied_blocks;
+        let own =
+            uncopied.iter().filter(|(of, block)| *of == number && !host.has_sound_file(*block));
+        let unnoticed = host.select_accepted(&own.map(|(_, block)| *block).collect::<Vec<_>>())?;
+        uncopied.retain(|(of, block)| *of != number || unnoticed.contains(block));
+        let partitions = status.assess().partitions;
+        for block in unnoticed {
+            let partition = (usize::from(Position::of_block(block).0) * partitions) >> 16;
+            let claim =
+                status.assess_partitions(partition..partition + 1, |node| node == host.node);
+            if claim.complete_copies.0 > 0 {
+                return Err(format!(
+                    "{COUNTS_ON_EVIDENCE}: host {number} counts as a complete copy, but its copied directory lacks {block:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Does what each node's problems and its log ask of the operator, and nothing else.
+    fn follow_advice(&mut self) -> Result<(), String> {
+        for host in 0..self.cluster.hosts.len() {
+            let Some(status) = self.cluster.hosts[host].status(&self.cluster.world) else {
+                continue;
+            };
+            let mut problems = status.list_problems();
+            problems.retain(|problem| problem.node == Some(status.node));
+            let names = |command: &str| problems.iter().any(|it| it.advice.contains(command));
+            if names("`mewsd salvage") {
+                self.add_trace_line(&format!("the operator salvages host {host}"));
+                self.stop_host(host, Crash::Kill);
+                self.cluster.hosts[host].salvage_by_command(&mut self.cluster.world)?;
+                self.boot(host)?;
+            } else if self.cluster.hosts[host].asks_for_restart() {
+                self.add_trace_line(&format!("the operator restarts host {host}"));
+                self.restart_host(host)?;
+            } else if names("`mews node confirm loss") {
+                self.confirm_warning(host, "loss");
+            } else if names("`mews node confirm deletion") {
+                // No fault has destroyed a last copy. So the history shows it if this loses an acknowledged write.
+                self.confirm_warning(host, "deletion");
+            }
+        }
+        Ok(())
+    }
+
+    /// A refusal is no error: the operator tries again after the next alert.
+    fn confirm_warning(&mut self, host: usize, warning: &str) {
+        let body = json!({ "warning": warning });
+        let answer = self.call_admin(host, Call::ConfirmNodeWarning, "node=self", &body);
+        self.add_trace_line(&format!(
+            "the operator confirms the {warning} at host {host}: {answer:?}"
+        ));
+    }
+
+    /// [`DiskFault::FewerCopies`], in a cluster that is whole.
+    pub(super) fn lower_copies_beside_rot(&mut self) -> Result<(), String> {
+        if !self.plan.disk_faults.contains(&DiskFault::FewerCopies) || self.plan.replication == 1 {
+            return Ok(());
+        }
+        for host in self.disks.victims.clone() {
+            self.damage_block_files(host, DiskFault::BlockRot)?;
+        }
+        let parameters =
+            Parameters { replication: 1, redundancy: Redundancy::Maximum, ..Parameters::default() };
+        let now = self.cluster.world.true_time();
+        self.cluster.change_layout(self.members[0], |history| {
+            history.stage_parameters(parameters, now).map_err(|error| error.to_string())?;
+            let applied =
+                history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
+            applied.map(drop).map_err(|error| error.to_string())
+        })?;
+        self.add_trace_line("the operator lowers the copies to one");
+        self.cluster.world.stats.layouts += 1;
+        self.plan.replication = 1;
+        self.wait_for_remedies(|stress| {
+            Ok(stress.find_known_problem()?.or(stress.find_damage()?))
+        })?;
+        self.converge()?;
+        self.read_all()
+    }
+}
