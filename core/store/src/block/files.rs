@@ -198,14 +198,19 @@ impl BlockStore {
     }
 
     pub(super) fn load_with(&self, hash: Hash, on_damage: OnDamage) -> Result<Payload, PeerError> {
-        match self.try_load(hash, on_damage) {
+        let loaded = match self.try_load(hash, on_damage) {
             Err(PeerError::Missing | PeerError::Corrupt) if self.restore_orphan(hash)? => {
                 self.try_load(hash, on_damage)
             }
             // A pass may miss a block that is being moved: not yet in the first directory, no longer in the second.
             Err(PeerError::Missing) if self.dirs.dirs.len() > 1 => self.try_load(hash, on_damage),
             done => done,
+        };
+        if matches!(loaded, Err(PeerError::Missing)) {
+            // Its disk may have been unmounted within the last second.
+            self.dirs.disk.recheck_markers()?;
         }
+        loaded
     }
 
     fn try_load(&self, hash: Hash, on_damage: OnDamage) -> Result<Payload, PeerError> {

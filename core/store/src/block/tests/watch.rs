@@ -79,6 +79,19 @@ fn unmounted_directory_is_noticed_by_the_first_io() {
 }
 
 #[test]
+fn block_on_a_disk_that_has_just_vanished_is_not_missing() {
+    let (disk, files) = open_two_dirs();
+    pass_seconds(&files, 1);
+    let mut hashes = test_blocks(0..20).into_iter().map(|block| block.hash());
+    let hash = hashes.find(|hash| files.preferred_dir(*hash) == 0).unwrap();
+    files.load(hash).unwrap();
+    for file in disk.list_files().iter().filter(|file| file.starts_with("a/")) {
+        disk.unlink(file).unwrap();
+    }
+    assert!(matches!(files.load(hash), Err(PeerError::Disk(_))));
+}
+
+#[test]
 fn directory_that_the_start_left_out_is_never_touched() {
     let (disk, dirs) = (open_two_dirs().0, vec![data_dir("a", 1), data_dir("b", 1)]);
     let left_out = [("a".to_owned(), "it is not mounted".to_owned())].into();
