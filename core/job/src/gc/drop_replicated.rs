@@ -249,9 +249,16 @@ impl DataRef<'_> {
             }
             self.complete_proposals(&holders, kind).await?;
             // An old snapshot may have the open intent of data whose object is held back.
-            let is_data = matches!(kind, DataKind::Data(_));
-            in_use = is_data && held_rows::has_rows_at(cx, view, position).await?
+            let hidden = match kind {
+                DataKind::Data(_) => held_rows::find_hidden_rows(cx, view, position).await?,
+                DataKind::Upload(_) => None,
+            };
+            in_use = hidden == Some(held_rows::HiddenRows::Held)
                 || self.is_used_by_any(&view.ring.possible_holders(position), kind).await?;
+            if !in_use && hidden.is_some() {
+                // The doubt ends with the salvage, but either verdict is final.
+                return Err(PeerError::Syncing);
+            }
         }
         let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
         commit_quorum(cx, view, position, vec![intent_op(position, id, verdict)]).await?;

@@ -104,27 +104,44 @@ pub async fn count_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
     Ok(HeldCount::read(cx, view).await?.rows())
 }
 
-/// Whether any node holds back rows at this position, or has lost rows in a salvage that a snapshot may bring back. They may
-/// name any data there.
+/// Rows that no read finds. They may name any data at their position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HiddenRows {
+    Held,
+    /// A salvage has lost them, and a snapshot may bring them back.
+    Lost,
+}
+
+/// The hidden rows that any node may have at this position.
+pub(crate) async fn find_hidden_rows(
+    cx: Cx,
+    view: &View,
+    position: Position,
+) -> Result<Option<HiddenRows>, PeerError> {
+    let mut nodes = view.ring.possible_holders(position);
+    let others: Vec<_> = view.list_keepers().filter(|node| !nodes.contains(node)).collect();
+    nodes.extend(others);
+    let mut found = None;
+    for node in nodes {
+        let range = key::held_range(&key::position_range(position).0);
+        if Pager::holder(cx, view, node, Table::Meta, range).has_rows().await? {
+            return Ok(Some(HiddenRows::Held));
+        }
+        let salvaged = key::prefix_range(SALVAGED_KEY);
+        if Pager::holder(cx, view, node, Table::Meta, salvaged).has_rows().await? {
+            found = Some(HiddenRows::Lost);
+        }
+    }
+    Ok(found)
+}
+
+/// Whether any node may have [`HiddenRows`] at this position.
 pub(crate) async fn has_rows_at(
     cx: Cx,
     view: &View,
     position: Position,
 ) -> Result<bool, PeerError> {
-    let mut nodes = view.ring.possible_holders(position);
-    let others: Vec<_> = view.list_keepers().filter(|node| !nodes.contains(node)).collect();
-    nodes.extend(others);
-    for node in nodes {
-        let range = key::held_range(&key::position_range(position).0);
-        if Pager::holder(cx, view, node, Table::Meta, range).has_rows().await? {
-            return Ok(true);
-        }
-        let salvaged = key::prefix_range(SALVAGED_KEY);
-        if Pager::holder(cx, view, node, Table::Meta, salvaged).has_rows().await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    Ok(find_hidden_rows(cx, view, position).await?.is_some())
 }
 
 /// The names of the objects and uploads on a page of held rows, and the key at which the next page begins.

@@ -131,6 +131,22 @@ fn abandoned_intent_keeps_its_referrer() {
     cluster.assert_empty();
 }
 
+/// Such an intent may be that of an aborted upload, whose parts would stay for good if it counted as done.
+#[test]
+fn abandoned_data_waits_for_the_end_of_a_salvage() {
+    use mews_store::snapshots::{SALVAGED_KEY, SalvageRow};
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas([vec![writing_intent(None)], data_ops(5)].concat());
+    cluster.restart();
+    cluster.hosts[2].apply_ops(vec![crate::set_meta_op(SALVAGED_KEY, &SalvageRow::default())]);
+    assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Failed);
+    cluster.assert_rows(Table::BlockList, 2);
+    cluster.hosts[2].apply_ops(vec![crate::remove_op(Table::Meta, SALVAGED_KEY.to_vec())]);
+    assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Done);
+    cluster.run_jobs_for_days();
+    cluster.assert_empty();
+}
+
 /// An abort raced with a completion while several nodes held the upload. Now one node holds it, and it is complete.
 #[test]
 fn sole_holder_keeps_referenced_data_despite_queued_drop() {
