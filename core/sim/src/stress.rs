@@ -550,6 +550,11 @@ impl Stress {
         // earlier.
         let now = self.cluster.world.now;
         self.run_until(now.after(Duration::from_secs(400)))?;
+        if self.plan.options.has_failing_disks && self.plan.options.data_dirs > Some(1) {
+            // A file that has just moved to another directory is too young for that search, but not for the next day's.
+            self.cluster.skip_time(Duration::from_secs(24 * 3600));
+            self.run_until(self.cluster.world.now.after(Duration::from_secs(400)))?;
+        }
         self.wait_for_expiry()?;
         self.converge()?;
         self.clients.errors.extend(convergence::check_idle_cluster(&self.cluster));

@@ -3,6 +3,7 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
 use mews_core::{
@@ -27,6 +28,9 @@ use crate::{
     world::World,
 };
 
+/// Shorter than the usual month, whose repairs would cost more than the rest of a run.
+pub(crate) const SCRUB_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
 /// The faults that a host's disks have had.
 #[derive(Default)]
 pub(super) struct DamageRecord {
@@ -49,10 +53,11 @@ pub(crate) struct PlannedDamage {
 }
 
 impl Host {
-    /// Gives a new host redb, and a place for snapshots.
+    /// Gives a new host redb, snapshots and a daily scrub.
     pub(crate) fn use_real_database(&mut self) {
         assert_eq!(self.boots, 0, "it has a database");
         self.options.enable_snapshots();
+        self.options.config.tuning.scrub_interval = SCRUB_INTERVAL;
         self.database_disk = create_database_disk(&self.options);
     }
 

@@ -24,6 +24,7 @@ use std::{
 };
 
 use bytes::Bytes;
+pub(crate) use damage::SCRUB_INTERVAL;
 pub use disks::{DatabaseSnapshot, HostSnapshot};
 use mews_core::{
     admin::auth::Tokens,

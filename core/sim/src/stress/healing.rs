@@ -13,11 +13,11 @@ use mews_core::{
 };
 use serde_json::json;
 
-use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, Stress, health::STATUS_AGE_MAX};
+use super::{CONVERGE_TIMEOUT, RECOVERY_TIME, Stress, health::STATUS_AGE_MAX};
 use crate::{
     copies,
     disk_faults::DiskFault,
-    host::{Crash, Host},
+    host::{Crash, Host, SCRUB_INTERVAL},
     planted::{BECOMES_WHOLE, COUNTS_ON_EVIDENCE},
 };
 
@@ -37,13 +37,14 @@ impl Stress {
         }
         self.wait_for_remedies(Self::find_known_problem)?;
         if self.find_damage()?.is_some() {
-            // Damage is unknown until a read meets it. Restarts empty the caches, and the monthly jobs read everything.
+            // Damage is unknown until a read meets it. Restarts empty the caches, and the daily snapshot and the
+            // scrub read everything.
             for host in self.disks.victims.clone() {
                 self.restart_host(host)?;
             }
             self.wait_for_remedies(Self::find_known_problem)?;
-            self.add_trace_line("a month passes");
-            self.cluster.skip_time(MONTH);
+            self.add_trace_line("two days pass");
+            self.cluster.skip_time(2 * SCRUB_INTERVAL);
             self.wait_for_remedies(|stress| {
                 Ok(stress.find_known_problem()?.or(stress.find_damage()?))
             })?;
