@@ -278,6 +278,19 @@ fn an_object_without_its_payload_is_fetched_again_or_reported() {
 }
 
 #[test]
+fn a_replica_keeps_no_payload_without_its_object() {
+    let disk = fill_disk();
+    zero_leaves(&disk, &named_key("object 077"));
+    let count = |has_other_copies| {
+        let (_, db) = salvage(&disk, has_other_copies).unwrap();
+        [Table::Object, Table::Inline].map(|table| db.snapshot().unwrap().count(table).unwrap())
+    };
+    let [objects, payloads] = count(true);
+    assert!(objects < u64::from(OBJECTS) && payloads == objects, "{objects}, {payloads}");
+    assert_eq!(count(false), [objects, u64::from(OBJECTS)]);
+}
+
+#[test]
 fn a_block_with_the_only_copy_outlasts_the_loss_of_its_references() {
     let disk = fill_disk();
     zero_leaves(&disk, &key::block_ref(block_hash(76), data_id(76)));

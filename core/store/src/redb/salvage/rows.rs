@@ -1,8 +1,8 @@
 //! Writes salvaged rows into the new database, and computes anew all that hooks derive from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::id::{Hash, VersionId};
+use mews_base::id::{Hash, Position, VersionId};
 
 use super::{CHUNK_BYTES, SalvageLoss, SalvageOptions, pages::Gap};
 use crate::{
@@ -185,6 +185,9 @@ impl Target {
         if self.is_damaged(Table::Meta) {
             self.restore_settings()?;
         }
+        if self.is_damaged(Table::Object) && self.options.has_other_copies {
+            self.remove_orphaned_payloads()?;
+        }
         self.recount_blocks()?;
         if self.is_damaged(Table::BlockCount) {
             self.change_each(Table::Meta, kept::BLOCK_PREFIX, &mut restore_kept_count)?;
@@ -212,6 +215,25 @@ impl Target {
             Ok(())
         })?;
         Ok(held)
+    }
+
+    /// Only the row of an object removes its payload, and a lost row never returns if it has been replaced since. The recovery
+    /// fetches all other rows with their payloads.
+    fn remove_orphaned_payloads(&self) -> Result<(), StoreError> {
+        let mut position = None;
+        let mut used = BTreeSet::new();
+        self.change_each(Table::Inline, &[], &mut |applier, row_key, _| {
+            let at = parse_position(Table::Inline, row_key)?;
+            if position.replace(at) != Some(at) {
+                used = list_payload_keys(&*applier.writer, at)?;
+            }
+            if used.contains(row_key) {
+                return Ok(());
+            }
+            applier.writer.delete(Table::Inline, row_key)?;
+            // The journal may bring a version that relies on this payload.
+            request_repair_of_tables(applier)
+        })
     }
 
     fn recount_blocks(&self) -> Result<(), StoreError> {
@@ -362,6 +384,23 @@ fn count_upload(
     }
     hook::count_upload(applier, row_key, None, Some(row))?;
     key_use::record_use(applier.writer, row.sse())
+}
+
+/// The keys of the payloads of the objects at a position.
+fn list_payload_keys(
+    rows: &dyn Snapshot,
+    position: Position,
+) -> Result<BTreeSet<Vec<u8>>, StoreError> {
+    let (from, until) = key::position_range(position);
+    let mut cursor = rows.cursor(Table::Object, &from, until.as_deref())?;
+    let mut keys = BTreeSet::new();
+    while cursor.advance()? {
+        let row: ObjectRow = table::decode(Table::Object, cursor.value())?;
+        if let Content::Inline(_) = row.content {
+            keys.insert(key::inline(position, row.version));
+        }
+    }
+    Ok(keys)
 }
 
 fn request_repair_of_tables(applier: &mut BatchApplier<'_>) -> Result<(), StoreError> {
