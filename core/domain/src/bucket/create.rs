@@ -68,9 +68,9 @@ pub async fn create_bucket(
 ) -> Result<CreateOutcome, PeerError> {
     match (try_create(cx, view, spec).await?, spec.name) {
         (CreateOutcome::NameTaken(Some(other)), Some(name))
-            if is_deleted(cx, view, other).await? =>
+            if is_deleted(cx, view, other).await? || is_lost(cx, view, other).await? =>
         {
-            // The other bucket got this alias during its deletion.
+            // The other bucket got this alias during its deletion, or a salvage has kept only the alias.
             quorum::release_alias(cx, view, name, other).await?;
             try_create(cx, view, spec).await
         }
@@ -82,6 +82,15 @@ pub async fn create_bucket(
 pub(super) async fn is_deleted(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
     let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
     Ok(row.is_some_and(|row| row.deleted))
+}
+
+/// A single node writes a bucket together with its alias, so only damage leaves the alias alone.
+async fn is_lost(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
+    if !quorum::has_single_full_copy(view) {
+        return Ok(false);
+    }
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+    Ok(row.is_none())
 }
 
 async fn try_create(cx: Cx, view: &View, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerError> {
