@@ -16,7 +16,7 @@ use mews_base::{
     id::{Hash, NodeId, Position},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, flow, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Op, Outcome, Read, Rows, Table,
@@ -356,19 +356,27 @@ async fn ask_holder(
     blocks: &mut BTreeMap<Hash, ReleasedBlock>,
 ) -> Result<(), PeerError> {
     let counts = hashes.iter().map(|hash| (Table::BlockCount, key::block_count(*hash)));
-    let rows = cx.read(node, Read::Get(counts.collect()));
-    let held = cx.has_blocks(node, hashes.to_vec());
-    let (rows, held) = flow::join(rows, held).await;
-    let (rows, held) = (rows?.into_values(), held?);
-    if rows.len() != hashes.len() || held.len() != hashes.len() {
+    let rows = cx.read(node, Read::Get(counts.collect())).await?.into_values();
+    if rows.len() != hashes.len() {
         return Err(PeerError::Malformed);
     }
-    for (hash, (count, held)) in hashes.iter().zip(rows.into_iter().zip(held)) {
+    // The holder would read its files of the others, and a bad sector in such garbage would fail the whole question.
+    let mut needed = Vec::new();
+    for (hash, count) in hashes.iter().zip(rows) {
         let count: Option<BlockCountRow> = table::decode_optional(Table::BlockCount, count)?;
-        let needed = count.is_some_and(|row| row.refs > 0);
+        needed.extend(count.is_some_and(|row| row.refs > 0).then_some(*hash));
+    }
+    if needed.is_empty() {
+        return Ok(());
+    }
+    let held = cx.has_blocks(node, needed.clone()).await?;
+    if held.len() != needed.len() {
+        return Err(PeerError::Malformed);
+    }
+    for (hash, held) in needed.iter().zip(held) {
         let block = blocks.get_mut(hash).expect("made from the same blocks");
-        block.needed_by.extend(needed.then_some(node));
-        block.must_stay |= needed && !held;
+        block.needed_by.push(node);
+        block.must_stay |= !held;
     }
     Ok(())
 }

@@ -205,6 +205,18 @@ fn former_holder_removes_a_reference_that_the_new_holder_has_dropped() {
     assert_eq!(cluster.hosts[0].count(Table::BlockRef), 0);
 }
 
+/// Such a file may be on a bad sector, which nothing repairs.
+#[test]
+fn offload_reads_no_file_that_its_holder_does_not_need() {
+    let (mut cluster, _) = with_former_holder(Some(BlockRefRow::Dropped));
+    let block = test_block(1);
+    assert_eq!(cluster.hosts[1].files.store(std::slice::from_ref(&block)), [Ok(())]);
+    cluster.hosts[1].damage_block(block.hash());
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
+    let has_file = cluster.hosts[1].files.has_files(&[block.hash()]);
+    assert_eq!(has_file, Ok(vec![true]), "a read would have set it aside");
+}
+
 #[test]
 fn unknown_reference_is_handed_over_with_its_block() {
     for is_forgotten in [false, true] {
