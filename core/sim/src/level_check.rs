@@ -48,15 +48,16 @@ impl ser::Error for LevelTooNew {
 type CheckResult<T = ()> = Result<T, LevelTooNew>;
 
 pub(crate) fn check_request(message: &Message, level: Level) -> CheckResult {
-    rpc::decode_request(message)
-        .map_err(ser::Error::custom)?
-        .serialize(LevelChecker::new(level))?;
-    check_history(message, level)
+    let request = rpc::decode_request(message).map_err(ser::Error::custom)?;
+    request.serialize(LevelChecker::new(level))?;
+    // The payload of a probe is padding.
+    if matches!(request, rpc::Request::Probe(_)) { Ok(()) } else { check_history(message, level) }
 }
 
 pub(crate) fn check_reply(message: &Message, level: Level) -> CheckResult {
-    rpc::decode_reply(message).map_err(ser::Error::custom)?.serialize(LevelChecker::new(level))?;
-    check_history(message, level)
+    let reply = rpc::decode_reply(message).map_err(ser::Error::custom)?;
+    reply.serialize(LevelChecker::new(level))?;
+    if matches!(reply, rpc::Reply::Agreed) { Ok(()) } else { check_history(message, level) }
 }
 
 /// Checks the layout history that comes with gossip.
