@@ -189,6 +189,13 @@ impl Stress {
         self.in_disaster = false;
         self.wait_for_equal_replicas()?;
         self.abort_uploads()?;
+        self.converge_within_days()?;
+        self.read_listed_versions()?;
+        self.read_all()
+    }
+
+    /// [`Stress::converge`] for a cluster whose queued work may be days old.
+    pub(crate) fn converge_within_days(&mut self) -> Result<(), String> {
         // Work that waits for a missing holder, or for the end of an upload, is retried less and less often, finally
         // daily.
         for _ in 0..WORK_DAYS_MAX {
@@ -211,8 +218,7 @@ impl Stress {
             self.run_until(self.cluster.world.now.after(MINUTE))?;
             self.converge()?;
         }
-        self.read_listed_versions()?;
-        self.read_all()
+        Ok(())
     }
 
     /// From the first loss until all hosts are running again.

@@ -107,7 +107,7 @@ impl SingleNodeSim {
         self.wait_for_response(number)
     }
 
-    /// Makes a call of the Admin API that must succeed.
+    /// Makes a call of the Admin API. Fails with its refusal.
     pub(crate) fn call_admin(&mut self, call: Call, body: &Value) -> Result<(), String> {
         let number = self.next_request;
         self.next_request += 1;

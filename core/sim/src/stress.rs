@@ -179,7 +179,11 @@ impl Stress {
         self.heal_faults()?;
         self.wait_for_health()?;
         self.wipe_unconfirmed_hosts()?;
-        self.converge()?;
+        if self.disks.have_days_passed {
+            self.converge_within_days()?;
+        } else {
+            self.converge()?;
+        }
         self.wait_for_level()?;
         self.read_all()?;
         self.read_listed_versions()?;

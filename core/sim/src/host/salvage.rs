@@ -1,6 +1,6 @@
 //! The salvage of a damaged database, and the check that it keeps every readable row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_core::{
     node::salvage::DatabaseReport,
@@ -119,21 +119,17 @@ impl Host {
         let mut readable = index(pages::locate_rows(&self.disk_image(), &tables)?);
         readable.retain(|_, row| !is_unreadable(row));
         let salvaged = index(pages::locate_rows(fresh, &tables)?);
-        // Such a row would keep the recovery from fetching the whole object.
-        let lacks_payload = |row: &LocatedRow| {
-            let object = decode::<ObjectRow>(Table::Object, row.value()).ok();
-            let inline = object.filter(|it| {
-                row.table == Table::Object && matches!(it.content, Content::Inline(_))
-            });
-            inline.zip(key::position_of(&row.key)).is_some_and(|(object, position)| {
-                !readable.contains_key(&(Table::Inline, key::inline(position, object.version)))
-            })
+        // A small object and its payload are of no use without each other. A replica fetches both again.
+        let payloads: BTreeSet<Vec<u8>> = readable.values().filter_map(find_payload_key).collect();
+        let is_half = |row: &LocatedRow| match find_payload_key(row) {
+            Some(payload) => !readable.contains_key(&(Table::Inline, payload)),
+            None => row.table == Table::Inline && !payloads.contains(&row.key),
         };
         for (name, row) in &readable {
             let is_data =
                 row.table != Table::Meta || DATA_PREFIXES.iter().any(|it| row.key.starts_with(it));
             let is_kept = salvaged.get(name).is_some_and(|it| it.stored == row.stored);
-            if is_data && !is_kept && !(has_other_copies && lacks_payload(row)) {
+            if is_data && !is_kept && !(has_other_copies && is_half(row)) {
                 return Err(format!(
                     "drops row {} of {}",
                     row.key.escape_ascii(),
@@ -143,4 +139,12 @@ impl Host {
         }
         Ok(())
     }
+}
+
+/// `None` unless the row is that of a small object.
+fn find_payload_key(row: &LocatedRow) -> Option<Vec<u8>> {
+    let row = Some(row).filter(|row| row.table == Table::Object)?;
+    let object = decode::<ObjectRow>(Table::Object, row.value()).ok()?;
+    let position = key::position_of(&row.key)?;
+    matches!(object.content, Content::Inline(_)).then(|| key::inline(position, object.version))
 }

@@ -41,6 +41,8 @@ pub(crate) struct FailingDisks {
     returning_hosts: BTreeSet<usize>,
     /// The blocks that hosts have lost with a copy of a directory, until they know it.
     pub(super) uncopied_blocks: Vec<(usize, Hash)>,
+    /// Whether the run has waited for a snapshot or a scrub to find damage.
+    pub(super) have_days_passed: bool,
 }
 
 impl FailingDisks {
@@ -50,7 +52,13 @@ impl FailingDisks {
         let count = usize::from(plan.replication - 1).clamp(1, 2).min(hosts.len());
         let count = if plan.disk_faults.is_empty() { 0 } else { count };
         let victims = (0..count).map(|_| hosts.swap_remove(rng.index(hosts.len()))).collect();
-        Self { rng, victims, returning_hosts: BTreeSet::new(), uncopied_blocks: Vec::new() }
+        Self {
+            rng,
+            victims,
+            returning_hosts: BTreeSet::new(),
+            uncopied_blocks: Vec::new(),
+            have_days_passed: false,
+        }
     }
 }
 

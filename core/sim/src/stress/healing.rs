@@ -37,14 +37,17 @@ impl Stress {
         }
         self.wait_for_remedies(Self::find_known_problem)?;
         if self.find_damage()?.is_some() {
-            // Damage is unknown until a read meets it. Restarts empty the caches, and the daily snapshot and the
-            // scrub read everything.
-            for host in self.disks.victims.clone() {
-                self.restart_host(host)?;
-            }
-            self.wait_for_remedies(Self::find_known_problem)?;
+            // Damage is unknown until a read meets it. After two days without power, the caches are empty, and the daily
+            // snapshot and the scrub read everything.
             self.add_trace_line("two days pass");
-            self.cluster.skip_time(2 * SCRUB_INTERVAL);
+            for host in 0..self.cluster.hosts.len() {
+                self.stop_host(host, Crash::Power);
+            }
+            self.cluster.stay_down(2 * SCRUB_INTERVAL);
+            self.disks.have_days_passed = true;
+            for host in 0..self.cluster.hosts.len() {
+                self.boot(host)?;
+            }
             self.wait_for_remedies(|stress| {
                 Ok(stress.find_known_problem()?.or(stress.find_damage()?))
             })?;

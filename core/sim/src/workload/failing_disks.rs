@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::SingleNodeRun;
 use crate::{
-    client::{ClientRequest, TestContent, xml_texts},
+    client::{BUCKET, ClientRequest, TestContent, xml_texts},
     copies,
     disk_faults::{self, DiskFault},
     host::Crash,
@@ -138,6 +138,9 @@ impl SingleNodeRun {
         }
         // The bucket or the access key may be among the lost rows.
         self.sim.run_quickstart().map_err(|error| format!("{BECOMES_WHOLE}: {error}"))?;
+        if readable.is_empty() {
+            self.sim.call(&ClientRequest::CreateBucket(BUCKET.to_owned()));
+        }
         for key in written.keys().filter(|key| !readable.contains_key(*key)) {
             let put = ClientRequest::Put(key.clone(), TestContent { number: 0, len: 9 });
             let status = self.sim.call(&put).map(|response| response.head.status);
@@ -251,25 +254,28 @@ impl SingleNodeRun {
 
     /// Runs the commands that the problems name, until the node is healthy.
     fn confirm_losses(&mut self) -> Result<(), String> {
+        let mut refusal = String::new();
         for _ in 0..ROUNDS_MAX {
             if self.is_healthy() {
                 return Ok(());
             }
             let advice = self.read_advice();
-            if advice.contains("`mews repair objects") {
-                self.sim
-                    .call_admin(Call::LaunchRepairOperation, &json!({ "repairType": "objects" }))?;
-            }
-            if advice.contains("`mews repair tables") {
-                self.sim
-                    .call_admin(Call::LaunchRepairOperation, &json!({ "repairType": "tables" }))?;
-            }
-            if advice.contains("`mews node confirm loss") {
-                self.sim.call_admin(Call::ConfirmNodeWarning, &json!({ "warning": "loss" }))?;
+            for (command, call, body) in [
+                ("repair objects", Call::LaunchRepairOperation, json!({ "repairType": "objects" })),
+                ("repair tables", Call::LaunchRepairOperation, json!({ "repairType": "tables" })),
+                ("node confirm loss", Call::ConfirmNodeWarning, json!({ "warning": "loss" })),
+            ] {
+                if advice.contains(&format!("`mews {command}")) {
+                    // The operator tries again later, for example if that repair is still running.
+                    refusal = self.sim.call_admin(call, &body).err().unwrap_or_default();
+                }
             }
             self.sim.run_for(REPORT_TIME);
         }
-        Err(format!("{BECOMES_WHOLE}: an hour after the damage, it says: {}", self.read_advice()))
+        Err(format!(
+            "{BECOMES_WHOLE}: an hour after the damage, it says: {} {refusal}",
+            self.read_advice()
+        ))
     }
 
     fn is_healthy(&self) -> bool {
