@@ -2,12 +2,13 @@
 
 use mews_cluster::{effect::PeerError, quorum, rpc::RPC_TIMEOUT, task::Cx, view::View};
 use mews_store::{
-    Answer, DAMAGED_COUNT_KEY, Read, Table,
+    Answer, DAMAGED_COUNT_KEY, Op, Read, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     is_damaged,
     table::{
         self, key,
         object::{Content, ObjectRow},
+        upload::IntentRow,
     },
 };
 
@@ -59,7 +60,7 @@ impl RepairRun<'_> {
     async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> bool {
         let Self { cx, view, .. } = *self;
         if !COUNTER_TABLES.contains(&table)
-            && let Err(error) = restore_with_retry(cx, view, table, row_key).await
+            && let Err(error) = remove_or_restore(cx, view, table, row_key).await
         {
             self.row.failed += 1;
             log::error!(
@@ -118,6 +119,31 @@ async fn find_lost_payloads<'r>(
     let is_lost = |payload: Option<Vec<u8>>| payload.is_none_or(|payload| payload.is_empty());
     let pairs = objects.into_iter().zip(values);
     Ok(pairs.filter_map(|(object, payload)| is_lost(payload).then_some(object)).collect())
+}
+
+/// A row of dropped data is not restored: the other replicas have removed theirs, and the job that drops it cannot read this one.
+async fn remove_or_restore(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    row_key: &[u8],
+) -> Result<(), PeerError> {
+    if [Table::Part, Table::Manifest, Table::BlockList].contains(&table)
+        && let Some(data) = key::data_of(row_key)
+    {
+        let intent_key = key::intent(parse_position(table, row_key)?, data);
+        let intent = quorum::get_local(cx, view, vec![(Table::Intent, intent_key)]).await?;
+        let intent = intent.into_iter().flatten().next();
+        let is_void = match intent.and_then(|value| table::decode(Table::Intent, &value).ok()) {
+            Some(IntentRow::Dropped) => true,
+            Some(IntentRow::Done) => table == Table::Part,
+            Some(IntentRow::Writing { .. } | IntentRow::Abandoned) | None => false,
+        };
+        if is_void {
+            return commit_local(cx, view, vec![Op::Forget { table, key: row_key.to_vec() }]).await;
+        }
+    }
+    restore_with_retry(cx, view, table, row_key).await
 }
 
 /// Asks again after a timeout, such as that of a suspended machine: a failed row waits for next month's repair.

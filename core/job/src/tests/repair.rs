@@ -325,6 +325,21 @@ fn assert_damage_is_repaired(slow_disks: bool) {
 }
 
 #[test]
+fn damaged_rows_of_dropped_data_are_removed() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas(super::tombstones::data_ops(5));
+    damage_table(&mut cluster.hosts[0], Table::BlockList);
+    let position = super::tombstones::shard_position();
+    cluster.apply_on_replicas(vec![intent_op(position, test_id(5), IntentRow::Dropped)]);
+    for at in [1, 2] {
+        cluster.run(at, Job::Queue);
+        assert_eq!(cluster.hosts[at].count(Table::BlockList), 0);
+    }
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
+}
+
+#[test]
 fn a_read_repairs_the_damaged_row_that_it_meets() {
     let (mut cluster, bucket) = cluster_with_rows(3);
     let mut right = cluster.hosts[0].store.clone();
