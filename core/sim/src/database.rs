@@ -49,7 +49,7 @@ pub struct DatabaseDisk {
     pub disk_image: DiskImage,
     /// A planted fault: the journal is not synced.
     pub skips_journal_sync: bool,
-    /// A disaster has taken the journal. Without one, a journal that does not replay is a bug.
+    /// A disaster has taken the journal, or damage its rows. Otherwise, a journal that does not replay is a bug.
     pub has_lost_journal: bool,
     tables: Arc<Mutex<MemoryTables>>,
 }

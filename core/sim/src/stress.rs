@@ -415,6 +415,7 @@ impl Stress {
 
     fn handle_response(&mut self, request: u64, response: Option<HttpResponse>) {
         self.request_hosts.remove(&request);
+        let response = response.map(|response| self.excuse_damaged_quorum(response));
         if let Some((client, result)) = self.bucket_clients.handle_response(request, &response) {
             self.clients
                 .errors
@@ -539,6 +540,9 @@ impl Stress {
 
     /// All hosts are off for a month. After that, everything on them must be consistent.
     fn check_after_downtime(&mut self) -> Result<(), String> {
+        if self.plan.options.has_failing_disks {
+            self.wait_for_table_repairs()?;
+        }
         let set_back = self.list_set_back_clocks();
         for host in 0..self.cluster.hosts.len() {
             let how = if self.rng.one_in(2) { Crash::Kill } else { Crash::Power };

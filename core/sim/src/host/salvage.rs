@@ -93,6 +93,8 @@ impl Host {
         damaged.replace_database(&fresh).map_err(|error| OpenError::Disk(error.to_string()))?;
         self.salvage = SalvageState { has_kept_file: true, ..SalvageState::default() };
         self.damage.is_database_damaged = false;
+        // The guards of its batches may depend on lost rows. The node then recovers.
+        self.database_disk.has_lost_journal = true;
         self.damage.flipped_rows.clear();
         world.stats.salvages += 1;
         world.trace.record(world.now, format_args!("host {} is salvaged: {report:?}", self.number));

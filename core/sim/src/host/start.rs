@@ -245,6 +245,8 @@ impl Host {
             }
             Step::RemoveRow { key } => opened.db().remove_meta(key)?,
             Step::OpenDatabase => {
+                // A batch that needs a damaged row does not replay.
+                self.database_disk.has_lost_journal |= self.damage.is_database_damaged;
                 let db = opened
                     .db
                     .insert(self.database_disk.open_without_journal(self.deletion_delays())?);

@@ -17,7 +17,7 @@ use mews_core::{
 use super::{NEMESIS_WAKE, Stress};
 use crate::{
     disk_faults::{self, DiskFault},
-    host::{Crash, Host},
+    host::{Crash, Host, HttpResponse},
     pages::LocatedRow,
     rng::Rng,
     swarm::{Disruption, RunPlan},
@@ -41,7 +41,11 @@ pub(crate) struct FailingDisks {
     returning_hosts: BTreeSet<usize>,
     /// The blocks that hosts have lost with a copy of a directory, until they know it.
     pub(super) uncopied_blocks: Vec<(usize, Hash)>,
-    /// Whether the run has waited for a snapshot or a scrub to find damage.
+    /// The hosts whose database has had lasting damage.
+    damaged_hosts: BTreeSet<usize>,
+    /// Whether queued cleanup may be lost. Only the monthly repairs find its garbage.
+    pub(super) has_damaged_queue: bool,
+    /// Whether the run has waited for daily or monthly jobs.
     pub(super) have_days_passed: bool,
 }
 
@@ -57,6 +61,8 @@ impl FailingDisks {
             victims,
             returning_hosts: BTreeSet::new(),
             uncopied_blocks: Vec::new(),
+            damaged_hosts: BTreeSet::new(),
+            has_damaged_queue: false,
             have_days_passed: false,
         }
     }
@@ -156,6 +162,18 @@ impl Stress {
         Ok(())
     }
 
+    /// A read whose replicas answer with damage fails with 500. That is as true as a 503 once two databases have been damaged.
+    pub(super) fn excuse_damaged_quorum(&self, mut response: HttpResponse) -> HttpResponse {
+        if response.head.status == 500
+            && self.disks.damaged_hosts.len() > 1
+            && String::from_utf8_lossy(&response.body)
+                .contains("metadata of this request is damaged")
+        {
+            response.head.status = 503;
+        }
+        response
+    }
+
     /// The running hosts that never suffer lasting damage.
     fn list_sound_hosts(&self) -> impl Iterator<Item = &Host> {
         let is_sound = |host: &&Host| host.is_up() && !self.disks.victims.contains(&host.number);
@@ -205,6 +223,8 @@ impl Stress {
         if !is_first && !self.are_replaceable(&planned.rows)? {
             return Ok(());
         }
+        self.disks.damaged_hosts.insert(host);
+        self.disks.has_damaged_queue |= planned.rows[0].table == Table::Queue;
         self.cluster.hosts[host].damage_database(&mut self.cluster.world, planned);
         // The cache of the running process may hide the damage until the page is written again.
         if self.disks.rng.one_in(4) { Ok(()) } else { self.restart_host(host) }

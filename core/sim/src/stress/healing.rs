@@ -10,10 +10,11 @@ use mews_core::{
     node::status::Status,
     placement::layout::{Parameters, Redundancy},
     problem::{Problem, Severity, code},
+    store::{DAMAGED_COUNT_KEY, Table},
 };
 use serde_json::json;
 
-use super::{CONVERGE_TIMEOUT, RECOVERY_TIME, Stress, health::STATUS_AGE_MAX};
+use super::{CONVERGE_TIMEOUT, MONTH, RECOVERY_TIME, Stress, health::STATUS_AGE_MAX};
 use crate::{
     copies,
     disk_faults::DiskFault,
@@ -39,21 +40,30 @@ impl Stress {
         if self.find_damage()?.is_some() {
             // Damage is unknown until a read meets it. After two days without power, the caches are empty, and the daily
             // snapshot and the scrub read everything.
-            self.add_trace_line("two days pass");
-            for host in 0..self.cluster.hosts.len() {
-                self.stop_host(host, Crash::Power);
-            }
-            self.cluster.stay_down(2 * SCRUB_INTERVAL);
-            self.disks.have_days_passed = true;
-            for host in 0..self.cluster.hosts.len() {
-                self.boot(host)?;
-            }
-            self.wait_for_remedies(|stress| {
-                Ok(stress.find_known_problem()?.or(stress.find_damage()?))
-            })?;
+            self.heal_after_downtime(2 * SCRUB_INTERVAL)?;
+        }
+        if self.disks.has_damaged_queue {
+            self.heal_after_downtime(MONTH)?;
         }
         self.cluster.hosts.iter_mut().for_each(Host::forget_damage);
         Ok(())
+    }
+
+    fn heal_after_downtime(&mut self, downtime: Duration) -> Result<(), String> {
+        self.add_trace_line(&format!("all hosts are off for {} days", downtime.as_secs() / 86_400));
+        for host in 0..self.cluster.hosts.len() {
+            self.stop_host(host, Crash::Power);
+        }
+        self.cluster.stay_down(downtime);
+        self.disks.have_days_passed = true;
+        for host in 0..self.cluster.hosts.len() {
+            self.boot(host)?;
+        }
+        self.wait_for_remedies(Self::find_anything_wrong)
+    }
+
+    fn find_anything_wrong(&self) -> Result<Option<String>, String> {
+        self.find_known_problem()?.map_or_else(|| self.find_damage(), |problem| Ok(Some(problem)))
     }
 
     /// Lets time pass until nothing is wrong. Checks the claims of all hosts meanwhile, and follows their advice.
@@ -247,6 +257,19 @@ impl Stress {
         ));
     }
 
+    /// A node that has met a damaged row leaves orphaned files alone until it has read all rows.
+    pub(super) fn wait_for_table_repairs(&mut self) -> Result<(), String> {
+        let what = format!("{BECOMES_WHOLE}: the repair of tables has not ended");
+        self.wait_until(&what, CONVERGE_TIMEOUT, RECOVERY_TIME, |stress| {
+            for host in &stress.cluster.hosts {
+                if host.inspect(|rows| rows.get(Table::Meta, DAMAGED_COUNT_KEY))?.is_some() {
+                    return Err(format!("host {} still records damage", host.number));
+                }
+            }
+            Ok(())
+        })
+    }
+
     /// [`DiskFault::FewerCopies`], in a cluster that is whole.
     pub(super) fn lower_copies_beside_rot(&mut self) -> Result<(), String> {
         if !self.plan.disk_faults.contains(&DiskFault::FewerCopies) || self.plan.replication == 1 {
@@ -267,9 +290,7 @@ impl Stress {
         self.add_trace_line("the operator lowers the copies to one");
         self.cluster.world.stats.layouts += 1;
         self.plan.replication = 1;
-        self.wait_for_remedies(|stress| {
-            Ok(stress.find_known_problem()?.or(stress.find_damage()?))
-        })?;
+        self.wait_for_remedies(Self::find_anything_wrong)?;
         self.converge()?;
         self.read_all()
     }

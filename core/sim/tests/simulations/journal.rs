@@ -40,7 +40,7 @@ fn open_db(disk_image: &DiskImage) -> Db {
 
 /// Replays the journal, and begins the next one.
 fn try_boot_db(database_disk: &DatabaseDisk) -> Result<Database, String> {
-    let (db, ..) = database_disk.open(DELAYS)?;
+    let db = database_disk.open(DELAYS)?;
     let Database::Redb(redb) = &db else { unreachable!("the engine is redb") };
     redb.end_journal().map_err(|error| error.to_string())?;
     database_disk.begin_journal(redb, JOURNAL_SIZE)?;
