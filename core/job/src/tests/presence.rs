@@ -75,14 +75,15 @@ fn loss_of_any_folder_leads_to_a_full_check() {
     let rows = host.store.rows(Table::Meta).filter(|(it, _)| it.starts_with(NEWEST_PREFIX));
     let removals = rows.map(|(row_key, _)| remove_op(Table::Meta, row_key.to_vec())).collect();
     host.apply_ops(removals);
-    let mut lost = Vec::new();
     for folder in [0x00, 0x7f, 0xff] {
         host.crash();
         let blocks: Vec<Hash> = host.blocks().into_iter().filter(|it| it.0[0] == folder).collect();
         assert!(blocks.len() > 2, "more than the quick check takes");
         blocks.iter().for_each(|block| host.lose_block(*block));
-        lost.extend(blocks);
-        assert_eq!(list_found_losses(&mut host), lost);
+        // The crash may have brought back files of an earlier folder.
+        let mut found = list_found_losses(&mut host);
+        found.retain(|it| it.0[0] == folder);
+        assert_eq!(found, blocks);
     }
 }
 
