@@ -80,6 +80,10 @@
 //!                         let report = self.node.control(self.now, *command);
 //!                         completions.push_back((id, Completion::Control(report)));
 //!                     }
+//!                     Effect::Local(LocalEffect::Chore(_)) => {
+//!                         let error = PeerError::Disk("this shell has no block files".to_owned());
+//!                         completions.push_back((id, Completion::Chore(Err(error))));
+//!                     }
 //!                     Effect::Client(ClientEffect::Open(opened)) => decoder = Some(opened),
 //!                     Effect::Client(ClientEffect::Collect { .. }) => {
 //!                         let mut decoder = decoder.take().expect("the body is open");

@@ -477,7 +477,7 @@ fn torn_file_of_an_unacknowledged_write_is_not_held() {
     let files = open_one_dir(&disk);
     assert!(files.store_or_defer(&test_blocks(0..2), 3000).iter().all(Result::is_ok));
     let hashes: Vec<Hash> = test_blocks(0..3).iter().map(Payload::hash).collect();
-    disk.damage_file(&block_path(&disk, hashes[0]), |bytes| bytes.clear());
+    disk.damage_file(&block_path(&disk, hashes[0]), |bytes| bytes.truncate(1));
     assert_eq!(files.holds_blocks(&hashes, &|_| Ok(true)), Ok(vec![true, true, false]));
     assert_eq!(files.holds_blocks(&hashes, &no_refs), Ok(vec![false, true, false]));
     for seed in 0..8 {
