@@ -171,11 +171,13 @@ fn miss_layout_change(stress: &mut Stress) -> Result<(), String> {
 fn begin_put_on_old_layout(stress: &mut Stress) -> Result<(), String> {
     let first = send_put(stress, 0, TestContent { number: 1_001, len: 21 });
     wait_for_response(stress, first)?;
-    stress.cluster.hosts[GATEWAY].hold_effects(Some(|effect, _| writes_object_row(effect)));
+    // It waits for its body, because a write that has begun fails after 20 s.
+    stress.cluster.hosts[GATEWAY]
+        .hold_effects(Some(|effect, _| matches!(effect, Effect::Client(_))));
     send_put(stress, GATEWAY, TestContent { number: 1_002, len: 22 });
     stress.wait_until("the request is not under way", SCRIPT_TIMEOUT, MILLISECOND, |stress| {
         let held = stress.cluster.hosts[GATEWAY].held_count();
-        if held == 3 { Ok(()) } else { Err(format!("{held} of 3 effects")) }
+        if held == 1 { Ok(()) } else { Err(format!("{held} effects instead of one")) }
     })
 }
 
