@@ -91,6 +91,7 @@ test_scenarios! {
     retention_set_by_a_slow_clock,
     rolled_back_soon_after_a_start,
     sound_disks,
+    sound_disks_single,
     started_with_a_fast_clock,
     status_of_each_fault,
     status_of_each_split,
