@@ -29,7 +29,7 @@ impl Planner<'_> {
         }
         self.log(Level::Warn, "salvaging the metadata database: copying all that is readable");
         match self.salvage_database()? {
-            Ok(report) => self.log(Level::Warn, format!("salvage: {}", summarize(&report))),
+            Ok(report) => self.log(Level::Warn, format!("salvage: {}", summarize_salvage(&report))),
             Err(reason) => self.log(Level::Error, describe_failure(&reason)),
         }
         Ok(())
@@ -69,7 +69,7 @@ fn describe_failure(reason: &str) -> String {
     format!("cannot salvage the metadata database: {}", reason.trim_end_matches('.'))
 }
 
-fn summarize(report: &SalvageReport) -> String {
+fn summarize_salvage(report: &SalvageReport) -> String {
     let SalvageReport { rows, unreadable_rows, damaged_tables } = report;
     let tables = damaged_tables.iter().map(|table| table.name()).collect::<Vec<_>>().join(", ");
     match unreadable_rows {
@@ -88,7 +88,7 @@ pub fn describe_salvage(report: &SalvageReport, kept: &str) -> String {
     };
     format!(
         "Salvaged the metadata database: {}.\nThe damaged file is kept as {kept}.\nStart the daemon now.\n{outlook}",
-        summarize(report)
+        summarize_salvage(report)
     )
 }
 

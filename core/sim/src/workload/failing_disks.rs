@@ -128,7 +128,7 @@ impl SingleNodeRun {
         }
         let advice = refusal.unwrap_or_else(|| self.read_advice());
         if advice.contains("`mewsd salvage") {
-            readable = self.salvage(&written, &readable)?;
+            readable = self.salvage_database(&written, &readable)?;
             let kept = self.sim.host().list_snapshots();
             if readable != written && !snapshots.iter().any(|id| kept.contains(id)) {
                 return Err(format!("{KEEPS_READABLE}: no snapshot has the lost objects any more"));
@@ -202,7 +202,11 @@ impl SingleNodeRun {
     }
 
     /// Runs `mewsd salvage`, and lets the jobs do their worst. Returns the objects that can be read then.
-    fn salvage(&mut self, written: &Objects, readable: &Objects) -> Result<Objects, String> {
+    fn salvage_database(
+        &mut self,
+        written: &Objects,
+        readable: &Objects,
+    ) -> Result<Objects, String> {
         let cluster = &mut self.sim.cluster;
         if cluster.hosts[0].is_up() {
             cluster.crash(0, Crash::Kill);

@@ -19,12 +19,12 @@ use crate::{
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn assess(net: &Net, host: usize) -> AccessRows {
+fn assess_access_rows(net: &Net, host: usize) -> AccessRows {
     net.node(host).build_request_view().access_rows
 }
 
 fn are_all_current(net: &Net) -> bool {
-    (0..3).all(|host| assess(net, host) == Current)
+    (0..3).all(|host| assess_access_rows(net, host) == Current)
 }
 
 fn start_three_nodes() -> Net {
@@ -48,7 +48,10 @@ fn new_cluster_repeats_the_comparison_until_it_succeeds() {
     net.machines[0].access_job_fails = true;
     apply_layout(net, 0, &[0, 1, 2], 3);
     net.run_for(SECOND * 2);
-    assert_eq!([0, 1, 2].map(|host| assess(net, host)), [Unconfirmed, Current, Current]);
+    assert_eq!(
+        [0, 1, 2].map(|host| assess_access_rows(net, host)),
+        [Unconfirmed, Current, Current]
+    );
     net.machines[0].access_job_fails = false;
     net.run_until(SECOND * 3, are_all_current);
 }
@@ -60,12 +63,12 @@ fn returning_node_trusts_its_rows_only_after_a_comparison() {
     for _ in 0..2 {
         net.stop(1);
         net.run_for(SECOND * 2);
-        assert_eq!(assess(net, 0), CutOff);
+        assert_eq!(assess_access_rows(net, 0), CutOff);
         net.start(1);
-        net.run_until(SECOND * 60, |net| assess(net, 0) != CutOff);
-        assert_eq!(assess(net, 0), Unconfirmed);
+        net.run_until(SECOND * 60, |net| assess_access_rows(net, 0) != CutOff);
+        assert_eq!(assess_access_rows(net, 0), Unconfirmed);
         net.run_for(SECOND * 2);
-        assert_eq!(assess(net, 0), Current, "one absent node costs no round trips");
+        assert_eq!(assess_access_rows(net, 0), Current, "one absent node costs no round trips");
     }
 }
 
@@ -76,8 +79,8 @@ fn missed_write_of_a_returning_peer_costs_round_trips_only_for_a_moment() {
     net.run_until(SECOND * 60, |net| !net.node(0).view().is_up(host_id(2)));
     net.with_node(2, |node, _| node.record_missed_write(host_id(0), 1));
     net.cut_pairs.clear();
-    net.run_until(SECOND * 60, |net| assess(net, 0) == Unconfirmed);
-    net.run_until(SECOND * 2, |net| assess(net, 0) == Current);
+    net.run_until(SECOND * 60, |net| assess_access_rows(net, 0) == Unconfirmed);
+    net.run_until(SECOND * 2, |net| assess_access_rows(net, 0) == Current);
 }
 
 #[test]
@@ -85,11 +88,11 @@ fn node_distrusts_its_rows_while_its_metadata_disk_takes_no_writes() {
     let net = &mut start_three_nodes();
     for state in [DiskState::Hung, DiskState::Full, DiskState::Failing] {
         net.with_node(0, |node, now| report_metadata_disk(node, now, state));
-        assert_eq!(assess(net, 0), Unconfirmed, "{state:?}");
+        assert_eq!(assess_access_rows(net, 0), Unconfirmed, "{state:?}");
         net.run_for(SECOND * 10);
-        assert_eq!(assess(net, 0), Unconfirmed, "{state:?}");
+        assert_eq!(assess_access_rows(net, 0), Unconfirmed, "{state:?}");
         net.with_node(0, |node, now| report_metadata_disk(node, now, DiskState::Ok));
-        assert_eq!(assess(net, 0), Unconfirmed, "it has not compared them yet");
+        assert_eq!(assess_access_rows(net, 0), Unconfirmed, "it has not compared them yet");
         net.run_until(SECOND * 2, are_all_current);
     }
 }
@@ -100,10 +103,10 @@ fn node_distrusts_a_damaged_database_unless_no_quorum_is_left() {
     let damage = code::DATABASE_DAMAGED.report(Subject::Node, "", "");
     net.with_node(0, |node, now| node.set_problems(now, code::DATABASE_DAMAGED, [damage]));
     net.run_for(SECOND * 5);
-    assert_eq!(assess(net, 0), Unconfirmed);
+    assert_eq!(assess_access_rows(net, 0), Unconfirmed);
     [1, 2].into_iter().for_each(|host| net.stop(host));
     net.run_for(SECOND * 2);
-    assert_eq!(assess(net, 0), CutOff, "its own rows decide");
+    assert_eq!(assess_access_rows(net, 0), CutOff, "its own rows decide");
 }
 
 #[test]
@@ -111,7 +114,7 @@ fn comparison_after_a_failed_commit_waits_for_the_end_of_that_write() {
     let net = &mut start_three_nodes();
     net.with_node(0, |node, now| node.control(now, Command::DistrustFullCopies)).unwrap();
     net.run_for(ACK_LIFETIME - SECOND);
-    assert_eq!(assess(net, 0), Unconfirmed);
+    assert_eq!(assess_access_rows(net, 0), Unconfirmed);
     net.run_until(SECOND * 4, are_all_current);
 }
 
