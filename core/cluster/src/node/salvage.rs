@@ -56,6 +56,7 @@ impl Node {
         ));
         self.set_problems(now, code::DATABASE_REBUILT, rebuilt);
         if !report.is_damaged {
+            self.may_salvage_since = None;
             return false;
         }
         let status = self.status(now);
@@ -225,6 +226,15 @@ mod tests {
             assert_eq!(find_obstacle(&status, &report_damage()), None, "case {case}");
             assert_eq!(choose_delay(&status, &report_damage()), delay, "case {case}");
         }
+    }
+
+    #[test]
+    fn the_wait_for_a_salvage_ends_with_the_damage() {
+        let now = Now::default();
+        let mut node = create_single_node(now);
+        node.may_salvage_since = Some(now.mono);
+        assert!(!node.record_database(now, &DatabaseReport::default()));
+        assert_eq!(node.may_salvage_since, None);
     }
 
     #[test]
