@@ -199,9 +199,10 @@ async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcom
             }
         }
         reap_blocks(cx, view, reaps).await?;
-        collect_tombstone_page(cx, view, tombstones).await?;
         let others = remove_repeated_promotions(cx, view, others).await?;
         process_entries(cx, view, others).await?;
+        // Last, because a tombstone that waits for one of those jobs would be postponed by up to a day.
+        collect_tombstone_page(cx, view, tombstones).await?;
         rest_after_page(&pager, WorkKind::Backlog).await;
     }
     Ok(verdict)

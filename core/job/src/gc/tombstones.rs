@@ -13,10 +13,11 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Op, Read, Table,
     digest::{self, CompareQuery, RowHash, RowKey},
-    table::queue::QueueItem,
+    table::{self, key, queue::QueueItem, upload::IntentRow},
 };
 
 use crate::{commit_local, gc::queue, malformed_key, parse_position, remove_op, run_concurrently};
@@ -150,12 +151,38 @@ async fn collect_group(
     for tombstone in collectable {
         ops.extend([tombstone.collect_op()?, remove_op(Table::Queue, tombstone.queue_key)]);
     }
+    ops.extend(repeat_cleanups(cx, view, &waiting).await?);
     let now = cx.now().wall;
     for mut tombstone in waiting {
         let since = *tombstone.waiting_since.get_or_insert(now);
         let due = now.after(queue::backoff_since(now, since, BACKOFF));
         ops.push(remove_op(Table::Queue, tombstone.queue_key.clone()));
         ops.push(Op::Enqueue { due, job: tombstone.into_queue_item() });
+    }
+    Ok(ops)
+}
+
+/// Queues the cleanup of each ended intent again that still has rows on this node when it first has to wait. A damaged
+/// queue may have lost that job, and the intent would then stay on all nodes for good.
+async fn repeat_cleanups(cx: Cx, view: &View, waiting: &[Tombstone]) -> Result<Vec<Op>, PeerError> {
+    let is_new_intent =
+        |each: &&Tombstone| each.table == u8::from(Table::Intent) && each.waiting_since.is_none();
+    let intents = waiting.iter().filter(is_new_intent).cloned().collect();
+    let (_, needed) = split_collectable(cx, view, view.node, intents, true).await?;
+    let mut ops = Vec::new();
+    for intent in needed {
+        let (position, id) = key::parse_intent(&intent.key)
+            .ok_or_else(|| malformed_key(Table::Intent, &intent.key))?;
+        let parts = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+        let job = match table::decode(Table::Intent, &intent.value)? {
+            IntentRow::Dropped => QueueItem::DropData { position, data: id, unless: None },
+            // Only parts prove that it is an upload. That job would drop other data, because it has no manifest.
+            IntentRow::Done if parts.has_rows().await? => {
+                QueueItem::TidyUpload { position, upload: id }
+            }
+            IntentRow::Done | IntentRow::Writing { .. } | IntentRow::Abandoned => continue,
+        };
+        ops.push(Op::Enqueue { due: cx.now().wall, job });
     }
     Ok(ops)
 }

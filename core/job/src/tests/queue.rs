@@ -97,6 +97,16 @@ fn tombstone_is_collected_after_delay_unless_key_was_rewritten() {
 }
 
 #[test]
+fn tombstone_is_collected_in_the_run_that_drops_its_data() {
+    let mut host = bare_host(4);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    host.apply_ops(vec![intent_op(POSITION, test_id(1), IntentRow::Dropped)]);
+    host.elapse(PAST_ALL_DELAYS);
+    assert_eq!(host.run(Job::Queue), JobOutcome::Done);
+    assert_eq!((host.count(Table::BlockList), host.count(Table::Intent)), (0, 0));
+}
+
+#[test]
 fn database_failure_leaves_queue_unchanged() {
     let mut host = bare_host(5);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);

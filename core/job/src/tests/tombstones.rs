@@ -53,6 +53,23 @@ fn deleted_object_leaves_no_rows_on_any_replica() {
 }
 
 #[test]
+fn dropped_data_is_removed_although_the_queue_has_lost_its_job() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas(data_ops(5));
+    cluster.apply_on_replicas(vec![intent_op(shard_position(), test_id(5), IntentRow::Dropped)]);
+    for host in &mut cluster.hosts[1..3] {
+        let is_drop = |(_, value): &(&[u8], &[u8])| {
+            matches!(table::decode(Table::Queue, value), Ok(QueueItem::DropData { .. }))
+        };
+        let lost = host.store.rows(Table::Queue).find(is_drop).unwrap().0.to_vec();
+        host.apply_ops(vec![remove_op(Table::Queue, lost)]);
+    }
+    cluster.run_jobs_for_days();
+    cluster.run_jobs_for_days();
+    cluster.assert_empty();
+}
+
+#[test]
 fn returning_replica_does_not_revive_deleted_object() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([data_ops(5), vec![object_op(1, blocks_content(5))]].concat());
