@@ -9,7 +9,7 @@ use mews_base::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClaimReply, DAMAGED_COUNT_KEY, ObjectReply, Table,
+    ClaimReply, DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, ObjectReply, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     recount,
     table::{encode, key, merge::Row},
@@ -38,12 +38,14 @@ impl Batch {
         Self { shard: 0, at, guards: Vec::new(), ops, stored: None }
     }
 
-    /// Records that a row is damaged on this node, unless that is known. See [`DAMAGED_COUNT_KEY`].
-    pub fn record_damage(at: Timestamp) -> Self {
-        let key = DAMAGED_COUNT_KEY.to_vec();
-        let op =
-            Op::Merge { table: Table::Meta, key: key.clone(), value: encode(&0_u64), inline: None };
-        Self::new(at, vec![op]).with_guard(Guard::Absent { table: Table::Meta, key })
+    /// The batches that record that a row is damaged on this node, unless that is known. Commit them in this order: a
+    /// repair that ends in between then sees the first.
+    pub fn record_damage(at: Timestamp) -> [Self; 2] {
+        [NEW_DAMAGE_KEY, DAMAGED_COUNT_KEY].map(|key| {
+            let table = Table::Meta;
+            let op = Op::Merge { table, key: key.to_vec(), value: encode(&0_u64), inline: None };
+            Self::new(at, vec![op]).with_guard(Guard::Absent { table, key: key.to_vec() })
+        })
     }
 
     /// Whether it writes rows that other replicas get, too.

@@ -65,7 +65,9 @@ pub fn copy_database(
     };
     drop((follower, last_state));
     if !is_sound {
-        db.commit(&[Batch::record_damage(Timestamp(0))])?.remove(0)?;
+        for outcome in db.commit(&Batch::record_damage(Timestamp(0)))? {
+            outcome?;
+        }
     }
     db.sync_committed_blocks()?;
     match db.format() {

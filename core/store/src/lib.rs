@@ -80,6 +80,10 @@ pub const CLAIM_SUSPENSION_KEY: &[u8] = b"claims";
 /// until all rows are verified.
 pub const DAMAGED_COUNT_KEY: &[u8] = b"damaged";
 
+/// Key in [`Table::Meta`] that exists if a damaged row was read since the last repair of tables began. That repair may
+/// have passed the row before, so it does not prove that all rows are sound.
+pub const NEW_DAMAGE_KEY: &[u8] = b"new-damage";
+
 /// Key in [`Table::Meta`] of the number of [held rows](table::key::held_row). Missing if there are none.
 pub const HELD_COUNT_KEY: &[u8] = b"held";
 

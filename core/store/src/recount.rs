@@ -86,7 +86,7 @@ pub struct RecountResult {
     pub corrections: Vec<Correction>,
     /// The number of counts checked.
     pub counts: u64,
-    /// For blocks: where the next page begins, if there is one.
+    /// For blocks and positions: the key at which the next ones begin, if there are any.
     pub next: Option<Vec<u8>>,
 }
 
@@ -299,7 +299,34 @@ fn recount_fingerprints(
             result.corrections.push(Correction::Fingerprint { table, position: at, by });
         }
     }
+    result.next = find_next_position(snapshot, at)?.map(|next| key::position_range(next).0);
     Ok(result)
+}
+
+/// The next position with a row or a fingerprint. In a small store, most have neither.
+fn find_next_position(
+    snapshot: &dyn Snapshot,
+    after: Position,
+) -> Result<Option<Position>, StoreError> {
+    let Some(first) = after.0.checked_add(1).map(Position) else { return Ok(None) };
+    let mut next: Option<Position> = None;
+    for table in SHARDED_TABLES {
+        for (table, prefix) in [(table, &[][..]), (Table::Fingerprint, &[u8::from(table)])] {
+            let from = [prefix, &first.0.to_be_bytes()].concat();
+            let mut cursor = snapshot.cursor(table, &from, None)?;
+            if cursor.advance()?
+                && let Some(rest) = cursor.key().strip_prefix(prefix)
+            {
+                // A damaged key may be too short, or out of order.
+                let found = key::position_of(rest).unwrap_or(first).max(first);
+                next = Some(next.map_or(found, |next| next.min(found)));
+            }
+            if next == Some(first) {
+                return Ok(next);
+            }
+        }
+    }
+    Ok(next)
 }
 
 /// Removes the row of a count if it is damaged. Its correction then starts at zero.

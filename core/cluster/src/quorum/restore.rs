@@ -19,8 +19,10 @@ pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
 /// Records that a row is damaged on this node, unless that is known. Damaged rows are rarely alone, so the repair of
 /// tables then verifies all.
 pub async fn record_damage(cx: Cx, view: &View) {
-    if let Err(error) = cx.commit(view.node, Batch::record_damage(cx.now().wall)).await {
-        log::error!("cannot record a damaged row: {error}");
+    for batch in Batch::record_damage(cx.now().wall) {
+        if let Err(error) = cx.commit(view.node, batch).await {
+            return log::error!("cannot record a damaged row: {error}");
+        }
     }
 }
 

@@ -15,8 +15,7 @@ use crate::{commit_local, malformed_key};
 
 const BLOCKS_PER_RECOUNT: usize = 64;
 
-/// Large, because most positions are empty.
-const POSITIONS_PER_STEP: u16 = 256;
+const POSITIONS_PER_STEP: usize = 256;
 
 impl RepairRun<'_> {
     /// Recounts the next bucket. After the last bucket, recounts the next blocks.
@@ -49,12 +48,14 @@ impl RepairRun<'_> {
         if self.verify_rows().await? {
             return Ok(true);
         }
-        let first = key::position_of(&self.row.after).map_or(0, |position| position.0);
-        let last = first.saturating_add(POSITIONS_PER_STEP - 1);
-        for at in first..=last {
-            self.recount_and_correct(RecountQuery::Position(Position(at))).await?;
+        for _ in 0..POSITIONS_PER_STEP {
+            let position = key::position_of(&self.row.after).unwrap_or(Position(0));
+            let next = self.recount_and_correct(RecountQuery::Position(position)).await?.next;
+            if !self.row.advance_to(next) {
+                break;
+            }
         }
-        let more = self.row.advance_to(key::partition_range((Position(first), Position(last))).1);
+        let more = !self.row.after.is_empty();
         if !more && self.row.repaired > 0 {
             // The replacement of a damaged row may count for more or less than the original did.
             launch(self.cx, self.view, Repair::Counters).await?;

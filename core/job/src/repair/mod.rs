@@ -23,14 +23,16 @@ use mews_cluster::{
     view::View,
 };
 use mews_store::{
-    DAMAGED_COUNT_KEY, Op, Table,
+    Batch, DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, Op, Outcome, Table,
     table::{self, key},
 };
+#[cfg(test)]
+pub(super) use rows::list_verified_tables;
 pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_if, commit_local, meta_guard, read_meta,
+    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, get_value, meta_guard, read_meta,
     remove_op, save_meta, scan_meta, set_meta_op, watch, yield_to_requests,
 };
 
@@ -180,7 +182,11 @@ pub async fn launch(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerErr
     if is_running(cx, view, repair).await? {
         return Ok(false);
     }
-    save_meta(cx, view, &repair.key(), &RepairRow::new(cx.now().wall)).await?;
+    let mut ops = vec![set_meta_op(repair.key(), &RepairRow::new(cx.now().wall))];
+    if repair == Repair::Tables {
+        ops.push(remove_op(Table::Meta, NEW_DAMAGE_KEY.to_vec()));
+    }
+    commit_local(cx, view, ops).await?;
     Ok(true)
 }
 
@@ -245,10 +251,13 @@ pub(super) async fn has_ended(cx: Cx, view: &View, repair: Repair) -> Result<boo
     Ok(read_meta::<Timestamp>(cx, view, &repair.ended_key()).await?.is_some())
 }
 
-fn unrepaired_ops(repair: Repair, row: &RepairRow) -> Vec<Op> {
+/// With `has_new_damage`, a repair of tables that has left nothing is followed by another.
+fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<Op> {
     let mut ops = vec![remove_op(Table::Meta, repair.unrepaired_key())];
     match (repair == Repair::Tables, row.failed) {
-        (true, 0) => ops.push(remove_op(Table::Meta, DAMAGED_COUNT_KEY.to_vec())),
+        (true, 0) if !has_new_damage => {
+            ops.push(remove_op(Table::Meta, DAMAGED_COUNT_KEY.to_vec()))
+        }
         (true, count) => ops.push(set_meta_op(DAMAGED_COUNT_KEY, &count)),
         (false, 0) => {}
         (false, count) => ops.push(set_meta_op(repair.unrepaired_key(), &(count, &row.names))),
@@ -323,20 +332,15 @@ impl RepairRun<'_> {
                 Repair::Objects => self.check_object_page().await?,
                 Repair::Encryption => self.rewrite_next().await?,
             };
-            let row = &self.row;
-            let ops = if more {
-                vec![set_meta_op(repair.key(), row)]
+            let batch = if more {
+                Batch::new(cx.now().wall, vec![set_meta_op(repair.key(), &self.row)])
             } else {
-                let RepairRow { checked, repaired, .. } = row;
-                log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
-                let ended = set_meta_op(repair.ended_key(), &view.corrected_time(cx.now()));
-                [vec![remove_op(Table::Meta, repair.key()), ended], unrepaired_ops(repair, row)]
-                    .concat()
+                self.build_last_batch(repair).await?
             };
             // If the row has changed, the repair was cancelled.
             let unchanged = meta_guard(&repair.key(), Some(table::encode(&before)));
-            let is_saved = commit_if(cx, view, ops, unchanged).await?;
-            if !more || !is_saved {
+            let outcome = cx.commit(view.node, batch.with_guard(unchanged)).await?;
+            if !more || !matches!(outcome, Outcome::Applied(_)) {
                 return Ok(true);
             }
             if slice.is_over(cx) {
@@ -347,6 +351,22 @@ impl RepairRun<'_> {
                 if repair == Repair::Blocks { WorkKind::Recovery } else { WorkKind::Maintenance };
             yield_to_requests(cx, work, began, 1).await;
         }
+    }
+
+    /// The batch that ends a repair. If it is refused because of new damage, the next run repeats the last step.
+    async fn build_last_batch(&self, repair: Repair) -> Result<Batch, PeerError> {
+        let Self { cx, view, row } = self;
+        let RepairRow { checked, repaired, .. } = row;
+        log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
+        let new_damage = get_value(*cx, view, Table::Meta, NEW_DAMAGE_KEY).await?;
+        let mut ops = unrepaired_ops(repair, row, new_damage.is_some());
+        ops.push(remove_op(Table::Meta, repair.key()));
+        ops.push(set_meta_op(repair.ended_key(), &view.corrected_time(cx.now())));
+        let batch = Batch::new(cx.now().wall, ops);
+        Ok(match new_damage {
+            None => batch.with_guard(meta_guard(NEW_DAMAGE_KEY, None)),
+            Some(_) => batch,
+        })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
-use mews_cluster::{effect::PeerError, quorum, rpc::RPC_TIMEOUT, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_domain::pager::{Pager, RowPage};
 use mews_store::{
-    Answer, DAMAGED_COUNT_KEY, Op, Read, Table,
+    Answer, DAMAGED_COUNT_KEY, FORMAT_KEY, Guard, Op, Read, StoreError, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     is_damaged,
     table::{
@@ -14,23 +15,34 @@ use mews_store::{
 
 use super::{Repair, RepairRow, RepairRun};
 use crate::{
-    commit_local, full_row_read, get_row, parse_position, save_meta, scan_from, set_meta_op,
+    commit_if, commit_local, full_row_read, get_row, parse_position, save_meta, scan_from,
+    set_meta_op,
 };
 
 /// Counts that only this node has. The repair of counters recomputes them.
-const COUNTER_TABLES: [Table; 2] = [Table::BlockCount, Table::Counter];
+const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
+
+/// State that only this node has. Only a salvage knows how to do without one of its rows. The jobs that work through the
+/// other local tables deal with their damaged rows.
+const STATE_TABLES: [Table; 2] = [Table::Meta, Table::Ballot];
+
+/// The tables that the repair verifies, one in each pass.
+pub(crate) fn list_verified_tables() -> impl Iterator<Item = Table> {
+    FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES).chain(STATE_TABLES)
+}
 
 impl RepairRun<'_> {
     /// Verifies the next rows of the table of the current pass. Returns false after the last table.
     pub(super) async fn verify_rows(&mut self) -> Result<bool, PeerError> {
         let Self { cx, view, .. } = *self;
-        let mut tables = FULL_COPY_TABLES.into_iter().chain(SHARDED_TABLES).chain(COUNTER_TABLES);
-        let Some(table) = tables.nth(usize::from(self.row.pass)) else { return Ok(false) };
-        let page = scan_from(cx, view, table, &self.row.after).await?;
+        let Some(table) = list_verified_tables().nth(usize::from(self.row.pass)) else {
+            return Ok(false);
+        };
+        let page = scan_checksummed(cx, view, table, &self.row.after).await?;
         self.row.checked += page.rows.len() as u64;
         let failed = self.row.failed;
         for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
-            self.repair_row(table, row_key).await;
+            self.repair_row(table, row_key).await?;
         }
         if table == Table::Object {
             for (row_key, object) in find_lost_payloads(cx, view, &page.rows).await? {
@@ -39,7 +51,7 @@ impl RepairRun<'_> {
                 for key in [row_key].into_iter().chain(&kept) {
                     let read = Read::Object { key: key.clone(), payload: true };
                     if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await
-                        && !self.repair_row(table, key).await
+                        && !self.repair_row(table, key).await?
                     {
                         break;
                     }
@@ -56,22 +68,48 @@ impl RepairRun<'_> {
         Ok(true)
     }
 
-    /// Returns whether it has succeeded, and counts that in `progress`.
-    async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> bool {
+    /// Returns whether the row could be replaced, and counts that. Fails if a later attempt may succeed, for example
+    /// because a replica is away.
+    async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> Result<bool, PeerError> {
         let Self { cx, view, .. } = *self;
-        if !COUNTER_TABLES.contains(&table)
-            && let Err(error) = remove_or_restore(cx, view, table, row_key).await
-        {
+        let is_repaired = if COUNTER_TABLES.contains(&table) {
+            true
+        } else if STATE_TABLES.contains(&table) {
+            false
+        } else {
+            match remove_or_restore(cx, view, table, row_key).await {
+                Ok(()) => true,
+                Err(PeerError::Store(StoreError::Damaged { .. })) => false,
+                Err(error) => return Err(error),
+            }
+        };
+        if is_repaired {
+            self.row.repaired += 1;
+        } else {
             self.row.failed += 1;
             log::error!(
-                "cannot repair damaged row {}: {error}; upload the object again, or restore a snapshot",
+                "cannot repair damaged row {}; `mews status` shows what to do",
                 describe_row(table, row_key)
             );
-            return false;
         }
-        self.row.repaired += 1;
-        true
+        Ok(is_repaired)
     }
+}
+
+/// A page of a table from this key on. Leaves out the format marker, which has no checksum.
+async fn scan_checksummed(
+    cx: Cx,
+    view: &View,
+    table: Table,
+    from: &[u8],
+) -> Result<RowPage, PeerError> {
+    if table != Table::Meta || from > FORMAT_KEY {
+        return scan_from(cx, view, table, from).await;
+    }
+    let range = (from.to_vec(), Some(FORMAT_KEY.to_vec()));
+    let mut page = Pager::local(cx, view, table, range).first_page().await?;
+    page.next.get_or_insert_with(|| key::successor(FORMAT_KEY));
+    Ok(page)
 }
 
 /// The row's key in readable form.
@@ -143,25 +181,11 @@ async fn remove_or_restore(
             return commit_local(cx, view, vec![Op::Forget { table, key: row_key.to_vec() }]).await;
         }
     }
-    restore_with_retry(cx, view, table, row_key).await
+    restore_from_replicas(cx, view, table, row_key).await
 }
 
-/// Asks again after a timeout, such as that of a suspended machine: a failed row waits for next month's repair.
-async fn restore_with_retry(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    row_key: &[u8],
-) -> Result<(), PeerError> {
-    let began = cx.now().mono;
-    let result = restore_from_replicas(cx, view, table, row_key).await;
-    if result.is_err() && cx.now().mono.since(began) >= RPC_TIMEOUT {
-        return restore_from_replicas(cx, view, table, row_key).await;
-    }
-    result
-}
-
-/// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node.
+/// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node. Fails
+/// unless the damage is gone then.
 async fn restore_from_replicas(
     cx: Cx,
     view: &View,
@@ -176,5 +200,16 @@ async fn restore_from_replicas(
     };
     // If the others answered before this node's disk, the read has not noticed the damage.
     quorum::restore_local_rows(cx, view, &read, &answer).await;
-    Ok(())
+    // A row that no other replica has was never acknowledged. That of an object stays, so that the operator learns its key.
+    if table != Table::Object && matches!(&answer, Answer::Values(values) if values[..] == [None]) {
+        let key = row_key.to_vec();
+        let is_still_damaged = Guard::Unchanged { table, key: key.clone(), value: Vec::new() };
+        if commit_if(cx, view, vec![Op::Forget { table, key }], is_still_damaged).await? {
+            log::warn!(
+                "removed damaged row {}, which no replica has",
+                describe_row(table, row_key)
+            );
+        }
+    }
+    quorum::read_local(cx, view, read).await.map(drop)
 }

@@ -101,12 +101,18 @@ impl CheckedNode<'_> {
     }
 
     fn find_damaged_rows(&self) -> Option<Problem> {
-        let (name, rows) = (&self.name, self.node.damaged_rows);
-        (rows > 0).then(|| code::DAMAGED_ROWS.report(
-            Subject::Node,
-            format!("{name} has {rows} damaged rows without a replica; their objects are unreadable."),
-            format!("Find them in its log and with `mews lost`. Upload them again or restore a snapshot, then run `mews repair tables --node {name}`."),
-        ))
+        let name = &self.name;
+        let rows = self.node.damaged_rows;
+        (rows > 0).then(|| {
+            let seen =
+                format!("{name} has {rows} damaged rows without a replica. Objects may be unreadable.");
+            let advice = format!(
+                "Its log and `mews lost` name them. Upload those objects again or restore a snapshot, \
+                 then run `mews repair tables --node {name}`. If rows remain, stop the node, run \
+                 `mewsd salvage` with its --dir or --config, and start it again."
+            );
+            code::DAMAGED_ROWS.report(Subject::Node, seen, advice)
+        })
     }
 
     fn find_missing_key(&self) -> Option<Problem> {

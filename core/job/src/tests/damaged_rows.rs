@@ -1,0 +1,242 @@
+//! The repair of tables replaces damaged rows, and reports those that it cannot replace.
+
+use mews_base::id::BucketId;
+use mews_store::{DAMAGED_COUNT_KEY, FORMAT_KEY, NEW_DAMAGE_KEY, Writer as _};
+
+use super::{
+    repair::{bucket_rows, finish_repairs, run_repair},
+    *,
+};
+use crate::{
+    block::inspect::read_resync_progress,
+    repair::{Repair, launch, list_running, list_verified_tables},
+};
+
+/// Runs the repair of tables on the first node in ever longer pieces, until it has verified all rows.
+fn verify_all_rows(cluster: &mut Cluster) {
+    let pass = list_verified_tables().count();
+    for effects in 1.. {
+        let repairs = cluster.run_flow(0, |cx, view| async move { list_running(cx, &view).await });
+        let tables = repairs.unwrap().into_iter().find(|(repair, _)| *repair == Repair::Tables);
+        if tables.is_some_and(|(_, row)| usize::from(row.pass) == pass) {
+            return;
+        }
+        let is_interrupted = cluster.hosts[0].interrupt_job(Job::Repair, effects);
+        assert!(is_interrupted, "the repair has ended");
+    }
+}
+
+fn read_damage_count(cluster: &mut Cluster) -> Option<u64> {
+    let count =
+        |cx, view: Arc<View>| async move { crate::repair::read_damage_count(cx, &view).await };
+    cluster.run_flow(0, count).unwrap()
+}
+
+/// An inline object of three bytes.
+fn inline_object_op(bucket: BucketId) -> Op {
+    let meta = Meta { size: 3, ..Meta::default() };
+    let value = table::encode(&ObjectRow::new(test_id(9), Content::Inline(meta)));
+    let key = key::object(bucket, 0, b"small");
+    Op::Merge { table: Table::Object, key, value, inline: Some("abc".into()) }
+}
+
+/// Damages every row of a table.
+fn damage_table(host: &mut Host, table: Table) {
+    let keys: Vec<Vec<u8>> = host.store.rows(table).map(|(key, _)| key.to_vec()).collect();
+    assert!(!keys.is_empty(), "{table:?}");
+    keys.iter().for_each(|key| host.store.put(table, key, b"").unwrap());
+}
+
+const REPLICATED_TABLES: [Table; 5] =
+    [Table::Bucket, Table::Object, Table::Inline, Table::BlockList, Table::BlockRef];
+
+fn cluster_with_rows(replicas: usize) -> (Cluster, BucketId) {
+    let mut cluster = fully_replicated(replicas);
+    let (bucket, blocks) = (BucketId([5; 16]), [test_block(1), test_block(2)]);
+    for host in &mut cluster.hosts {
+        host.put_data(POSITION, test_id(1), &blocks);
+        host.apply_ops(bucket_rows(bucket));
+        host.apply_ops(vec![inline_object_op(bucket)]);
+    }
+    (cluster, bucket)
+}
+
+#[test]
+fn damaged_rows_are_replaced_by_those_of_other_replicas() {
+    assert_damage_is_repaired(false);
+}
+
+/// The others have answered before the node learns that its own row is damaged.
+#[test]
+fn damaged_rows_on_a_slow_disk_are_replaced() {
+    assert_damage_is_repaired(true);
+}
+
+fn assert_damage_is_repaired(slow_disks: bool) {
+    let (mut cluster, _) = cluster_with_rows(3);
+    cluster.slow_disks = slow_disks;
+    let right = cluster.hosts[0].store.clone();
+    let counted = [Table::BlockCount, Table::Counter, Table::Fingerprint];
+    let all = || REPLICATED_TABLES.into_iter().chain(counted);
+    all().for_each(|table| damage_table(&mut cluster.hosts[0], table));
+    run_repair(&mut cluster, 0, Repair::Tables);
+    // The repair of tables has launched the repair of counters.
+    finish_repairs(&mut cluster, 0);
+    for table in all() {
+        let rows = |store: &MapStore| -> Vec<(Vec<u8>, Vec<u8>)> {
+            store.rows(table).map(|(key, value)| (key.to_vec(), value.to_vec())).collect()
+        };
+        assert_eq!(rows(&cluster.hosts[0].store), rows(&right), "{table:?}");
+    }
+    cluster.hosts[0].assert_blocks_sound();
+}
+
+#[test]
+fn damaged_rows_of_dropped_data_are_removed() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas(super::tombstones::data_ops(5));
+    damage_table(&mut cluster.hosts[0], Table::BlockList);
+    let position = super::tombstones::shard_position();
+    cluster.apply_on_replicas(vec![intent_op(position, test_id(5), IntentRow::Dropped)]);
+    for at in [1, 2] {
+        cluster.run(at, Job::Queue);
+        assert_eq!(cluster.hosts[at].count(Table::BlockList), 0);
+    }
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
+}
+
+#[test]
+fn a_read_repairs_the_damaged_row_that_it_meets() {
+    let (mut cluster, bucket) = cluster_with_rows(3);
+    let mut right = cluster.hosts[0].store.clone();
+    // The read also records the damage, which launches the repair of tables.
+    for key in [DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY] {
+        right.put(Table::Meta, key, &table::encode(&0_u64)).unwrap();
+    }
+    for damaged in [Table::Object, Table::Inline] {
+        damage_table(&mut cluster.hosts[0], damaged);
+        for name in [&b"small"[..], b"key"] {
+            let key = key::object(bucket, 0, name);
+            let found = cluster.run_flow(0, move |cx, view| async move {
+                let position = Position::of_shard(bucket, 0);
+                mews_cluster::quorum::read(cx, &view, position, Read::Object { key, payload: true })
+                    .await
+            });
+            let Ok(mews_store::Answer::Object(Some(found))) = found else { panic!("{found:?}") };
+            assert_eq!(found.inline.is_some(), name == b"small");
+        }
+        assert_eq!(cluster.hosts[0].store, right, "{damaged:?}");
+    }
+}
+
+#[test]
+fn without_replicas_a_damaged_object_is_an_error_until_it_is_written_again() {
+    let (mut cluster, bucket) = cluster_with_rows(1);
+    let key = key::object(bucket, 0, b"small");
+    let plan = Read::Object { key, payload: true };
+    for damaged in [Table::Object, Table::Inline] {
+        damage_table(&mut cluster.hosts[0], damaged);
+        run_repair(&mut cluster, 0, Repair::Tables);
+        assert!(matches!(
+            answer_read(&plan, &cluster.hosts[0].store),
+            Err(StoreError::Damaged { .. })
+        ));
+        cluster.hosts[0].apply_ops(vec![inline_object_op(bucket)]);
+        assert!(answer_read(&plan, &cluster.hosts[0].store).is_ok(), "{damaged:?}");
+    }
+}
+
+#[test]
+fn damaged_rows_are_reported_from_first_read_until_rewritten() {
+    let (mut cluster, bucket) = cluster_with_rows(1);
+    let count = |cluster: &mut Cluster| {
+        let resync =
+            cluster.run_flow(0, |cx, view| async move { read_resync_progress(cx, &view).await });
+        resync.unwrap().damaged_rows
+    };
+    damage_table(&mut cluster.hosts[0], Table::Object);
+    finish_repairs(&mut cluster, 0);
+    assert_eq!(count(&mut cluster), 0, "nobody has met one");
+    let key = key::object(bucket, 0, b"small");
+    let found = cluster.run_flow(0, move |cx, view| async move {
+        let position = Position::of_shard(bucket, 0);
+        mews_cluster::quorum::read(cx, &view, position, Read::Object { key, payload: true }).await
+    });
+    assert!(found.is_err());
+    verify_all_rows(&mut cluster);
+    assert_eq!(count(&mut cluster), 2);
+    finish_repairs(&mut cluster, 0);
+    assert_eq!(count(&mut cluster), 2);
+    // A damaged row may refer to data that looks orphaned.
+    run_repair(&mut cluster, 0, Repair::Versions);
+    let waits = |cluster: &mut Cluster| {
+        let repairs = cluster.run_flow(0, |cx, view| async move { list_running(cx, &view).await });
+        repairs.unwrap().iter().any(|(repair, _)| *repair == Repair::Versions)
+    };
+    assert!(waits(&mut cluster));
+    let host = &mut cluster.hosts[0];
+    host.apply_ops(bucket_rows(bucket));
+    host.apply_ops(vec![inline_object_op(bucket)]);
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(count(&mut cluster), 0);
+    finish_repairs(&mut cluster, 0);
+    assert!(!waits(&mut cluster));
+}
+
+#[test]
+fn damage_that_a_read_meets_behind_the_repair_is_not_forgotten() {
+    let (mut cluster, bucket) = cluster_with_rows(1);
+    cluster.hosts[0].store.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&0_u64)).unwrap();
+    cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await }).unwrap();
+    verify_all_rows(&mut cluster);
+    damage_table(&mut cluster.hosts[0], Table::Inline);
+    let read = Read::Object { key: key::object(bucket, 0, b"small"), payload: true };
+    let found = cluster.run_flow(0, move |cx, view| async move {
+        mews_cluster::quorum::read(cx, &view, Position::of_shard(bucket, 0), read).await
+    });
+    assert!(found.is_err());
+    finish_repairs(&mut cluster, 0);
+    assert_eq!(read_damage_count(&mut cluster), Some(0));
+    finish_repairs(&mut cluster, 0);
+    assert_eq!(read_damage_count(&mut cluster), Some(1));
+}
+
+#[test]
+fn damaged_row_that_no_replica_has_is_removed_unless_it_is_of_an_object() {
+    let mut cluster = fully_replicated(3);
+    cluster.hosts[0].put_data(POSITION, test_id(1), &[test_block(1)]);
+    cluster.hosts[0].apply_ops(vec![inline_object_op(BucketId([5; 16]))]);
+    for table in [Table::BlockList, Table::Object] {
+        damage_table(&mut cluster.hosts[0], table);
+    }
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
+    assert_eq!(read_damage_count(&mut cluster), Some(1));
+}
+
+#[test]
+fn damaged_row_is_replaced_once_the_replicas_are_back() {
+    let (mut cluster, _) = cluster_with_rows(3);
+    damage_table(&mut cluster.hosts[0], Table::BlockList);
+    cluster.down.insert(2);
+    cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await }).unwrap();
+    assert_eq!(cluster.run(0, Job::Repair), JobOutcome::Failed);
+    cluster.down.clear();
+    // The second run proves that no damage is left.
+    (0..2).for_each(|_| finish_repairs(&mut cluster, 0));
+    assert_eq!(read_damage_count(&mut cluster), None);
+    assert_eq!(cluster.replicated_rows(0), cluster.replicated_rows(1));
+}
+
+#[test]
+fn damaged_state_of_the_node_is_reported() {
+    let (mut cluster, _) = cluster_with_rows(3);
+    // The format marker reads like a damaged row, and is none.
+    for key in [&b"early"[..], FORMAT_KEY, b"late"] {
+        cluster.hosts[0].store.put(Table::Meta, key, b"").unwrap();
+    }
+    cluster.hosts[0].store.put(Table::Ballot, b"photos", b"").unwrap();
+    run_repair(&mut cluster, 0, Repair::Tables);
+    assert_eq!(read_damage_count(&mut cluster), Some(3));
+}
