@@ -179,7 +179,7 @@ pub const ALL: [FaultCase; 63] = [
         PlantedFault::NoBlockFetch,
         &[("faults", "kill"), ("small_only", "no"), ("night", "yes")],
     ),
-    in_script(PlantedFault::NoFencing, scripts::LATE_COMMIT),
+    in_script(PlantedFault::NoFencing, scripts::proofs::LATE_COMMIT),
     in_cluster(
         PlantedFault::IgnoredSeal,
         &[("faults", "kill"), ("founders", "6"), ("clients", "1"), ("night", "no")],
@@ -275,17 +275,8 @@ pub const ALL: [FaultCase; 63] = [
         Disaster::WrongDatabase,
         &[("replication", "1"), ("hosts", "1"), ("small_only", "no")],
     ),
-    in_script(PlantedFault::BlindIntentDrop, scripts::RESTORED_INTENT),
-    in_cluster(
-        PlantedFault::LocalProofsOnly,
-        &[
-            ("faults", "cut, kill"),
-            ("small_only", "no"),
-            ("night", "no"),
-            ("versions", "no"),
-            ("ops", "1000"),
-        ],
-    ),
+    in_script(PlantedFault::BlindIntentDrop, scripts::proofs::RESTORED_INTENT),
+    in_script(PlantedFault::LocalProofsOnly, scripts::proofs::REPLACED_ON_ONE_REPLICA),
     in_script(PlantedFault::NoHandOver, scripts::REMOVED_QUORUM_RETURNS),
     in_script(PlantedFault::AdoptedRecovery, scripts::forks::RECOVERY_DURING_A_CUT),
     in_cluster(

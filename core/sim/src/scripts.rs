@@ -8,6 +8,7 @@ pub(crate) mod forks;
 pub(crate) mod growth;
 mod homes;
 pub(crate) mod lines;
+pub(crate) mod proofs;
 pub(crate) mod seams;
 pub(crate) mod sites;
 mod uploads;
@@ -16,14 +17,9 @@ use std::time::Duration;
 
 use mews_core::{
     effect::{Effect, PeerEffect},
-    id::{ClusterId, NodeId, Position},
-    job::{self, Job},
-    store::{Batch, Guard, Op, Table},
-    table::{
-        self, key,
-        object::{self, ObjectRow},
-        upload::{IntentRow, RowRef},
-    },
+    id::{ClusterId, NodeId},
+    store::{Batch, Op, Table},
+    table::key,
 };
 
 use crate::{
@@ -67,63 +63,6 @@ pub(crate) struct Script {
 }
 
 pub(crate) type ScriptFn = fn(&mut Stress) -> Result<(), String>;
-
-/// A writer dies when the batch that refers to an object's data has arrived at the replicas. The batch is committed
-/// after the data was dropped.
-pub(crate) const LATE_COMMIT: Script = Script {
-    lines: &[
-        ("replication", "3"),
-        ("hosts", "3"),
-        ("zones", "1"),
-        ("gateways", "0"),
-        ("spare", "0"),
-    ],
-    run: commit_after_data_drop,
-};
-
-fn commit_after_data_drop(stress: &mut Stress) -> Result<(), String> {
-    for host in &mut stress.cluster.hosts {
-        host.hold_effects(Some(|effect, me| references_data(effect) && effect.at() == Some(me)));
-    }
-    send_put(stress, 0, content_of_blocks(stress, 3));
-    stress.wait_until("the batch has not arrived", SCRIPT_TIMEOUT, MILLISECOND, |stress| {
-        let held = stress.cluster.hosts[1..].iter().all(|host| host.held_count() > 0);
-        if held { Ok(()) } else { Err("it is not there".to_owned()) }
-    })?;
-    stress.cluster.crash(0, Crash::Kill);
-    stress.boot(0)?;
-    stress.wait_until(
-        "the writer is not there again",
-        SCRIPT_TIMEOUT,
-        MILLISECOND,
-        Stress::check_mesh,
-    )?;
-    stress.wait_until(
-        "the writer does not trust its rows",
-        SCRIPT_TIMEOUT,
-        MILLISECOND,
-        |stress| {
-            let view = stress.cluster.hosts[0].view().ok_or("it is down")?;
-            if view.vouches_for(view.ring.version()) {
-                Ok(())
-            } else {
-                Err("it is recovering".to_owned())
-            }
-        },
-    )?;
-    // At its start, the job had no other nodes to ask.
-    let view = stress.cluster.hosts[0].view().ok_or("it is down")?;
-    let (task, slot) = job::create_task(Job::Intents, view, stress.rng.seed());
-    stress.cluster.start_task(0, task);
-    stress.wait_until("the intent is not looked at", SCRIPT_TIMEOUT, MILLISECOND, |_| {
-        slot.get().map(drop).ok_or("it is under way".to_owned())
-    })?;
-    release_effects(stress);
-    let now = stress.cluster.world.now;
-    stress.run_until(now.after(Duration::from_secs(5)))?;
-    stress.converge()?;
-    stress.read_all()
-}
 
 /// Three storage hosts, a gateway (3), and a host that will replace host 2 (4).
 const REPLACEMENT_CLUSTER: &[(&str, &str)] =
@@ -327,51 +266,6 @@ fn repair_after_tombstone_gc(stress: &mut Stress) -> Result<(), String> {
     wait_for_response(stress, read)
 }
 
-/// A snapshot restores an intent of an earlier process, when all nodes have forgotten that its data is in use.
-pub(crate) const RESTORED_INTENT: Script =
-    Script { lines: SHORT_TOMBSTONE_LIFE, run: restore_old_intent };
-
-fn restore_old_intent(stress: &mut Stress) -> Result<(), String> {
-    let written = send_put(stress, 0, content_of_blocks(stress, 3));
-    wait_for_response(stress, written)?;
-    let (db, _) = stress.cluster.hosts[1].stores().ok_or("it is down")?;
-    let (row_key, row) = find_object_row(db)?.ok_or("it does not have the row")?;
-    let row: ObjectRow = table::decode(Table::Object, &row).map_err(|error| error.to_string())?;
-    let object::Content::Blocks(_, data) = row.content else {
-        return Err("it has no blocks".to_owned());
-    };
-    let position = Position(u16::from_be_bytes([row_key[0], row_key[1]]));
-    let key = key::intent(position, data.data);
-    stress.wait_until(
-        "it is not forgotten that the data is named",
-        5 * SCRIPT_TIMEOUT,
-        SECOND,
-        |stress| {
-            for host in &stress.cluster.hosts {
-                let (db, _) = host.stores().ok_or("it is down")?;
-                let intent = db.read(|rows| rows.get(Table::Intent, &key));
-                if intent.map_err(|error| error.to_string())?.is_some() {
-                    return Err(format!("host {} knows it", host.number));
-                }
-            }
-            Ok(())
-        },
-    )?;
-    let named_by = Some(RowRef { table: Table::Object, key: row_key });
-    let node = stress.cluster.hosts[1].node;
-    let intent = IntentRow::Writing { boot: 0, node, referrer: named_by, abandoned: false };
-    let value = table::encode(&intent);
-    let back = Op::Merge { table: Table::Intent, key, value, inline: None };
-    commit_on_host(stress, 1, back)?;
-    let view = stress.cluster.hosts[1].view().ok_or("it is down")?;
-    let (task, slot) = job::create_task(Job::Intents, view, stress.rng.seed());
-    stress.cluster.start_task(1, task);
-    stress.wait_until("the intent is not looked at", SCRIPT_TIMEOUT, MILLISECOND, |_| {
-        slot.get().map(drop).ok_or("it is under way".to_owned())
-    })?;
-    stress.read_all()
-}
-
 /// Changes a row on a single host.
 fn commit_on_host(stress: &Stress, host: usize, op: Op) -> Result<(), String> {
     let (db, _) = stress.cluster.hosts[host].stores().ok_or("it is down")?;
@@ -452,11 +346,6 @@ fn replace_host(stress: &mut Stress, old: usize, new: usize) -> Result<(), Strin
             history.draft().and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));
         applied.map(drop).map_err(|error| error.to_string())
     })
-}
-
-fn references_data(effect: &Effect) -> bool {
-    let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
-    batch.guards.iter().any(|guard| matches!(guard, Guard::Wanted { .. }))
 }
 
 fn is_block_fetch(effect: &Effect, me: NodeId) -> bool {
