@@ -179,7 +179,7 @@ impl Stress {
         self.heal_faults()?;
         self.wait_for_health()?;
         self.wipe_unconfirmed_hosts()?;
-        if self.disks.have_days_passed {
+        if self.disks.may_have_postponed_work() {
             self.converge_within_days()?;
         } else {
             self.converge()?;

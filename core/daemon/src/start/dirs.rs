@@ -146,9 +146,14 @@ impl DirProblem {
         format!("{path} {self}. {advice}")
     }
 
-    /// The same for a directory that the start leaves out.
+    /// Whether a directory that the start has left out for this reason stays unused until the operator restarts the daemon.
+    pub fn needs_restart(&self) -> bool {
+        *self != Self::NoMarker
+    }
+
+    /// Like [`Self::explain`], for a directory that the start leaves out.
     pub fn explain_absence(&self, path: &str) -> String {
-        let end = if *self == Self::NoMarker { "" } else { ". Then restart the daemon" };
+        let end = if self.needs_restart() { ". Then restart the daemon" } else { "" };
         format!("the node starts without a data directory: {}{end}", self.explain(path))
     }
 }

@@ -17,7 +17,7 @@ use mews_core::{
     store::{Snapshot, StoreError, Table, is_damaged, read::has_accepted_block},
 };
 
-use super::{ClientEvent, Host, create_database_disk};
+use super::{ClientEvent, Host, create_database_disk, salvage::find_payload_key};
 use crate::{
     database::Database,
     disk::{DirFault, METADATA_DIR},
@@ -40,6 +40,9 @@ pub(super) struct DamageRecord {
     pub(super) is_database_damaged: bool,
     /// The rows with a flipped bit, and their sound values.
     pub(super) flipped_rows: BTreeMap<(Table, Vec<u8>), Vec<u8>>,
+    /// The payloads of small objects whose rows have had a flipped bit. A write that replaces such a row cannot know its
+    /// payload, which therefore stays.
+    stranded_payloads: BTreeSet<Vec<u8>>,
     /// A copy of the database without its bad pages, and the disk's step at which it was made.
     sound_copy: RefCell<Option<(u64, Database)>>,
 }
@@ -165,6 +168,9 @@ impl Host {
         if let PageDamage::Flipped { .. } = damage {
             let row = &rows[0];
             self.damage.flipped_rows.insert((row.table, row.key.clone()), row.value().to_vec());
+            if row.table == Table::Object {
+                self.damage.stranded_payloads.extend(find_payload_key(&row.key, row.value()));
+            }
         }
     }
 
@@ -191,8 +197,21 @@ impl Host {
         cached.insert((step, copy)).1.read(read).map_err(|error| failed(error.to_string()))
     }
 
-    /// The rows of a table, by [`Host::inspect`]. A row with a flipped bit has its sound value.
+    /// The rows of a table, by [`Host::inspect`]. A row with a flipped bit has its sound value. The payload that the
+    /// replacement of such a row has left is not among them.
     pub(crate) fn read_rows(&self, table: Table) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
+        let mut rows = self.read_all_rows(table)?;
+        let stranded = &self.damage.stranded_payloads;
+        if table == Table::Inline && !stranded.is_empty() {
+            let objects = self.read_all_rows(Table::Object)?;
+            let used: BTreeSet<Vec<u8>> =
+                objects.iter().filter_map(|(key, value)| find_payload_key(key, value)).collect();
+            rows.retain(|key, _| used.contains(key) || !stranded.contains(key));
+        }
+        Ok(rows)
+    }
+
+    fn read_all_rows(&self, table: Table) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
         self.inspect(|snapshot| {
             let mut rows = BTreeMap::new();
             let mut cursor = snapshot.cursor(table, &[], None)?;
@@ -231,7 +250,8 @@ impl Host {
     /// Call once no row depends on a bad page any more.
     pub(crate) fn forget_damage(&mut self) {
         self.disk_image().forget_damage();
-        self.damage = DamageRecord::default();
+        let stranded_payloads = std::mem::take(&mut self.damage.stranded_payloads);
+        self.damage = DamageRecord { stranded_payloads, ..DamageRecord::default() };
     }
 
     /// The block files in a data directory, or in all of them.

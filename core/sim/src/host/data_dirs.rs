@@ -105,7 +105,7 @@ impl Host {
     /// Whether the node has started without a directory, and will not restart by itself to use it. Its log says so.
     pub(crate) fn asks_for_restart(&self) -> bool {
         let mut left_out = self.process.iter().flat_map(|process| &process.left_out);
-        left_out.any(|(dir, problem)| problem.explain_absence(dir).contains("restart the daemon"))
+        left_out.any(|(_, problem)| problem.needs_restart())
     }
 
     /// Whether the node knows that a data directory is missing.

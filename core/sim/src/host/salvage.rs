@@ -29,8 +29,8 @@ use crate::{
 };
 
 /// The tables that follow from the others.
-const DERIVED_TABLES: [Table; 4] =
-    [Table::Fingerprint, Table::Counter, Table::OpenUpload, Table::BlockCount];
+const DERIVED_TABLES: [Table; 5] =
+    [Table::Fingerprint, Table::Counter, Table::OpenUpload, Table::BlockCount, Table::BlockError];
 
 /// The rows of [`Table::Meta`] that are data or protect it, and are not mere state of the node.
 const DATA_PREFIXES: [&[u8]; 4] = [b"held/", kept::PREFIX, key::SNAPSHOT_PREFIX, b"parked-block/"];
@@ -122,15 +122,22 @@ impl Host {
         readable.retain(|_, row| !is_unreadable(row));
         let salvaged = index(pages::locate_rows(fresh, &tables)?);
         // A small object and its payload are of no use without each other. A replica fetches both again.
-        let payloads: BTreeSet<Vec<u8>> = readable.values().filter_map(find_payload_key).collect();
-        let is_half = |row: &LocatedRow| match find_payload_key(row) {
+        let payload_of = |row: &LocatedRow| {
+            find_payload_key(&row.key, row.value()).filter(|_| row.table == Table::Object)
+        };
+        let payloads: BTreeSet<Vec<u8>> = readable.values().filter_map(payload_of).collect();
+        let is_half = |row: &LocatedRow| match payload_of(row) {
             Some(payload) => !readable.contains_key(&(Table::Inline, payload)),
             None => row.table == Table::Inline && !payloads.contains(&row.key),
         };
         for (name, row) in &readable {
             let is_data =
                 row.table != Table::Meta || DATA_PREFIXES.iter().any(|it| row.key.starts_with(it));
-            let is_kept = salvaged.get(name).is_some_and(|it| it.stored == row.stored);
+            // The new count of a block may queue it, or keep it, once more.
+            let may_be_renewed = row.table == Table::Fetch
+                || (row.table == Table::Meta && row.key.starts_with(kept::BLOCK_PREFIX));
+            let is_kept =
+                salvaged.get(name).is_some_and(|it| may_be_renewed || it.stored == row.stored);
             if is_data && !is_kept && !(has_other_copies && is_half(row)) {
                 return Err(format!(
                     "drops row {} of {}",
@@ -143,10 +150,9 @@ impl Host {
     }
 }
 
-/// `None` unless the row is that of a small object.
-fn find_payload_key(row: &LocatedRow) -> Option<Vec<u8>> {
-    let row = Some(row).filter(|row| row.table == Table::Object)?;
-    let object = decode::<ObjectRow>(Table::Object, row.value()).ok()?;
-    let position = key::position_of(&row.key)?;
+/// The key of the payload for a row of [`Table::Object`]. `None` unless the object is small.
+pub(super) fn find_payload_key(row_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    let object = decode::<ObjectRow>(Table::Object, value).ok()?;
+    let position = key::position_of(row_key)?;
     matches!(object.content, Content::Inline(_)).then(|| key::inline(position, object.version))
 }

@@ -8,14 +8,16 @@ use std::{collections::BTreeSet, time::Duration};
 
 use mews_core::{
     id::Hash,
+    s3::error::S3Error,
     store::{
-        Table,
+        StoreError, Table,
         digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     },
 };
 
 use super::{NEMESIS_WAKE, Stress};
 use crate::{
+    client::xml_texts,
     disk_faults::{self, DiskFault},
     host::{Crash, Host, HttpResponse},
     pages::LocatedRow,
@@ -65,6 +67,11 @@ impl FailingDisks {
             has_damaged_queue: false,
             have_days_passed: false,
         }
+    }
+
+    /// Whether queued work may be due only in hours. A job that meets a damaged row waits for one.
+    pub(super) fn may_have_postponed_work(&self) -> bool {
+        self.have_days_passed || !self.damaged_hosts.is_empty()
     }
 }
 
@@ -164,11 +171,12 @@ impl Stress {
 
     /// A read whose replicas answer with damage fails with 500. That is as true as a 503 once two databases have been damaged.
     pub(super) fn excuse_damaged_quorum(&self, mut response: HttpResponse) -> HttpResponse {
-        if response.head.status == 500
-            && self.disks.damaged_hosts.len() > 1
-            && String::from_utf8_lossy(&response.body)
-                .contains("metadata of this request is damaged")
-        {
+        if response.head.status != 500 || self.disks.damaged_hosts.len() < 2 {
+            return response;
+        }
+        let damage = StoreError::Damaged { table: Table::Object, reason: String::new() };
+        let document = String::from_utf8_lossy(&response.body);
+        if xml_texts(&document, "Message") == [S3Error::from(damage).message] {
             response.head.status = 503;
         }
         response

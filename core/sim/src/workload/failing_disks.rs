@@ -127,7 +127,8 @@ impl SingleNodeRun {
             self.check_health_claim(&written, &readable)?;
         }
         let advice = refusal.unwrap_or_else(|| self.read_advice());
-        if advice.contains("`mewsd salvage") {
+        // For a damaged row of an object, the advice begins with a new upload.
+        if fault != DiskFault::RowRot && advice.contains("`mewsd salvage") {
             readable = self.salvage_database(&written, &readable)?;
             let kept = self.sim.host().list_snapshots();
             if readable != written && !snapshots.iter().any(|id| kept.contains(id)) {
