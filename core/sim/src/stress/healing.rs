@@ -84,6 +84,10 @@ impl Stress {
                 claim => suspicion = claim,
             }
             let now = self.cluster.world.now;
+            if suspicion.is_some() {
+                // A suspended machine could not correct its claim.
+                self.suspend_at = now.after(POLL_INTERVAL);
+            }
             match find_wrong(self)? {
                 None if suspicion.is_none() => return Ok(()),
                 Some(wrong) if now >= end => {
