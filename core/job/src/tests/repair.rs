@@ -14,9 +14,8 @@ use mews_store::{
 };
 
 use super::*;
-use crate::{
-    block::inspect::read_resync_progress,
-    repair::{DAMAGED_ROWS, Repair, Unrepaired, cancel, launch, list_failures, list_running},
+use crate::repair::{
+    DAMAGED_ROWS, Repair, Unrepaired, cancel, launch, list_failures, list_running,
 };
 
 const THREE_DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
