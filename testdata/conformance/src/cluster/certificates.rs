@@ -21,6 +21,9 @@ pub(super) const DOMAIN: &str = "s3.example.org";
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Enough for three attempts. The layout change of a new cluster may cancel the first, and the second needs port 80.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
+
 /// The authority, and a name server for it that gives all domains the address of the third node.
 struct Pebble {
     dir: TempDir,
@@ -144,7 +147,7 @@ fn nodes_share_their_acme_certificates() {
         loop {
             match connect(node, DOMAIN) {
                 Ok(stream) => return peer_certificate(&stream),
-                Err(error) => assert!(began.elapsed() < WAIT_TIMEOUT, "node {node}: {error}"),
+                Err(error) => assert!(began.elapsed() < ORDER_TIMEOUT, "node {node}: {error}"),
             }
             thread::sleep(Duration::from_millis(100));
         }
