@@ -108,8 +108,8 @@ impl CheckedNode<'_> {
                 format!("{name} has {rows} damaged rows without a replica. Objects may be unreadable.");
             let advice = format!(
                 "Its log and `mews lost` name them. Upload those objects again or restore a snapshot, \
-                 then run `mews repair tables --node {name}`. If rows remain, stop the node, run \
-                 `mewsd salvage` with its --dir or --config, and start it again."
+                 then run `mews repair tables --node {name}`. If rows remain and all nodes are up, stop \
+                 this one, run `mewsd salvage` with its --dir or --config, and start it again."
             );
             code::DAMAGED_ROWS.report(Subject::Node, seen, advice)
         })
