@@ -92,7 +92,7 @@ fn core_uses_no_clock_thread_socket_or_file() {
 #[test]
 fn programs_resolve_names_only_with_mews_lookup() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let folders = ["core/host", "core/backup", "shell-smol", "shell-tokio", "cli"];
+    let folders = ["shell-tokio/host", "shell-tokio/backup", "shell-smol", "shell-tokio", "cli"];
     let files = folders.iter().flat_map(|folder| list_sources(&top.join(folder).join("src")));
     for file in files.filter(|file| !file.to_string_lossy().ends_with("tests.rs")) {
         let code = read_code(&file);
@@ -124,6 +124,23 @@ fn command_line_does_not_depend_on_the_admin_server_or_jobs() {
     assert_independent("../cli", &["core", "admin", "job", "host"]);
 }
 
+#[test]
+fn core_does_not_depend_on_crates_with_io() {
+    assert_independent(".", &CRATES_WITH_IO);
+    assert_independent("sim", &CRATES_WITH_IO);
+}
+
+const CRATES_WITH_IO: [&str; 3] = ["host", "backup", "lookup"];
+
+/// The folder of the crate `mews-NAME`, relative to `core`.
+fn locate_crate(name: &str) -> String {
+    match name {
+        "core" => ".".to_owned(),
+        _ if CRATES_WITH_IO.contains(&name) => format!("../shell-tokio/{name}"),
+        _ => name.to_owned(),
+    }
+}
+
 /// Also follows the dependencies of dependencies. `folder` is relative to `core`.
 fn assert_independent(folder: &str, banned: &[&str]) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join("Cargo.toml");
@@ -132,6 +149,6 @@ fn assert_independent(folder: &str, banned: &[&str]) {
     let lines = section.expect("dependencies").lines();
     for used in lines.filter_map(|line| line.strip_prefix("mews-")?.split(['.', ' ']).next()) {
         assert!(!banned.contains(&used), "{folder} uses mews-{used}: move the shared code down");
-        assert_independent(used, banned);
+        assert_independent(&locate_crate(used), banned);
     }
 }

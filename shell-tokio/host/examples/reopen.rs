@@ -2,11 +2,10 @@
 //! it (or as many as given), and then to list 1,000 objects. One more object has a version for every hundredth row, which are listed, too.
 //!
 //! ```sh
-//! cargo run --release -p mews-core --example reopen -- [ROWS]
+//! cargo run --release -p mews-host --example reopen -- [ROWS]
 //! ```
 //!
 //! It starts itself again as the process to kill. The file is made in the system's temporary directory and removed.
-#![allow(clippy::disallowed_methods, clippy::disallowed_types)]
 
 use std::{
     error::Error,
