@@ -243,7 +243,8 @@ music   -                 2026-11-29T00:00:00Z
 
     #[test]
     fn no_part_sends_control_characters_or_forged_lines_to_the_terminal() {
-        let (text, new) = ("a\x1b[2J\nb", Page::new);
+        let text = "a\x1b[2J\nb";
+        let new = Page::new;
         let cell = || vec![vec![text.to_owned()]];
         for page in
             [new().table([text], []), new().pairs(cell()), new().line(text), new().warning(text)]

@@ -171,7 +171,9 @@ fn move_globals_first(
     words: &[String],
 ) -> Vec<String> {
     let global = |word: &String| global_flags(top, command).find(|flag| flag.long == word);
-    let (mut front, mut rest, mut last) = (Vec::new(), Vec::new(), Vec::new());
+    let mut front = Vec::new();
+    let mut rest = Vec::new();
+    let mut last = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
         if word == "--" {

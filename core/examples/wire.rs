@@ -34,7 +34,9 @@ struct ConnectionPair {
 
 impl ConnectionPair {
     fn new(aes: bool) -> Result<Self, WireError> {
-        let (one, other, now) = (build_identity(1, aes), build_identity(2, aes), Now::default());
+        let one = build_identity(1, aes);
+        let other = build_identity(2, aes);
+        let now = Now::default();
         let mut pair = Self {
             dialer: Connection::dial(&one, Some(other.id), Seed::new([3; 32]), now),
             acceptor: Connection::accept(&other, Seed::new([4; 32]), now),
@@ -74,8 +76,10 @@ fn measure_throughput(aes: bool) -> Result<(), WireError> {
     let cipher = pair.dialer.negotiated().map(|(_, cipher)| cipher);
     assert!(cipher.is_some(), "the handshake is over");
     let block = Bytes::from(vec![7; BLOCK]);
-    let (begun, cpu) = (Instant::now(), read_cpu_time());
-    let (mut sent, mut done) = (0, 0);
+    let begun = Instant::now();
+    let cpu = read_cpu_time();
+    let mut sent = 0;
+    let mut done = 0;
     while done < ROUNDS {
         while sent < ROUNDS && sent - done < IN_FLIGHT_MAX {
             let message = Message { head: Bytes::from_static(b"store"), payload: block.clone() };
@@ -99,7 +103,8 @@ fn measure_throughput(aes: bool) -> Result<(), WireError> {
             done += usize::from(matches!(event, Event::Response { result: Ok(_), .. }));
         }
     }
-    let (wall, cpu) = (begun.elapsed(), read_cpu_time().saturating_sub(cpu));
+    let wall = begun.elapsed();
+    let cpu = read_cpu_time().saturating_sub(cpu);
     let bytes = (ROUNDS * BLOCK) as f64;
     println!(
         "{}: {:.0} MB/s of messages, sealed and opened on one thread; {:.0} us of CPU per MiB, both ends",

@@ -35,8 +35,8 @@ fn systemd_unit_serves_without_an_earlier_command() {
 #[test]
 fn backup_unit_finds_its_settings_and_may_write_to_its_target() {
     let unit = include_str!("../packaging/mews-backup.service");
-    let (settings, pack) =
-        (include_str!("../packaging/backup.env"), include_str!("../packaging/pack.sh"));
+    let settings = include_str!("../packaging/backup.env");
+    let pack = include_str!("../packaging/pack.sh");
     let command = split_words(line_after_prefix(unit, "ExecStart="));
     assert_eq!(command[..3], ["/usr/bin/mews", "backup", "${BACKUP_DIR}"]);
     for variable in command.iter().filter_map(|word| word.strip_prefix('$')) {

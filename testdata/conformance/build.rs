@@ -7,7 +7,8 @@ const TABLE: &str = "../http/cases.txt";
 fn main() {
     println!("cargo::rerun-if-changed={TABLE}");
     let table = fs::read_to_string(TABLE).expect("the table is in the repository");
-    let (mut functions, mut list) = (String::new(), String::new());
+    let mut functions = String::new();
+    let mut list = String::new();
     for name in table.lines().filter_map(|line| line.strip_prefix("== ")) {
         let test = to_identifier(name);
         functions += &format!("fn {test}(binary: &Path) {{ play_case(binary, {name:?}) }}\n");

@@ -133,7 +133,8 @@ fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, F
         }
     };
     let previews: api::PerNode<api::LocalPreviewPurgeBlocksResponse> = parse_answer(&json)?;
-    let (mut count, mut more) = (0, "");
+    let mut count = 0;
+    let mut more = "";
     for preview in previews.success.values() {
         preview.names.iter().for_each(|name| terminal::print_message(&terminal::escape(name)));
         count += preview.names.len();

@@ -71,7 +71,8 @@ impl Client {
 
     /// A client for the Admin API of a cluster to import from.
     pub fn for_import_source(url: &str, token: String) -> Result<Self, Failure> {
-        let (url, token) = (Some(url.to_owned()), Some(token));
+        let url = Some(url.to_owned());
+        let token = Some(token);
         let client = Self::new(AdminOptions { url, token, ..AdminOptions::default() })?;
         Ok(Self { is_import_source: true, ..client })
     }
@@ -190,7 +191,8 @@ impl Client {
 
     /// The document of a success, or else the error.
     pub fn parse_response(&self, response: &HttpResponse) -> Result<Value, Failure> {
-        let (status, body) = (response.status, &response.body);
+        let status = response.status;
+        let body = &response.body;
         match serde_json::from_slice(body) {
             _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
@@ -220,7 +222,8 @@ Err(_) if status == 503 => Err(self.request_error("it has too many connections, 
     }
 
     fn request_error(&self, reason: impl Display) -> Failure {
-        let (at, url_file) = (self.url(), self.url.file.as_ref());
+        let at = self.url();
+        let url_file = self.url.file.as_ref();
         let source = url_file.map(|path| format!(" (from {})", path.display())).unwrap_or_default();
         Failure::Failed(format!("the Admin API at {at}{source}: {reason}"))
     }

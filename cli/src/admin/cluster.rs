@@ -162,8 +162,9 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
         let space =
             node.data_partition.filter(|it| it.available > 0 || node.unwritable_directories == 0);
         let free = or_dash(space.map(|space| BinarySize(space.available)));
-        let (id, host, address) =
-            (shorten_id(&node.id), or_dash(node.hostname), or_dash(node.addr));
+        let id = shorten_id(&node.id);
+        let host = or_dash(node.hostname);
+        let address = or_dash(node.addr);
         [id, host, address, state, zone, capacity, free, build.to_string()]
     });
     let page = Page::new().table(headings, rows).blank_line().append(show_zone_links(status.lines));

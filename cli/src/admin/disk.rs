@@ -70,7 +70,9 @@ fn clear_errors(client: &Client, args: DiskClear) -> Result<Output, Failure> {
 }
 
 fn show_disks(status: &api::GetClusterStatusResponse) -> Page {
-    let (names, mut rows, mut notes) = (NodeNames::from_answer(status), Vec::new(), Page::new());
+    let names = NodeNames::from_answer(status);
+    let mut rows = Vec::new();
+    let mut notes = Page::new();
     for node in &status.nodes {
         let name = names.get(&node.id);
         if !node.is_up {

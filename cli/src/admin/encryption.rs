@@ -190,7 +190,8 @@ fn run_repair(client: &Client, name: &str, repair_type: RepairType) -> Result<()
 fn rewrite_objects(client: &Client, _: EncryptionRewrite) -> Result<Output, Failure> {
     run_repair(client, "encryption", RepairType::Encryption)?;
     let left = fetch_objects(client)?;
-    let (count, left) = (left.len(), json!(left));
+    let count = left.len();
+    let left = json!(left);
     if count > 0 {
         let reason = format!(
             "{count} older versions and open uploads still need an old key; see `mews encryption list`. Keep that key until they are deleted, then run this command again"

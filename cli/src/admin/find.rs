@@ -242,7 +242,8 @@ pub fn fetch_buckets(client: &Client) -> Result<Vec<ListBucketsResponseItem>, Fa
 /// All buckets. Their names are the global aliases, or else the local ones.
 pub fn list_buckets(client: &Client) -> Result<Vec<NamedItem>, Failure> {
     let items = fetch_buckets(client)?.into_iter().map(|bucket| {
-        let (global, local) = (bucket.global_aliases, bucket.local_aliases.into_iter());
+        let global = bucket.global_aliases;
+        let local = bucket.local_aliases.into_iter();
         let names = if global.is_empty() { local.map(|it| it.alias).collect() } else { global };
         NamedItem { id: bucket.id, names }
     });

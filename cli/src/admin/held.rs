@@ -61,10 +61,13 @@ fn fetch_held(client: &Client, nodes: &str, enough: usize) -> Result<PerNode<Hel
 
 pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
     let held = fetch_held(client, &args.node, usize::MAX)?;
-    let (json, failure) = (json!(held), format_node_errors(&held));
-    let (mut table, mut notes) = (Vec::new(), Page::new());
+    let json = json!(held);
+    let failure = format_node_errors(&held);
+    let mut table = Vec::new();
+    let mut notes = Page::new();
     for (node, HeldAtNode { rows, objects }) in held.success {
-        let (node, others) = (shorten_id(&node), rows.saturating_sub(objects.len() as u64));
+        let node = shorten_id(&node);
+        let others = rows.saturating_sub(objects.len() as u64);
         if others > 0 {
             notes = notes.line(format!(
                 "{node} holds back {others} rows without a name: blocks and parts of held objects, also of other nodes, and objects of deleted buckets."

@@ -104,7 +104,8 @@ fn fetch_page(
 /// The objects of each node.
 fn fetch_lists(client: &Client, nodes: &[String]) -> Result<Vec<Vec<KeptObjectResp>>, Failure> {
     let fetch = |node: &String| {
-        let (mut objects, mut after) = (Vec::new(), None);
+        let mut objects = Vec::new();
+        let mut after = None;
         loop {
             let page = fetch_page(client, node, after)?;
             objects.extend(page.objects);

@@ -265,7 +265,8 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let json =
                 update_quotas(client, calls, find_id, max_size.as_deref(), max_objects.as_deref())?;
             Output::parse(json, |key: GetKeyInfoResponse| {
-                let (name, quotas) = (format_id_and_name(&key), format_quotas(&key.quotas));
+                let name = format_id_and_name(&key);
+                let quotas = format_quotas(&key.quotas);
                 Page::new().line(format!("Quotas of the buckets that {name} owns: {quotas}."))
             })
         }
@@ -299,7 +300,8 @@ pub fn create_key(client: &Client, name: &str, expiry: Option<String>) -> Result
 }
 
 pub fn import_key(client: &Client, id: &str, name: &str, secret: String) -> Result<Value, Failure> {
-    let (access_key_id, name) = (id.to_owned(), Some(name.to_owned()));
+    let access_key_id = id.to_owned();
+    let name = Some(name.to_owned());
     let body = ImportKeyRequest { access_key_id, secret_access_key: secret, name };
     client.post(Call::ImportKey, &body)
 }
@@ -401,7 +403,8 @@ fn show_key(key: GetKeyInfoResponse) -> Page {
     ));
     if key.quotas.max_size.or(key.quotas.max_objects).is_some() {
         let usage = key.usage.as_ref().map(|usage| {
-            let (bytes, metadata) = (BinarySize(usage.bytes), BinarySize(usage.metadata_bytes));
+            let bytes = BinarySize(usage.bytes);
+            let metadata = BinarySize(usage.metadata_bytes);
             let objects = format_count(usage.objects, "object", "objects");
             format!("{objects}, {bytes}, and {metadata} of metadata")
         });

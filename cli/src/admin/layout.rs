@@ -412,7 +412,8 @@ pub(super) fn show_layout(layout: GetClusterLayoutResponse) -> Page {
                 role.tags.join(","),
             ]
         });
-        let (version, parameters) = (layout.version, format_parameters(layout.parameters));
+        let version = layout.version;
+        let parameters = format_parameters(layout.parameters);
         Page::new()
             .line(format!("Layout version {version}: {parameters}."))
             .blank_line()
@@ -443,7 +444,8 @@ pub(super) fn format_zones(redundancy: ZoneRedundancy) -> String {
 }
 
 fn format_parameters(parameters: api::LayoutParameters) -> String {
-    let (zones, partitions) = (format_zones(parameters.zone_redundancy), parameters.partitions);
+    let zones = format_zones(parameters.zone_redundancy);
+    let partitions = parameters.partitions;
     let copies = format_count(parameters.replication_factor, "copy", "copies");
     let primary = parameters.primary_zone.map(|zone| format!(", primary zone {zone}"));
     format!("{copies} {zones}, {partitions} partitions{}", primary.unwrap_or_default())
@@ -451,7 +453,8 @@ fn format_parameters(parameters: api::LayoutParameters) -> String {
 
 pub(super) fn show_history(history: api::GetClusterLayoutHistoryResponse) -> Page {
     let rows = history.versions.into_iter().map(|it| {
-        let (storage, gateways) = (it.storage_nodes.to_string(), it.gateway_nodes.to_string());
+        let storage = it.storage_nodes.to_string();
+        let gateways = it.gateway_nodes.to_string();
         [it.version.to_string(), it.status.0, storage, gateways]
     });
     let page =

@@ -224,7 +224,8 @@ mod tests {
         fs::create_dir_all(&dir).expect("a directory");
         fs::write(dir.join("admin.token"), "saved\n").expect("written");
         let locate = |admin: &str| {
-            let (path, at) = (dir.join("mews.toml"), dir.display());
+            let path = dir.join("mews.toml");
+            let at = dir.display();
             let text =
                 format!("metadata_dir = '{at}'\nrpc_secret_file = 'absent'\n[admin]\n{admin}");
             fs::write(&path, text).expect("written");

@@ -36,7 +36,8 @@ struct Summary {
 /// `mews lost`.
 pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
     let client = client.with_timeout(PAGE_TIMEOUT);
-    let (mut summary, mut request) = (Summary::default(), LostListRequest::default());
+    let mut summary = Summary::default();
+    let mut request = LostListRequest::default();
     let mut progress = ProgressPrinter::new();
     loop {
         let page: ListLostObjectsResponse =

@@ -83,7 +83,8 @@ impl Output {
         show: impl Fn(T) -> Page,
     ) -> Result<Self, Failure> {
         let answers: PerNode<T> = value::parse_answer(&json)?;
-        let (failure, is_alone) = (format_node_errors(&answers), answers.success.len() == 1);
+        let failure = format_node_errors(&answers);
+        let is_alone = answers.success.len() == 1;
         let page = answers.success.into_iter().fold(Page::new(), |page, (node, answer)| {
             let page = if is_alone {
                 page

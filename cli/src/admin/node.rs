@@ -168,7 +168,8 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
             show_staged_layout(client.post(Call::DrainNode, &NodeRequest { node })?)
         }
         NodeCommand::Replace(args) => {
-            let (old, new) = (find::node_id(client, &args.old)?, find::node_id(client, &args.new)?);
+            let old = find::node_id(client, &args.old)?;
+            let new = find::node_id(client, &args.new)?;
             show_staged_layout(
                 client.post(Call::ReplaceNode, &api::ReplaceNodeRequest { old, new })?,
             )

@@ -106,7 +106,8 @@ fn health_fails_if_no_reachable_node_has_all_blocks() {
     let health = json!({ "status": "degraded", "partitionsLackingBlocks": 3 }).to_string();
     for (serving, fails) in [(false, true), (true, false)] {
         let (address, _server) = start_server(vec![vec![response_with_body(&health)]]);
-        let (url, token) = (Some(address.to_string()), Some("t0ken".to_owned()));
+        let url = Some(address.to_string());
+        let token = Some("t0ken".to_owned());
         let client = Client::new(AdminOptions { url, token, ..AdminOptions::default() }).unwrap();
         let output =
             run_health(&client, &cluster::HealthArgs { strict: false, quiet: false, serving })
@@ -382,7 +383,8 @@ fn console_link_asks_for_the_admin_token_without_a_quorum() {
     let refusal =
         response_with_body(r#"{"message": "no quorum"}"#).replacen("200", "503", 1).leak();
     let (address, _server) = start_server(vec![vec![response_with_body(&status)], vec![&*refusal]]);
-    let (url, token) = (Some(address.to_string()), Some("t0ken".to_owned()));
+    let url = Some(address.to_string());
+    let token = Some("t0ken".to_owned());
     let client = Client::new(AdminOptions { url, token, ..AdminOptions::default() }).unwrap();
     let (text, failure) = console::run_console(&client).unwrap().render(false, Screen::default());
     let start =

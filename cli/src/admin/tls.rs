@@ -149,7 +149,8 @@ fn wait_for_renewal(
     client: &Client,
     request: &RenewCertificateResponse,
 ) -> Result<ListCertificatesResponseItem, Failure> {
-    let (began, domain) = (Instant::now(), &request.domain);
+    let began = Instant::now();
+    let domain = &request.domain;
     while began.elapsed() < RENEWAL_TIMEOUT {
         thread::sleep(POLL_INTERVAL);
         let all: Vec<ListCertificatesResponseItem> = client.fetch(Call::ListCertificates, &[])?;

@@ -73,8 +73,8 @@ pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Fa
         client.post(Call::CreateInvitation, &request)?,
         |it: api::CreateInvitationResponse| {
             let InvitationResp { id, expiration, nodes, .. } = it.invitation;
-            let (nodes, until) =
-                (format_count(nodes.into(), "node", "nodes"), format_time(&expiration));
+            let nodes = format_count(nodes.into(), "node", "nodes");
+            let until = format_time(&expiration);
             Page::new()
             .line(format!("This token admits {nodes} until {until}. On each new machine, run:"))
             .text(format!("\n  mewsd join {}\n\n", it.token))

@@ -149,7 +149,8 @@ fn poll_until_complete(
     mut poll: impl FnMut() -> Result<WaitStatus, Failure>,
     name_nodes: impl Fn(&str) -> String,
 ) -> Result<String, Failure> {
-    let (mut printer, mut failures) = (ProgressPrinter::new(), 0);
+    let mut printer = ProgressPrinter::new();
+    let mut failures = 0;
     loop {
         match poll() {
             Ok(WaitStatus::Complete(message)) => {
@@ -230,7 +231,9 @@ fn is_layout_complete(history: &GetClusterLayoutHistoryResponse) -> bool {
 /// The blocks still to be fetched, from all nodes' answers to `ListWorkers`; `None` if there are none.
 fn format_blocks_left(answer: &WorkersByNode) -> Option<String> {
     let workers = answer.success.values().flatten();
-    let (mut blocks, mut left, mut secs) = (0, 0, 0);
+    let mut blocks = 0;
+    let mut left = 0;
+    let mut secs = 0;
     for worker in workers.filter(|worker| worker.name == "fetch") {
         blocks += worker.queue_length.unwrap_or(0);
         left += worker.bytes_left.flatten().unwrap_or(0);

@@ -175,9 +175,10 @@ pub(super) fn show_workers(workers: Vec<WorkerInfoResp>) -> Page {
         return Page::new().line("None.");
     }
     let rows = workers.into_iter().map(|worker| {
-        let (errors, notes) =
-            (worker.consecutive_errors.to_string(), list_notes(&worker).join(", "));
-        let (queue, progress) = (or_dash(worker.queue_length), or_dash(worker.progress));
+        let errors = worker.consecutive_errors.to_string();
+        let notes = list_notes(&worker).join(", ");
+        let queue = or_dash(worker.queue_length);
+        let progress = or_dash(worker.progress);
         [worker.name, worker.state.0, errors, queue, progress, notes]
     });
     Page::new().table(["worker", "state", "errors", "queue", "progress", "more"], rows)

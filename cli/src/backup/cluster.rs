@@ -162,7 +162,8 @@ impl<'a> VersionPages<'a> {
         let page = fetch_patiently(self.client, Call::ListObjectRecords, &query);
         let page: api::ListObjectRecordsResponse =
             page.map_err(|failure| failure.to_string())?.ok_or("it was deleted during the run")?;
-        (self.page, self.after) = (page.versions.into_iter().peekable(), page.next);
+        self.page = page.versions.into_iter().peekable();
+        self.after = page.next;
         Ok(())
     }
 }
@@ -265,7 +266,8 @@ impl ObjectReader for ClusterReader<'_> {
                 self.open.insert((store.bucket(&bucket.id), S3Connection::new(&store)))
             }
         };
-        let (mut offset, mut attempts) = (0, 0);
+        let mut offset = 0;
+        let mut attempts = 0;
         while offset < version.size {
             let before = offset;
             let error = match smol::block_on(Self::read_rest(open, version, &mut offset, into)) {

@@ -19,9 +19,10 @@ use crate::{
 
 pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
     let folder = Folder::open_for_reading(dir).map_err(Failure::Failed)?;
-    let (status, format_read) = (StatusLine::new(), |report: &VerifyReport| {
+    let status = StatusLine::new();
+    let format_read = |report: &VerifyReport| {
         format!("{}, {}", format_count(report.files, "file", "files"), BinarySize(report.bytes))
-    });
+    };
     let verified = verify_backup(&folder, &mut |report| {
         status.update(|| format!("read {}", format_read(report)))
     });
@@ -55,7 +56,9 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
 
 pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
     let folder = Folder::open_for_reading(dir).map_err(Failure::Failed)?;
-    let (mut rows, mut json, mut damage) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut json = Vec::new();
+    let mut damage = Vec::new();
     for number in folder.list_runs().map_err(Failure::Failed)? {
         let RunRecord { started, finished, omissions, buckets, .. } = match folder.read_run(number)
         {

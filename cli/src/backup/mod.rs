@@ -84,7 +84,8 @@ fn check_usage(args: &BackupArgs) -> Result<(), Failure> {
 fn build_name(dir: &Path) -> Result<String, Failure> {
     let path = std::path::absolute(dir)
         .map_err(|error| Failure::Failed(format!("{}: {error}", dir.display())))?;
-    let (system, path) = (rustix::system::uname(), path.components().as_path());
+    let system = rustix::system::uname();
+    let path = path.components().as_path();
     Ok(format!("{}:{}", system.nodename().to_string_lossy(), path.display()))
 }
 
@@ -210,7 +211,8 @@ impl Backup<'_> {
         };
         let keys = args.keys.then(|| cluster::fetch_keys(client)).transpose();
         let keys = keys.map_err(|failure| failure.map_reason(advice))?;
-        let (source, mut buckets) = (ClusterSource::new(client, &args.exclude), store.buckets);
+        let source = ClusterSource::new(client, &args.exclude);
+        let mut buckets = store.buckets;
         buckets.retain(|bucket| !source.is_excluded(bucket, ""));
         let options = RunOptions {
             buckets,

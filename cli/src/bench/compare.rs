@@ -42,7 +42,8 @@ pub fn measure_all(
 
 fn round_share(workload: &Workload, round: u32, rounds: u32) -> Workload {
     let part = |all: u64| {
-        let (round, rounds) = (u64::from(round), u64::from(rounds));
+        let round = u64::from(round);
+        let rounds = u64::from(rounds);
         all / rounds + u64::from(round < all % rounds)
     };
     let objects = if workload.kind == WorkloadKind::Delete {

@@ -103,7 +103,8 @@ pub fn run(
     let ready = Barrier::new(work.threads);
     let results = std::thread::scope(|scope| {
         let spawn = |thread| {
-            let (bucket, ready) = (bucket.clone(), &ready);
+            let bucket = bucket.clone();
+            let ready = &ready;
             scope.spawn(move || {
                 let share = (thread..work.connections).step_by(work.threads);
                 let open = |index| LoadConnection::new(index, work, &bucket, signed, keys);
@@ -233,7 +234,8 @@ impl<'a> LoadConnection<'a> {
                 (S3Request::bucket("GET").query(query), None)
             }
         };
-        let (body, begun) = (request.body, Instant::now());
+        let body = request.body;
+        let begun = Instant::now();
         let head = sign_head(self.bucket, request, self.signed)?;
         let response = self.client.request(&head, body, false).await;
         match find_error(&response, expected) {

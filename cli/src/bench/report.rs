@@ -181,7 +181,8 @@ impl<'a> BenchReport<'a> {
             rows: &self.compare_rows,
             ratios: pairs.map(|(one, other)| Ratio::new(one, other)).collect(),
         });
-        let (endpoint, rows) = (&self.endpoint, &self.rows);
+        let endpoint = &self.endpoint;
+        let rows = &self.rows;
         let document = BenchJson { version, endpoint, rows, compared };
         terminal::print_json(&document).map_err(Failure::failed)
     }

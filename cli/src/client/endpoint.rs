@@ -47,7 +47,8 @@ impl ServerUrl {
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         let is_port = |text: &str| !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
         let (host, port) = rest.rsplit_once(':').filter(|(_, port)| is_port(port)).unzip();
-        let (host, port) = (host.unwrap_or(rest).to_owned(), port.map(str::to_owned));
+        let host = host.unwrap_or(rest).to_owned();
+        let port = port.map(str::to_owned);
         let is_valid = !host.is_empty() && !host.contains(['/', '@', '?', ' ']);
         is_valid.then(|| Self { scheme, host, port, authority: rest.to_owned().into() })
     }
@@ -64,7 +65,8 @@ impl ServerUrl {
         // Leaves room for the fields of a signature.
         let mut headers = Vec::with_capacity(6);
         headers.push(("host".to_owned(), self.authority.clone()));
-        let (method, target) = (method.to_owned(), target.into_bytes());
+        let method = method.to_owned();
+        let target = target.into_bytes();
         RequestHead { method, target, headers, body_len, peer: String::new(), is_secure: false }
     }
 }

@@ -169,7 +169,9 @@ impl HttpClient {
             // Boxed, because a TLS handshake would enlarge the future of every request.
             self.stream = Some(Box::pin(self.endpoint.connect()).await?);
         }
-        (self.filled, self.body, self.is_busy) = (0..0, None, true);
+        self.filled = 0..0;
+        self.body = None;
+        self.is_busy = true;
         Ok(())
     }
 
@@ -188,7 +190,8 @@ impl HttpClient {
     }
 
     async fn read_body(&mut self, mut into: HttpResponse, keep: bool) -> io::Result<HttpResponse> {
-        let (keep, max) = (keep || into.status >= 300, self.kept_body_max);
+        let keep = keep || into.status >= 300;
+        let max = self.kept_body_max;
         while let Some(piece) = self.read_chunk().await? {
             into.len += piece.len() as u64;
             if keep && into.len > max as u64 {
@@ -271,7 +274,8 @@ async fn read_some(stream: &mut Option<Box<dyn Stream>>, into: &mut [u8]) -> io:
 
 /// Parses the head at the start of `bytes`. Returns it with its length; `None` if it is incomplete.
 fn parse_head(bytes: &[u8], keep: bool) -> io::Result<Option<(usize, ParsedHead)>> {
-    let (mut fields, mut many_fields) = ([httparse::EMPTY_HEADER; USUAL_HEADERS_MAX], Vec::new());
+    let mut fields = [httparse::EMPTY_HEADER; USUAL_HEADERS_MAX];
+    let mut many_fields = Vec::new();
     let mut response = httparse::Response::new(&mut fields);
     let mut status = response.parse(bytes);
     if status == Err(httparse::Error::TooManyHeaders) {

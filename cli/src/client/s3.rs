@@ -137,8 +137,8 @@ impl S3Bucket {
         start: Timestamp,
         lifetime: Duration,
     ) -> Result<String, String> {
-        let (host, target) =
-            (String::from_utf8_lossy(&self.store.server.authority), self.build_target(request));
+        let host = String::from_utf8_lossy(&self.store.server.authority);
+        let target = self.build_target(request);
         let mut signer = self.store.signer.borrow_mut();
         signer.presign(request.method, &host, &target, lifetime, start).map_err(|e| e.to_string())
     }
@@ -159,7 +159,9 @@ pub struct S3Request<'a> {
 
 impl<'a> S3Request<'a> {
     pub fn bucket(method: &'static str) -> Self {
-        let (query, headers, signing) = (String::new(), Vec::new(), PayloadSigning::Signed(b""));
+        let query = String::new();
+        let headers = Vec::new();
+        let signing = PayloadSigning::Signed(b"");
         Self { method, key: None, query, headers, body: b"", content_length: Some(0), signing }
     }
 
@@ -194,7 +196,8 @@ impl<'a> S3Request<'a> {
 
     /// Sets the body, which the signature covers.
     pub fn body(self, body: &'a [u8]) -> Self {
-        let (content_length, signing) = (Some(body.len() as u64), PayloadSigning::Signed(body));
+        let content_length = Some(body.len() as u64);
+        let signing = PayloadSigning::Signed(body);
         Self { body, content_length, signing, ..self }
     }
 

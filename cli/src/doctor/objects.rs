@@ -116,7 +116,8 @@ fn list_pages(session: &mut Session) -> ProbeResult {
     for number in 0..7 {
         stored.push(session.create_object(&format!("page/{number}"), b"x")?);
     }
-    let (mut found, mut token) = (Vec::new(), None::<String>);
+    let mut found = Vec::new();
+    let mut token = None::<String>;
     for _ in 0..10 {
         let mut query = format!("max-keys=3&prefix={}", uri_encode(&series, false));
         if let Some(token) = &token {

@@ -130,8 +130,9 @@ impl DoctorReport {
                 "{honoured} honoured, {refused} refused, {ignored} silently ignored, {wrong} wrong\n"
             ));
         }
-        let (version, endpoint, features) =
-            (env!("CARGO_PKG_VERSION"), self.endpoint.as_str(), &self.lines[..]);
+        let version = env!("CARGO_PKG_VERSION");
+        let endpoint = self.endpoint.as_str();
+        let features = &self.lines[..];
         let document =
             DoctorJson { version, endpoint, features, honoured, refused, ignored, wrong };
         terminal::print_json(&document).map_err(Failure::failed)

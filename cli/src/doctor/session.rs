@@ -52,7 +52,8 @@ pub struct Session {
 impl Session {
     /// Opens the bucket. Creates it if `own_bucket` is set.
     pub fn open(bucket: S3Bucket, prefix: String, own_bucket: bool) -> Result<Self, Failure> {
-        let (url, name) = (bucket.store.url.clone(), bucket.name.clone());
+        let url = bucket.store.url.clone();
+        let name = bucket.name.clone();
         let client = HttpClient::new(&bucket.store.endpoint);
         let mut session = Self { bucket, prefix, own_bucket, client, keys: BTreeSet::new() };
         let reason = match session.send(S3Request::bucket(if own_bucket { "PUT" } else { "HEAD" }))
@@ -132,8 +133,8 @@ impl Session {
         std::thread::scope(|scope| {
             let mut threads = Vec::new();
             for body in bodies {
-                let (bucket, request) =
-                    (self.bucket.clone(), request.clone().body(body.as_bytes()));
+                let bucket = self.bucket.clone();
+                let request = request.clone().body(body.as_bytes());
                 threads.push(scope.spawn(move || {
                     let mut client = HttpClient::new(&bucket.store.endpoint);
                     // A first request, so that the connections are established.

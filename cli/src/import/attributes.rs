@@ -52,7 +52,8 @@ pub struct AttributeUpdate {
 impl AttributeUpdate {
     pub fn set_retention(retention: Option<Retention>) -> Self {
         let content = retention.map(|it| {
-            let (mode, until) = (it.mode(), date::to_iso8601(it.until));
+            let mode = it.mode();
+            let until = date::to_iso8601(it.until);
             format!("<Mode>{mode}</Mode><RetainUntilDate>{until}</RetainUntilDate>")
         });
         Self {
@@ -86,7 +87,8 @@ impl Attributes {
     /// The updates that give these attributes to a copy, and whether a difference remains. Only `overwrites` removes a tag,
     /// weakens a lock or publishes the copy: a client of the cluster may have made it as it is.
     pub fn plan_updates(&self, copy: &Self, overwrites: bool) -> (Vec<AttributeUpdate>, bool) {
-        let (mut updates, mut is_different) = (Vec::new(), false);
+        let mut updates = Vec::new();
+        let mut is_different = false;
         let mut plan = |is_equal: bool, is_allowed: bool, update| match (is_equal, is_allowed) {
             (true, _) => {}
             (false, true) => updates.push(update),
@@ -139,7 +141,10 @@ pub fn parse_tags(document: &str) -> Result<BTreeMap<String, String>, String> {
 pub fn parse_acl(document: &str) -> Result<(Option<&'static str>, bool), String> {
     let root = Element::parse(document, "AccessControlPolicy")?;
     let owner = root.find("Owner").and_then(|owner| owner.find_text("ID"));
-    let (mut reads, mut writes, mut keys_read, mut is_exact) = (false, false, false, true);
+    let mut reads = false;
+    let mut writes = false;
+    let mut keys_read = false;
+    let mut is_exact = true;
     for grant in root.find_all("AccessControlList").flat_map(|list| list.find_all("Grant")) {
         let grantee = |name| grant.find("Grantee").and_then(|it| it.find_text(name));
         let permission = grant.find_text("Permission").unwrap_or_default();
@@ -179,7 +184,8 @@ mod tests {
         let retention = Some(Retention { is_compliance: false, until: Timestamp(5000) });
         let tags = [("k".to_owned(), "v".to_owned())].into();
         let locked = Attributes { tags, retention, has_legal_hold: true, acl: None };
-        let (plain, all) = (Attributes::default(), "tagging retention legal-hold".to_owned());
+        let plain = Attributes::default();
+        let all = "tagging retention legal-hold".to_owned();
         assert_eq!(list_updates(&locked, &locked, true), (String::new(), false));
         assert_eq!(list_updates(&locked, &plain, false), (all.clone(), false));
         assert_eq!(list_updates(&plain, &locked, false), (String::new(), true));
@@ -188,7 +194,8 @@ mod tests {
 
     #[test]
     fn copy_becomes_private_at_once_and_public_only_with_overwrite() {
-        let (plain, acl) = (Attributes::default(), Some("public-read"));
+        let plain = Attributes::default();
+        let acl = Some("public-read");
         let public = Attributes { acl, ..Attributes::default() };
         assert_eq!(list_updates(&plain, &public, false), ("acl".to_owned(), false));
         assert_eq!(list_updates(&public, &plain, false), (String::new(), true));
@@ -207,7 +214,8 @@ mod tests {
                 format!("<Owner><ID>me</ID></Owner><AccessControlList>{list}</AccessControlList>");
             parse_acl(&format!("<AccessControlPolicy>{content}</AccessControlPolicy>")).unwrap()
         };
-        let (own, all) = (("<ID>me</ID>", "FULL_CONTROL"), "<URI>http://x/global/AllUsers</URI>");
+        let own = ("<ID>me</ID>", "FULL_CONTROL");
+        let all = "<URI>http://x/global/AllUsers</URI>";
         assert_eq!(parse_grants(&[own]), (None, true));
         assert_eq!(parse_grants(&[own, (all, "READ")]), (Some("public-read"), true));
         assert_eq!(parse_grants(&[own, (all, "WRITE")]), (None, false));

@@ -163,7 +163,8 @@ impl InventoryBucket {
     /// The source's policy without the statements that cannot be imported. If one of them denies, the bucket is closed.
     fn convert_own_policy(&mut self, document: &str, keys: &[&str]) -> Option<String> {
         let mut policy: Value = serde_json::from_str(document).unwrap_or_default();
-        let (original, names) = (parse_statements(document), self.list_policy_names());
+        let original = parse_statements(document);
+        let names = self.list_policy_names();
         if original.is_empty() {
             return self.close_bucket("it has no statement that can be read");
         }
@@ -206,7 +207,8 @@ impl InventoryBucket {
     /// Removes the permissions of some keys. Their local aliases stay, because they may be the bucket's only names.
     pub fn withhold_grants(&mut self, is_selected: impl Fn(&str) -> bool) {
         for grant in self.grants.iter_mut().filter(|grant| is_selected(&grant.key)) {
-            (grant.permissions, grant.prefixes) = ([false; 3], Vec::new());
+            grant.permissions = [false; 3];
+            grant.prefixes = Vec::new();
         }
     }
 
@@ -257,7 +259,8 @@ mod tests {
     use crate::import::inventory::Grant;
 
     fn bucket_with_policy(statements: Value) -> InventoryBucket {
-        let (aliases, grants) = (vec!["old".to_owned()], vec![Grant::full("app")]);
+        let aliases = vec!["old".to_owned()];
+        let grants = vec![Grant::full("app")];
         let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
         bucket.replace_setting(POLICY, Some(json!({ "Statement": statements }).to_string()));
         bucket.replace_setting(WEBSITE, Some("<WebsiteConfiguration/>".to_owned()));

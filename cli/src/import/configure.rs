@@ -249,7 +249,8 @@ mod tests {
                 serde_json::json!({ "Statement": { "Effect": "Deny", "Principal": principal } });
             to_settings(&[(POLICY, &policy.to_string())])
         };
-        let (settings, unreadable_keys) = (deny("new"), ["old".to_owned()].into());
+        let settings = deny("new");
+        let unreadable_keys = ["old".to_owned()].into();
         let source = InventoryBucket { settings, unreadable_keys, ..Default::default() };
         let kept = plan_settings(&source, &deny("old"), true, true);
         assert!(kept.writes.is_empty() && kept.features.lacks_denial, "{kept:?}");

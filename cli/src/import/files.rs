@@ -77,7 +77,8 @@ fn list_backup<'a>(
     prefix: &str,
 ) -> Result<FileKeys<'a>, String> {
     let mut reader = Catalog::open(folder, &state.folder)?.read_keys(prefix);
-    let (recorded, mut count) = (state.objects.filter(|_| prefix.is_empty()), 0);
+    let recorded = state.objects.filter(|_| prefix.is_empty());
+    let mut count = 0;
     let mut read_key = move || {
         while let Some(mut entries) = reader.next_key()? {
             entries.retain(|entry| entry.is_in_run(run));
@@ -214,7 +215,8 @@ impl SourceFile {
                 (false, false) => return Err(CopyError::SourceChanged),
             }
             file.seek(SeekFrom::Start(start)).map_err(|error| open.describe_error(&error))?;
-            (open.file, open.buffer) = (Some(file.take(len)), vec![0; len.min(READ_LEN) as usize]);
+            open.file = Some(file.take(len));
+            open.buffer = vec![0; len.min(READ_LEN) as usize];
         }
         Ok((self.build_head(len), open))
     }

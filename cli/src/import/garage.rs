@@ -117,7 +117,8 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
     }
     bucket.features.has_attributes = !is_garage;
     // Mews sends the number of tags and the lock to every key with the permission to read.
-    (bucket.features.hides_tags, bucket.features.hides_locks) = (false, false);
+    bucket.features.hides_tags = false;
+    bucket.features.hides_locks = false;
     if is_garage {
         bucket.ignore_public_acls();
         limit_partial_grants(bucket);
@@ -243,8 +244,8 @@ impl AdminResponses {
         };
         bucket.replace_setting(WEBSITE, settings::website_from_config(&info["websiteConfig"]));
         if let Some((access, is_owner)) = self.find_access(&bucket, store) {
-            (bucket.access, bucket.has_owner_access) =
-                (Some(ObjectSource::Store(access.into())), is_owner);
+            bucket.access = Some(ObjectSource::Store(access.into()));
+            bucket.has_owner_access = is_owner;
         }
         bucket
     }
@@ -315,7 +316,8 @@ mod tests {
 
     fn read_bucket(info: &Value) -> InventoryBucket {
         let writer = Grant { permissions: [false, true, true], ..Grant::full("writer") };
-        let (aliases, grants) = (vec!["app".to_owned()], vec![writer]);
+        let aliases = vec!["app".to_owned()];
+        let grants = vec![writer];
         let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
         read_settings(&mut bucket, info).expect("no request is needed");
         bucket.finish_policy(&["writer"]);

@@ -64,7 +64,8 @@ mod tests {
     /// A version for each letter, and a delete marker for `-`. An import has written those in lower case.
     fn build_history(letters: &str, modified: u64) -> Vec<VersionInfo> {
         let build = |letter: char| {
-            let (etag, modified) = (letter.to_ascii_lowercase().to_string(), Timestamp(modified));
+            let etag = letter.to_ascii_lowercase().to_string();
+            let modified = Timestamp(modified);
             let origin = letter.is_ascii_lowercase().then(|| etag.clone());
             let listed =
                 ListedVersion { is_marker: letter == '-', etag, modified, ..Default::default() };

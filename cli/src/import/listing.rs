@@ -204,7 +204,8 @@ impl Listing {
             }
             let is_new = |entry: &ListEntry| !self.last_page.contains(&identify(entry));
             self.entries = page.entries.into_iter().filter(is_new).collect();
-            (self.last_page, self.next_query) = (listed, page.next_query);
+            self.last_page = listed;
+            self.next_query = page.next_query;
         }
         Ok(())
     }
@@ -309,7 +310,8 @@ mod tests {
         target: Option<&S3Bucket>,
     ) -> Result<Vec<String>, String> {
         let source = ObjectSource::Store(source.clone().into());
-        let (mut comparison, mut lines) = (Comparison::new(&source, target, false)?, Vec::new());
+        let mut comparison = Comparison::new(&source, target, false)?;
+        let mut lines = Vec::new();
         while let Some(pair) = smol::block_on(comparison.next_pair())? {
             lines.push(format!("{} {}{}", pair.key, pair.source.len(), pair.target.len()));
         }

@@ -94,7 +94,8 @@ fn read_bucket(store: &S3Store, name: &str, info: &Value) -> Result<InventoryBuc
     apply_defaults(&mut bucket, &access, info);
     // MinIO always sends the number of tags.
     bucket.features.hides_tags = false;
-    (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);
+    bucket.access = Some(ObjectSource::Store(access.into()));
+    bucket.has_owner_access = true;
     bucket.ignore_public_acls();
     convert_bucket_policy(&mut bucket);
     Ok(bucket)

@@ -163,8 +163,8 @@ impl ImportRun<'_> {
     }
 
     fn run_steps(&mut self) -> Result<Output, Failure> {
-        let (progress, cache_space) =
-            (Progress::new("compared ", None), Cell::new(CACHED_VERSIONS_MAX));
+        let progress = Progress::new("compared ", None);
+        let cache_space = Cell::new(CACHED_VERSIONS_MAX);
         let surveys = (0..self.source.buckets.len())
             .map(|at| self.survey_bucket(at, &progress, &cache_space));
         let surveys: Vec<_> = surveys.collect::<Result<_, _>>()?;
@@ -375,7 +375,9 @@ impl ImportRun<'_> {
         progress: &Progress,
     ) -> BucketDiff {
         let pair = self.pair_buckets(at, Some(target.clone()), settings.features);
-        let (options, mode, cache_space) = (&self.common, SyncMode::Copy, &Cell::new(0));
+        let options = &self.common;
+        let mode = SyncMode::Copy;
+        let cache_space = &Cell::new(0);
         let walk =
             |pair| BucketWalk { pair, options, mode, progress, cache_space }.walk_keys(pending);
         pair.as_ref().map(walk).unwrap_or_default()

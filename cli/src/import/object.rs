@@ -147,7 +147,8 @@ pub fn check_read(response: &HttpResponse) -> Result<u64, CopyError> {
 
 impl<'a> Copier<'a> {
     pub fn new(pair: &'a BucketPair, progress: &'a Progress, ignores_etags: bool) -> Self {
-        let (source, target) = (SourceReader::new(&pair.source), S3Connection::new(&pair.cluster));
+        let source = SourceReader::new(&pair.source);
+        let target = S3Connection::new(&pair.cluster);
         Self { pair, source, target, copy_reader: None, progress, counted_bytes: 0, ignores_etags }
     }
 

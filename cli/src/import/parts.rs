@@ -118,7 +118,8 @@ struct Upload<'a> {
 
 impl Upload<'_> {
     async fn copy_parts(&self, copier: &mut Copier<'_>) -> Result<Option<StoredCopy>, CopyError> {
-        let (version, mut etags) = (self.task.version, Vec::new());
+        let version = self.task.version;
+        let mut etags = Vec::new();
         for number in 1..=self.layout.count() {
             let before = copier.counted_bytes;
             let copy = async || {
@@ -149,7 +150,8 @@ impl Upload<'_> {
         copier: &mut Copier<'_>,
         number: u64,
     ) -> Result<Option<String>, CopyError> {
-        let (CopyTask { key, version, .. }, piece) = (self.task, self.layout.select_part(number));
+        let CopyTask { key, version, .. } = self.task;
+        let piece = self.layout.select_part(number);
         let expected_len = if let Piece::Range { len, .. } = piece { Some(len) } else { None };
         let response = copier.source.open_piece(key, version, piece).await?;
         if expected_len.is_none() && matches!(response.status, 400 | 404 | 416) {
@@ -181,7 +183,8 @@ impl Upload<'_> {
     ) -> Result<StoredCopy, CopyError> {
         let task = self.task;
         let part = |(at, etag): (usize, &String)| {
-            let (number, etag) = (at + 1, escape_xml(etag));
+            let number = at + 1;
+            let etag = escape_xml(etag);
             format!("<Part><PartNumber>{number}</PartNumber><ETag>\"{etag}\"</ETag></Part>")
         };
         let parts: String = etags.iter().enumerate().map(part).collect();

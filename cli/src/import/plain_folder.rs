@@ -118,7 +118,8 @@ pub fn describe_file(path: PathBuf, key: String) -> SourceFile {
     let known = CONTENT_TYPES.iter().find(|(extensions, _)| extensions.contains(&&*extension));
     let to_header =
         |(_, kind): &(_, &str)| ("content-type".to_owned(), HeaderRecord::Text((*kind).to_owned()));
-    let (size, headers) = (if found.is_file() { found.len() } else { 0 }, known.map(to_header));
+    let size = if found.is_file() { found.len() } else { 0 };
+    let headers = known.map(to_header);
     let headers = headers.into_iter().collect();
     let object = ObjectRecord { key, modified, size, headers, ..ObjectRecord::default() };
     let entry = Entry { object, ..Entry::default() };

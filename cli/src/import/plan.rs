@@ -83,7 +83,8 @@ pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool)
                 && !bucket.is_unfinished
                 && target.keys.iter().any(|key| key.id == grant.key);
             for (permissions, prefix) in subtract_grant(grant, granted.filter(is_kept)) {
-                let (bucket, key) = (bucket.name(), grant.key.clone());
+                let bucket = bucket.name();
+                let key = grant.key.clone();
                 let change = Change::Allow(KeyAccess { bucket, key, permissions, prefix });
                 if may_be_revoked { plan.plan_overwrite(change) } else { plan.changes.push(change) }
             }
@@ -137,7 +138,8 @@ impl ImportPlan {
 
     /// Plans the import of a key. Returns whether it may get access.
     fn plan_key(&mut self, key: &InventoryKey, target: &Inventory, is_complete: bool) -> bool {
-        let (id, subject) = (key.id.clone(), format!("key {} ({})", key.id, key.name));
+        let id = key.id.clone();
+        let subject = format!("key {} ({})", key.id, key.name);
         let existing = target.keys.iter().find(|existing| existing.id == key.id);
         if existing.is_some_and(|existing| existing.secret != key.secret) {
             self.notes.omit(format!(
@@ -214,7 +216,8 @@ impl ImportPlan {
             } else if exists {
                 self.plan_alias(&name, alias, key, existing, target);
             } else {
-                let (bucket, alias) = (name.clone(), alias.clone());
+                let bucket = name.clone();
+                let alias = alias.clone();
                 self.changes.push(Change::MakeBucket { bucket, alias, key });
                 exists = true;
             }
@@ -227,8 +230,10 @@ impl ImportPlan {
 
     /// Plans quotas and public read access. In an existing bucket, they could stop writes or publish objects.
     fn plan_limits(&mut self, source: &InventoryBucket, existing: Option<&InventoryBucket>) {
-        let (max_size, max_objects) = (source.max_size, source.max_objects);
-        let (bucket, prefixes) = (source.name(), source.public_prefixes.clone());
+        let max_size = source.max_size;
+        let max_objects = source.max_objects;
+        let bucket = source.name();
+        let prefixes = source.public_prefixes.clone();
         let quotas = existing.map(|existing| (existing.max_size, existing.max_objects));
         let changes = [
             (quotas.unwrap_or_default() != (max_size, max_objects)).then(|| Change::Quotas {
@@ -249,7 +254,8 @@ impl ImportPlan {
     fn note_added_access(&mut self, source: &InventoryBucket, existing: &InventoryBucket) {
         for grant in &existing.grants {
             if !subtract_grant(grant, source.find_grant(&grant.key)).is_empty() {
-                let (bucket, key) = (source.name(), &grant.key);
+                let bucket = source.name();
+                let key = &grant.key;
                 self.notes.hint(format!(
                     "bucket {bucket}: key {key} has more access than in the backup. See `mews bucket deny`"
                 ));
@@ -270,7 +276,8 @@ impl ImportPlan {
             if own.is_some_and(|it| it.disabled_reason.is_some() || it.name == TEMPORARY_KEY_NAME) {
                 continue;
             }
-            let (bucket, key) = (source.name(), &grant.key);
+            let bucket = source.name();
+            let key = &grant.key;
             let is_same = |it: &&InventoryKey| own.is_some_and(|own| own.secret == it.secret);
             let Some(other) = keys.iter().filter(|it| it.id == *key).find(is_same) else {
                 if !subtract_grant(grant, None).is_empty() && !source.unreadable_keys.contains(key)
@@ -284,7 +291,8 @@ impl ImportPlan {
             // A disabled key expires instead.
             if other.disabled_reason.is_none() {
                 for (permissions, prefix) in subtract_grant(grant, source.find_grant(key)) {
-                    let (bucket, key) = (bucket.clone(), key.clone());
+                    let bucket = bucket.clone();
+                    let key = key.clone();
                     let access = KeyAccess { bucket, key, permissions, prefix };
                     self.plan_overwrite(Change::Revoke(access));
                 }
@@ -313,7 +321,8 @@ impl ImportPlan {
             self.notes.omit(format!("bucket {name}: the alias {alias} belongs to another bucket"));
             return;
         }
-        let (bucket, alias) = (name.to_owned(), alias.to_owned());
+        let bucket = name.to_owned();
+        let alias = alias.to_owned();
         self.changes.push(Change::Alias { bucket, alias, key });
     }
 }

@@ -281,7 +281,9 @@ impl SourcePolicy {
     /// The policy of the root user.
     pub fn unlimited() -> Self {
         let all = (vec!["*".to_owned()], false);
-        let (actions, resources, condition) = (all.clone(), all, String::new());
+        let actions = all.clone();
+        let resources = all;
+        let condition = String::new();
         Self(vec![SourceStatement { allows: true, actions, resources, condition }])
     }
 
@@ -338,7 +340,8 @@ fn parse_statement(json: &Value, sender: Sender<'_>, notes: &mut Notes) -> Optio
             (list_texts(negated), true)
         }
     };
-    let (actions, mut resources) = (read("Action"), read("Resource"));
+    let actions = read("Action");
+    let mut resources = read("Resource");
     let is_foreign = |action: &&str| !action.starts_with("s3:") && *action != "*";
     let foreign: Vec<_> = actions.0.iter().map(String::as_str).filter(is_foreign).collect();
     if allows && !actions.1 && !foreign.is_empty() {
@@ -445,7 +448,8 @@ pub fn translate_policies(
     is_anonymous: bool,
 ) -> BucketRights {
     let bucket_resource = if is_anonymous { bucket.to_owned() } else { format!("{bucket}/") };
-    let (mut by_action, mut is_exact) = (BTreeMap::<&str, ActionRules>::new(), true);
+    let mut by_action = BTreeMap::<&str, ActionRules>::new();
+    let mut is_exact = true;
     for (source, own, is_for_objects) in list_source_actions() {
         let resource = (!is_for_objects).then_some(bucket_resource.as_str());
         let all = policies.iter().map(|it| it.select_rules(source, bucket, resource).simplify());

@@ -27,7 +27,9 @@ pub struct Progress {
 
 impl Progress {
     pub fn new(label: &'static str, total: Option<(u64, u64)>) -> Self {
-        let (bytes, objects, failed) = (Cell::new(0), Cell::new(0), Cell::new(0));
+        let bytes = Cell::new(0);
+        let objects = Cell::new(0);
+        let failed = Cell::new(0);
         let begun = Instant::now();
         Self { begun, bytes, objects, failed, total, label, status: StatusLine::new() }
     }
@@ -49,7 +51,8 @@ impl Progress {
     }
 
     fn format_line(&self, elapsed: Duration) -> String {
-        let (bytes, objects) = (self.bytes.get(), self.objects.get());
+        let bytes = self.bytes.get();
+        let objects = self.objects.get();
         let per_second = (bytes as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
         let (of_objects, of_bytes, rest) = match self.total {
             None => Default::default(),

@@ -111,8 +111,8 @@ impl Preview {
             return self.add_work(name, "copy the objects that differ".to_owned());
         };
         if tally.copied.count > 0 {
-            let (objects, bytes) =
-                (format_plural(tally.copied.count, "object"), BinarySize(tally.bytes));
+            let objects = format_plural(tally.copied.count, "object");
+            let bytes = BinarySize(tally.bytes);
             let keys = if tally.same > 0 {
                 format!(" ({})", tally.copied.format_keys())
             } else {
@@ -176,8 +176,8 @@ impl Preview {
                 format!("{} ({})", format_plural(objects, "object"), BinarySize(bytes))
             }
         };
-        let (keys, buckets) =
-            (format_plural(self.keys, "key"), format_plural(self.buckets, "new bucket"));
+        let keys = format_plural(self.keys, "key");
+        let buckets = format_plural(self.buckets, "new bucket");
         format!("this {}s {keys}, {buckets} and {objects} into {cluster}", self.verb)
     }
 

@@ -287,7 +287,8 @@ fn select_states<'a>(
     args: &RestoreArgs,
 ) -> Result<Vec<&'a BucketState>, Failure> {
     let lacks = |what: String| {
-        let (number, advice) = (run.number, advise_runs(&args.dir));
+        let number = run.number;
+        let advice = advise_runs(&args.dir);
         Failure::Failed(format!(
             "run {number} has {what}. Choose an earlier one with --at. {advice}"
         ))
@@ -368,7 +369,8 @@ fn to_inventory_bucket(state: &BucketState) -> InventoryBucket {
 
 /// A copy under another name publishes nothing, expires nothing, reports no events, and can be deleted again.
 fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
-    (bucket.aliases, bucket.grants) = (vec![name.to_owned()], Vec::new());
+    bucket.aliases = vec![name.to_owned()];
+    bucket.grants = Vec::new();
     bucket.close_public_access();
     bucket.features.drops_locks = true;
     for kind in [LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK] {

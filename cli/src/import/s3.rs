@@ -117,7 +117,8 @@ pub fn read_source(args: S3) -> Result<Inventory, Failure> {
 
 /// `None` if the bucket does not exist.
 fn read_bucket(key: &Credentials, access: S3Bucket) -> Result<Option<InventoryBucket>, String> {
-    let (name, probe) = (access.name.clone(), "list-type=2&max-keys=1");
+    let name = access.name.clone();
+    let probe = "list-type=2&max-keys=1";
     let access = key.follow_region(access, probe).map_err(|it| it.to_string())?.bucket(&name);
     let listed = send_get(&access, probe)?;
     if listed.code() == "NoSuchBucket" {
@@ -134,7 +135,8 @@ fn read_bucket(key: &Credentials, access: S3Bucket) -> Result<Option<InventoryBu
         bucket.close_public_access();
     }
     bucket.remove_partly_public_website();
-    (bucket.access, bucket.has_owner_access) = (Some(ObjectSource::Store(access.into())), true);
+    bucket.access = Some(ObjectSource::Store(access.into()));
+    bucket.has_owner_access = true;
     Ok(Some(bucket))
 }
 
@@ -148,7 +150,8 @@ pub async fn is_store_down(store: &S3Store) -> bool {
 /// The names of the buckets that the key can list.
 pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
     let failed = |reason| Failure::Failed(format!("{}: cannot list buckets: {reason}", store.url));
-    let (mut names, mut queries) = (Vec::new(), vec![String::new()]);
+    let mut names = Vec::new();
+    let mut queries = vec![String::new()];
     while let Some(query) = queries.last() {
         let answer = send_get(&store.bucket(""), query).and_then(HttpResponse::require_success);
         let page = answer.and_then(|it| Element::parse(&it.text(), "ListAllMyBucketsResult"));
@@ -183,7 +186,9 @@ impl Inventory {
     /// Adds a key with all permissions for all buckets.
     pub fn add_key(&mut self, id: &str, secret: &str) {
         self.buckets.iter_mut().for_each(|bucket| bucket.grants.push(Grant::full(id)));
-        let (id, name, secret) = (id.to_owned(), id.to_owned(), secret.to_owned());
+        let name = id.to_owned();
+        let id = id.to_owned();
+        let secret = secret.to_owned();
         self.keys.push(InventoryKey {
             id,
             name,

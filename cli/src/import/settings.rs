@@ -109,7 +109,8 @@ async fn fetch_setting(
 
 /// Reads the settings of a bucket of the cluster. `is_exact` keeps them as they are, for a comparison with a backup.
 pub fn read_from_cluster(access: &S3Bucket, is_exact: bool) -> Result<Vec<Setting>, String> {
-    let (mut connection, mut settings) = (S3Connection::new(&access.store), Vec::new());
+    let mut connection = S3Connection::new(&access.store);
+    let mut settings = Vec::new();
     for kind in list_cluster_kinds().filter(|kind| is_exact || *kind != NOTIFICATIONS) {
         match smol::block_on(fetch_setting(&mut connection, access, kind))? {
             FetchedSetting::Set(document) if is_exact && kind != ACL => {
@@ -189,7 +190,8 @@ impl InventoryBucket {
             self.replace_setting(kind, None);
             self.unknown_settings.push(kind);
         }
-        (self.public_prefixes, self.features.has_acls) = (None, false);
+        self.public_prefixes = None;
+        self.features.has_acls = false;
     }
 
     /// For a source that accepts the ACL of an upload, and ignores it.
@@ -260,7 +262,8 @@ fn convert_lifecycle(root: &mut Element, notes: &mut Notes) {
         let name = rule.find_text("ID").map_or_else(|| format!("{number}"), str::to_owned);
         // Garage omits an empty filter.
         if rule.find("Filter").is_none() && rule.find("Prefix").is_none() {
-            let (name, text) = ("Filter".to_owned(), String::new());
+            let name = "Filter".to_owned();
+            let text = String::new();
             rule.children.push(Element { name, text, children: Vec::new() });
         }
         let count = rule.children.len();

@@ -201,7 +201,9 @@ impl KeySyncer<'_> {
         &mut self,
         listed: &KeyPair,
     ) -> Result<Option<Vec<VersionInfo>>, CopyError> {
-        let (pair, key, mut versions) = (self.pair, &listed.key, Vec::new());
+        let pair = self.pair;
+        let key = &listed.key;
+        let mut versions = Vec::new();
         for (number, version) in (1..).zip(&listed.source) {
             let inspected = self.copier.source.inspect_version(key, version, pair.source_features);
             let reason = match inspected.await? {
@@ -235,14 +237,16 @@ impl KeySyncer<'_> {
         let attributes = &mut info.attributes;
         let is_locked = attributes.retention.is_some() || attributes.has_legal_hold;
         if is_locked && !self.pair.target_features.has_object_lock {
-            (attributes.retention, attributes.has_legal_hold) = (None, false);
+            attributes.retention = None;
+            attributes.has_legal_hold = false;
             info.losses.push("without a lock, because object lock is not enabled".to_owned());
         }
         info
     }
 
     async fn inspect_target(&mut self, listed: &KeyPair) -> Result<Vec<VersionInfo>, CopyError> {
-        let (mut versions, key) = (Vec::new(), &listed.key);
+        let mut versions = Vec::new();
+        let key = &listed.key;
         let Some(bucket) = &self.pair.target else { return Ok(versions) };
         let has_acls = self.pair.source_features.has_acls && !listed.source.is_empty();
         let features = ObjectFeatures { has_acls, ..Default::default() };

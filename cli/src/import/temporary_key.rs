@@ -38,7 +38,8 @@ impl<'a> TemporaryKey<'a> {
 
     /// Gives the key access to a bucket. `local_alias` is for a bucket without a global one.
     pub fn grant_access(&self, bucket: &str, local_alias: Option<&str>) -> Result<(), Failure> {
-        let (mut applier, key) = (ChangeApplier::new(self.client), self.id.clone());
+        let mut applier = ChangeApplier::new(self.client);
+        let key = self.id.clone();
         let access = KeyAccess { bucket: bucket.into(), key, permissions: [true; 3], prefix: None };
         applier.apply_change(&Change::Allow(access.clone()))?;
         let Some(alias) = local_alias.map(str::to_owned) else { return Ok(()) };

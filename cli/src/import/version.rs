@@ -55,7 +55,8 @@ pub struct VersionInfo {
 impl VersionInfo {
     /// Whether `copy` has the content and the metadata of this version.
     pub fn has_data_of(&self, copy: &Self) -> bool {
-        let (own, other) = (&self.listed, &copy.listed);
+        let own = &self.listed;
+        let other = &copy.listed;
         // Stores without ETags have only the time.
         let is_unchanged = !own.etag.is_empty() || own.modified <= other.modified;
         let is_alike = own.etag == other.etag || copy.origin.as_ref() == Some(&own.etag);
@@ -243,7 +244,8 @@ impl Inspector<'_> {
 
 pub fn parse_head(info: &mut VersionInfo, head: &HttpResponse, key: &str) {
     let modified = head.header("last-modified").and_then(|it| date::parse_http(it.as_bytes()));
-    (info.listed.etag, info.listed.modified) = (head.etag(), modified.unwrap_or(Timestamp(0)));
+    info.listed.etag = head.etag();
+    info.listed.modified = modified.unwrap_or(Timestamp(0));
     let origin = head.header(IMPORT_HEADER).and_then(|it| it.strip_prefix(&format_origin(key, "")));
     info.origin = origin.map(str::to_owned);
     info.encryption = head.header(ENCRYPTION_HEADER).map(str::to_owned);

@@ -55,7 +55,8 @@ fn parse_elements(xml: &str, depth: usize) -> Result<Vec<Element>, String> {
     if depth > DEPTH_MAX {
         return Err("the XML is nested too deeply".to_owned());
     }
-    let (mut reader, mut elements) = (Reader::from_str(xml), Vec::new());
+    let mut reader = Reader::from_str(xml);
+    let mut elements = Vec::new();
     loop {
         let event = reader.read_event().map_err(|error| error.to_string())?;
         let (start, content) = if let Event::Start(start) = &event {

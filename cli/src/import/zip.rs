@@ -28,10 +28,12 @@ fn parse_files(archive: &[u8]) -> Option<Vec<(String, Vec<u8>)>> {
     let end = archive.windows(END_SIGNATURE.len()).rposition(|bytes| bytes == END_SIGNATURE)?;
     let count = read_le(archive, end + 10, 2)?;
     let mut at = read_le(archive, end + 16, 4)?;
-    let (mut files, mut left) = (Vec::new(), UNPACKED_BYTES_MAX);
+    let mut files = Vec::new();
+    let mut left = UNPACKED_BYTES_MAX;
     for _ in 0..count {
         let entry = archive.get(at..).filter(|entry| entry.starts_with(ENTRY_SIGNATURE))?;
-        let (method, size) = (read_le(entry, 10, 2)?, read_le(entry, 20, 4)?);
+        let method = read_le(entry, 10, 2)?;
+        let size = read_le(entry, 20, 4)?;
         let name_len = read_le(entry, 28, 2)?;
         let name = String::from_utf8(entry.get(46..46 + name_len)?.to_vec()).ok()?;
         // The file has a header of its own, with other extra fields.

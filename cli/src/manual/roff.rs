@@ -11,7 +11,8 @@ pub fn format_page(
     top: &CommandInfoWithArgs,
 ) -> String {
     let line = [&["mews"], names].concat();
-    let (title, line) = (line.join("-"), line.join(" "));
+    let title = line.join("-");
+    let line = line.join(" ");
     let summary = command.description.split_once(". ").map_or(command.description, |(one, _)| one);
     let mut out = format!(
         ".TH {} 1 \"\" \"mews {}\" \"Mews\"\n.SH NAME\n{} \\- {}\n",

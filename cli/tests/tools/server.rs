@@ -16,7 +16,8 @@ pub fn serve(
     let addr = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming() {
-            let (stream, handle) = (stream.unwrap(), handle.clone());
+            let stream = stream.unwrap();
+            let handle = handle.clone();
             std::thread::spawn(move || serve_connection(stream, handle));
         }
     });
@@ -52,7 +53,8 @@ fn read_head(reader: &mut impl BufRead) -> Option<RequestHead> {
     let mut line = String::new();
     reader.read_line(&mut line).ok().filter(|read| *read > 0)?;
     let mut words = line.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?.as_bytes().to_vec());
+    let method = words.next()?.to_owned();
+    let target = words.next()?.as_bytes().to_vec();
     let mut head = RequestHead {
         method,
         target,

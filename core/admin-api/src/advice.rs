@@ -72,8 +72,9 @@ fn format_requests(count: u64) -> String {
 }
 
 fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
-    let (all, quorum, complete) =
-        (health.partitions, health.partitions_quorum, health.partitions_all_ok);
+    let all = health.partitions;
+    let quorum = health.partitions_quorum;
+    let complete = health.partitions_all_ok;
     let causes = outage.list_causes();
     let nodes = match causes[..] {
         [] => {

@@ -79,7 +79,8 @@ mod tests {
     fn only_unique_and_plain_host_names_replace_ids() {
         let nodes = [("a", "attic"), ("b", "pi"), ("c", "pi"), ("d", "x; y"), ("e", "")];
         let names = NodeNames::new(nodes.iter().map(|(id, name)| (id.repeat(64), Some(*name))));
-        let (short, full) = ("a".repeat(16), "a".repeat(64));
+        let short = "a".repeat(16);
+        let full = "a".repeat(64);
         assert_eq!(
             names.replace_ids(&format!("{full}: «{short}», attic ({short}), {short}a, {short}")),
             format!("attic: «attic», attic ({short}), {short}a, attic")

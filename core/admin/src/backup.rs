@@ -57,7 +57,8 @@ pub(super) async fn list(cx: Cx, view: &View) -> Result<Vec<api::BackupResp>, Ad
 }
 
 fn check_request(request: &ReportBackupRequest) -> Result<(), AdminError> {
-    let (name_max, failure_max) = (ReportBackupRequest::NAME_MAX, ReportBackupRequest::FAILURE_MAX);
+    let name_max = ReportBackupRequest::NAME_MAX;
+    let failure_max = ReportBackupRequest::FAILURE_MAX;
     // A backtick would end the command that a problem suggests, and begin another one.
     let is_forbidden = |c: char| c.is_control() || c == '`';
     if !(1..=name_max).contains(&request.name.len()) || request.name.contains(is_forbidden) {
@@ -86,7 +87,8 @@ pub(super) async fn report(
         )));
     }
     let token = choose_token(cx, view, principal, &request.name, known).await?;
-    let (now, mut written) = (cx.now().wall, None::<(Stamp, BackupReport)>);
+    let now = cx.now().wall;
+    let mut written = None::<(Stamp, BackupReport)>;
     let change = |row: &mut SettingRow| {
         let before = backup::parse_row(row)?;
         let is_expected = |holder: &Option<String>| {
@@ -142,9 +144,12 @@ fn add_run(
     now: Timestamp,
 ) -> BackupReport {
     let mut report = before.unwrap_or(BackupReport { first_run: now, ..BackupReport::default() });
-    (report.last_run, report.failure) = (now, run.failure.clone());
+    report.last_run = now;
+    report.failure = run.failure.clone();
     if run.failure.is_none() {
-        (report.last_success, report.objects, report.bytes) = (Some(now), run.objects, run.bytes);
+        report.last_success = Some(now);
+        report.objects = run.objects;
+        report.bytes = run.bytes;
     }
     if let Some(seconds) = run.overdue_after_secs {
         report.overdue_after_secs = (seconds > 0).then_some(seconds);
@@ -153,7 +158,8 @@ fn add_run(
 }
 
 pub(super) async fn forget(cx: Cx, view: &View, name: &str) -> Result<api::Nothing, AdminError> {
-    let (now, mut is_known) = (cx.now().wall, false);
+    let now = cx.now().wall;
+    let mut is_known = false;
     let change = |row: &mut SettingRow| {
         is_known |= row.document.value.is_some();
         row.document.set(None, now);
@@ -198,7 +204,8 @@ pub(super) async fn read_status_with_backups(
 
 /// Adds a problem for each overdue backup. Every node finds them by itself.
 pub(super) fn add_problems(status: &mut Status, reports: &BackupReports) {
-    let (own, now) = (status.node, status.now.wall);
+    let own = status.node;
+    let now = status.now.wall;
     let problems = reports.iter().filter_map(|(name, report)| find_overdue(name, report, now));
     if let Some(node) = status.nodes.iter_mut().find(|node| node.id == own) {
         node.problems.extend(problems.map(|problem| Problem { is_local: true, ..problem }));

@@ -24,7 +24,8 @@ pub(super) async fn list_errors(
     cx: Cx,
     view: &View,
 ) -> Result<Vec<api::BlockErrorResp>, AdminError> {
-    let (mut all, mut after) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut after = None;
     // Bounds the memory of the response.
     while all.len() < 10 * inspect::ERRORS_PER_PAGE {
         let page = inspect::list_errors(cx, view, after).await?;
@@ -142,7 +143,8 @@ pub(super) async fn preview_purge(
     view: &View,
     request: PurgeRequest,
 ) -> Result<api::LocalPreviewPurgeBlocksResponse, AdminError> {
-    let (mut names, mut more) = (BTreeSet::new(), false);
+    let mut names = BTreeSet::new();
+    let mut more = false;
     for block in check_lost(cx, view, request).await? {
         let (counts, found) = purge::preview_purge(cx, view, block).await?;
         more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
@@ -161,7 +163,10 @@ pub(super) async fn purge_blocks(
     request: PurgeRequest,
 ) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
     let blocks = check_lost(cx, view, request).await?;
-    let (mut objects, mut uploads, mut unknown, mut more) = (0, 0, 0, false);
+    let mut objects = 0;
+    let mut uploads = 0;
+    let mut unknown = 0;
+    let mut more = false;
     for block in &blocks {
         let purged = purge::purge_block(cx, view, *block).await?;
         objects += purged.objects;

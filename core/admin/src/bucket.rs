@@ -79,7 +79,8 @@ pub(super) async fn list(
     view: &View,
     page: Pagination,
 ) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
-    let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
+    let buckets = bucket::list_all(cx, view).await?;
+    let keys = key::list_all(cx, view).await?;
     let keys = group_by_bucket(&keys);
     let line = |(id, bucket): (&BucketId, &BucketRow)| {
         let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
@@ -105,8 +106,10 @@ pub(super) async fn list_info(
     view: &View,
     page: Pagination,
 ) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
-    let (buckets, keys) = (bucket::list_all(cx, view).await?, key::list_all(cx, view).await?);
-    let (mut keys, mut infos) = (group_by_bucket(&keys), Vec::new());
+    let buckets = bucket::list_all(cx, view).await?;
+    let keys = key::list_all(cx, view).await?;
+    let mut keys = group_by_bucket(&keys);
+    let mut infos = Vec::new();
     for (id, bucket) in page.select(buckets.iter()) {
         infos.push(build_info(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
     }
@@ -132,7 +135,8 @@ pub(super) async fn read_info(
     view: &View,
     id: BucketId,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
-    let (bucket, keys) = (bucket::get(cx, view, id).await?, key::list_all(cx, view).await?);
+    let bucket = bucket::get(cx, view, id).await?;
+    let keys = key::list_all(cx, view).await?;
     build_info(cx, view, id, &bucket, keys.iter().collect()).await
 }
 
@@ -149,8 +153,8 @@ async fn build_info(
         _ => upload::count_open_uploads(cx, view, id, bucket).await?,
     };
     let key = |(key_id, key): (&String, &AccessKeyRow)| {
-        let (granted, local) =
-            (key.permissions(id), key.local_aliases(id).map(str::to_owned).collect::<Vec<_>>());
+        let granted = key.permissions(id);
+        let local = key.local_aliases(id).map(str::to_owned).collect::<Vec<_>>();
         let prefixes = key.prefix_permissions(id);
         let is_named = !local.is_empty() || !prefixes.is_empty();
         (granted != Permissions::default() || is_named).then(|| api::GetBucketInfoKey {
@@ -277,7 +281,8 @@ pub(super) async fn update(
     let cors = cors.map_err(|invalid| AdminError::invalid(format!("`corsRules`: {invalid}")))?;
     let quotas =
         update.quotas.map(|NewQuotas { max_size, max_objects }| Quotas { max_size, max_objects });
-    let (bucket, now) = (row::parse_bucket_id(id)?, cx.now().wall);
+    let bucket = row::parse_bucket_id(id)?;
+    let now = cx.now().wall;
     let row = bucket::edit(cx, view, bucket, |bucket| -> Result<(), AdminError> {
         if let Some(site) = &site {
             let site = site.apply(bucket.website.value.as_ref(), &view.config.web.index)?;

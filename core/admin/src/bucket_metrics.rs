@@ -36,7 +36,8 @@ pub(super) async fn read_names(
 
 /// The bytes and objects of each bucket, largest first.
 async fn read_sizes(cx: Cx, view: &View) -> Result<Vec<(BucketId, [u64; 2])>, PeerError> {
-    let (mut pager, mut sizes) = (Pager::local(cx, view, Table::Counter, key::ALL), Vec::new());
+    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
+    let mut sizes = Vec::new();
     while let Some((row_key, value)) = pager.next_row().await? {
         if let Some(id) = BucketId::from_slice(&row_key) {
             let row: CounterRow = table::decode(Table::Counter, &value)?;

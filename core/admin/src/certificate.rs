@@ -42,7 +42,8 @@ pub(super) async fn list(
     cx: Cx,
     view: &View,
 ) -> Result<Vec<api::ListCertificatesResponseItem>, AdminError> {
-    let (inventory, mut all) = (read_inventory(cx, view).await?, Vec::new());
+    let inventory = read_inventory(cx, view).await?;
+    let mut all = Vec::new();
     for (name, state) in &inventory.domains {
         // The orders of deleted websites stay.
         if state.certificate.is_some() || is_served(cx, view, &inventory, name).await? {
@@ -78,7 +79,8 @@ pub(super) async fn renew(
     view: &View,
     request: api::RenewCertificateRequest,
 ) -> Result<api::RenewCertificateResponse, AdminError> {
-    let (inventory, name) = (read_inventory(cx, view).await?, request.domain.to_ascii_lowercase());
+    let inventory = read_inventory(cx, view).await?;
+    let name = request.domain.to_ascii_lowercase();
     let state = inventory.domains.get(&name);
     let state = state.filter(|state| state.certificate.is_some() || inventory.is_configured(&name));
     let Some(state) = state else {

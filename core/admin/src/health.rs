@@ -22,8 +22,10 @@ pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
 
 /// Without the `message`.
 pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
-    let (problems, availability) = (status.list_problems(), status.assess());
-    let (storage, copying) = (status.list_storage_nodes(), status.copy_progress());
+    let problems = status.list_problems();
+    let availability = status.assess();
+    let storage = status.list_storage_nodes();
+    let copying = status.copy_progress();
     let up = || status.nodes.iter().filter(|node| node.up);
     let storage_up = || up().filter(|node| storage.contains(&node.id));
     // Other replicas answer in place of a damaged database, if there are any.
@@ -92,7 +94,8 @@ pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
 }
 
 fn find_outage(status: &Status) -> Outage {
-    let (history, names) = (&status.history, NodeNames::from_status(status));
+    let history = &status.history;
+    let names = NodeNames::from_status(status);
     let layout = history.current().filter(|_| history.active().count() == 1);
     let copies = layout.map(|layout| layout.parameters.replication);
     let availability = status.assess();
@@ -101,7 +104,8 @@ fn find_outage(status: &Status) -> Outage {
     outage.has_stalled_reads = availability.stalled > 0;
     outage.is_forked = status.fork.is_some();
     for id in status.list_storage_nodes() {
-        let (name, node) = (names.get(&id.to_string()), status.nodes.iter().find(|it| it.id == id));
+        let name = names.get(&id.to_string());
+        let node = status.nodes.iter().find(|it| it.id == id);
         let disks = node.into_iter().filter(|node| node.up).flat_map(|node| &node.disks);
         for disk in disks.filter(|disk| disk.state != DiskState::Ok) {
             outage.disks.push(format!("the {} is {}", format_disk(&name, disk), disk.state.name()));

@@ -96,7 +96,8 @@ async fn list_blocks(
     parts: &[ManifestPart],
 ) -> Result<Vec<api::InspectObjectBlock>, AdminError> {
     let mut pieces = BlockSlices::new(target.position, source, meta.size, 0..meta.size, &[]);
-    let (mut blocks, mut at) = (Vec::new(), 0_u64);
+    let mut blocks = Vec::new();
+    let mut at = 0_u64;
     while let Some(piece) = pieces.next(cx, view).await? {
         if blocks.len() == BLOCKS_MAX {
             return Err(AdminError::invalid(format!(

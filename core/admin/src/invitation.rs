@@ -59,7 +59,8 @@ pub(super) async fn create(
             "invalid address {address:?}; expected HOST or HOST:PORT, such as home.example.org"
         ))
     })?;
-    let (secret, created) = (Secret(cx.random()), cx.now().wall);
+    let secret = Secret(cx.random());
+    let created = cx.now().wall;
     let expires = created.after(Duration::from_secs(seconds));
     let invitation = Invitation { secret, created, expires, nodes_max, guests: BTreeMap::new() };
     save_change(cx, TrustCommand::Invite(invitation.clone(), address.clone())).await?;
@@ -131,8 +132,8 @@ pub(super) async fn assign_role(
         ));
     };
     let is_guessed = request.zone.is_none();
-    let (zone, capacity) =
-        (request.zone.unwrap_or_else(|| name.clone()), request.capacity.unwrap_or(disk.total));
+    let zone = request.zone.unwrap_or_else(|| name.clone());
+    let capacity = request.capacity.unwrap_or(disk.total);
     let mut lines = vec![
         format!("Name: {name}. Zone: {zone}. Capacity: {}.", RoundSize(capacity)),
         String::new(),

@@ -41,7 +41,9 @@ pub async fn list_objects(
     let is_busy = keep::is_working(cx, view.node, view.ring.forced_version()).await?;
     let losses = inventory::count_losses(cx, view.node).await?;
     let mut kept = KeptObjects::new(cx, view, view.node, from);
-    let (mut objects, mut next, mut names) = (Vec::new(), None, BTreeMap::new());
+    let mut objects = Vec::new();
+    let mut next = None;
+    let mut names = BTreeMap::new();
     while let Some(object) = kept.next().await? {
         let row_key = &object.newest.row_key;
         let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(Table::Object, row_key));
@@ -119,13 +121,16 @@ pub async fn describe_kept(
     lost: &[NodeId],
     name_node: impl Fn(NodeId) -> String,
 ) -> Vec<String> {
-    let (mut lines, mut overwritten, mut deleted) = (Vec::new(), 0, 0);
+    let mut lines = Vec::new();
+    let mut overwritten = 0;
+    let mut deleted = 0;
     for node in list_survivors(view, lost) {
         let name = name_node(node);
         match inventory::count_objects(cx, view, node).await {
             Ok(kept) if kept.overwritten + kept.deleted == 0 => {}
             Ok(kept) => {
-                (overwritten, deleted) = (overwritten + kept.overwritten, deleted + kept.deleted);
+                overwritten = overwritten + kept.overwritten;
+                deleted = deleted + kept.deleted;
                 lines.push(format!(
                     "{name} has kept the earlier contents of {} overwritten and {} deleted objects, up to {}.",
                     kept.overwritten,

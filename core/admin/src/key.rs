@@ -58,7 +58,8 @@ pub(super) async fn list(
     view: &View,
     page: Pagination,
 ) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
-    let (keys, now) = (key::list_all(cx, view).await?, cx.now().wall);
+    let keys = key::list_all(cx, view).await?;
+    let now = cx.now().wall;
     Ok(page.select(keys.iter()).map(|(id, key)| summarize_key(id, key, now)).collect())
 }
 

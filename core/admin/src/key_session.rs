@@ -68,7 +68,8 @@ async fn describe_key(cx: Cx, view: &View, key_id: &str) -> Result<Value, AdminE
     let rows =
         bucket::get_existing(cx, view, key::list_buckets(&key).into_iter().collect()).await?;
     let buckets = rows.iter().filter_map(|(id, bucket)| {
-        let (permissions, prefixes) = (key.permissions(*id), key.prefix_permissions(*id));
+        let permissions = key.permissions(*id);
+        let prefixes = key.prefix_permissions(*id);
         if permissions == Permissions::default() && prefixes.is_empty() {
             return None;
         }

@@ -72,7 +72,8 @@ pub(super) async fn ban_nodes(
     let parse_ids = |ids: &[String]| {
         ids.iter().map(|id| cluster::parse_node_id(id)).collect::<Result<BTreeSet<_>, _>>()
     };
-    let (banned, mut members) = (parse_ids(&request.nodes)?, parse_ids(&request.members)?);
+    let banned = parse_ids(&request.nodes)?;
+    let mut members = parse_ids(&request.members)?;
     if banned.contains(&view.node) {
         return Err(AdminError::invalid(
             "a node cannot ban itself; run the command at a node that stays",
@@ -109,7 +110,8 @@ fn describe_risks(
     banned: &BTreeSet<NodeId>,
     members: &BTreeSet<NodeId>,
 ) -> Vec<String> {
-    let (mut after, mut lines) = (status.clone(), Vec::new());
+    let mut after = status.clone();
+    let mut lines = Vec::new();
     for node in &mut after.nodes {
         let id = node.id;
         if members.contains(&id) && !node.up {
@@ -124,7 +126,8 @@ fn describe_risks(
         }
         node.up &= members.contains(&id);
     }
-    let (before, after) = (status.assess(), after.assess());
+    let before = status.assess();
+    let after = after.assess();
     if after.with_quorum < before.with_quorum || after.readable < before.readable {
         lines.push("Some data becomes unavailable, because the running nodes that stay lack a quorum or its copies. If there is time, first start all nodes, or run `mews backup`.".to_owned());
     }

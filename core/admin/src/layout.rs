@@ -157,7 +157,8 @@ pub(super) async fn replace_node(
     cx: Cx,
     request: ReplaceNodeRequest,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
-    let (old, new) = (parse_node_id(&request.old)?, parse_node_id(&request.new)?);
+    let old = parse_node_id(&request.old)?;
+    let new = parse_node_id(&request.new)?;
     stage_change(cx, Command::Replace { old, new }).await
 }
 
@@ -364,7 +365,9 @@ pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryRespon
     let retired = history.retired().map(|layout| version(layout, "Historical"));
     let trackers = history.members().into_iter().map(|node| {
         let at = |step| history.trackers().get(step, node);
-        let (ack, sync, sync_ack) = (at(Step::Ack), at(Step::Sync), at(Step::Read));
+        let ack = at(Step::Ack);
+        let sync = at(Step::Sync);
+        let sync_ack = at(Step::Read);
         (node.to_string(), api::NodeUpdateTrackers { ack, sync, sync_ack })
     });
     api::GetClusterLayoutHistoryResponse {

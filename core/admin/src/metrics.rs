@@ -51,7 +51,8 @@ pub(super) fn format_page(
     webhooks: &[(&str, u64, u64)],
     backups: &[(String, BackupReport)],
 ) -> String {
-    let (mut page, metrics) = (MetricsPage::default(), &*view.metrics);
+    let mut page = MetricsPage::default();
+    let metrics = &*view.metrics;
     let sizes: Vec<(Table, u64)> = Table::ALL.into_iter().zip(rows.iter().copied()).collect();
     write_node(&mut page, view, status);
     write_health(&mut page, status, backups);
@@ -123,7 +124,8 @@ fn write_health(page: &mut MetricsPage, status: &Status, backups: &[(String, Bac
     let unwritable = me.map_or(0, |me| me.condition.unwritable);
     page.sample(&family::UNWRITABLE_DIRECTORIES, &[], unwritable);
     crate::disk::write_metrics(page, me.map_or(&[], |me| &me.disks));
-    let (certificate, now) = (me.and_then(|me| me.certificate.as_ref()), status.now.wall);
+    let certificate = me.and_then(|me| me.certificate.as_ref());
+    let now = status.now.wall;
     if let Some(valid) = certificate.and_then(|certificate| certificate.valid) {
         let left = valid.until.seconds().saturating_sub(now.seconds());
         page.sample(&family::CERTIFICATE_EXPIRY, &[], left);
@@ -413,7 +415,8 @@ mod tests {
             Now::default(),
         )
         .expect("nothing is saved");
-        let (view, mut status) = (node.view(), node.status(Now::default()));
+        let view = node.view();
+        let mut status = node.status(Now::default());
         status.nodes[0].missing =
             Some(MissingBlocks { queued: 2, failed: 1, ..Default::default() });
         status.nodes[0].disks = vec![mews_cluster::testing::create_disk("/a")];

@@ -176,7 +176,9 @@ impl ObjectTarget {
     fn parse(below: ObjectPath, mut head: RequestHead) -> Self {
         let (path, query) = head.path_and_query();
         let bucket = String::from_utf8_lossy(&path[below.prefix().len()..]).into_owned();
-        let (mut key, mut ticket, mut rest) = (None, None, Vec::new());
+        let mut key = None;
+        let mut ticket = None;
+        let mut rest = Vec::new();
         for pair in query.unwrap_or_default().split(|byte| *byte == b'&') {
             let value = |name: &[u8]| {
                 let value = pair.strip_prefix(name)?.strip_prefix(b"=")?;

@@ -55,7 +55,8 @@ pub(super) async fn fan_out(
     let others = nodes.iter().filter(|node| **node != view.node);
     let others: Vec<_> =
         others.map(|node| (*node, cx.call_admin(*node, request.clone()))).collect();
-    let (mut success, mut failed) = (BTreeMap::new(), BTreeMap::new());
+    let mut success = BTreeMap::new();
+    let mut failed = BTreeMap::new();
     if nodes.contains(&view.node) {
         match Box::pin(run_locally(cx, view, call, body)).await {
             Ok(answer) => drop(success.insert(view.node.to_string(), answer)),

@@ -80,7 +80,8 @@ pub fn describe_object(key: &[u8], row: &ObjectRow, bucket: &BucketRow) -> Objec
     });
     let headers =
         meta.headers.iter().map(|(name, value)| (name.clone(), HeaderRecord::from_bytes(value)));
-    let (acl, lock) = (effective_acl(bucket, row.marks.acl.value), row.lock.unwrap_or_default());
+    let acl = effective_acl(bucket, row.marks.acl.value);
+    let lock = row.lock.unwrap_or_default();
     ObjectRecord {
         size: meta.size,
         etag: meta.etag.clone(),

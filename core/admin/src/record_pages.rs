@@ -82,7 +82,8 @@ pub(super) async fn list_buckets(
     let (buckets, mut has_more) = read_bucket_rows(cx, view, from).await?;
     let settings = read_setting_rows(cx, view, &buckets).await?;
     let keys = domain::key::list_all(cx, view).await?;
-    let (mut keys, mut page) = (group_by_bucket(&keys), RecordPage::new());
+    let mut keys = group_by_bucket(&keys);
+    let mut page = RecordPage::new();
     for ((id, row), settings) in buckets.iter().zip(&settings) {
         if page.is_full() {
             has_more = true;
@@ -144,11 +145,13 @@ pub(super) async fn list_objects(
     let id = row::parse_bucket_id(query.require("bucketId")?)?;
     let prefix = check_key_length("prefix", query.get("prefix").unwrap_or_default())?;
     let after = query.get("after").map(|text| parse_cursor(text).ok_or_else(row::invalid_after));
-    let (after, limit) = (after.transpose()?.unwrap_or_default(), parse_limit(query)?);
+    let after = after.transpose()?.unwrap_or_default();
+    let limit = parse_limit(query)?;
     let bucket = domain::bucket::get(cx, view, id).await?;
     let (listed, mut has_more) =
         read_version_page(cx, view, (id, &bucket), prefix, &after, limit).await?;
-    let (mut page, mut last) = (RecordPage::new(), None);
+    let mut page = RecordPage::new();
+    let mut last = None;
     for version in &listed {
         if page.is_full() {
             has_more = true;

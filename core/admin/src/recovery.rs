@@ -82,7 +82,8 @@ pub(super) fn describe_recovery(
     survivors: &Survivors,
 ) -> Vec<String> {
     let Draft { lost, layout, .. } = draft;
-    let (replication, partitions) = (survivors.replication, survivors.partitions());
+    let replication = survivors.replication;
+    let partitions = survivors.partitions();
     let names: Vec<String> = lost.iter().map(|node| format_node(status, *node)).collect();
     let mut lines = vec![format!("Lost nodes: {}.", names.join(", "))];
     for (copies, count) in survivors.copies.iter().enumerate().filter(|(_, count)| **count > 0) {

@@ -53,7 +53,8 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
     }
     let visit = RequestLog::begin(cx, &view, &head);
     if let Some((response, content)) = console::serve_file(&head).filter(|_| view.config.console) {
-        let (status, is_empty) = (response.status, head.method == "HEAD" || content.is_empty());
+        let status = response.status;
+        let is_empty = head.method == "HEAD" || content.is_empty();
         let content = Bytes::from_static(content.as_bytes());
         let body = if is_empty { ResponseBody::Empty } else { ResponseBody::Full(content) };
         cx.respond(response.header("server", "Mews"), body);
@@ -262,13 +263,15 @@ async fn dispatch_call(
     call: Call,
     request: &ClusterRequest<'_>,
 ) -> Result<Value, AdminError> {
-    let (query, body) = (&request.query, &*request.body);
+    let query = &request.query;
+    let body = &*request.body;
     // The whole answer needs every access key, so many changes in a row would be quadratic.
     let changed = async |id: BucketId| match request.is_minimal {
         true => Ok(json!({ "id": id.to_string() })),
         false => bucket::read_info(cx, view, id).await.map(|info| json!(info)),
     };
-    let (status, id) = (|| cluster::read_status(cx), || query.require("id"));
+    let status = || cluster::read_status(cx);
+    let id = || query.require("id");
     Ok(match call {
         Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
         Call::GetClusterHealth => {

@@ -36,7 +36,9 @@ pub(super) async fn get_statistics(
 /// Each node gets a fixed share of all new data, so the first one that fills up is the limit.
 pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsResponse {
     let names = NodeNames::from_status(status);
-    let (mut all, mut limits, mut unknown) = (Space::default(), Vec::new(), Vec::new());
+    let mut all = Space::default();
+    let mut limits = Vec::new();
+    let mut unknown = Vec::new();
     let layout = status.history.current();
     let partitions = layout.map_or(0, |layout| layout.partitions() as u64);
     let loads = layout.iter().flat_map(|it| it.storage.iter().zip(it.partitions_per_node()));

@@ -336,7 +336,8 @@ fn layout_plan_lists_down_and_never_connected_nodes() {
     let (_, mut status) = single_node();
     let mut history = History::clone(&status.history);
     let now = Timestamp(1_700_000_000_000);
-    let (down, unknown) = (NodeId([8; 32]), NodeId([9; 32]));
+    let down = NodeId([8; 32]);
+    let unknown = NodeId([9; 32]);
     for node in [down, unknown] {
         history.stage_role(node, Some(default_role(1 << 30)), now).expect("staged");
     }
@@ -359,7 +360,8 @@ fn admin_token_works_on_all_nodes_until_deleted() {
         token::create(cx, &view, &Tokens::default(), &AdminPrincipal::ConfigToken, scope).await
     });
     let made = json!(made.expect("two of three are up"));
-    let (id, secret) = (made["id"].clone(), made["secretToken"].clone());
+    let id = made["id"].clone();
+    let secret = made["secretToken"].clone();
     let header = format!("Bearer {}", secret.as_str().expect("it is told once"));
     let admitted = |cluster: &mut Cluster, at, name: &'static str| {
         let header = header.clone();
@@ -404,7 +406,8 @@ fn admin_token_works_on_all_nodes_until_deleted() {
 #[test]
 fn layout_plan_says_why_a_node_gets_no_data() {
     let role = |zone: &str, capacity| Role { zone: zone.to_owned(), ..default_role(capacity) };
-    let (attic, cellar) = (NodeId([8; 32]), NodeId([9; 32]));
+    let attic = NodeId([8; 32]);
+    let cellar = NodeId([9; 32]);
     let (_, mut status) = single_node();
     let hostname = Some("cellar".to_owned());
     status.nodes.push(NodeStatus { id: cellar, hostname, ..NodeStatus::default() });

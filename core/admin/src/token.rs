@@ -226,7 +226,8 @@ pub(super) async fn create(
     }
     let id = hex::encode(cx.random::<12>());
     let token = format!("{id}.{}", URL_SAFE_NO_PAD.encode(cx.random::<32>()));
-    let (at, hash) = (Stamp::from_wall(now), hash_token(token.as_bytes()));
+    let at = Stamp::from_wall(now);
+    let hash = hash_token(token.as_bytes());
     let row = AdminTokenRow {
         created: now,
         hash,

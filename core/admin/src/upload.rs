@@ -14,7 +14,8 @@ pub(super) async fn abort_incomplete(
     body: CleanupRequest,
 ) -> Result<api::CleanupIncompleteUploadsResponse, AdminError> {
     let id = row::parse_bucket_id(&body.bucket_id)?;
-    let (row, age) = (bucket::get(cx, view, id).await?, Duration::from_secs(body.older_than_secs));
+    let row = bucket::get(cx, view, id).await?;
+    let age = Duration::from_secs(body.older_than_secs);
     let aborted = upload::abort_older(cx, view, id, &row, age).await?;
     Ok(api::CleanupIncompleteUploadsResponse { uploads_deleted: aborted })
 }

@@ -131,7 +131,8 @@ async fn ask_storage_nodes(
 
 pub(super) fn extrapolate_total(layout: &Layout, counts: &[(NodeId, u64)]) -> Option<u64> {
     let loads = layout.partitions_per_node();
-    let (mut bytes, mut copies) = (0_u128, 0_u128);
+    let mut bytes = 0_u128;
+    let mut copies = 0_u128;
     for (node, counted) in counts {
         if let Ok(index) = layout.storage.binary_search(node) {
             bytes += u128::from(*counted);

@@ -49,6 +49,7 @@ pub(super) async fn list_held(
         version_id: name.version.map(|version| version.to_string()),
         upload_id: name.upload.map(|upload| upload.to_string()),
     });
-    let (rows, next) = (held_rows::count_rows(cx, view).await?, next.map(hex::encode));
+    let rows = held_rows::count_rows(cx, view).await?;
+    let next = next.map(hex::encode);
     Ok(api::LocalListHeldObjectsResponse { rows, objects: objects.collect(), next })
 }

@@ -131,7 +131,8 @@ pub(super) async fn launch_repair(
 }
 
 fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) -> String {
-    let (name, names) = (repair.name(), names.join(", "));
+    let name = repair.name();
+    let names = names.join(", ");
     match (repair, count) {
         (Repair::Rebalance, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
         (Repair::Rebalance, _) => format!("blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"),
@@ -173,7 +174,8 @@ pub(super) async fn list(
         let wait = wait.map(|secs| format!("next run in {}", format_duration(secs)));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
         freeform.extend(job.stall.map(|reason| format!("no progress: {reason}")));
-        let (mut left, mut progress) = (None, None);
+        let mut left = None;
+        let mut progress = None;
         if job.job == Job::Fetch {
             left = resync.time_left;
             freeform.extend(describe_resync(&resync));
@@ -335,12 +337,14 @@ fn describe_resync(resync: &FetchProgress) -> Option<String> {
 
 /// The number of events queued on this node, and a line for each webhook with queued events or failures.
 async fn describe_webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> {
-    let (mut all, mut lines) = (0, Vec::new());
+    let mut all = 0;
+    let mut lines = Vec::new();
     for name in &view.config.webhooks {
         let (queue, state) = events::read_state(cx, view, name).await?;
         all += queue.waiting;
         if state.failures > 0 {
-            let (waiting, error) = (queue.waiting, state.error);
+            let waiting = queue.waiting;
+            let error = state.error;
             lines.push(format!("webhook {name}: {waiting} events wait: {error}"));
         } else if queue.waiting > 0 {
             lines.push(format!("webhook {name}: {} events wait", queue.waiting));
@@ -359,8 +363,9 @@ fn is_paced(job: Job) -> bool {
 fn describe_pace(pace: &PaceStatus) -> Option<String> {
     let slowest = pace.slowest().filter(|_| pace.factor > 1)?;
     let millis = |time: Duration| time.as_secs_f64() * 1000.0;
-    let (name, recent, usual) =
-        (slowest.operation.name(), millis(slowest.recent), millis(slowest.baseline));
+    let name = slowest.operation.name();
+    let recent = millis(slowest.recent);
+    let usual = millis(slowest.baseline);
     Some(format!("slowed down for requests: {name} takes {recent:.1} ms, usually {usual:.1} ms"))
 }
 

@@ -77,7 +77,8 @@ pub(super) fn limit_tolerance(plan: &mut LayoutPlan, status: &Status) -> Option<
             }
         }
         if *tolerance != before {
-            let ([one, other], relays) = (pair.map(format_id), format_ids(&relays));
+            let [one, other] = pair.map(format_id);
+            let relays = format_ids(&relays);
             reason = Some(format!(
                 "{one} and {other} reach each other only through {relays}, so the cluster survives fewer failures than its copies allow. Forward the port for other nodes, usually 3901, in one more zone."
             ));
@@ -188,10 +189,12 @@ mod tests {
         let node =
             Node::new(setup, Arc::new(mews_core::service::Service::default()), Now::default())
                 .unwrap();
-        let (mut status, mut history) = (node.status(Now::default()), History::default());
+        let mut status = node.status(Now::default());
+        let mut history = History::default();
         status.nodes.clear();
         for (number, zone) in (0..).zip(zones.chars()) {
-            let (id, capacity) = (NodeId([number; 32]), zone.is_lowercase().then_some(1 << 30));
+            let id = NodeId([number; 32]);
+            let capacity = zone.is_lowercase().then_some(1 << 30);
             history
                 .stage_role(
                     id,

@@ -33,8 +33,8 @@ pub fn push_iso8601(text: &mut String, at: Timestamp) {
 
 fn iso8601_bytes(at: Timestamp) -> [u8; 24] {
     const EPOCH: i32 = OffsetDateTime::UNIX_EPOCH.to_julian_day();
-    let (days, millis) =
-        (at.0.min(MAX_MILLIS) / 86_400_000, (at.0.min(MAX_MILLIS) % 86_400_000) as u32);
+    let days = at.0.min(MAX_MILLIS) / 86_400_000;
+    let millis = (at.0.min(MAX_MILLIS) % 86_400_000) as u32;
     let day =
         Date::from_julian_day(EPOCH + days as i32).expect("years up to 9999 are in its range");
     let (year, month, day) = day.to_calendar_date();

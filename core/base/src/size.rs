@@ -10,7 +10,8 @@ const PREFIXES: [(&str, u32); 6] = [("", 0), ("k", 1), ("m", 2), ("g", 3), ("t",
 /// Parses a size such as `4096`, `512KiB`, `1.5T` or `2 TB`. The error says what is wrong.
 pub fn parse(text: &str) -> Result<u64, String> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = (&text[..end], text[end..].trim().to_ascii_lowercase());
+    let number = &text[..end];
+    let unit = text[end..].trim().to_ascii_lowercase();
     let factor = parse_unit(&unit).ok_or_else(|| {
         format!("invalid size `{text}`: use the units K, M, G, T, P, or KiB to PiB")
     })?;
@@ -48,8 +49,8 @@ fn scale_decimals(decimals: &str, factor: u64) -> Option<u64> {
     }
     // With more digits the sum below might overflow.
     let len = u32::try_from(decimals.len()).ok().filter(|len| *len <= 22)?;
-    let (parts, of) =
-        (decimals.parse::<u128>().ok()?.checked_mul(factor.into())?, 10_u128.pow(len));
+    let parts = decimals.parse::<u128>().ok()?.checked_mul(factor.into())?;
+    let of = 10_u128.pow(len);
     if parts.is_multiple_of(of) { u64::try_from(parts / of).ok() } else { None }
 }
 

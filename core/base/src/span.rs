@@ -16,7 +16,8 @@ const UNITS: [(&[&str], u64); 6] = [
 
 /// Parses a duration; a number alone is in seconds. `None` if the text is invalid.
 pub fn parse(text: &str) -> Option<Duration> {
-    let (mut seconds, mut rest) = (0_u64, text.trim());
+    let mut seconds = 0_u64;
+    let mut rest = text.trim();
     if rest.is_empty() {
         return None;
     }

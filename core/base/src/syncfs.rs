@@ -22,7 +22,8 @@ mod tests {
 
     #[test]
     fn syncfs_is_used_only_on_file_systems_that_are_known_to_support_it() {
-        let (signed_btrfs, fuse) = (0x9123_683e_u32.cast_signed().into(), 0x6573_5546);
+        let signed_btrfs = 0x9123_683e_u32.cast_signed().into();
+        let fuse = 0x6573_5546;
         assert!(is_reliable(signed_btrfs, "6.1.0") && !is_reliable(fuse, "6.1.0"));
     }
 

@@ -22,7 +22,8 @@ pub enum Either<A, B> {
 /// The output of the first future to be ready. Left-biased, so that the order is deterministic. The other one is
 /// dropped, which cancels its effects.
 pub async fn either<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Output> {
-    let (mut a, mut b) = (pin!(a), pin!(b));
+    let mut a = pin!(a);
+    let mut b = pin!(b);
     poll_fn(|cx| match a.as_mut().poll(cx) {
         Poll::Ready(value) => Poll::Ready(Either::Left(value)),
         Poll::Pending => b.as_mut().poll(cx).map(Either::Right),
@@ -32,8 +33,10 @@ pub async fn either<A: Future, B: Future>(a: A, b: B) -> Either<A::Output, B::Ou
 
 /// Both outputs, once both are ready.
 pub async fn join<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
-    let (mut a, mut b) = (pin!(a), pin!(b));
-    let (mut left, mut right) = (None, None);
+    let mut a = pin!(a);
+    let mut b = pin!(b);
+    let mut left = None;
+    let mut right = None;
     poll_fn(|cx| {
         if left.is_none()
             && let Poll::Ready(value) = a.as_mut().poll(cx)
@@ -48,7 +51,8 @@ pub async fn join<A: Future, B: Future>(a: A, b: B) -> (A::Output, B::Output) {
         match (left.take(), right.take()) {
             (Some(left), Some(right)) => Poll::Ready((left, right)),
             (l, r) => {
-                (left, right) = (l, r);
+                left = l;
+                right = r;
                 Poll::Pending
             }
         }

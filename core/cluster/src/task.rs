@@ -125,7 +125,8 @@ impl Cx {
     }
 
     fn issue<T>(self, effect: Effect) -> Wait<T> {
-        let (name, at) = (effect.name(), effect.at());
+        let name = effect.name();
+        let at = effect.at();
         let operation =
             if let Effect::At(_, effect) = &effect { Operation::of_effect(effect) } else { None };
         let id = self.emit(effect);

@@ -82,8 +82,11 @@ pub struct View {
 impl View {
     /// The view of a single-node cluster.
     pub fn single(node: NodeId, boot: u64, config: Config) -> Self {
-        let (ring, peers, metrics) = (Ring::single(node), BTreeMap::new(), Arc::default());
-        let (level, level_obstacle) = (Level::CURRENT, None);
+        let ring = Ring::single(node);
+        let peers = BTreeMap::new();
+        let metrics = Arc::default();
+        let level = Level::CURRENT;
+        let level_obstacle = None;
         Self {
             node,
             boot,
@@ -293,7 +296,8 @@ impl ReplicaSets {
 
     /// The same sets with their members in another order. The sets of the partitions stay the same.
     fn reordered(&self, distance: &dyn Fn(NodeId) -> (u64, NodeId)) -> Self {
-        let (mut sets, mut storage) = (self.sets.clone(), self.storage.clone());
+        let mut sets = self.sets.clone();
+        let mut storage = self.storage.clone();
         for set in sets.iter_mut().chain([&mut storage]) {
             set.nodes.sort_by_key(|node| distance(*node));
         }
@@ -358,7 +362,8 @@ impl Ring {
 
     fn with_one_set(version: u64, members: Vec<NodeId>) -> Self {
         let storage = ReplicaSet::new(members.clone());
-        let (sets, set_indices) = (vec![storage.clone()], Arc::new([0]));
+        let sets = vec![storage.clone()];
+        let set_indices = Arc::new([0]);
         let sets = Arc::new(ReplicaSets { version, bits: 0, sets, set_indices, storage });
         Self {
             version,

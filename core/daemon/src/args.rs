@@ -323,7 +323,8 @@ impl Quickstart {
         if self.access_key.is_none() && self.secret_key.is_none() {
             self.access_key = variable("MEWS_ACCESS_KEY");
             self.secret_key = variable("MEWS_SECRET_KEY");
-            (names[0], names[1]) = ("MEWS_ACCESS_KEY", "MEWS_SECRET_KEY");
+            names[0] = "MEWS_ACCESS_KEY";
+            names[1] = "MEWS_SECRET_KEY";
         }
         if self.bucket.is_empty() {
             let buckets = variable("MEWS_BUCKETS").unwrap_or_default();

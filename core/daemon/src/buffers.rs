@@ -453,7 +453,8 @@ mod tests {
     fn client_at_minimum_rate_is_not_evicted() {
         let mut buffers = stalled_buffers(Direction::Download, 2);
         buffers.enqueue(at_millis(0), signed_request(9));
-        let (slow, steady) = (ClientId(1), ClientId(2));
+        let slow = ClientId(1);
+        let steady = ClientId(2);
         // The steady client moves what the kernel requests at once, just in time. The slow one moves half of that.
         for turn in 1..=5 {
             for (client, bytes) in [(slow, UNSENT_BYTES_MAX / 4), (steady, UNSENT_BYTES_MAX / 2)] {

@@ -36,10 +36,8 @@ impl CacheIndex {
         size: u64,
         room: u64,
     ) -> Option<CacheSlot> {
-        let (needed, size) = (
-            u64::from(len).next_multiple_of(SLOT_ALIGNMENT),
-            size.min(self.file_len.saturating_add(room)),
-        );
+        let needed = u64::from(len).next_multiple_of(SLOT_ALIGNMENT);
+        let size = size.min(self.file_len.saturating_add(room));
         if needed > size {
             return None;
         }
@@ -82,8 +80,8 @@ mod tests {
         {
             let mut index = CacheIndex::default();
             for number in 0..200_u32 {
-                let (block, len) =
-                    (Hash::of(&(number % 7).to_be_bytes()), 1 + number * 7919 % 60_000);
+                let block = Hash::of(&(number % 7).to_be_bytes());
+                let len = 1 + number * 7919 % 60_000;
                 let slot =
                     index.allocate_slot(block, len, size, room.saturating_sub(index.file_len));
                 assert!(slot.is_some() && index.find_slot(block) == slot);

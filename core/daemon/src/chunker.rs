@@ -104,7 +104,8 @@ impl Chunker {
 
     /// Performs [`ClientEffect::Pull`](mews_cluster::effect::ClientEffect::Pull).
     pub fn pull(&mut self, block: u32, inline: u32) -> Result<ChunkerStep<Chunk>, BodyError> {
-        let (block, inline) = (block as usize, inline as usize);
+        let block = block as usize;
+        let inline = inline as usize;
         let end = match self.advance(block, inline)? {
             DecodeState::NeedInput => return Ok(ChunkerStep::NeedInput),
             DecodeState::NeedMemory => {
@@ -219,7 +220,8 @@ mod tests {
         let mut rest = body.clone();
         let mut chunker = Chunker::default();
         chunker.open(Box::new(S3BodyDecoder::plain(known.then_some(len as u64))));
-        let (mut chunks, mut permits) = (Vec::new(), 0);
+        let mut chunks = Vec::new();
+        let mut permits = 0;
         loop {
             match chunker.pull(BLOCK, INLINE).expect("a sound body") {
                 ChunkerStep::NeedInput if rest.is_empty() => chunker.end(Vec::new()),

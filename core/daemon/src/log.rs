@@ -167,8 +167,9 @@ fn format_time(at: Timestamp) -> String {
 }
 
 fn format_text(at: Timestamp, record: &Record<'_>, fields: &LogFields) -> String {
-    let (when, level, target) =
-        (format_time(at), record.level(), strip_crate_name(record.target()));
+    let when = format_time(at);
+    let level = record.level();
+    let target = strip_crate_name(record.target());
     let mut line = format!("{when} {level:<5} {target}: {}", record.args());
     for (name, value) in &fields.0 {
         let plain = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
@@ -211,7 +212,8 @@ mod tests {
 
     #[test]
     fn known_nodes_are_named() {
-        let (known, other) = (NodeId([1; 32]), NodeId([2; 32]));
+        let known = NodeId([1; 32]);
+        let other = NodeId([2; 32]);
         let rest = format!("is behind node {other}; run `mews node forget {known}`");
         let named = name_nodes(&format!("node {known} {rest}"), &[(known, "attic".to_owned())]);
         assert_eq!(named, format!("node attic {rest}"));

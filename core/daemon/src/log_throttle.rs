@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn repeated_lines_are_logged_once_a_minute_with_a_count() {
-        let (mut repeats, at) = (LogThrottle::default(), |seconds: u64| Timestamp(1000 * seconds));
+        let mut repeats = LogThrottle::default();
+        let at = |seconds: u64| Timestamp(1000 * seconds);
         assert_eq!(repeats.admit("a", at(0)), Some(0));
         assert_eq!(repeats.admit("b", at(1)), Some(0));
         assert_eq!([repeats.admit("a", at(2)), repeats.admit("a", at(59))], [None, None]);

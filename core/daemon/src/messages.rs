@@ -144,7 +144,8 @@ pub fn config_is_valid(path: &str, notes: &[String]) -> String {
 fn format_examples(dir: &str, endpoint: &str, region: &str, bucket: Option<&str>) -> String {
     let bucket = bucket.unwrap_or("BUCKET");
     let credentials = credentials_file(dir);
-    let (file, region) = (shell::quote(&credentials), shell::quote(region));
+    let file = shell::quote(&credentials);
+    let region = shell::quote(region);
     // Shells take the brackets of an IPv6 address for a pattern.
     let endpoint = shell::quote(endpoint);
     format!(
@@ -405,7 +406,9 @@ mod tests {
         let setup = Setup::from(args);
         let apis = setup.apis().map(|(api, listen)| (api, listen.address)).collect();
         let bound = BoundAddresses { rpc, apis, tls_apis: Vec::new() };
-        let (setup, bound, node) = (&setup, &bound, NodeId([0xab; 32]));
+        let setup = &setup;
+        let bound = &bound;
+        let node = NodeId([0xab; 32]);
         let ready = StartupInfo { setup, bound, node, prepared: Some(prepared) };
         super::format_banner(&ready, private).replace(env!("CARGO_PKG_VERSION"), "VERSION")
     }

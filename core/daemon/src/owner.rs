@@ -20,7 +20,8 @@ impl DataDirOwner {
     /// Parses the file; `None` if it is damaged.
     pub fn parse(text: &str) -> Option<Self> {
         let mut words = text.split_whitespace();
-        let (node, start) = (words.next()?, words.next()?);
+        let node = words.next()?;
+        let start = words.next()?;
         let database = words.next().map(|id| DatabaseId::from_hex(id).ok_or(()));
         Some(Self {
             node: NodeId::from_hex(node)?,

@@ -202,7 +202,8 @@ async fn ensure_bucket(
     let created = match existing {
         Some(bucket) => CreateOutcome::NameTaken(Some(bucket)),
         None => {
-            let (id, permissions) = (key.id.as_str(), Permissions::ALL);
+            let id = key.id.as_str();
+            let permissions = Permissions::ALL;
             let owner = NewOwner { id, key: row, permissions, alias: None };
             let settings = NewSettings { public: *public, ..NewSettings::default() };
             let bucket = create::NewBucket { name: Some(name), owner: Some(owner), settings };
@@ -405,7 +406,8 @@ mod tests {
             change: impl FnOnce(&mut R, Stamp),
         ) {
             let (key, value) = self.store.rows(table).next().expect("a row");
-            let (key, mut row) = (key.to_vec(), table::decode(table, value).expect("sound"));
+            let key = key.to_vec();
+            let mut row = table::decode(table, value).expect("sound");
             change(&mut row, Stamp::from_wall(Timestamp(self.starts * 1000 + 500)));
             let value = table::encode(&row);
             let merge = Op::Merge { table, key, value, inline: None };
@@ -503,7 +505,8 @@ mod tests {
             world.minio_key = Some(minio.clone());
             world.start(None, None).map(|prepared| prepared.key.expect("a key").id)
         };
-        let (mut new, mut old) = (RestartableStore::default(), RestartableStore::default());
+        let mut new = RestartableStore::default();
+        let mut old = RestartableStore::default();
         assert!(start(&mut new, &invalid).is_err());
         old.start(None, None).expect("prepared");
         for minio in [&root, &invalid, &root] {

@@ -67,7 +67,8 @@ impl<C> UnprovenConnections<C> {
     /// Adds a connection. Returns its ID and, at the limit, the connection to close: the oldest one of the network with
     /// the most connections. So each network keeps its share, however many connections another one opens.
     pub fn add(&mut self, from: IpAddr, connection: C) -> (u64, Option<C>) {
-        let (id, network) = (self.next_id, Subnet::from(from));
+        let id = self.next_id;
+        let network = Subnet::from(from);
         self.next_id += 1;
         self.insert_unproven(id, (network, connection));
         let crowded =

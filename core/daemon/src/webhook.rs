@@ -80,7 +80,8 @@ impl FromStr for Url {
             None => 80,
         };
         let slash = if target.starts_with('/') { "" } else { "/" };
-        let (host, authority) = (host.to_owned(), authority.to_owned());
+        let host = host.to_owned();
+        let authority = authority.to_owned();
         Ok(Self { is_secure, host, port, authority, target: format!("{slash}{target}") })
     }
 }

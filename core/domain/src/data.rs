@@ -105,7 +105,8 @@ impl Target {
 
     /// For writes that follow the bucket's versioning status and other rules.
     pub fn with_bucket_rules(bucket: BucketId, row: &BucketRow, key: &[u8]) -> Self {
-        let (slot, rules_stamp) = (row.new_version_slot(), Some(row.rules_changed_at()));
+        let slot = row.new_version_slot();
+        let rules_stamp = Some(row.rules_changed_at());
         Self { slot, rules_stamp, ..Self::of(bucket, row, key) }
     }
 

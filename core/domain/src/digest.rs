@@ -99,7 +99,8 @@ pub fn to_hex(bytes: &[u8]) -> String {
 
 /// The ETag of a multipart object, without quotes: the MD5 of the parts' MD5s, then `-` and the number of parts.
 pub fn multipart_etag<'a>(parts: impl IntoIterator<Item = &'a [u8; 16]>) -> String {
-    let (mut digest, mut count) = (Md5::new(), 0u32);
+    let mut digest = Md5::new();
+    let mut count = 0u32;
     for part in parts {
         digest.update(part);
         count += 1;
@@ -132,13 +133,15 @@ pub fn combine_crcs<'a>(
     let polynomial = CrcPolynomial::of(algorithm)?;
     let mut whole = 0;
     // Nearly all parts have the same length.
-    let (mut last_len, mut factor) = (0, polynomial.one);
+    let mut last_len = 0;
+    let mut factor = polynomial.one;
     for (value, len) in parts {
         if value.len() != algorithm.digest_len() {
             return None;
         }
         if len != last_len {
-            (last_len, factor) = (len, polynomial.compute_shift(len));
+            last_len = len;
+            factor = polynomial.compute_shift(len);
         }
         let part = value.iter().fold(0u64, |sum, byte| sum << 8 | u64::from(*byte));
         whole = polynomial.multiply(whole, factor) ^ part;
@@ -167,7 +170,8 @@ impl CrcPolynomial {
     }
 
     fn multiply(self, left: u64, mut right: u64) -> u64 {
-        let (mut product, mut bit) = (0, self.one);
+        let mut product = 0;
+        let mut bit = self.one;
         while bit != 0 {
             product ^= if left & bit == 0 { 0 } else { right };
             right = (right >> 1) ^ if right & 1 == 0 { 0 } else { self.bits };
@@ -178,12 +182,14 @@ impl CrcPolynomial {
 
     /// The factor by which `len` more bytes change the CRC of those before them: x to the power of their bits.
     fn compute_shift(self, mut len: u64) -> u64 {
-        let (mut factor, mut square) = (self.one, self.one >> 8);
+        let mut factor = self.one;
+        let mut square = self.one >> 8;
         while len != 0 {
             if len & 1 == 1 {
                 factor = self.multiply(factor, square);
             }
-            (square, len) = (self.multiply(square, square), len >> 1);
+            square = self.multiply(square, square);
+            len = len >> 1;
         }
         factor
     }

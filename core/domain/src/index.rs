@@ -89,7 +89,8 @@ impl ListKind {
     /// The first page of a listing of all keys. [`list_page`] chooses its shards.
     pub fn first_page(self, bucket: BucketId, limit: usize) -> ListQuery {
         let (shards, prefix, delimiter) = Default::default();
-        let (table, from) = (self.table(), ListStart::Start);
+        let table = self.table();
+        let from = ListStart::Start;
         ListQuery { table, bucket, shards, prefix, delimiter, from, limit, merged: false }
     }
 }
@@ -113,7 +114,8 @@ pub async fn list_page(
         }
         Some((new, KeyBound::All)) => quorum::list_bucket(cx, view, with_shards(new, page)).await,
         Some((new, KeyBound::Through(last))) => {
-            let (new, old) = (with_shards(new, page.clone()), with_shards(0..row.shards, page));
+            let new = with_shards(new, page.clone());
+            let old = with_shards(0..row.shards, page);
             Box::pin(list_across_reshard(cx, view, new, last, old)).await
         }
     }

@@ -303,7 +303,8 @@ async fn edit_permissions(
     bucket::get(cx, view, bucket).await?;
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
-        let (mut whole, mut prefixes) = (key.permissions(bucket), key.prefix_permissions(bucket));
+        let mut whole = key.permissions(bucket);
+        let mut prefixes = key.prefix_permissions(bucket);
         change(&mut whole, &mut prefixes)?;
         prefixes.retain(|_, granted| *granted != Permissions::default());
         if whole != key.permissions(bucket) {

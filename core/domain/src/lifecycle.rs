@@ -157,7 +157,8 @@ mod tests {
     #[test]
     fn lifecycle_actions_apply_only_to_their_item_kind() {
         let days = three_day_rule();
-        let (date, marker) = (Expiration::Date(january_2014(1, 0, 0)), Expiration::Marker(true));
+        let date = Expiration::Date(january_2014(1, 0, 0));
+        let marker = Expiration::Marker(true);
         let of = |expiration| LifecycleRule { expiration: Some(expiration), ..three_day_rule() };
         let versions = LifecycleRule {
             expiration: None,

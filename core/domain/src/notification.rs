@@ -150,7 +150,8 @@ impl Target {
             (None, None) => format!("{}:Delete", context.removed_prefix),
         };
         let version = (self.slot == Some(VersionSlot::Id)).then(|| row.version.to_string());
-        let (row_key, identity) = (&self.row_key[..], (row.version, &self.row_key[..]));
+        let row_key = &self.row_key[..];
+        let identity = (row.version, &self.row_key[..]);
         context.build_event(ObjectChange {
             name,
             row_key,
@@ -214,7 +215,8 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
     let encoded = percent_encode(key, KEY_ENCODE_SET).to_string().replace(' ', "+");
     let mut object_json = json!({ "key": encoded, "sequencer": hex::encode_upper(sequencer.0) });
     if let Some((size, etag)) = object {
-        (object_json["size"], object_json["eTag"]) = (json!(size), json!(etag));
+        object_json["size"] = json!(size);
+        object_json["eTag"] = json!(etag);
     }
     if let Some(version) = version {
         object_json["versionId"] = json!(version);

@@ -76,7 +76,9 @@ impl<'a> Pager<'a> {
         table: Table,
         (from, until): RowRange,
     ) -> Self {
-        let (limit, paging, began) = (PAGE_ROWS, Paging::UntilShort, cx.now().mono);
+        let limit = PAGE_ROWS;
+        let paging = Paging::UntilShort;
+        let began = cx.now().mono;
         let unread = Rows::new().into_iter();
         Self { cx, view, source, table, next: Some(from), until, limit, paging, began, unread }
     }

@@ -26,7 +26,8 @@ pub async fn list_owned(
     key: &AccessKeyRow,
 ) -> Result<Vec<(BucketId, Vec<u16>)>, PeerError> {
     let owned = key.buckets.iter().filter(|(_, granted)| granted.value.owner);
-    let (ids, mut buckets) = (Vec::from_iter(owned.map(|(id, _)| *id)), Vec::new());
+    let ids = Vec::from_iter(owned.map(|(id, _)| *id));
+    let mut buckets = Vec::new();
     for page in ids.chunks(quorum::FULL_COPY_PAGE) {
         let keys = page.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
         for (id, value) in page.iter().zip(quorum::get_local(cx, view, keys).await?) {

@@ -47,7 +47,8 @@ impl Upload {
 
     /// A guard that the upload is still open. Among several replicas, some may not have its row yet.
     pub fn open_guard(&self, view: &View) -> Guard {
-        let (table, key) = (Table::Upload, self.row_key());
+        let table = Table::Upload;
+        let key = self.row_key();
         if quorum::has_single_replica(view, self.target.position) {
             Guard::Live { table, key }
         } else {
@@ -81,7 +82,8 @@ impl Upload {
         first: u16,
         limit: usize,
     ) -> Result<Vec<(u16, PartRow, Vec<u8>)>, PeerError> {
-        let (from, until) = (self.part_ref(first).key, Some(self.part_ref(u16::MAX).key));
+        let from = self.part_ref(first).key;
+        let until = Some(self.part_ref(u16::MAX).key);
         let read = Read::Scan { table: Table::Part, from, until, limit };
         let answer = quorum::read(cx, view, self.target.position, read).await?;
         let decoded = answer.into_rows().into_iter().map(|(row_key, value)| {
@@ -177,7 +179,8 @@ pub async fn count_open_uploads(
     bucket: BucketId,
     row: &BucketRow,
 ) -> Result<OpenUploadTotals, PeerError> {
-    let (mut sum, mut from) = (OpenUploadTotals::default(), Some(ListStart::Start));
+    let mut sum = OpenUploadTotals::default();
+    let mut from = Some(ListStart::Start);
     while let Some(begin) = from {
         let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
         from = next;
@@ -195,7 +198,8 @@ pub async fn count_open_uploads(
 }
 
 async fn count_parts(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerError> {
-    let (mut parts, mut bytes) = (0, 0_u64);
+    let mut parts = 0;
+    let mut bytes = 0_u64;
     let add = |_, part: &PartRow| {
         parts += 1;
         bytes = bytes.saturating_add(part.size);
@@ -213,7 +217,8 @@ pub async fn abort_older(
     age: Duration,
 ) -> Result<u64, PeerError> {
     let before = cx.now().wall.before(age);
-    let (mut aborted, mut from) = (0, Some(ListStart::Start));
+    let mut aborted = 0;
+    let mut from = Some(ListStart::Start);
     while let Some(begin) = from {
         let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
         from = next;

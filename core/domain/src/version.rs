@@ -122,7 +122,8 @@ async fn promote_newest(
         }
         let seen = current.as_ref().map_or(Stamp(0), ObjectRow::stamp);
         let ballot = cx.new_version_after(seen);
-        let (current, oldest) = (current.as_ref(), oldest_place_time(view, ballot));
+        let current = current.as_ref();
+        let oldest = oldest_place_time(view, ballot);
         let (row, inline) = match newest {
             None => (ObjectRow::final_tombstone(current, ballot, oldest), None),
             Some(newest) => {
@@ -158,7 +159,8 @@ pub fn object_row_ops(
     inline: Option<Bytes>,
 ) -> impl Iterator<Item = Op> + use<> {
     let version_row = row.to_version_row(row_key, false).map(|(key, row)| Op::merge(key, &row));
-    let (table, key) = (Table::Object, row_key.to_vec());
+    let table = Table::Object;
+    let key = row_key.to_vec();
     let current = Op::Merge { table, key, value: table::encode(row), inline };
     [current].into_iter().chain(version_row)
 }

@@ -126,7 +126,8 @@ impl WebsiteRule {
             (Some(_), Some(_)) => return Err(WebsiteError::TwoReplacements),
         };
         let status = redirect.http_redirect_code.map(parse_redirect_code).transpose()?;
-        let (host, protocol) = (redirect.host_name, redirect.protocol);
+        let host = redirect.host_name;
+        let protocol = redirect.protocol;
         host.as_deref().map_or(Ok(()), check_host)?;
         let protocol = protocol.as_deref().map(parse_protocol).transpose()?;
         let is_same_origin = host.is_none() && protocol.is_none();

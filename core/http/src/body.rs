@@ -232,7 +232,9 @@ mod tests {
         step: usize,
     ) -> Result<(Vec<u8>, usize), BodyFault> {
         let mut body = Body::new(framing, &Limits::default());
-        let (mut data, mut at, mut seen) = (Vec::new(), 0, 0);
+        let mut data = Vec::new();
+        let mut at = 0;
+        let mut seen = 0;
         loop {
             let (used, next) = body.advance(&bytes[at..seen])?;
             at += used;

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn only_botocore_without_a_proxy_is_patient() {
-        let (boto, expect) = ("Boto3/1.40.0 Botocore/1.40.0", ("expect", "100-continue"));
+        let boto = "Boto3/1.40.0 Botocore/1.40.0";
+        let expect = ("expect", "100-continue");
         let cases: [(_, &[_], _); 6] = [
             (boto, &[expect], true),
             ("aws-cli/2.27.0 md/awscrt#0.26.1", &[expect], true),

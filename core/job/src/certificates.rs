@@ -129,7 +129,8 @@ async fn order_due(
     }
     let inventory = &inventory;
     let due = list_due_domains(cx, view, inventory, wanted).await?;
-    let (mut window, mut result) = (Window::new(CONCURRENT_ORDERS), Ok(()));
+    let mut window = Window::new(CONCURRENT_ORDERS);
+    let mut result = Ok(());
     for (name, state) in due {
         if window.is_full() {
             result = result.and(window.next().await.unwrap_or(Ok(())));
@@ -160,7 +161,8 @@ struct OrderBudget<'a> {
 
 impl<'a> OrderBudget<'a> {
     fn new(inventory: &'a Inventory<'_>, now: Timestamp) -> Self {
-        let (mut this_hour, mut this_week) = (0, BTreeMap::new());
+        let mut this_hour = 0;
+        let mut this_week = BTreeMap::new();
         let is_recent = |at: Timestamp, span: Duration| {
             at.after(span) > now && !at.is_ahead_of(inventory.latest_time)
         };
@@ -384,7 +386,8 @@ async fn claim_order(
     inventory: &Inventory<'_>,
     name: &str,
 ) -> Result<Option<OrderState>, PeerError> {
-    let (order, now) = (row_key(ACME_ORDER_KEY_PREFIX, name), cx.now().wall);
+    let order = row_key(ACME_ORDER_KEY_PREFIX, name);
+    let now = cx.now().wall;
     let row = edit_setting(cx, view, &order, |row| {
         let state = parse_row::<OrderState>(row)?.unwrap_or_default();
         if !is_claimed(view, &state, cx.now()) && now >= inventory.next_attempt(&state) {
@@ -529,7 +532,8 @@ fn describe_certificate(
     name: &str,
     state: &DomainState,
 ) -> CertificateInfo {
-    let (name, error) = (name.to_owned(), state.order.error.clone());
+    let name = name.to_owned();
+    let error = state.order.error.clone();
     let foreign = state.certificate.as_ref().filter(|found| inventory.is_foreign(found));
     let obstacle = foreign.and_then(|found| match inventory.is_superseded(found) {
         true => error.clone(),

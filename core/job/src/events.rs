@@ -109,7 +109,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if webhooks.is_empty() || view.ring.version() == 0 {
         return Ok(JobOutcome::Done);
     }
-    let (slice, busy_webhooks) = (TimeSlice::begin(cx, view), AtomicUsize::new(webhooks.len()));
+    let slice = TimeSlice::begin(cx, view);
+    let busy_webhooks = AtomicUsize::new(webhooks.len());
     let mut window = Window::new(webhooks.len());
     for webhook in &webhooks {
         window.push(serve_webhook(cx, view, webhook, slice, &busy_webhooks));
@@ -123,7 +124,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 
 /// The webhooks with events on this node.
 async fn list_queued_webhooks(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
-    let (mut webhooks, mut from) = (Vec::new(), Some(Vec::new()));
+    let mut webhooks = Vec::new();
+    let mut from = Some(Vec::new());
     while let Some(start) = from {
         let page =
             Pager::local(cx, view, Table::Event, (start, None)).limit(1).first_page().await?;
@@ -256,7 +258,9 @@ impl WebhookQueue<'_> {
         state: &mut StateRow,
     ) -> Result<Vec<QueuedEvent>, PeerError> {
         let Self { cx, view, webhook, .. } = self;
-        let (mut due, mut ops, mut expired) = (Vec::new(), Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut ops = Vec::new();
+        let mut expired = 0;
         for (row_key, value) in rows {
             let event: EventRow = match table::decode(Table::Event, &value) {
                 Ok(event) => event,
@@ -303,7 +307,8 @@ impl WebhookQueue<'_> {
         // After a failure, one event shows whether the webhook works again.
         let mut window = Window::new(if state.failures > 0 { 1 } else { CONCURRENT_DELIVERIES });
         let mut stopped = None;
-        let (mut waiting, mut sent) = (due.iter(), due.iter());
+        let mut waiting = due.iter();
+        let mut sent = due.iter();
         loop {
             while stopped.is_none()
                 && !window.is_full()
@@ -320,7 +325,8 @@ impl WebhookQueue<'_> {
                     if state.failures >= FAILURES_UNTIL_DOWN {
                         log::info!("webhook {}: it accepts events again", self.webhook);
                     }
-                    (state.failures, state.error) = (0, String::new());
+                    state.failures = 0;
+                    state.error = String::new();
                     self.save_state(state).await?;
                 }
                 DeliveryResult::Done | DeliveryResult::TestFailed => {}

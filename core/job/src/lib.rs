@@ -293,7 +293,8 @@ async fn run_concurrently<T, E, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>
 where
     F: Future<Output = Result<T, E>>,
 {
-    let (mut window, mut results) = (Window::new(max), Vec::new());
+    let mut window = Window::new(max);
+    let mut results = Vec::new();
     for future in futures {
         if window.is_full() {
             results.extend(window.next().await.transpose()?);
@@ -361,7 +362,8 @@ async fn commit_if(cx: Cx, view: &View, ops: Vec<Op>, guard: Guard) -> Result<bo
 
 /// Holds while a row of [`Table::Meta`] has this value, or stays absent.
 fn meta_guard(row_key: &[u8], value: Option<Vec<u8>>) -> Guard {
-    let (table, key) = (Table::Meta, row_key.to_vec());
+    let table = Table::Meta;
+    let key = row_key.to_vec();
     match value {
         Some(value) => Guard::Unchanged { table, key, value },
         None => Guard::Absent { table, key },

@@ -122,7 +122,8 @@ pub async fn apply_settings(
     view: &View,
     tuning: Tuning,
 ) -> Result<Vec<SnapshotId>, PeerError> {
-    let (before, mut removed) = (view.config.tuning, Vec::new());
+    let before = view.config.tuning;
+    let mut removed = Vec::new();
     for is_daily in [false, true] {
         if count_kept(tuning, is_daily) < count_kept(before, is_daily) {
             removed.extend(remove_surplus(cx, view, tuning, is_daily).await?);

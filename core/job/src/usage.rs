@@ -73,12 +73,14 @@ impl Measurement<'_> {
     ) -> Result<(), PeerError> {
         let Self { cx, view, .. } = *self;
         let bucket: Option<BucketRow> = get_row(cx, view, Table::Bucket, &id.0).await?;
-        let (mut seen, mut bytes) = (0, 0);
+        let mut seen = 0;
+        let mut bytes = 0;
         'sample: for shard in bucket.map(|bucket| bucket.all_shards()).unwrap_or_default() {
             let range = key::prefix_range(key::shard_prefix(id, shard | Position::VERSIONS_FLAG));
             let mut pager = Pager::local(cx, view, Table::Object, range);
             while let Some(rows) = pager.next_page().await? {
-                let (mut versions, mut keys) = (Vec::new(), Vec::new());
+                let mut versions = Vec::new();
+                let mut keys = Vec::new();
                 for (row_key, value) in rows {
                     let row: ObjectRow = table::decode(Table::Object, &value)?;
                     seen += u64::from(row.content != Content::Deleted);
@@ -118,7 +120,8 @@ impl Measurement<'_> {
         let soon = (Vec::new(), through(cx.now().wall.after(view.config.block_delay)));
         let ranges: Vec<RowRange> = held.chain([soon]).collect();
         // A block or a piece of data may be queued several times.
-        let (mut seen_blocks, mut seen_data) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen_blocks = BTreeSet::new();
+        let mut seen_data = BTreeSet::new();
         for range in ranges {
             let mut pager = Pager::local(cx, view, Table::Queue, range);
             while self.take_page()

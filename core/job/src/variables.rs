@@ -110,7 +110,8 @@ impl Variable {
         let name = self.name();
         let time = |least: Duration, most: Duration| {
             let span = span::parse(value).filter(|span| (least..=most).contains(span));
-            let (least, most) = (span::format_duration(least), span::format_duration(most));
+            let least = span::format_duration(least);
+            let most = span::format_duration(most);
             span.ok_or_else(|| {
                 format!("{name} must be a duration from {least} to {most}, such as 30d or 12h")
             })

@@ -92,7 +92,8 @@ pub(crate) async fn get_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
 }
 
 pub(crate) async fn put_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    let (acl, now) = (read_requested_acl(cx, call).await?, cx.now().wall);
+    let acl = read_requested_acl(cx, call).await?;
+    let now = cx.now().wall;
     let call = &authorize_document(cx, call, acl)?;
     let change = |row: &mut BucketRow| {
         check_acl_allowed(row, acl)?;
@@ -192,7 +193,8 @@ fn parse_document(document: &[u8], owner: &OwnerXml) -> Result<Acl, S3Error> {
 
 /// The canned ACL that means the same as these grants. The owner, which has this ID, always has full control.
 fn find_canned(grants: &[Grant], owner: &str) -> Result<Acl, S3Error> {
-    let (mut all, mut authenticated) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut authenticated = Vec::new();
     for Grant { grantee, permission } in grants {
         if !GRANT_HEADERS.iter().any(|(_, known)| known == permission) {
             let message = format!("The permission {permission} of the ACL is unknown.");
@@ -246,7 +248,8 @@ fn to_xml(owner: OwnerXml, acl: Acl) -> Result<Bytes, S3Error> {
             Grantee { group: Some((*group).to_owned()), ..Grantee::default() },
         )
     });
-    let (id, name) = (Some(owner.id.clone()), Some(owner.display_name.clone()));
+    let id = Some(owner.id.clone());
+    let name = Some(owner.display_name.clone());
     let full = grant("CanonicalUser", "FULL_CONTROL", Grantee { id, name, ..Grantee::default() });
     let grants = of_groups.chain([full]).collect();
     xml::to_xml(XML_ROOT, &AclXml { owner, access_control_list: Grants { grant: grants } })

@@ -157,7 +157,8 @@ impl RenewingView {
         let view = self.cx.renew_view().await;
         self.view =
             if self.view.is_for_stale_reads() { Arc::new(view.for_stale_reads()) } else { view };
-        (self.renewed_at, self.renewed) = (self.cx.now().mono, true);
+        self.renewed_at = self.cx.now().mono;
+        self.renewed = true;
     }
 
     fn is_old(&self) -> bool {

@@ -58,7 +58,8 @@ pub(super) fn build_cause(
     sender: Option<&str>,
 ) -> EventSource {
     let address = resolve_client(&request.head, &view.config).0.map(|address| address.to_string());
-    let (request, sender) = (cx.request_id().to_text(), sender.map(str::to_owned));
+    let request = cx.request_id().to_text();
+    let sender = sender.map(str::to_owned);
     EventSource { request, node: view.node, sender, address }
 }
 

@@ -75,6 +75,7 @@ pub(crate) fn record_deletion(
 ) {
     let Some(failure) = name_failure(error) else { return };
     let detail = &version.map(|version| format!("version {version}")).unwrap_or_default();
-    let (kind, operation) = (EntryKind::Deletion, call.request.op.name());
+    let kind = EntryKind::Deletion;
+    let operation = call.request.op.name();
     record_change(cx, Action { kind, operation, key, detail, failure });
 }

@@ -59,7 +59,8 @@ pub fn handle_request(
             return Err(S3Error::new(Code::MethodNotAllowed, message));
         }
         request::check_duplicates(&request)?;
-        let (name, key) = (bucket.to_string(), temporary_key(bucket, grant.permissions));
+        let name = bucket.to_string();
+        let key = temporary_key(bucket, grant.permissions);
         let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
         if found.is_none() || view.may_lack_revocations() {
             // The bucket or its policy may be too new for this node's copy.

@@ -88,7 +88,8 @@ impl Quota {
     }
 
     async fn read_usage(&self, cx: Cx, call: &S3Call) -> Result<BucketUsage, PeerError> {
-        let (view, bucket) = (&call.view, call.bucket());
+        let view = &call.view;
+        let bucket = call.bucket();
         match &self.key {
             Some(key) => read_key_usage(cx, view, key).await,
             None => quorum::read_usage_nearby(cx, view, bucket.id, &bucket.row.all_shards()).await,
@@ -121,7 +122,8 @@ impl<'a> QuotaCheck<'a> {
     /// Finds the quota of the bucket, and those of the signer and of the bucket's creator if they own it. Without the
     /// latter, a key could open its bucket and fill it without a signature.
     pub(crate) async fn load(cx: Cx, call: &'a S3Call) -> Result<Self, S3Error> {
-        let (bucket, signer) = (call.bucket(), call.signer.as_ref());
+        let bucket = call.bucket();
+        let signer = call.signer.as_ref();
         let mut quotas = Vec::from_iter(signer.and_then(|it| Quota::of_key(&it.id, &it.key)));
         if let Some((id, _)) = &bucket.row.owner
             && signer.is_none_or(|signer| signer.id != *id)
@@ -217,7 +219,8 @@ impl<'a> QuotaCheck<'a> {
 
     /// Charges bytes whose garbage would stay as long as blocks do, and as long as tombstones do.
     async fn charge(&self, cx: Cx, data: u64, rows: u64) -> Result<(), S3Error> {
-        let (config, mut charges) = (&self.call.view.config, Vec::new());
+        let config = &self.call.view.config;
+        let mut charges = Vec::new();
         for Quota { holder, limits, .. } in &self.quotas {
             let Some(max) = limits.max_size else { continue };
             let bytes = max.saturating_mul(2).saturating_add(TURNOVER_MIN);
@@ -298,7 +301,8 @@ fn find_room(
         return Ok(u64::MAX);
     };
     check_metadata(max, usage)?;
-    let (used, replaced) = (bytes.saturating_add(parts), replaced.unwrap_or_default());
+    let used = bytes.saturating_add(parts);
+    let replaced = replaced.unwrap_or_default();
     let kept = used.saturating_sub(replaced).saturating_sub(added.replaced_part().unwrap_or(0));
     // A write that does not increase the size is allowed, even if the bucket already exceeds its quota.
     let room = max.saturating_sub(kept).max(added.replaced_part().unwrap_or(replaced));

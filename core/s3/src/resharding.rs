@@ -65,7 +65,8 @@ pub(super) async fn wait_until_moved(
     bucket: &ResolvedBucket,
     key: &[u8],
 ) -> Result<BucketRow, S3Error> {
-    let (shard, end) = (index::old_shard(&bucket.row, key), cx.now().mono.after(TRANSIT_TIMEOUT));
+    let shard = index::old_shard(&bucket.row, key);
+    let end = cx.now().mono.after(TRANSIT_TIMEOUT);
     for retry in (0..).take_while(|_| cx.now().mono < end) {
         let pause = TRANSIT_BACKOFF.delay(retry);
         cx.sleep(pause, Reason("waiting for a key to reach its new shard")).await;

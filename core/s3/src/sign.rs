@@ -59,7 +59,9 @@ impl RequestSigner {
         secret: impl Into<String>,
         region: impl Into<String>,
     ) -> Self {
-        let (key_id, secret, region) = (key_id.into(), secret.into(), region.into());
+        let key_id = key_id.into();
+        let secret = secret.into();
+        let region = region.into();
         Self { key_id, secret, region, cached_key: None }
     }
 

@@ -61,7 +61,8 @@ pub(crate) fn get_setting(call: &S3Call, name: &str) -> Result<Response, S3Error
 }
 
 fn xml_response(root: &str, content: &str) -> Response {
-    let (declaration, namespace) = (xml::DECLARATION, xml::NAMESPACE);
+    let declaration = xml::DECLARATION;
+    let namespace = xml::NAMESPACE;
     let text = format!("{declaration}<{root} xmlns=\"{namespace}\">{content}</{root}>");
     Response::xml(200, text)
 }

@@ -108,7 +108,8 @@ pub fn parse_strict<T: DeserializeOwned>(document: &[u8], root: &str) -> Result<
 
 /// Whether a text is a well-formed document with any root, but without an element of this name.
 pub fn lacks_element(text: &str, name: &str) -> bool {
-    let (mut reader, mut root) = (Reader::from_str(text), None);
+    let mut reader = Reader::from_str(text);
+    let mut root = None;
     loop {
         match reader.read_event() {
             Ok(Event::Start(element) | Event::Empty(element)) => {
@@ -168,7 +169,8 @@ pub fn malformed_error(what: &str) -> S3Error {
 }
 
 fn without_attributes(text: &str) -> Result<String, quick_xml::Error> {
-    let (mut reader, mut writer) = (Reader::from_str(text), Writer::new(Vec::new()));
+    let mut reader = Reader::from_str(text);
+    let mut writer = Writer::new(Vec::new());
     loop {
         let mut event = reader.read_event()?;
         if let Event::Start(element) | Event::Empty(element) = &mut event {
@@ -182,7 +184,8 @@ fn without_attributes(text: &str) -> Result<String, quick_xml::Error> {
 }
 
 fn check_structure(text: &str, root: &str) -> Result<(), String> {
-    let (mut reader, mut checker) = (Reader::from_str(text), StructureChecker::new(root));
+    let mut reader = Reader::from_str(text);
+    let mut checker = StructureChecker::new(root);
     while !checker.check_event(&reader.read_event().map_err(|error| error.to_string())?)? {}
     Ok(())
 }

@@ -113,7 +113,8 @@ impl NameOrderSearch<'_> {
         let is_over =
             |recorded: &NameOperation| recorded.ended.is_some_and(|ended| ended < last_begin);
         let over = left(done).filter(|(_, recorded)| is_over(recorded));
-        let (mut never, mut missed) = (0, false);
+        let mut never = 0;
+        let mut missed = false;
         for (at, recorded) in over {
             never |= 1 << at;
             missed |= recorded.acknowledged;

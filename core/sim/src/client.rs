@@ -66,7 +66,8 @@ pub fn cut_slices(slices: &[ContentSlice], first: usize, end: usize) -> Vec<Cont
     let mut at = 0;
     let mut cut = Vec::new();
     for slice in slices {
-        let (from, until) = (first.max(at), end.min(at + slice.len));
+        let from = first.max(at);
+        let until = end.min(at + slice.len);
         if from < until {
             cut.push(ContentSlice { from: slice.from + from - at, len: until - from, ..*slice });
         }
@@ -378,7 +379,8 @@ fn build_request(bucket: &str, s3_op: &ClientRequest) -> (&'static str, String, 
 
 /// The texts between `<tag>` and `</tag>`, in order. Sufficient for documents without escapes.
 pub fn xml_texts<'a>(document: &'a str, tag: &str) -> Vec<&'a str> {
-    let (open, close) = (format!("<{tag}>"), format!("</{tag}>"));
+    let open = format!("<{tag}>");
+    let close = format!("</{tag}>");
     let pieces = document.split(&open).skip(1);
     pieces.filter_map(|piece| piece.split(&close).next()).collect()
 }

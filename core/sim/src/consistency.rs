@@ -107,7 +107,8 @@ impl ConsistencyCheck<'_> {
             if row.content != Content::Deleted {
                 let bucket = BucketId::from_slice(&row_key[2..18]).unwrap_or_default();
                 let counter = counters.entry(bucket).or_default();
-                let (is_version, meta) = (key::is_version(&row_key), row.content.meta());
+                let is_version = key::is_version(&row_key);
+                let meta = row.content.meta();
                 counter.metadata += weight::weigh_object(&row_key, &row).unsigned_abs();
                 counter.versions += u64::from(is_version);
                 counter.objects += u64::from(!is_version);

@@ -112,12 +112,14 @@ fn find_common_ring(cluster: &Cluster) -> Result<Ring, String> {
         let view = host.view().ok_or_else(|| format!("host {} is down", host.number))?;
         let ring = &view.ring;
         if ring.version() == 0 || ring.oldest() != ring.version() {
-            let (oldest, newest) = (ring.oldest(), ring.version());
+            let oldest = ring.oldest();
+            let newest = ring.version();
             return Err(format!("host {} goes by layouts {oldest} to {newest}", host.number));
         }
         match &common {
             Some(other) if other.version() != ring.version() => {
-                let (one, other) = (other.version(), ring.version());
+                let one = other.version();
+                let other = ring.version();
                 return Err(format!(
                     "host {} goes by layout {other}, others by {one}",
                     host.number

@@ -93,8 +93,9 @@ pub(crate) fn list_blocks(
     let merge = |table| -> Result<TableRows, String> {
         Ok(load(table)?.into_iter().flat_map(|(_, rows)| rows).collect())
     };
-    let (objects, manifests, lines) =
-        (load(Table::Object)?, merge(Table::Manifest)?, merge(Table::BlockList)?);
+    let objects = load(Table::Object)?;
+    let manifests = merge(Table::Manifest)?;
+    let lines = merge(Table::BlockList)?;
     let mut found = Vec::new();
     for row_key in objects.iter().flat_map(|(_, rows)| rows.keys()).collect::<BTreeSet<_>>() {
         let position = decode_position(row_key);

@@ -257,7 +257,8 @@ fn run_to_crash_point(
         match at.disk_step {
             None if reached => return Ok(acknowledged),
             Some(step) if reached => {
-                let (disk_image, disk) = (sim.host().disk_image(), sim.host().disk());
+                let disk_image = sim.host().disk_image();
+                let disk = sim.host().disk();
                 disk_image.stop_at(disk_image.steps() + step);
                 disk.mem.fail_at_step(disk.mem.steps() + step, true);
                 // No client receives answers after the power failure.

@@ -414,7 +414,8 @@ impl Stress {
         self.serve_all()?;
         let side: Vec<usize> = self.members[..storage].iter().copied().take(lost).collect();
         let rest: Vec<usize> = all.into_iter().filter(|host| !side.contains(host)).collect();
-        let (net, world) = (&mut self.cluster.net, &mut self.cluster.world);
+        let net = &mut self.cluster.net;
+        let world = &mut self.cluster.world;
         net.cut(world, &side, &rest);
         net.cut(world, &rest, &side);
         world.stats.partitions += 1;
@@ -448,7 +449,8 @@ impl Stress {
     fn serve_cut_off(&mut self, host: usize) -> Result<(), String> {
         let rest: Vec<usize> =
             (0..self.cluster.hosts.len()).filter(|other| *other != host).collect();
-        let (net, world) = (&mut self.cluster.net, &mut self.cluster.world);
+        let net = &mut self.cluster.net;
+        let world = &mut self.cluster.world;
         net.cut(world, &[host], &rest);
         net.cut(world, &rest, &[host]);
         world.stats.partitions += 1;
@@ -467,7 +469,8 @@ impl Stress {
         if storage <= usize::from(self.plan.replication) {
             return Ok(());
         }
-        let (node, role) = (self.cluster.hosts[host].node, self.random_role(host, false));
+        let node = self.cluster.hosts[host].node;
+        let role = self.random_role(host, false);
         let at = self.members.iter().copied().find(|member| *member != host);
         let at = at.ok_or("there is no other host")?;
         self.apply_roles(at, vec![(node, None)], false)?;

@@ -274,7 +274,8 @@ impl DiskImage {
     #[must_use]
     pub fn copy(&self) -> Self {
         let state = self.lock();
-        let (database, journal) = (&state.database.current, &state.journal.current);
+        let database = &state.database.current;
+        let journal = &state.journal.current;
         Self(Arc::new(Mutex::new(DiskState {
             database: SimFile::from_bytes(database.clone()),
             journal: SimFile::from_bytes(journal.clone()),
@@ -403,7 +404,9 @@ mod tests {
 
     #[test]
     fn crash_keeps_synced_writes_and_may_lose_or_tear_others() {
-        let (mut kept, mut lost, mut torn) = (0, 0, 0);
+        let mut kept = 0;
+        let mut lost = 0;
+        let mut torn = 0;
         for n in 0..64 {
             let disk_image = DiskImage::default();
             let file = disk_image.open();

@@ -149,7 +149,8 @@ pub fn corrupt_outcome(fault: PlantedFault, is_read: bool, completion: &mut Comp
         applied.superseded.iter_mut().for_each(|row| row.stood = Some(false));
     }
     if fault == PlantedFault::ReplacedRowRead && is_read {
-        (applied.superseded_by, applied.superseded) = (None, Vec::new());
+        applied.superseded_by = None;
+        applied.superseded = Vec::new();
     }
 }
 

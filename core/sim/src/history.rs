@@ -241,7 +241,8 @@ impl KeyHistory {
     /// Records a successful answer.
     pub fn record_success(&mut self, write: &WriteId) {
         let operation = self.end_write(write, true);
-        let (began, relabels) = (operation.began, matches!(operation.step, KeyStep::SelfCopy(_)));
+        let began = operation.began;
+        let relabels = matches!(operation.step, KeyStep::SelfCopy(_));
         if relabels && self.stale_copies.contains(&began) {
             // A write that the copy had missed has replaced it.
             self.end_write(write, false);
@@ -378,7 +379,9 @@ fn resolve_copies(
             let (bytes, first) = shown.entry(seen.writer).or_insert((seen.origin, ended));
             *first = ended.min(*first);
             if *bytes != seen.origin {
-                let (one, other, written) = (*bytes, seen.origin, seen.writer);
+                let one = *bytes;
+                let other = seen.origin;
+                let written = seen.writer;
                 errors.push(format!("request {written} wrote the bytes of {one} and of {other}"));
             }
         }
@@ -390,7 +393,8 @@ fn resolve_copies(
         {
             *bytes = lens.get(origin).map(|len| (*origin, *len));
             let ended = Some(operation.ended.unwrap_or(Tick::MAX).min(*first));
-            let (step, began) = (KeyStep::CopySource(*origin), operation.began);
+            let step = KeyStep::CopySource(*origin);
+            let began = operation.began;
             let acknowledged = !stale.contains(&began);
             copied.push((from.clone(), Operation { step, began, ended, acknowledged }));
         }
@@ -444,7 +448,8 @@ fn merge_unread_writes(keys: &mut BTreeMap<String, Vec<Operation<KeyStep>>>) {
 fn describe_context(all: &[Operation<KeyStep>], at: usize) -> Vec<String> {
     const EARLIER_MAX: usize = 8;
     let this = &all[at];
-    let (mut concurrent, mut earlier) = (Vec::new(), Vec::new());
+    let mut concurrent = Vec::new();
+    let mut earlier = Vec::new();
     for operation in all.iter().filter(|other| Some(other.began) < this.ended) {
         match operation.ended {
             Some(ended) if ended < this.began => earlier.push(operation),

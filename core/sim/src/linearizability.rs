@@ -118,7 +118,8 @@ impl<M: Model> OrderSearch<'_, M> {
         at: usize,
         candidates: BTreeSet<Candidate<M::State>>,
     ) -> Result<BTreeSet<Candidate<M::State>>, Violation> {
-        let (mut next, mut seen) = (BTreeSet::new(), BTreeSet::new());
+        let mut next = BTreeSet::new();
+        let mut seen = BTreeSet::new();
         for each in candidates {
             let is_over = !self.operations[at].acknowledged || each.hidden.contains(&at);
             if is_over && !each.done.contains(&at) {

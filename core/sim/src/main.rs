@@ -105,7 +105,8 @@ struct ScaleCommand {
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let parse = |text: &str| text.parse::<u64>().map_err(|error| format!("`{text}`: {error}"));
     let (from, to) = text.split_once("..").ok_or("seeds are given as A..B")?;
-    let (from, to) = (parse(from)?, parse(to)?);
+    let from = parse(from)?;
+    let to = parse(to)?;
     if from < to { Ok(from..to) } else { Err(format!("{text} has no seeds in it")) }
 }
 
@@ -219,7 +220,8 @@ struct SeedTotals {
 
 fn run_seeds(run: &RunCommand) -> Result<bool, String> {
     let setup = load_setup(run.scenario.as_deref(), run.single, run.ops)?;
-    let (next, sum) = (AtomicU64::new(run.seeds.start), Mutex::new(SeedTotals::default()));
+    let next = AtomicU64::new(run.seeds.start);
+    let sum = Mutex::new(SeedTotals::default());
     let began = Instant::now();
     let is_over = || run.seconds.is_some_and(|most| began.elapsed().as_secs() >= most);
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -254,7 +256,8 @@ fn run_seeds(run: &RunCommand) -> Result<bool, String> {
         hasher
     });
     let hash = hex::encode(&hasher.finalize().as_bytes()[..16]);
-    let (seeds, seconds) = (sum.hashes.len(), began.elapsed().as_secs());
+    let seeds = sum.hashes.len();
+    let seconds = began.elapsed().as_secs();
     println!(
         "{seeds} seeds, {} operations in {seconds} s; met: {}",
         sum.ops,
@@ -306,7 +309,8 @@ fn replay_seed(replay: &ReplayCommand) -> Result<bool, String> {
 fn plant_faults(only: Option<PlantedFault>) -> bool {
     let mut missed = 0;
     for planted in planted::ALL.iter().filter(|each| only.is_none_or(|only| only == each.fault)) {
-        let (name, place) = (planted.fault.name(), planted.setting_name());
+        let name = planted.fault.name();
+        let place = planted.setting_name();
         match planted.detect() {
             Some(caught) => {
                 // The first line tells which checker caught it; `replay` shows the rest.
@@ -331,7 +335,8 @@ fn measure_scale(&ScaleCommand { nodes, objects }: &ScaleCommand) -> Result<bool
     if !(3..=500).contains(&nodes) || objects == 0 {
         return Err("scale needs 3 to 500 nodes, and at least one object".to_owned());
     }
-    let (before, mut heap_after_start) = (read_heap_size(), None);
+    let before = read_heap_size();
+    let mut heap_after_start = None;
     let costs = match scale::run(nodes, objects, || heap_after_start = read_heap_size()) {
         Ok(costs) => costs,
         Err(error) => {

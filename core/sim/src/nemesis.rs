@@ -69,25 +69,29 @@ impl Stress {
             Disruption::PowerFailure => self.inject_crash(Crash::Power),
             Disruption::Partition => self.partition_randomly(),
             Disruption::OneWayPartition => {
-                let (from, to) = (self.random_host(), self.random_host());
+                let from = self.random_host();
+                let to = self.random_host();
                 self.cluster.world.stats.partitions += 1;
                 self.cluster.net.cut(&mut self.cluster.world, &[from], &[to]);
                 self.schedule_heal();
             }
             Disruption::ConnectionReset => {
-                let (world, hosts) = (&mut self.cluster.world, &mut self.cluster.hosts);
+                let world = &mut self.cluster.world;
+                let hosts = &mut self.cluster.hosts;
                 self.cluster.net.reset_random_connection(world, hosts);
                 self.cluster.flush();
             }
             Disruption::SlowLink => {
-                let (a, b) = (self.random_host(), self.random_host());
+                let a = self.random_host();
+                let b = self.random_host();
                 let times = u32::try_from(self.rng.range(5, 100)).unwrap_or(5);
                 self.cluster.world.stats.slowdowns += 1;
                 self.cluster.net.slow_down(&mut self.cluster.world, a, b, times);
                 self.schedule_heal();
             }
             Disruption::SlowDisk => {
-                let (host, wait) = (self.random_host(), self.random_downtime());
+                let host = self.random_host();
+                let wait = self.random_downtime();
                 let times = u32::try_from(self.rng.range(5, 100)).unwrap_or(5);
                 self.cluster.world.stats.slowdowns += 1;
                 self.cluster.hosts[host].set_slowdown(times);
@@ -270,7 +274,8 @@ impl Stress {
                 self.members.retain(|host| Some(*host) != leaves);
                 self.members.extend(joins);
                 self.members.extend(gateways);
-                let (world, members) = (&mut self.cluster.world, &self.members);
+                let world = &mut self.cluster.world;
+                let members = &self.members;
                 let now = world.now;
                 world.trace.record(now, format_args!("layout {version}: hosts {members:?}"));
             }

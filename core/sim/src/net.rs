@@ -190,7 +190,8 @@ struct SimConnection {
 impl SimConnection {
     /// The pairs of hosts that the bytes from one end pass.
     fn list_hops(&self, from: usize) -> Vec<(usize, usize)> {
-        let (first, last) = (self.ends[from].host, self.ends[1 - from].host);
+        let first = self.ends[from].host;
+        let last = self.ends[1 - from].host;
         self.relay.map_or(vec![(first, last)], |relay| vec![(first, relay), (relay, last)])
     }
 }
@@ -278,7 +279,8 @@ impl Net {
 
     /// All traffic so far.
     pub fn traffic(&self) -> Traffic {
-        let (tasks, gossip) = (self.task_traffic, self.gossip_traffic);
+        let tasks = self.task_traffic;
+        let gossip = self.gossip_traffic;
         Traffic { messages: tasks.messages + gossip.messages, bytes: tasks.bytes + gossip.bytes }
     }
 
@@ -500,7 +502,8 @@ impl Net {
     fn report_broken(&mut self, world: &mut World, hosts: &mut [Host], number: u64, end: usize) {
         let Some(conn) = self.conns.get(&number) else { return };
         if conn.ends[end].alive {
-            let (host, link) = (conn.ends[end].host, conn.ends[end].link);
+            let host = conn.ends[end].host;
+            let link = conn.ends[end].link;
             self.close_end(world, hosts, number, end);
             hosts[host].link_down(world, link, "reset");
         }
@@ -513,7 +516,8 @@ impl Net {
 
     fn close_end(&mut self, world: &mut World, hosts: &mut [Host], number: u64, end: usize) {
         let Some(conn) = self.conns.get_mut(&number) else { return };
-        let (host, link) = (conn.ends[end].host, conn.ends[end].link);
+        let host = conn.ends[end].host;
+        let link = conn.ends[end].link;
         conn.ends[end].alive = false;
         self.ends.remove(&(host, link));
         let streams = conn.calls.iter().filter(|(_, open)| open.from == end);

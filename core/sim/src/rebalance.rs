@@ -115,7 +115,8 @@ fn check_moved_bytes(
             ));
         }
     }
-    let (moved, planned) = (moved.values().sum::<u64>(), plan.bytes_moved(stored));
+    let moved = moved.values().sum::<u64>();
+    let planned = plan.bytes_moved(stored);
     if moved < planned || moved > planned + planned / 100 {
         return Err(format!("{moved} bytes of blocks were sent, and the plan said {planned}"));
     }

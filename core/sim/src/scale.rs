@@ -89,7 +89,8 @@ pub fn run(nodes: usize, objects: u64, on_ready: impl FnOnce()) -> Result<Cluste
 
     let (get, list) = measure_reads(&mut stress, objects)?;
 
-    let (before, began) = (stress.cluster.net.traffic(), stress.cluster.world.now);
+    let before = stress.cluster.net.traffic();
+    let began = stress.cluster.world.now;
     add_spare_host(&mut stress)?;
     let join = TrafficCost::per(stress.cluster.net.traffic() - before, nodes as u64);
     let join_took = stress.cluster.world.now.since(began);
@@ -99,7 +100,8 @@ pub fn run(nodes: usize, objects: u64, on_ready: impl FnOnce()) -> Result<Cluste
 }
 
 fn build_plan(nodes: usize) -> RunPlan {
-    let (config, engine) = (Config::default(), Engine::Map);
+    let config = Config::default();
+    let engine = Engine::Map;
     RunPlan {
         options: HostOptions { config, engine, is_single_node: false, ..HostOptions::default() },
         zones: (0..nodes).map(|host| host % ZONES).collect(),
@@ -128,7 +130,8 @@ fn object_content(number: u64) -> TestContent {
 
 /// Reads and verifies some objects and some pages of the listing. Returns the cost of each.
 fn measure_reads(stress: &mut Stress, objects: u64) -> Result<(TrafficCost, TrafficCost), String> {
-    let (gets, pages) = (objects.min(10_000), (objects / PAGE_KEYS).clamp(1, 100));
+    let gets = objects.min(10_000);
+    let pages = (objects / PAGE_KEYS).clamp(1, 100);
     let nth = |number| number * (objects / gets);
     let get = |number| ClientRequest::Get(object_key(nth(number)));
     let get = measure_requests(stress, gets, get, |number, got| {
@@ -153,7 +156,9 @@ fn measure_requests(
     is_right: impl Fn(u64, &HttpResponse) -> bool,
 ) -> Result<TrafficCost, String> {
     let before = stress.cluster.net.task_traffic;
-    let (mut first, mut sent, mut answered) = (None, 0, 0);
+    let mut first = None;
+    let mut sent = 0;
+    let mut answered = 0;
     while answered < count {
         while sent < count.min(answered + CLIENTS) {
             let host = stress.rng.pick(&stress.members);
@@ -179,7 +184,8 @@ fn measure_requests(
 fn measure_imbalance(hosts: &[Host], objects: u64) -> Result<f64, String> {
     let count = |rows: &dyn Snapshot| -> Result<u64, StoreError> { rows.count(Table::Object) };
     let counts: Vec<u64> = hosts.iter().filter_map(|host| host.peek(count)).collect();
-    let (copies, most) = (counts.iter().sum::<u64>(), counts.iter().max().unwrap_or(&0));
+    let copies = counts.iter().sum::<u64>();
+    let most = counts.iter().max().unwrap_or(&0);
     if copies != 3 * objects {
         return Err(format!("{objects} objects have {copies} copies"));
     }
@@ -189,8 +195,8 @@ fn measure_imbalance(hosts: &[Host], objects: u64) -> Result<f64, String> {
 /// Gives the spare host a role, and waits until the old layout has retired on all hosts.
 fn add_spare_host(stress: &mut Stress) -> Result<(), String> {
     let host = stress.members.len();
-    let (node, role) =
-        (stress.cluster.hosts[host].node, stress.build_role(host, Some(CAPACITY_MIN)));
+    let node = stress.cluster.hosts[host].node;
+    let role = stress.build_role(host, Some(CAPACITY_MIN));
     let now = stress.cluster.world.true_time();
     stress.cluster.change_layout(0, |history| {
         history.stage_role(node, Some(role), now).map_err(|error| error.to_string())?;

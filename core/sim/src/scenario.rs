@@ -124,7 +124,8 @@ pub fn parse(text: &str) -> Result<ScenarioFile, String> {
         let (name, value) = line
             .split_once('=')
             .ok_or_else(|| format!("line {number}: not of the form `name = value`"))?;
-        let (name, value) = (name.trim().to_owned(), value.trim().to_owned());
+        let name = name.trim().to_owned();
+        let value = value.trim().to_owned();
         if name == "seeds" {
             let numbers = value.split(',').map(|seed| seed.trim().parse::<u64>());
             let numbers: Result<Vec<u64>, _> = numbers.collect();
@@ -173,7 +174,8 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "conditional" => plan.workload.conditional = value == "yes",
         "tags" => plan.workload.tags = value == "yes",
         "versions" => {
-            (plan.workload.versions, plan.workload.null_versions) = (value == "yes", false);
+            plan.workload.versions = value == "yes";
+            plan.workload.null_versions = false;
             plan.workload.legal_holds &= plan.workload.versions;
         }
         "counts" => plan.workload.uses_counter = value == "yes",

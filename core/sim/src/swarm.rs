@@ -273,11 +273,14 @@ impl RunPlan {
         let (members, spare) = rng.pick(&[(3, 0), (3, 0), (3, 1), (3, 2), (4, 0), (5, 0), (1, 2)]);
         let zones = rng.pick(&[2, 3, 3]);
         self.zones = (0..members).map(|host| host % zones).collect();
-        (self.spare_hosts, self.gateways) = (spare, 0);
+        self.spare_hosts = spare;
+        self.gateways = 0;
         self.replication = if members == 1 { 1 } else { rng.pick(&[3, 3, 3, 3, 2]) };
-        (self.options.engine, self.options.level) = (Engine::Map, Level::CURRENT);
+        self.options.engine = Engine::Map;
+        self.options.level = Level::CURRENT;
         self.options.config.resharding = None;
-        (self.disasters, self.moves) = (Vec::new(), Move::choose_moves(&mut rng));
+        self.disasters = Vec::new();
+        self.moves = Move::choose_moves(&mut rng);
     }
 
     /// Lets disks fail, if the choice has any faults for this seed. They replace the other losses of data, with which they
@@ -305,8 +308,9 @@ impl RunPlan {
 
     /// Lets clients enable and suspend versioning.
     pub fn toggle_versioning(&mut self) {
-        (self.workload.versions, self.workload.null_versions, self.workload.legal_holds) =
-            (true, true, false);
+        self.workload.versions = true;
+        self.workload.null_versions = true;
+        self.workload.legal_holds = false;
     }
 
     /// Turns on every feature. Object lock excludes null versions, so a seed has one of them.

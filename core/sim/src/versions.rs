@@ -41,7 +41,9 @@ impl VersionModel {
     pub fn record_write(&mut self, id: String, key: &str, origin: u64, began: Tick, ended: Tick) {
         let existence = Existence::Kept;
         let key = key.to_owned();
-        let (is_held, last_release, pending_releases) = (false, None, 0);
+        let is_held = false;
+        let last_release = None;
+        let pending_releases = 0;
         let version = VersionState {
             key,
             origin,
@@ -65,7 +67,8 @@ impl VersionModel {
     ) -> Option<ClientRequest> {
         let at = rng.index(self.0.len().max(1));
         let (id, version) = self.0.iter().nth(at)?;
-        let (id, key) = (id.clone(), version.key.clone());
+        let id = id.clone();
+        let key = version.key.clone();
         let is_replaced = self.0.values().any(|later| {
             later.key == key && later.began > version.ended && later.existence == Existence::Kept
         });
@@ -95,7 +98,8 @@ impl VersionModel {
             version.existence = Existence::Unknown;
         }
         version.pending_releases += 1;
-        (version.is_held, version.last_release) = (false, Some(now));
+        version.is_held = false;
+        version.last_release = Some(now);
     }
 
     /// Records an acknowledged deletion.

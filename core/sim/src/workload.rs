@@ -110,7 +110,8 @@ pub struct RunReport {
 impl RunReport {
     /// The report of a run that could not start.
     pub fn failed(seed: u64, error: String) -> Self {
-        let (stats, errors) = (RunStats::default(), vec![error]);
+        let stats = RunStats::default();
+        let errors = vec![error];
         Self { seed, ops: 0, stats, trace_hash: String::new(), errors, trace_lines: Vec::new() }
     }
 }
@@ -219,7 +220,8 @@ impl SingleNodeRun {
         let how = if self.rng.below(3) == 0 { Crash::Kill } else { Crash::Power };
         self.clients.allow_all_to_break();
         if self.rng.below(2) == 0 {
-            let (disk_image, disk) = (self.sim.host().disk_image(), self.sim.host().disk());
+            let disk_image = self.sim.host().disk_image();
+            let disk = self.sim.host().disk();
             disk_image.stop_at(disk_image.steps() + self.rng.below(30));
             disk.mem.fail_at_step(disk.mem.steps() + self.rng.below(8), true);
             // No client receives answers after the power failure.

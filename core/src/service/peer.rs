@@ -48,7 +48,9 @@ async fn handle_and_log(
     request: Request,
     payload: Bytes,
 ) -> Result<(Reply, Bytes), PeerError> {
-    let (name, began, client_request) = (request.name(), cx.now().mono, request.request_id());
+    let name = request.name();
+    let began = cx.now().mono;
+    let client_request = request.request_id();
     if let Some(id) = client_request {
         cx.set_request(id);
     }

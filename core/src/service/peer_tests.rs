@@ -95,7 +95,8 @@ fn ring_in_transition() -> Ring {
 
 #[test]
 fn node_serves_reads_only_if_synced_for_the_readers_layout() {
-    let (first, second) = (node_id(0), node_id(1));
+    let first = node_id(0);
+    let second = node_id(1);
     let none = Ring::empty();
     for (node, ring, complete_version, vouched, answers) in [
         (first, none.clone(), 0, 0, false),
@@ -127,7 +128,8 @@ fn node_serves_reads_only_if_synced_for_the_readers_layout() {
 #[test]
 fn unbounded_peer_reads_are_refused() {
     let scan = |limit| {
-        let (table, from) = (Table::Object, vec![]);
+        let table = Table::Object;
+        let from = vec![];
         Read::Scan { table, from, until: None, limit }
     };
     let hashes = |limit| {

@@ -286,7 +286,8 @@ impl Cluster {
         let running =
             RunningTask::start(&self.hosts[node_index], task.with_origin(origin), body_reader);
         let started_at = self.now.mono;
-        let (calls, due) = (BTreeMap::new(), BTreeMap::new());
+        let calls = BTreeMap::new();
+        let due = BTreeMap::new();
         let mut session =
             Session { running, node_index, calls, due, started_at, responded_at: None };
         session.drain_effects(self);
@@ -318,7 +319,8 @@ impl Cluster {
 
     fn serve_peer(&mut self, from: usize, at: usize, message: Message) -> Message {
         self.set_clock(at);
-        let (view, seed) = (Arc::clone(&self.hosts[at].view), self.seed.child());
+        let view = Arc::clone(&self.hosts[at].view);
+        let seed = self.seed.child();
         let (task, slot) = service::peer::serve(view, self.hosts[from].view.node, message, seed);
         let host = &mut self.hosts[at];
         let mut running =

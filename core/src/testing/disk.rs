@@ -43,7 +43,8 @@ impl Host {
     }
 
     pub fn block_path(&self, block: Hash) -> Option<String> {
-        let (name, files) = (block.to_string(), self.disk.list_files());
+        let name = block.to_string();
+        let files = self.disk.list_files();
         files.into_iter().find(|file| file.contains(&name) && !file.ends_with(".corrupted"))
     }
 

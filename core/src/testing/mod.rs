@@ -176,7 +176,8 @@ impl Host {
     /// Changes the database directly, without a request.
     pub fn apply_ops(&mut self, ops: Vec<Op>) {
         // No copy of the store for a rollback: this batch must not fail.
-        let (batch, delays) = (Batch::new(self.now.wall, ops), self.delays());
+        let batch = Batch::new(self.now.wall, ops);
+        let delays = self.delays();
         let outcome = apply::apply_batch(&batch, &mut self.store, &delays);
         assert!(matches!(outcome, Ok(Outcome::Applied(_))), "{outcome:?}");
     }

@@ -65,7 +65,8 @@ impl EffectStep {
 impl RunningTask {
     pub(super) fn start(host: &Host, mut task: Task, body_reader: BodyReader) -> Self {
         task.start(host.now);
-        let (queue, cancelled) = (VecDeque::new(), Vec::new());
+        let queue = VecDeque::new();
+        let cancelled = Vec::new();
         let mut running = Self {
             task,
             queue,
@@ -391,7 +392,8 @@ impl Host {
             }
             // A host has no `Node`, so this is the status of a new single node with its ID.
             Command::Status => {
-                let (config, seed) = (crate::view::Config::default(), self.seed.child());
+                let config = crate::view::Config::default();
+                let seed = self.seed.child();
                 let setup = crate::node::Setup::single_node(self.view.node, 1, config, seed);
                 let service = Arc::new(crate::service::Service::default());
                 let node =

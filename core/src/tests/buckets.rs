@@ -156,7 +156,8 @@ fn guard_refusal_needs_to_prevent_a_quorum_to_fail_write() {
         store::{Batch, Guard, Op, Outcome},
     };
     let mut cluster = Cluster::without_bucket(3, &build_layout(1, 3, |_| vec![0, 1, 2]));
-    let (table, key) = (Table::AccessKey, b"only there".to_vec());
+    let table = Table::AccessKey;
+    let key = b"only there".to_vec();
     for refusing in 0..3 {
         cluster.hosts.iter_mut().for_each(|host| drop(host.store.delete(table, &key)));
         cluster.hosts[refusing].add_key("only there", "secret", true);

@@ -214,7 +214,8 @@ fn retried_conditional_put_succeeds() {
 fn exactly_one_of_two_concurrent_creations_succeeds() {
     for seed in 0..400 {
         let mut cluster = cluster_with_gateways(3);
-        let (a, b) = (cluster.begin(3, put_if_absent("a")), cluster.begin(4, put_if_absent("b")));
+        let a = cluster.begin(3, put_if_absent("a"));
+        let b = cluster.begin(4, put_if_absent("b"));
         let mut sessions = [a, b];
         run_in_random_order(&mut cluster, &mut sessions, seed);
         let winner = match session_outcomes(&sessions).each_ref().map(|outcome| &outcome[..]) {

@@ -98,7 +98,8 @@ impl RacedBucket {
         depth: usize,
         begin: impl Fn() -> DeletionRace,
     ) -> (usize, usize) {
-        let (mut made, mut played) = (0, 0);
+        let mut made = 0;
+        let mut played = 0;
         for deletion_first in [false, true] {
             played += try_every_order(depth, |schedule| {
                 let mut race = begin();
@@ -120,7 +121,8 @@ impl RacedBucket {
     /// Interrupts a deletion after each of its calls, with and without the loss of its node. The next request finds the
     /// bucket either whole or gone.
     pub(super) fn interrupt_deletion(self, begin: impl Fn() -> Cluster) {
-        let (mut whole, mut gone) = (0, 0);
+        let mut whole = 0;
+        let mut gone = 0;
         for (after, lost) in (0..40).flat_map(|after| [(after, false), (after, true)]) {
             let mut cluster = begin();
             let mut first = cluster.begin(0, self.delete());

@@ -26,7 +26,8 @@ fn read_moves_one_answer_and_one_digest() {
     put_object(&mut cluster, 0, "k", "hello");
     assert_eq!(list_first_calls(&mut cluster, 1, Req::get("/bucket/k")), ["Read object digest"]);
     assert_eq!(list_first_calls(&mut cluster, 1, Req::get("/bucket")), ["Read list object digest"]);
-    let (mut cluster, gateway) = (spread_cluster(), 6);
+    let mut cluster = spread_cluster();
+    let gateway = 6;
     put_object(&mut cluster, 0, "k", "hello");
     let calls = list_first_calls(&mut cluster, gateway, Req::get("/bucket/k"));
     assert_eq!(calls, ["Read object and payload", "Read object digest"]);

@@ -50,7 +50,8 @@ fn late_commit_of_dropped_data_does_not_replace_the_object() {
         [put(), put().header("if-match", "*"), copy(), copy().header("if-match", "*"), self_copy]
     {
         let cluster = &mut create_single_replica();
-        let (case, references) = (format!("{request:?}"), cluster.hosts[1].count(Table::BlockRef));
+        let case = format!("{request:?}");
+        let references = cluster.hosts[1].count(Table::BlockRef);
         send_with_late_commit(cluster, request);
         assert_eq!(get_object(cluster, 0, "k"), Ok(test_bytes(2500)), "{case}");
         assert_eq!(cluster.hosts[1].count(Table::BlockRef), references, "{case}");

@@ -91,7 +91,8 @@ fn value_read_in_old_layout_is_visible_in_new_layout() {
 /// One node was replaced by another. The row is on a write quorum of the old set, and on one node of the new set.
 #[test]
 fn read_repair_completes_write_quorum_of_new_layout() {
-    let (old, new) = (build_layout(1, 4, |_| vec![0, 1, 2]), build_layout(2, 4, |_| vec![0, 1, 3]));
+    let old = build_layout(1, 4, |_| vec![0, 1, 2]);
+    let new = build_layout(2, 4, |_| vec![0, 1, 3]);
     let mut cluster = Cluster::new(4, &old);
     cluster.set_layouts(&[&old, &new], 1);
     cluster.set_network(|call| match (call.to, call.effect.starts_with("Commit")) {
@@ -163,7 +164,8 @@ fn write_needs_quorum_in_old_and_new_layout() {
 
 #[test]
 fn node_in_both_layouts_counts_towards_both_quorums() {
-    let (old, new) = (build_layout(1, 4, |_| vec![0, 1, 2]), build_layout(2, 4, |_| vec![1, 2, 3]));
+    let old = build_layout(1, 4, |_| vec![0, 1, 2]);
+    let new = build_layout(2, 4, |_| vec![1, 2, 3]);
     let mut cluster = Cluster::new(4, &old);
     cluster.set_layouts(&[&old, &new], 1);
     cluster.set_down(&[0, 3]);
@@ -173,7 +175,8 @@ fn node_in_both_layouts_counts_towards_both_quorums() {
 
 #[test]
 fn conditional_writes_stay_correct_during_layout_change() {
-    let (old, new) = (build_layout(1, 2, |_| vec![0]), build_layout(2, 2, |_| vec![1]));
+    let old = build_layout(1, 2, |_| vec![0]);
+    let new = build_layout(2, 2, |_| vec![1]);
     let mut cluster = Cluster::new(2, &old);
     let ask = |key: &str| Req::put(&format!("/bucket/{key}"), "x").header("if-none-match", "*");
     assert_eq!(cluster.send(1, ask("k")).outcome(), "200", "one replica decides, wherever it is");

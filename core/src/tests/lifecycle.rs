@@ -76,7 +76,8 @@ fn concurrent_write_survives_expiration() {
 /// Such a copy makes an object young again. It comes at the same place in the order of versions as the expiration.
 #[test]
 fn concurrent_copy_onto_itself_survives_expiration() {
-    let (mut copied, mut expired) = (0, 0);
+    let mut copied = 0;
+    let mut expired = 0;
     for seed in 0..24 {
         for (len, had_fast_clock) in [(5, false), (3500, false), (5, true), (3500, true)] {
             let mut cluster = cluster_with_gateways(3);

@@ -21,7 +21,8 @@ fn with_bucket(mut cluster: Cluster) -> Cluster {
 
 /// Begins a PUT of `len` bytes on one node, and the deletion on another.
 fn begin_race(cluster: Cluster, len: usize, [put, delete]: [usize; 2]) -> DeletionRace {
-    let (mut cluster, body) = (with_bucket(cluster), test_bytes(len));
+    let mut cluster = with_bucket(cluster);
+    let body = test_bytes(len);
     let put = cluster.begin(put, LOCAL_BUCKET.put("k", body.clone()));
     let sessions = [put, cluster.begin(delete, LOCAL_BUCKET.delete())];
     DeletionRace { cluster, sessions, body }

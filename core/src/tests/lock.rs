@@ -335,9 +335,10 @@ fn purge_keeps_locked_versions() {
 
 #[test]
 fn locked_bucket_gives_version_ids_despite_concurrent_suspension() {
-    let (lock, status) = (lock_rules(), |status| {
+    let lock = lock_rules();
+    let status = |status| {
         format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>")
-    });
+    };
     let mut locked = 0;
     for seed in 0..40 {
         let mut cluster = cluster_with_gateways(3);

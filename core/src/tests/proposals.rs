@@ -67,7 +67,8 @@ fn take_random_step(
 
 #[test]
 fn conditional_write_data_is_kept_only_while_referenced() {
-    let (mut won, mut dead) = (0, 0);
+    let mut won = 0;
+    let mut dead = 0;
     for seed in 0..SEEDS {
         let mut random = SeededRandom::new(seed);
         let mut cluster = cluster_with_gateways(3);

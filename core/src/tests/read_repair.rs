@@ -193,7 +193,8 @@ fn collect_tombstone(cluster: &mut Cluster) {
     cluster.skew.fill(ahead);
     cluster.elapse(Duration::ZERO);
     for host in &mut cluster.hosts[..3] {
-        let (key, value) = (key.clone(), value.clone());
+        let key = key.clone();
+        let value = value.clone();
         host.apply_ops(vec![Op::Collect { table: Table::Object, key, value }]);
     }
     cluster.skew.fill(0);

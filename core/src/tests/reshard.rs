@@ -91,7 +91,8 @@ fn in_transit(key: &'static str) -> impl Fn(&BucketRow) -> bool {
 
 /// The keys and prefixes of a listing, in pages of this size.
 fn list_in_pages(cluster: &mut Cluster, query: &str, page: usize) -> Vec<String> {
-    let (mut all, mut token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut token = String::new();
     loop {
         let target = format!("/bucket?list-type=2&max-keys={page}{query}{token}");
         let reply = cluster.send(GATEWAY, Req::get(&target));
@@ -129,8 +130,8 @@ fn reshard_keeps_versions_locks_tags_uploads_and_deletes_old_rows() {
     let held = Req::put("/bucket/a", test_bytes(2000)).header("x-amz-object-lock-legal-hold", "ON");
     let held = cluster.send(0, held.header("x-amz-tagging", "k=v").with_md5());
     let held = format!("/bucket/a?versionId={}", held.header("x-amz-version-id").unwrap());
-    let ((_, completion), (open, later)) =
-        (prepare_upload(&mut cluster, "m"), prepare_upload(&mut cluster, "n"));
+    let (_, completion) = prepare_upload(&mut cluster, "m");
+    let (open, later) = prepare_upload(&mut cluster, "n");
     expect_success(&mut cluster, completion.clone());
     let shown = |cluster: &mut Cluster| {
         let objects = ["/bucket/a?versionId=null", "/bucket/b/1", "/bucket/m?partNumber=1", &held];
@@ -194,7 +195,8 @@ fn object_records_are_unchanged_during_reshard() {
     let bucket = cluster.admin(0, "GetBucketInfo?globalAlias=bucket", &Value::Null).ok();
     let first = format!("ListObjectRecords?bucketId={}", bucket["id"].as_str().unwrap());
     let list = |cluster: &mut Cluster, limit: usize| {
-        let (mut all, mut after) = (Vec::new(), String::new());
+        let mut all = Vec::new();
+        let mut after = String::new();
         loop {
             let call = format!("{first}&limit={limit}{after}");
             let page = cluster.admin(GATEWAY, &call, &Value::Null).ok();
@@ -227,8 +229,8 @@ fn write_to_frozen_slice_is_durable_or_unacknowledged() {
         let body = test_bytes(if seed % 2 == 0 { 9 } else { 1500 });
         let mut sessions = [job, cluster.begin(GATEWAY, Req::put("/bucket/k", body.clone()))];
         run_in_random_order(&mut cluster, &mut sessions, seed);
-        let (outcome, found) =
-            (sessions[1].running.reply.outcome(), get_object(&mut cluster, 0, "k"));
+        let outcome = sessions[1].running.reply.outcome();
+        let found = get_object(&mut cluster, 0, "k");
         let is_old = found == Ok(test_bytes(7)) && outcome == "503 ServiceUnavailable";
         assert!(found == Ok(body) || is_old, "seed {seed}: {outcome}");
         outcomes.insert(outcome);

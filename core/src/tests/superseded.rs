@@ -17,7 +17,8 @@ fn last_write_wins_despite_slow_clock() {
     for mut cluster in [Cluster::replicated(3), spread_cluster()] {
         cluster.skew[1] = 600_000;
         for (round, len) in [5, 1000, 2500, 5, 2500, 1000].into_iter().enumerate() {
-            let (ahead, behind) = (format!("ahead {round}").into_bytes(), test_bytes(len));
+            let ahead = format!("ahead {round}").into_bytes();
+            let behind = test_bytes(len);
             put_object(&mut cluster, 1, "k", ahead.clone());
             assert_eq!(get_object(&mut cluster, 0, "k"), Ok(ahead));
             put_object(&mut cluster, 0, "k", behind.clone());

@@ -207,7 +207,8 @@ fn conditional_write_concurrent_with_version_deletion_stays_current() {
         enable_versioning(&mut cluster);
         put_version(&mut cluster, 0, "a");
         let reply = cluster.send(0, Req::put("/bucket/k", "b"));
-        let (id, etag) = (reply.header("x-amz-version-id"), reply.header("etag"));
+        let id = reply.header("x-amz-version-id");
+        let etag = reply.header("etag");
         let put = Req::put("/bucket/k", "c").header("if-match", etag.expect("a tag"));
         let mut sessions =
             [cluster.begin(3, delete_version(id.expect("an id"))), cluster.begin(4, put)];
@@ -375,7 +376,8 @@ fn null_version_sorts_before_versions_written_with_slow_clock() {
     let first = Req::put("/bucket/k", "null").header("if-none-match", "*");
     assert_eq!(cluster.send(0, first).status, 200);
     enable_versioning(&mut cluster);
-    let (a, b) = (put_version(&mut cluster, 1, "a"), put_version(&mut cluster, 1, "b"));
+    let a = put_version(&mut cluster, 1, "a");
+    let b = put_version(&mut cluster, 1, "b");
     assert_eq!(list_versions(&mut cluster, 1), [&b[..], &a[..], "null"]);
     assert_eq!(cluster.send(1, delete_version(&b)).status, 204);
     assert_eq!(get_object(&mut cluster, 1, "k"), Ok(b"a".to_vec()));

@@ -6,7 +6,8 @@ use super::*;
 #[test]
 fn access_key_permanently_drops_permissions_of_deleted_buckets() {
     let mut store = MapStore::default();
-    let (live, gone) = (BucketId([1; 16]), BucketId([2; 16]));
+    let live = BucketId([1; 16]);
+    let gone = BucketId([2; 16]);
     let allowed = |buckets: &[BucketId]| {
         let all = Lww { at: Stamp(1), value: Permissions::ALL };
         let buckets = buckets.iter().map(|bucket| (*bucket, all.clone())).collect();
@@ -40,7 +41,8 @@ fn access_key_permanently_drops_permissions_of_deleted_buckets() {
 #[test]
 fn deleting_a_bucket_permanently_removes_its_settings() {
     let mut store = MapStore::default();
-    let (live, gone) = (BucketId([1; 16]), BucketId([2; 16]));
+    let live = BucketId([1; 16]);
+    let gone = BucketId([2; 16]);
     let tags = |bucket| {
         let document = Lww { at: Stamp(1), value: Some("tags".to_owned()) };
         merge_op(key::setting(bucket, "tagging"), &SettingRow { document })

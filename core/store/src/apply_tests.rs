@@ -189,7 +189,8 @@ fn data_of_superseded_version_is_dropped_in_any_arrival_order() {
         ),
     ];
     for (content, job) in losers {
-        let (mut replaced, mut late) = (MapStore::default(), MapStore::default());
+        let mut replaced = MapStore::default();
+        let mut late = MapStore::default();
         apply_ops(&mut replaced, vec![object_op(5, content.clone()), winner()]);
         apply_ops(&mut late, vec![winner(), object_op(5, content)]);
         assert_eq!(queued_jobs(&replaced), [(NOW.after(DELAYS.block), job)]);
@@ -235,7 +236,8 @@ fn closing_an_upload_decrements_its_counter_and_queues_cleanup() {
         apply_ops(&mut store, vec![merge_op(key.clone(), &open), merge_op(key.clone(), &closed)]);
         assert_eq!(read_counters(&store).uploads, 0);
         assert!(is_refused(&mut store, live));
-        let (table, value) = (u8::from(Table::Upload), encode(&closed));
+        let table = u8::from(Table::Upload);
+        let value = encode(&closed);
         let collect = QueueItem::Collect { table, key: key.clone(), value, since: None };
         assert_eq!(queued_jobs(&store), [(NOW, job), (NOW.after(DELAYS.tombstone), collect)]);
         apply_ops(&mut store, vec![Op::Remove { table: Table::Upload, key: key.clone() }]);
@@ -287,7 +289,8 @@ fn finished_intent_is_queued_for_tombstone_collection() {
         &mut store,
         vec![merge_op(key.clone(), &IntentRow::writing(1, NodeId([1; 32]), None))],
     );
-    let (table, value) = (u8::from(Table::Intent), encode(&IntentRow::Done));
+    let table = u8::from(Table::Intent);
+    let value = encode(&IntentRow::Done);
     let collect = QueueItem::Collect { table, key, value, since: None };
     assert_eq!(queued_jobs(&store), [(NOW.after(DELAYS.tombstone), collect)]);
 }
@@ -311,7 +314,8 @@ fn only_unreferenced_blocks_are_reaped() {
     let dropped = merge_op(key::block_ref(block, version_at(2)), &BlockRefRow::Dropped);
     apply_ops(&mut store, vec![dropped, reference(2), remove(2)]);
     assert_eq!(read_refcount(&store, block), Some(0));
-    let (table, value) = (u8::from(Table::BlockRef), encode(&BlockRefRow::Dropped));
+    let table = u8::from(Table::BlockRef);
+    let value = encode(&BlockRefRow::Dropped);
     let collect =
         QueueItem::Collect { table, key: key::block_ref(block, version_at(2)), value, since: None };
     let reap = (NOW.after(DELAYS.block), QueueItem::Reap { block });
@@ -404,7 +408,8 @@ fn open_upload_row() -> UploadRow {
 }
 
 fn part_op(upload: u64, number: u16, data: u64, size: u64) -> Op {
-    let (data, etag) = (version_at(data), String::new());
+    let data = version_at(data);
+    let etag = String::new();
     let part =
         PartRow { data, size, block_max: 1, etag, checksum: None, salt: None, finished: None };
     merge_op(key::part(shard_position(), version_at(upload), number), &part)
@@ -499,12 +504,14 @@ proptest! {
         }),
         again in 0..12_usize,
     ) {
-        let (mut a, mut b) = (MapStore::default(), MapStore::default());
+        let mut a = MapStore::default();
+        let mut b = MapStore::default();
         apply_ops(&mut a, ops);
         let again: Vec<_> = shuffled.iter().take(again).cloned().collect();
         apply_ops(&mut b, shuffled);
         apply_ops(&mut b, again);
-        let (mut a, mut b) = (replicated_tables(&a), replicated_tables(&b));
+        let mut a = replicated_tables(&a);
+        let mut b = replicated_tables(&b);
         // Removes counts of zero: a block that lost all its references has one only where it ever had a live reference.
         for side in [&mut a, &mut b] {
             let counted = |value: &[u8]| {
@@ -522,7 +529,8 @@ proptest! {
 #[test]
 fn part_arriving_after_its_upload_ended_is_dropped() {
     for end in [IntentRow::Done, IntentRow::Dropped] {
-        let (upload, data) = (version_at(3), version_at(5));
+        let upload = version_at(3);
+        let data = version_at(5);
         let mut store = MapStore::default();
         apply_ops(&mut store, vec![merge_op(key::intent(shard_position(), upload), &end)]);
         let queued = store.count(Table::Queue).unwrap();

@@ -120,13 +120,14 @@ pub(super) fn apply_claim(
         known => known,
     };
     let proposed = proposal.map(|(found, proposer)| ((at, found.clone()), proposer));
-    let (mut claim, mut latest) =
-        (ClaimRow { at, promised: ballot, accepted: None, writer: None }, current);
+    let mut claim = ClaimRow { at, promised: ballot, accepted: None, writer: None };
+    let mut latest = current;
     for ((accepted, found), proposer) in known.into_iter().chain(proposed) {
         let place = Some(decode_place(&found)?);
         if place > latest {
             // A date in the future is from a clock that has been corrected since.
-            (claim.accepted, claim.writer) = (Some((accepted.min(at), found)), proposer);
+            claim.accepted = Some((accepted.min(at), found));
+            claim.writer = proposer;
             latest = place;
         }
     }
@@ -194,8 +195,8 @@ impl ClaimRow {
 
 /// The change that suspends a replica that has lost promises, until all conditional writes in flight have ended.
 pub fn suspend_claims(at: Timestamp) -> Op {
-    let (key, value) =
-        (CLAIM_SUSPENSION_KEY.to_vec(), at.after(WRITE_DURATION_MAX).0.to_be_bytes().to_vec());
+    let key = CLAIM_SUSPENSION_KEY.to_vec();
+    let value = at.after(WRITE_DURATION_MAX).0.to_be_bytes().to_vec();
     Op::Merge { table: Table::Meta, key, value, inline: None }
 }
 
@@ -211,7 +212,8 @@ pub fn forget_promise(
     at: Timestamp,
 ) -> Option<Op> {
     *forgotten = (*forgotten).max(Some(promised).filter(|ballot| is_within_skew(*ballot, at)));
-    let (key, value) = (FORGOTTEN_BALLOT_KEY.to_vec(), forgotten.as_ref()?.0.to_vec());
+    let key = FORGOTTEN_BALLOT_KEY.to_vec();
+    let value = forgotten.as_ref()?.0.to_vec();
     Some(Op::Merge { table: Table::Meta, key, value, inline: None })
 }
 
@@ -289,7 +291,8 @@ mod tests {
         );
         let refused = ClaimReply::Refused { promised: ballot_no(5) };
         assert_eq!(send_claim(&mut store, 5, None), refused, "two writers never share a ballot");
-        let (early, row) = (to_found(&write_row(None, 4)), to_found(&write_row(None, 5)));
+        let early = to_found(&write_row(None, 4));
+        let row = to_found(&write_row(None, 5));
         assert_eq!(send_claim(&mut store, 4, Some(&early)), refused);
         let granted =
             ClaimReply::Granted { row: None, proposal: None, abandoned: false, writer: None };

@@ -43,7 +43,8 @@ pub fn copy_database(
     builder.set_cache_size(CACHE_BYTES);
     let database = builder.create_with_backend(backend).map_err(engine_error)?;
     let follower = db.follow_changes()?;
-    let (mut cursor, mut last_state) = (Some((Table::ALL[0], Vec::new())), None);
+    let mut cursor = Some((Table::ALL[0], Vec::new()));
+    let mut last_state = None;
     let mut is_sound = true;
     let rows = loop {
         let mut state = last_state.take().map_or_else(|| follower.take_state(), Ok)?;

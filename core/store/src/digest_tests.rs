@@ -69,7 +69,8 @@ fn any_op() -> impl Strategy<Value = Op> {
         2 => (any_position(), 0..2_u64, 0..4_u8)
             .prop_map(|(position, data, row)| merge_op(key::intent(position, data_id(data)), &intent_row(row))),
         1 => (any_position(), 0..2_u64).prop_map(|(position, data)| {
-            let (key, value) = (key::intent(position, data_id(data)), table::encode(&IntentRow::Dropped));
+            let key = key::intent(position, data_id(data));
+            let value = table::encode(&IntentRow::Dropped);
             Op::Collect { table: Table::Intent, key, value }
         }),
         3 => (any_position(), 0..2_u64, 0..3_u64).prop_map(move |(position, data, offset)| {
@@ -141,7 +142,8 @@ proptest! {
         let count = |ranges: &[KeyRange], limit| fingerprint_ranges(&store, Table::Upload, ranges, limit).unwrap();
         let whole = (RowKey::new(), None);
         let all = split_range(&store, Table::Upload, &whole, rows, usize::MAX).unwrap();
-        let (mut ranges, mut from) = (Vec::new(), RowKey::new());
+        let mut ranges = Vec::new();
+        let mut from = RowKey::new();
         for (until, piece) in &all {
             prop_assert!(piece.rows <= rows);
             ranges.push((from, until.clone()));

@@ -60,7 +60,8 @@ impl<W> CommitGroup<W> {
     /// Empties the group and returns the waiters, in the order of their batches.
     pub fn take_waiters(&mut self) -> Vec<W> {
         self.batches.clear();
-        (self.bytes, self.changes) = (0, 0);
+        self.bytes = 0;
+        self.changes = 0;
         std::mem::take(&mut self.waiters)
     }
 }
@@ -93,7 +94,8 @@ mod tests {
     use mews_base::time::Timestamp;
 
     fn sized_batch(bytes: usize) -> Batch {
-        let (key, value) = (Vec::new(), vec![0; bytes]);
+        let key = Vec::new();
+        let value = vec![0; bytes];
         Batch::new(Timestamp(0), vec![Op::Merge { table: Table::Meta, key, value, inline: None }])
     }
 

@@ -135,7 +135,8 @@ fn record_replacement(
     if before.write_order() < incoming.write_order() {
         return applier.writer.replaced_versions().add(applier.at, row_key, before.version);
     }
-    let (op, by) = (applier.op_index, before.stamp());
+    let op = applier.op_index;
+    let by = before.stamp();
     let stood =
         applier.writer.replaced_versions().was_replaced(applier.at, row_key, incoming.version);
     applier.applied.superseded.push(Superseded { op, by, stood });
@@ -238,7 +239,8 @@ fn drop_content(
         }
         (Content::Parts(_, lost), _) => {
             let unless = Some(row_key.to_vec());
-            let (upload, aborted) = (lost.upload, None);
+            let upload = lost.upload;
+            let aborted = None;
             applier.enqueue(due, &QueueItem::DropUpload { position, upload, unless, aborted })
         }
     }
@@ -251,7 +253,8 @@ pub(super) fn queue_collection(
     tombstone: &[u8],
 ) -> Result<(), StoreError> {
     let due = applier.at.after(applier.delays.tombstone);
-    let (key, value) = (row_key.to_vec(), tombstone.to_vec());
+    let key = row_key.to_vec();
+    let value = tombstone.to_vec();
     applier.enqueue(due, &QueueItem::Collect { table: u8::from(table), key, value, since: None })
 }
 
@@ -296,7 +299,8 @@ pub(super) fn count_upload(
 ) -> Result<(), StoreError> {
     let count = |row: Option<&UploadRow>| i64::from(row.is_some_and(UploadRow::is_open));
     let weigh = |row: Option<&UploadRow>| row.map_or(0, |row| weigh_upload(row_key, row));
-    let (uploads, metadata) = (count(after) - count(before), weigh(after) - weigh(before));
+    let uploads = count(after) - count(before);
+    let metadata = weigh(after) - weigh(before);
     applier.add_to_counters(parse_bucket_id(Table::Upload, row_key)?, 0, 0, uploads, metadata)
 }
 
@@ -368,7 +372,8 @@ pub(super) fn measure_parts(
 ) -> Result<(u64, i64), StoreError> {
     let until = key::after_prefix(upload);
     let mut cursor = snapshot.cursor(Table::Part, upload, until.as_deref())?;
-    let (mut size, mut metadata) = (0_u64, 0);
+    let mut size = 0_u64;
+    let mut metadata = 0;
     while cursor.advance()? {
         size = size.saturating_add(part_size(cursor.value())?);
         metadata += i64::from(weight::ROW);

@@ -123,7 +123,8 @@ fn parse_header<'a>(bytes: &'a [u8], boot_id: &str) -> Option<RecoveredJournal<'
     }
     let fields = header.strip_prefix(HEADER_V3).or_else(|| header.strip_prefix(HEADER_V2))?;
     let (run, syncs) = fields.split_once(' ')?;
-    let (run, bytes) = (hex::decode(run).ok()?, bytes.get(PAGE_BYTES..)?);
+    let run = hex::decode(run).ok()?;
+    let bytes = bytes.get(PAGE_BYTES..)?;
     let records = JournalRecords { run, alignment: PAGE_BYTES, bytes, next_number: None };
     Some(RecoveredJournal { may_be_truncated: syncs != SYNCED_FLAG && torn(syncs), records })
 }
@@ -238,7 +239,8 @@ impl JournalRecord<'_> {
         &self,
         mut is_wanted: impl FnMut(Hash) -> bool,
     ) -> io::Result<Vec<Payload>> {
-        let (mut rest, mut blocks) = (self.blocks, Vec::new());
+        let mut rest = self.blocks;
+        let mut blocks = Vec::new();
         while !rest.is_empty() {
             let (hash, form, stored) = take_block(&mut rest).ok_or(io::ErrorKind::InvalidData)?;
             if is_wanted(hash) {
@@ -296,7 +298,8 @@ mod tests {
     }
 
     fn test_record(run: &RunId, number: u64) -> Vec<u8> {
-        let (one, two) = (test_batch(1), test_batch(2).with_stored_block(Hash([7; 32])));
+        let one = test_batch(1);
+        let two = test_batch(2).with_stored_block(Hash([7; 32]));
         encode_record(run, number, &[(&one, one.stored), (&two, two.stored)], &[])
     }
 
@@ -327,7 +330,8 @@ mod tests {
         let encode = |level| {
             crate::block::encoding::encode_block(vec![level; 5000].into(), (level > 0).then_some(1))
         };
-        let (plain, compressed) = (encode(0), encode(1));
+        let plain = encode(0);
+        let compressed = encode(1);
         let mut bytes = build_journal(&[]);
         bytes.extend(encode_record(&RUN, 1, &[(&test_batch(1), None)], &[&plain, &compressed]));
         assert_eq!(bytes.len(), 3 * PAGE_BYTES);

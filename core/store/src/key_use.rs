@@ -34,7 +34,8 @@ pub fn find_cluster_key(sse: Option<Sse>) -> Option<KeyId> {
 
 pub(super) fn record_use(writer: &mut dyn Writer, sse: Option<Sse>) -> Result<(), StoreError> {
     let Some(id) = find_cluster_key(sse) else { return Ok(()) };
-    let (row_key, used) = (row_key(id), table::encode(&true));
+    let row_key = row_key(id);
+    let used = table::encode(&true);
     if writer.get(Table::Meta, &row_key)?.as_ref() == Some(&used) {
         return Ok(());
     }

@@ -150,13 +150,15 @@ impl<'a> ShardMerger<'a> {
 
     /// Skips rows that do not belong in the listing.
     fn read_next_head(&mut self, shard: usize) -> Result<Option<ShardHead>, StoreError> {
-        let (plan, table) = (self.plan, self.plan.table);
+        let plan = self.plan;
+        let table = self.plan.table;
         // Other replicas' pages need deletions for the merge, but not under a common prefix, which only live rows
         // prove.
         let lists_tombstone = |key: &[u8]| plan.merged && plan.common_prefix(key).is_none();
         let cursor = &mut self.shards[shard].cursor;
         while cursor.advance()? {
-            let (row_key, value) = (cursor.key(), cursor.value());
+            let row_key = cursor.key();
+            let value = cursor.value();
             let is_damaged = is_damaged(table, value);
             let is_live = if table == Table::Upload {
                 !is_damaged && table::decode::<UploadRow>(table, value)?.is_open()
@@ -197,7 +199,8 @@ impl<'a> ShardMerger<'a> {
     /// Moves every shard past the keys that begin with `prefix`, as the smallest head does. Returns the witnesses of
     /// the prefix, if requested.
     fn skip_prefix(&mut self, prefix: &[u8]) -> Result<Vec<Witness>, StoreError> {
-        let (mut witnesses, mut matching_shards) = (Vec::new(), Vec::new());
+        let mut witnesses = Vec::new();
+        let mut matching_shards = Vec::new();
         while let Some(Reverse(head)) = self.heads.peek()
             && head.key.starts_with(prefix)
         {

@@ -197,7 +197,8 @@ mod tests {
 
     #[test]
     fn block_is_accepted_only_with_references_and_without_a_pending_fetch() {
-        let (block, row_key) = (Hash([1; 32]), key::block_count(Hash([1; 32])));
+        let block = Hash([1; 32]);
+        let row_key = key::block_count(Hash([1; 32]));
         for (refs, pending, is_accepted) in [
             (1, None, true),
             (0, None, false),

@@ -281,7 +281,8 @@ fn recount_fingerprints(
         } else {
             (&[][..], None)
         };
-        let (mut actual, mut damaged) = (Fingerprint::default(), false);
+        let mut actual = Fingerprint::default();
+        let mut damaged = false;
         let mut cursor = snapshot.cursor(table, from, until)?;
         while cursor.advance()? {
             damaged |= is_damaged(table, cursor.value());

@@ -109,8 +109,10 @@ impl Db {
             let database = builder
                 .create_with_backend(SectorGuard { file: backend, damage: Arc::clone(&damage) })?;
             let (format, boot) = increment_boot_counter(&database)?;
-            let (shared_snapshot, journal) = (Mutex::default(), Mutex::default());
-            let (replaced, metrics) = (Mutex::default(), Arc::default());
+            let shared_snapshot = Mutex::default();
+            let journal = Mutex::default();
+            let replaced = Mutex::default();
+            let metrics = Arc::default();
             let db = Self {
                 database,
                 format,

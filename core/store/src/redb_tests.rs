@@ -452,7 +452,8 @@ fn compaction_releases_the_pages_of_deleted_rows() {
     };
     let db = open_db(&disk);
     change(&db, 0..ROWS, Some(&[7; 6000]));
-    let (full, used) = (len(), db.used_bytes().expect("it is readable"));
+    let full = len();
+    let used = db.used_bytes().expect("it is readable");
     assert!(used >= ROWS * 6000 && used <= full, "{used} of {full} bytes");
     change(&db, ROWS / 50..ROWS, None);
     let used = db.used_bytes().expect("it is readable");

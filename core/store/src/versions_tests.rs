@@ -34,7 +34,8 @@ fn id_at(n: u64) -> VersionId {
 fn write_ops(n: u64, content: Content, slot: Option<VersionSlot>) -> Vec<Op> {
     let row = ObjectRow { slot, ..ObjectRow::new(id_at(n), content) };
     let inline = row.content.meta().map(|_| n.to_string().into());
-    let (table, key) = (Table::Object, row_key());
+    let table = Table::Object;
+    let key = row_key();
     let kept = row.to_version_row(&key, false);
     let kept = kept.map(|(key, row)| Op::merge(key, &row));
     let current = Op::Merge { table, key, value: table::encode(&row), inline };
@@ -85,7 +86,8 @@ fn read_counter(store: &MapStore) -> CounterRow {
 
 #[test]
 fn versioned_replicas_converge_in_any_write_order() {
-    let (null, with_id) = (Some(VersionSlot::Null), Some(VersionSlot::Id));
+    let null = Some(VersionSlot::Null);
+    let with_id = Some(VersionSlot::Id);
     let writes = [
         put_ops(10, None),
         write_ops(11, Content::Deleted, None),
@@ -101,7 +103,8 @@ fn versioned_replicas_converge_in_any_write_order() {
     ];
     let mut first = MapStore::default();
     writes.iter().for_each(|ops| apply_ops(&mut first, ops.clone()));
-    let (expected, row_key) = (replica_state(&first), row_key());
+    let expected = replica_state(&first);
+    let row_key = row_key();
     assert_eq!(read_text(&first, &row_key).as_deref(), Some("19"));
     assert_eq!(read_text(&first, &key::version(&row_key, None)).as_deref(), Some("18"));
     assert_eq!(read_text(&first, &key::version(&row_key, Some(id_at(13)))), None);
@@ -126,7 +129,8 @@ fn a_deleted_version_is_readable_while_it_is_current() {
     let mut store = MapStore::default();
     apply_ops(&mut store, put_ops(10, Some(VersionSlot::Id)));
     apply_ops(&mut store, delete_ops(Some(10), 11));
-    let (row_key, version) = (row_key(), key::version(&row_key(), Some(id_at(10))));
+    let version = key::version(&row_key(), Some(id_at(10)));
+    let row_key = row_key();
     assert_eq!(read_text(&store, &row_key).as_deref(), Some("10"));
     let tombstone = store.get(Table::Object, &version).expect("in memory").expect("a tombstone");
     let is_spent = |store: &MapStore| {
@@ -148,7 +152,8 @@ fn a_deleted_version_is_readable_while_it_is_current() {
 fn offloading_an_object_row_keeps_the_payload_of_its_version_row() {
     let mut store = MapStore::default();
     apply_ops(&mut store, put_ops(10, Some(VersionSlot::Id)));
-    let (table, row_key) = (Table::Object, row_key());
+    let table = Table::Object;
+    let row_key = row_key();
     let version = key::version(&row_key, Some(id_at(10)));
     apply_ops(&mut store, vec![Op::Forget { table, key: row_key.clone() }]);
     assert_eq!(read_text(&store, &version).as_deref(), Some("10"));
@@ -162,7 +167,8 @@ fn offloading_an_object_row_keeps_the_payload_of_its_version_row() {
 
 #[test]
 fn removing_an_outdated_object_row_keeps_the_null_version_payload() {
-    let (table, key) = (Table::Object, row_key());
+    let table = Table::Object;
+    let key = row_key();
     for removal in [Op::Remove { table, key: key.clone() }, Op::Forget { table, key }] {
         let mut store = MapStore::default();
         apply_ops(&mut store, put_ops(10, None));

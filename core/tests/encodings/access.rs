@@ -69,7 +69,8 @@ fn sample_lifecycle_rules() -> Vec<LifecycleRule> {
 }
 
 fn sample_reshard() -> Reshard {
-    let (key, at) = (KeyBound::Through(b"k".to_vec()), Timestamp(1_700_000_000_000));
+    let key = KeyBound::Through(b"k".to_vec());
+    let at = Timestamp(1_700_000_000_000);
     Reshard {
         since: Stamp(1 << 33),
         first_shard: 256,

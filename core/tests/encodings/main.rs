@@ -274,7 +274,8 @@ fn check_event_rows(samples: &mut EncodingSamples) {
         prefix: None,
         suffix: None,
     };
-    let (prefix, suffix) = (Some("img/".to_owned()), Some(".jpg".to_owned()));
+    let prefix = Some("img/".to_owned());
+    let suffix = Some(".jpg".to_owned());
     let whole = NotificationRule { kind: Destination::Topic, prefix, suffix, ..bare.clone() };
     let function = NotificationRule { kind: Destination::Function, ..bare.clone() };
     let notifications = lww(vec![whole, bare, function]);
@@ -296,7 +297,8 @@ fn check_event_rows(samples: &mut EncodingSamples) {
         arrived_at: None,
     };
     check_row(samples, Table::Event, "event.plain", &bare);
-    let (sender, address) = (Some("MK123".to_owned()), Some("192.0.2.1".to_owned()));
+    let sender = Some("MK123".to_owned());
+    let address = Some("192.0.2.1".to_owned());
     let whole = EventRow {
         version: Some(version_id(1).to_string()),
         object: Some((1 << 40, "ab".repeat(16))),

@@ -157,8 +157,8 @@ mod tests {
     #[test]
     fn replayed_and_reordered_records_fail_to_decrypt() {
         let (mut ours, mut theirs) = cipher_pair(Cipher::AesGcm, 100);
-        let (first, second) =
-            (encrypt_record(&mut ours, b"first"), encrypt_record(&mut ours, b"second"));
+        let first = encrypt_record(&mut ours, b"first");
+        let second = encrypt_record(&mut ours, b"second");
         assert!(theirs.decrypt(&mut second.clone()).is_err());
         let (mut ours, mut theirs) = cipher_pair(Cipher::AesGcm, 100);
         assert_eq!(encrypt_record(&mut ours, b"first"), first);

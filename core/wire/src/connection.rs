@@ -189,7 +189,8 @@ impl Connection {
             return false;
         }
         let pieces = self.share.find_pieces(now.mono, session.throttle.find_piece(now.mono));
-        let (frame_start, mut cargo) = (out.len(), Cargo::Urgent);
+        let frame_start = out.len();
+        let mut cargo = Cargo::Urgent;
         if let Some((token, arrived_at)) = session.keepalive.take_pong() {
             put_pong(out, token, (session.version >= TIMED_PONG_VERSION).then_some(arrived_at));
         } else if let Some(token) = session.keepalive.take_ping(now, session.throttle.sent_bytes) {

@@ -85,7 +85,9 @@ pub(super) const FAILED_TOO_LONG: u8 = 1;
 pub(super) fn decode_frame<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireError> {
     const TRUNCATED: WireError = WireError::Protocol("a frame is cut off");
     let mut header = record.get(..FRAME_HEADER_LEN).ok_or(TRUNCATED)?;
-    let (code, len, stream) = (header.get_u8(), usize::from(header.get_u16()), header.get_u64());
+    let code = header.get_u8();
+    let len = usize::from(header.get_u16());
+    let stream = header.get_u64();
     let mut body = record.get(FRAME_HEADER_LEN..FRAME_HEADER_LEN + len).ok_or(TRUNCATED)?;
     *record = &record[FRAME_HEADER_LEN + len..];
     let frame = match code {
@@ -93,7 +95,8 @@ pub(super) fn decode_frame<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireE
             let kind = if code == REQUEST { MessageKind::Request } else { MessageKind::Response };
             let class = decode_priority(body.get_u8())
                 .ok_or(WireError::Protocol("a class there is not"))?;
-            let (head, payload) = (body.get_u32(), body.get_u32());
+            let head = body.get_u32();
+            let payload = body.get_u32();
             Frame::Begin { kind, stream, priority: class, head, payload, data: body }
         }
         REQUEST_MORE => Frame::Continuation { kind: MessageKind::Request, stream, data: body },
@@ -101,8 +104,8 @@ pub(super) fn decode_frame<'a>(record: &mut &'a [u8]) -> Result<Frame<'a>, WireE
         CANCEL => Frame::Cancel { stream },
         FAILED if len >= 1 => Frame::Failed { stream, code: body.get_u8() },
         CREDIT if len >= 6 => {
-            let (kind, class) =
-                (MessageKind::from_byte(body.get_u8()), decode_priority(body.get_u8()));
+            let kind = MessageKind::from_byte(body.get_u8());
+            let class = decode_priority(body.get_u8());
             let (Some(kind), Some(priority)) = (kind, class) else {
                 return Err(WireError::Protocol("credit for a class there is not"));
             };
@@ -248,7 +251,9 @@ mod tests {
         for cut in 0..out.len() {
             assert!(decode_frame(&mut &out[..cut]).is_err(), "{cut} bytes");
         }
-        let (kind, priority, data) = (MessageKind::Request, Priority::Bulk, &b"hello"[..]);
+        let kind = MessageKind::Request;
+        let priority = Priority::Bulk;
+        let data = &b"hello"[..];
         let whole = Frame::Begin { kind, stream: 1, priority, head: 2, payload: 3, data };
         assert_eq!(decode_frame(&mut &out[..]), Ok(whole));
     }

@@ -18,7 +18,8 @@ impl FuzzPeer {
         let identity = |name| Identity::new([name; 32], [42; 32], true);
         let mut dialer = Connection::dial(&identity(1), None, Seed::new([1; 32]), now);
         let mut victim = Connection::accept(&identity(2), Seed::new([2; 32]), now);
-        let (mut to_victim, mut to_dialer) = (BytesMut::new(), BytesMut::new());
+        let mut to_victim = BytesMut::new();
+        let mut to_dialer = BytesMut::new();
         while dialer.poll_output(now, &mut to_victim) | victim.poll_output(now, &mut to_dialer) {
             victim.handle_input(now, &mut to_victim)?;
             dialer.handle_input(now, &mut to_dialer)?;

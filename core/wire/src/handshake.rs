@@ -75,7 +75,8 @@ impl Handshaker {
         if progress.expects_last_message {
             return self.finish(progress, &message, output).map(Some);
         }
-        let (mut payload, mut hello) = ([0; HANDSHAKE_MAX], Hello::ours().encode());
+        let mut payload = [0; HANDSHAKE_MAX];
+        let mut hello = Hello::ours().encode();
         let name = progress.handshake.read(&message, &mut payload)?;
         let mut secrets = self.identity.preferred_secrets.iter();
         if let Some(secret) = secrets.find(|secret| name_secret(secret) == name) {
@@ -98,7 +99,8 @@ impl Handshaker {
         let (version, cipher) = ours.negotiate(theirs)?;
         let (first, second) = if self.is_dialer { (ours, theirs) } else { (theirs, ours) };
         let prologue = [first.encode(), second.encode()].concat();
-        let (identity, seed) = (&self.identity, self.seed.clone());
+        let identity = &self.identity;
+        let seed = self.seed.clone();
         let mut handshake = Handshake::new(identity, seed, cipher, &prologue, self.is_dialer);
         if self.is_dialer {
             let offer = identity.preferred_secrets.first().map(name_secret);

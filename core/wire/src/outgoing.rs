@@ -81,7 +81,8 @@ impl OutgoingRequests {
         timeout: RequestTimeout,
         has_payload: bool,
     ) -> u64 {
-        let (stream, began_at) = (self.next_stream, now.mono);
+        let stream = self.next_stream;
+        let began_at = now.mono;
         let deadline = timeout.deadline(began_at, began_at);
         self.next_stream += 2;
         let request = OpenRequest {

@@ -82,8 +82,10 @@ impl RateAverage {
         }
         let old = if pause > PAUSE_MAX { RateSample::default() } else { self.smoothed };
         let new = std::mem::take(&mut self.sample);
-        let (bytes, time) = (old.bytes / 4 * 3 + new.bytes, old.time / 4 * 3 + new.time);
-        (self.smoothed, self.sampled_at) = (RateSample { bytes, time }, Some(now));
+        let bytes = old.bytes / 4 * 3 + new.bytes;
+        let time = old.time / 4 * 3 + new.time;
+        self.smoothed = RateSample { bytes, time };
+        self.sampled_at = Some(now);
         let rate = u128::from(bytes) * 1_000_000 / time.as_micros().max(1);
         Some(Rate { bytes_per_second: u64::try_from(rate).unwrap_or(u64::MAX), at: now })
     }
@@ -134,7 +136,8 @@ mod tests {
     #[test]
     fn background_blocks_that_yield_do_not_lower_the_rate_of_the_line() {
         use Priority::{Background, Bulk};
-        let (mut meter, mut now) = (RateMeter::default(), Instant(0));
+        let mut meter = RateMeter::default();
+        let mut now = Instant(0);
         let seconds =
             [(Background, 5), (Bulk, 900), (Background, 7), (Background, 1000), (Bulk, 20)];
         let reports = seconds.map(|(class, bytes)| {

@@ -17,7 +17,8 @@ pub(super) struct PartialMessage {
 impl PartialMessage {
     /// A message with these lengths, still without data.
     pub fn new(head_len: u32, payload: u32) -> Result<Self, WireError> {
-        let (head_len, len) = (head_len as usize, head_len.saturating_add(payload) as usize);
+        let len = head_len.saturating_add(payload) as usize;
+        let head_len = head_len as usize;
         if len > MESSAGE_MAX {
             return Err(WireError::Protocol("a message is longer than any may be"));
         }
@@ -72,8 +73,8 @@ impl ReceiveWindows {
         priority: Priority,
         len: usize,
     ) -> Result<u32, WireError> {
-        let (window, charge) =
-            (WINDOW_BYTES[priority as usize], credit_cost(len, WINDOW_BYTES[priority as usize]));
+        let window = WINDOW_BYTES[priority as usize];
+        let charge = credit_cost(len, WINDOW_BYTES[priority as usize]);
         let held = &mut self.held[kind as usize][priority as usize];
         // Credit is still in use until the peer knows that it was returned.
         let in_use = *held + self.freed[kind as usize][priority as usize];

@@ -355,7 +355,8 @@ impl Outbox {
             self.was_bulk = priority == Bulk;
         }
         let is_last = message.remaining() == 0;
-        let (kind, stream) = (message.kind, message.stream);
+        let kind = message.kind;
+        let stream = message.stream;
         let written = WrittenFrame { kind, priority, stream, wire_number, is_last, cargo };
         if !is_last {
             class.put_back(message);

@@ -117,7 +117,8 @@ impl Throttle {
     }
 
     fn adjust_rate(&mut self, now: Instant, line: &LineState) {
-        let (target, rate_min) = (self.compute_target(), self.compute_rate_min());
+        let target = self.compute_target();
+        let rate_min = self.compute_rate_min();
         if line.last_queue > target || line.queue > target / 2.0 {
             self.calm_rounds = 0.0;
         } else if line.delivery_rate > 0.6 * self.rate {

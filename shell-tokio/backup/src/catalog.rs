@@ -75,7 +75,8 @@ impl<'a> Catalog<'a> {
         let mut names = BTreeSet::from_iter(folder.root.list_names(&dir)?);
         let pending = folder.pending.keys().filter(|file| parent_of(file) == dir);
         names.extend(pending.map(|file| file[dir.len() + 1..].to_owned()));
-        let (segments, unreadable) = (BTreeMap::new(), Vec::new());
+        let segments = BTreeMap::new();
+        let unreadable = Vec::new();
         let mut catalog = Self { folder, dir, segments, unreadable, next_number: 1 };
         for number in names.iter().filter_map(|name| name.strip_suffix(".jsonl")?.parse().ok()) {
             catalog.next_number = catalog.next_number.max(u64::saturating_add(number, 1));

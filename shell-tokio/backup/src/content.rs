@@ -72,7 +72,9 @@ impl<'a> ContentVerifier<'a> {
             self.hasher.update(own);
             let sum = std::mem::replace(&mut self.hasher, Hasher::new(Algorithm::Md5)).finish();
             self.part_sums.extend(<[u8; 16]>::try_from(sum.value).ok());
-            (self.parts, self.part_len, bytes) = (later, 0, rest);
+            self.parts = later;
+            self.part_len = 0;
+            bytes = rest;
         }
         self.hasher.update(bytes);
         self.part_len += bytes.len() as u64;
@@ -82,7 +84,8 @@ impl<'a> ContentVerifier<'a> {
     pub fn finish(mut self) -> (bool, Option<String>) {
         // Ends the empty parts of an empty object.
         self.update(&[]);
-        let (sum, etag) = (self.hasher.finish(), &self.object.etag);
+        let sum = self.hasher.finish();
+        let etag = &self.object.etag;
         let is_match = match &self.expected {
             Expected::Checksum(value) => *value == sum.value,
             Expected::Etag if self.part_sums.is_empty() => digest::to_hex(&sum.value) == *etag,

@@ -198,7 +198,8 @@ mod system {
     use mews_base::syncfs;
 
     pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
-        let (magic, system) = (rustix::fs::statfs(dir)?.f_type.into(), rustix::system::uname());
+        let magic = rustix::fs::statfs(dir)?.f_type.into();
+        let system = rustix::system::uname();
         let is_reliable = syncfs::is_reliable(magic, &system.release().to_string_lossy());
         is_reliable.then(|| File::open(dir)).transpose()
     }

@@ -14,7 +14,8 @@ use crate::{
 
 /// The oldest run to keep: the one whose state was in force at `now - keep`. `starts` has the numbers and times of runs.
 fn find_oldest_kept(starts: &[(u64, Timestamp)], now: Timestamp, keep: Duration) -> Option<u64> {
-    let (mut oldest, mut latest) = (None, Timestamp(0));
+    let mut oldest = None;
+    let mut latest = Timestamp(0);
     // A run with a date in the future has had a wrong clock. So has one that seems older than an earlier one.
     for (number, started) in starts.iter().filter(|(_, started)| *started <= now) {
         latest = latest.max(*started);

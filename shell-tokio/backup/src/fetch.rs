@@ -124,7 +124,8 @@ impl KeyFetcher<'_> {
         let mut contents: HashMap<String, Content> = HashMap::new();
         for entry in &task.old {
             let Some(file) = entry.content_file() else { continue };
-            let (stored, facts) = (Some(file.to_owned()), ContentFacts::of(entry));
+            let stored = Some(file.to_owned());
+            let facts = ContentFacts::of(entry);
             let content = Content { stored, facts, ..Content::default() };
             contents.insert(identify_content(self.folder, &entry.object), content);
         }
@@ -156,7 +157,8 @@ impl KeyFetcher<'_> {
             let id = identify_content(self.folder, &entry.object);
             let content = contents.entry(id.clone()).or_default();
             if content.is_intact || self.check_stored(content, entry, age == 0)? {
-                (content.is_intact, entry.missing) = (true, None);
+                content.is_intact = true;
+                entry.missing = None;
                 continue;
             }
             let reserved = task.place.as_ref().filter(|_| task.is_reserved && age == 0);
@@ -168,8 +170,9 @@ impl KeyFetcher<'_> {
             entry.missing = match self.stage_content(&entry.object, &staged, task.decrypts) {
                 Ok(facts) => {
                     let content = contents.entry(id).or_default();
-                    (content.staged, content.facts, content.is_intact) =
-                        (Some(staged), facts, true);
+                    content.staged = Some(staged);
+                    content.facts = facts;
+                    content.is_intact = true;
                     None
                 }
                 Err(ReadError::Changed) => {
@@ -269,7 +272,8 @@ impl KeyFetcher<'_> {
             Some(place) if place.ends_with('/') => (Some(place), None),
             place => (None, place),
         };
-        let (mut outcome, mut files) = (KeyOutcome::default(), HashMap::new());
+        let mut outcome = KeyOutcome::default();
+        let mut files = HashMap::new();
         for entry in &mut entries {
             if !has_content(&entry.object) {
                 outcome.copied += u64::from(entry.first_run == self.run);

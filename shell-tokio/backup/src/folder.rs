@@ -78,7 +78,8 @@ impl Folder {
         let open = |path: &Path| OpenOptions::new().append(true).create(true).open(path);
         let lock = root.attempt("write", LOCK_FILE, open)?;
         check_lock(&root, lock.try_lock())?;
-        let (dir, cluster_id) = (dir.display(), cluster_id.to_owned());
+        let dir = dir.display();
+        let cluster_id = cluster_id.to_owned();
         let stored = read_identity(&root)?;
         let identity = match stored.clone() {
             Some(identity) if adopts || identity.cluster_id == cluster_id => {

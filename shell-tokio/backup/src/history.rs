@@ -15,7 +15,8 @@ pub fn merge_history(old: &[Entry], listed: &[ObjectRecord], run: u64) -> Vec<En
         present.map(|(at, entry)| (&entry.object.version_id, at)).collect();
     let retire =
         |entry: &Entry| Entry { gone_in_run: entry.gone_in_run.or(Some(run)), ..entry.clone() };
-    let (mut entries, mut next) = (Vec::new(), 0);
+    let mut entries = Vec::new();
+    let mut next = 0;
     for object in listed {
         let position = positions.get(&object.version_id).copied().filter(|at| *at >= next);
         match position.filter(|at| old[*at].object == *object) {

@@ -46,7 +46,8 @@ impl RunProgress {
     pub fn format_line(&self, elapsed: Duration) -> String {
         let rate = (self.copied_bytes as f64 / elapsed.as_secs_f64().max(0.001)) as u64;
         let Self { objects, copied, copied_bytes, .. } = *self;
-        let (bytes, rate) = (BinarySize(copied_bytes), BinarySize(rate));
+        let bytes = BinarySize(copied_bytes);
+        let rate = BinarySize(rate);
         format!("compared {}, copied {copied}, {bytes}, {rate}/s", format_objects(objects))
     }
 }
@@ -94,7 +95,8 @@ impl RunReport {
             ));
         }
         if self.retired > 0 {
-            let (retired, keep) = (format_objects(self.retired), format_keep(self.keep));
+            let retired = format_objects(self.retired);
+            let keep = format_keep(self.keep);
             lines.push(format!("Deleted or changed in the store, and kept for {keep}: {retired}."));
         }
         let copied = format!("{}, {}", format_objects(copied), BinarySize(copied_bytes));

@@ -168,7 +168,8 @@ impl Bench {
     }
 
     fn read_state(&self, run: u64) -> Objects {
-        let (folder, mut objects) = (Folder::open_for_reading(&self.dir).unwrap(), Objects::new());
+        let folder = Folder::open_for_reading(&self.dir).unwrap();
+        let mut objects = Objects::new();
         let mut reader = Catalog::open(&folder, "files").unwrap().read_keys("");
         while let Some(entries) = reader.next_key().unwrap() {
             for entry in entries.into_iter().filter(|entry| entry.is_in_run(run)) {
@@ -223,7 +224,8 @@ fn current_versions_are_ordinary_files_with_their_time() {
 #[test]
 fn odd_keys_stay_inside_their_bucket() {
     let bench = Bench::new();
-    let (long, deep) = ("é".repeat(300), "/".repeat(1000));
+    let long = "é".repeat(300);
+    let deep = "/".repeat(1000);
     let words = format!(
         "../../out=1 ../.mews/lock=2 /abs=3 a=4 a/b=5 a//b=6 .=7 dir/=8 nul\0=9 {long}=10 {deep}x=11 {deep}="
     );
@@ -335,9 +337,10 @@ fn failed_listing_retires_nothing_behind_it() {
 
 #[test]
 fn key_that_changes_after_its_listing_is_copied_as_it_is_then() {
-    let (listed, later) = (parse_objects("a=1 b=2 c=3,4"), parse_objects("a=5 c=4,6"));
-    let (bench, store) =
-        (Bench::new(), MemoryStore { listed, later: Some(later.clone()), ..Default::default() });
+    let listed = parse_objects("a=1 b=2 c=3,4");
+    let later = parse_objects("a=5 c=4,6");
+    let bench = Bench::new();
+    let store = MemoryStore { listed, later: Some(later.clone()), ..Default::default() };
     assert_eq!(bench.run_with(&store, bench.options()).describe_failure(), None);
     assert_eq!(bench.read_state(1), later);
     assert_eq!(bench.list_files("files"), ["/a=5", "/c=6"]);
@@ -376,7 +379,8 @@ fn verification_finds_a_flipped_bit_in_any_file() {
     let files = bench.list_files("");
     let files = files.iter().filter_map(|file| file.split_once('=').filter(|it| !it.1.is_empty()));
     for (file, content) in files {
-        let (path, mut rotten) = (bench.dir.join(&file[1..]), content.as_bytes().to_vec());
+        let path = bench.dir.join(&file[1..]);
+        let mut rotten = content.as_bytes().to_vec();
         rotten[content.len() / 2] ^= 1;
         fs::write(&path, rotten).unwrap();
         assert_eq!(bench.list_damage().len(), 1, "{file}");
@@ -498,7 +502,8 @@ fn foreign_busy_and_unmounted_targets_are_refused() {
 
 #[test]
 fn later_format_is_refused() {
-    let (bench, mut line) = (Bench::new(), Vec::new());
+    let bench = Bench::new();
+    let mut line = Vec::new();
     bench.back_up("a=1");
     format::push_line(&mut line, &serde_json::json!({ "format": 2 }));
     fs::write(bench.dir.join(format::IDENTITY_FILE), line).unwrap();

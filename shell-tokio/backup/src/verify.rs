@@ -64,7 +64,8 @@ fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCou
     if folder.identity.is_none() {
         report.damage.add(folder.describe_damage(IDENTITY_FILE));
     }
-    let (numbers, mut counts) = (folder.list_runs()?, RecordedCounts::new());
+    let numbers = folder.list_runs()?;
+    let mut counts = RecordedCounts::new();
     if numbers.is_empty() {
         report.omissions.add("no run is recorded".to_owned());
     }

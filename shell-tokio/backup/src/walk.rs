@@ -78,16 +78,23 @@ pub fn walk_bucket(
     listing: KeyListing<'_>,
     report: &mut RunReport,
 ) -> Result<bool, String> {
-    let (root, name) = (&run.folder.root, state.folder.as_str());
-    let ((tasks, queue), (finished, results)) = (mpsc::channel(), mpsc::channel());
+    let root = &run.folder.root;
+    let name = state.folder.as_str();
+    let (tasks, queue) = mpsc::channel();
+    let (finished, results) = mpsc::channel();
     let queue: Mutex<Receiver<(Ticket, KeyTask)>> = Mutex::new(queue);
-    let (source, transfer, number, repairs) = (run.source, &run.transfer, report.run, run.repairs);
+    let source = run.source;
+    let transfer = &run.transfer;
+    let number = report.run;
+    let repairs = run.repairs;
     std::thread::scope(|scope| {
         for finished in std::iter::repeat_n(finished, run.threads) {
             let queue = &queue;
             scope.spawn(move || {
                 let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
-                let (folder, bucket, reader) = (name, &state.bucket, source.open_reader());
+                let folder = name;
+                let bucket = &state.bucket;
+                let reader = source.open_reader();
                 let mut fetcher =
                     KeyFetcher { root, folder, bucket, reader, transfer, run: number, repairs };
                 while let Ok((ticket, task)) = take() {
@@ -130,7 +137,8 @@ pub fn walk_bucket(
 
 impl BucketWalk<'_> {
     fn compare_keys(&mut self, listing: KeyListing<'_>) -> Result<bool, String> {
-        let (mut stored, mut last_key) = (self.catalog.read_keys(""), None);
+        let mut stored = self.catalog.read_keys("");
+        let mut last_key = None;
         for listed in listing {
             let listed = listed.and_then(|versions| match versions.first() {
                 Some(first) if last_key.as_ref() < Some(&first.key) => Ok(versions),

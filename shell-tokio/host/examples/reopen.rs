@@ -48,7 +48,8 @@ fn open_backend(path: &Path) -> Result<FileBackend, Box<dyn Error>> {
 fn open_database(path: &Path) -> Result<Db, Box<dyn Error>> {
     let delays = DeletionDelays { block: Duration::ZERO, tombstone: Duration::ZERO };
     let db = Db::open(open_backend(path)?, CACHE_BYTES, delays)?;
-    let (journal, run) = (path.with_extension("journal"), [1; 16]);
+    let journal = path.with_extension("journal");
+    let run = [1; 16];
     if let Ok(left) = std::fs::read(&journal) {
         let left = journal::parse_journal(&left, "").map_err(|error| format!("{error:?}"))?;
         println!("{:?}", db.replay(Some(left))?);

@@ -69,7 +69,9 @@ fn run_command(words: &[String], title: &str, text: &str, limit: Duration) -> io
     let mut command = Command::new(&words[0]);
     command.args(&words[1..]).env_clear().envs(variables).env("MEWS_ALERT_TITLE", title);
     command.stdin(input).stdout(Stdio::null()).stderr(error_writer).process_group(0);
-    let (mut child, began, mut quoted) = (command.spawn()?, Instant::now(), Vec::new());
+    let mut child = command.spawn()?;
+    let began = Instant::now();
+    let mut quoted = Vec::new();
     loop {
         let status = child.try_wait()?;
         match (&mut errors).take(1 << 16).read_to_end(&mut quoted) {

@@ -195,7 +195,8 @@ impl PoolClient {
 
     /// Takes a place among the paused downloads, if one is free.
     pub fn reserve_pause(&self) -> Option<OwnedSemaphorePermit> {
-        let (pool, is_signed) = (&self.0.pool.0, self.0.is_signed.load(Ordering::Relaxed));
+        let pool = &self.0.pool.0;
+        let is_signed = self.0.is_signed.load(Ordering::Relaxed);
         let places = if is_signed { &pool.signed_pauses } else { &pool.anonymous_pauses };
         Arc::clone(places).try_acquire_owned().ok()
     }
@@ -406,7 +407,8 @@ mod tests {
 
     #[test]
     fn waiter_is_woken_when_memory_is_released() {
-        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let pool = new_pool();
+        let woken = Arc::new(WakeFlag::default());
         let first = woken.poll(&mut pool.new_client().reserve(100, false)).expect("all is free");
         let mut second = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut second).is_none() && !woken.take());
@@ -417,10 +419,11 @@ mod tests {
 
     #[test]
     fn cancelled_reservation_passes_memory_to_next_waiter() {
-        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let pool = new_pool();
+        let woken = Arc::new(WakeFlag::default());
         let first = woken.poll(&mut pool.new_client().reserve(10, false)).expect("all is free");
-        let (mut second, mut third) =
-            (pool.new_client().reserve(10, false), pool.new_client().reserve(10, false));
+        let mut second = pool.new_client().reserve(10, false);
+        let mut third = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut second).is_none() && woken.poll(&mut third).is_none());
         // The last of the two is served first, and then dropped.
         drop(first);
@@ -432,7 +435,8 @@ mod tests {
 
     #[test]
     fn bytes_hold_their_permit_until_the_last_slice_is_dropped() {
-        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let pool = new_pool();
+        let woken = Arc::new(WakeFlag::default());
         let response = ResponseMemory::new(pool.new_client());
         assert!(!response.reserve_spare(10, false), "it would take more than half");
         let mut reserving = Box::pin(response.clone().reserve(10, false));
@@ -456,7 +460,8 @@ mod tests {
             client.reserve_pause()
         };
         let fill = |is_anonymous| (0..200).filter_map(|_| pause(is_anonymous)).collect::<Vec<_>>();
-        let (anonymous, signed) = (fill(true), fill(false));
+        let anonymous = fill(true);
+        let signed = fill(false);
         assert_eq!((anonymous.len(), signed.len()), (32, 128));
         drop(signed);
         assert!(pause(true).is_none() && pause(false).is_some());
@@ -464,7 +469,8 @@ mod tests {
 
     #[test]
     fn failed_block_load_releases_its_reservation() {
-        let (pool, woken) = (new_pool(), Arc::new(WakeFlag::default()));
+        let pool = new_pool();
+        let woken = Arc::new(WakeFlag::default());
         let response = ResponseMemory::new(pool.new_client());
         for _ in 0..2 {
             let mut reserving = Box::pin(response.clone().reserve(10, false));
@@ -476,7 +482,8 @@ mod tests {
     fn stalled_client_is_evicted_when_others_wait_for_memory() {
         let pool =
             MemoryPool::with_watchdog(Direction::Download, 10, Clock::start()).expect("a thread");
-        let (stalled, woken) = (pool.new_client(), Arc::new(WakeFlag::default()));
+        let stalled = pool.new_client();
+        let woken = Arc::new(WakeFlag::default());
         let held = woken.poll(&mut stalled.reserve(10, false)).expect("all is free");
         let mut next = pool.new_client().reserve(10, false);
         assert!(woken.poll(&mut next).is_none());

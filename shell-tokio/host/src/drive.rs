@@ -64,7 +64,8 @@ pub(crate) async fn drive_task<R: Runtime>(
     mut task: Task,
     client: Option<RequestClient<R>>,
 ) -> Option<RequestClient<R>> {
-    let (pending, origin) = (FuturesUnordered::new(), task.origin());
+    let pending = FuturesUnordered::new();
+    let origin = task.origin();
     let mut driver = Driver { host, origin, client, pending, completed: Vec::new() };
     let mut is_disconnected = driver.client.is_none();
     task.start(host.clock.now());
@@ -138,7 +139,8 @@ impl<R: Runtime> Driver<'_, R> {
         {
             return self.completed.push((id, Completion::Read(answer)));
         }
-        let (host, origin) = (Arc::clone(self.host), self.origin);
+        let host = Arc::clone(self.host);
+        let origin = self.origin;
         if let PeerEffect::LoadBlock { hash, .. } = effect
             && at == host.id
             && self.has_reserved()

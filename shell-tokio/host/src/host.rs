@@ -163,7 +163,8 @@ impl<R: Runtime> Host<R> {
                 Completion::Chore(self.blocks.run_chore(chore, Arc::clone(&self.db)).await)
             }
             LocalEffect::Snapshot(command) => {
-                let (snapshots, db) = (Arc::clone(&self.snapshots), Arc::clone(&self.db));
+                let snapshots = Arc::clone(&self.snapshots);
+                let db = Arc::clone(&self.db);
                 let done = self.runtime.run_blocking(move || snapshots.perform(&db, command));
                 Completion::Snapshots(done.await.and_then(|done| done))
             }
@@ -292,7 +293,8 @@ impl<R: Runtime> Host<R> {
             NodeEffect::Close { link } => self.links.close(link),
             NodeEffect::Call { link, priority, message, timeout } => {
                 self.runtime.spawn(async move {
-                    let (links, abandoned) = (&host.links, std::future::pending());
+                    let links = &host.links;
+                    let abandoned = std::future::pending();
                     let memory = message.len();
                     let answer = links.send_request(
                         host.clock,

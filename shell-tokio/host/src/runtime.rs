@@ -118,7 +118,8 @@ pub async fn sleep<R: Runtime>(clock: Clock, at: Option<Instant>) {
 
 /// The result of the future that is ready first; of `first` if both are.
 pub async fn race<T>(first: impl Future<Output = T>, second: impl Future<Output = T>) -> T {
-    let (mut first, mut second) = (pin!(first), pin!(second));
+    let mut first = pin!(first);
+    let mut second = pin!(second);
     poll_fn(|cx| match first.as_mut().poll(cx) {
         Poll::Pending => second.as_mut().poll(cx),
         ready @ Poll::Ready(_) => ready,

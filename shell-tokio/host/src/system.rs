@@ -43,7 +43,8 @@ mod tests {
 
                 #[test]
                 fn cache_hits_have_all_bytes() {
-                    let (mut file, mut read) = (tempfile::tempfile().unwrap(), [0; 4]);
+                    let mut file = tempfile::tempfile().unwrap();
+                    let mut read = [0; 4];
                     file.write_all(b"a page").unwrap();
                     let hit = system::read_from_page_cache(&file, 2, &mut read);
                     assert!(hit != Some(true) || read == *b"page", "{read:?}");

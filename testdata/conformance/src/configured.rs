@@ -113,9 +113,11 @@ fn invalid_config_reports_all_errors_and_prevents_the_start(binary: &Path) {
 
 fn check_reports_unusable_directories(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (config, file) = (dir.path().join("mews.toml"), dir.path().join("file"));
+    let config = dir.path().join("mews.toml");
+    let file = dir.path().join("file");
     write_with_mode(&file, "not a directory", 0o600);
-    let (named, file) = (config.display().to_string(), file.display().to_string());
+    let named = config.display().to_string();
+    let file = file.display().to_string();
     let text = format!(
         "metadata_dir = \"{file}\"\ndata_dir = [\n{{ path = \"{file}/below\", capacity = 1 }},\n{{ path = \"{named}.d\", read_only = true }},\n]\n"
     );
@@ -132,7 +134,8 @@ fn check_reports_unusable_directories(binary: &Path) {
 
 fn config_placeholders_fail_the_check_and_the_first_start(binary: &Path) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (config, meta) = (dir.path().join("mews.toml"), dir.path().join("meta"));
+    let config = dir.path().join("mews.toml");
+    let meta = dir.path().join("meta");
     let text = format!(
         r#"
         metadata_dir = "{}"

@@ -170,7 +170,8 @@ impl Daemon {
 
     /// Restarts a killed daemon with the same directory.
     pub fn start_again(&mut self) {
-        let (args, env_vars) = (self.args.clone(), self.env_vars.clone());
+        let args = self.args.clone();
+        let env_vars = self.env_vars.clone();
         *self = Self::launch_with(&self.binary, Arc::clone(&self.dir), args, env_vars);
     }
 

@@ -127,7 +127,8 @@ fn serve_connection(
     sender: &Sender<WebhookRequest>,
     responses: &mut impl Iterator<Item = &'static str>,
 ) {
-    let (mut bytes, mut piece) = (Vec::new(), [0; 4096]);
+    let mut bytes = Vec::new();
+    let mut piece = [0; 4096];
     while let Ok(count @ 1..) = stream.read(&mut piece) {
         bytes.extend_from_slice(&piece[..count]);
         let text = String::from_utf8_lossy(&bytes);

@@ -143,7 +143,8 @@ fn killed_node_is_exported_without_a_change_of_its_files(binary: &Path) {
     let mut daemon = Daemon::start(binary);
     features::store_all(&daemon, &admin::root_token(&daemon), "old", Level::CURRENT);
     daemon.kill();
-    let (before, target) = (fingerprint_tree(daemon.dir()), Target::new());
+    let before = fingerprint_tree(daemon.dir());
+    let target = Target::new();
     target.export(binary, 0, &[("--dir", daemon.dir())], &["--yes", "--keys"]);
     assert_eq!(fingerprint_tree(daemon.dir()), before);
     target.verify_features(Level::CURRENT);
@@ -158,7 +159,8 @@ fn killed_node_is_exported_without_a_change_of_its_files(binary: &Path) {
 fn read_only_source_is_exported(binary: &Path) {
     /// Permissions do not bind root.
     const NOBODY: u32 = 65_534;
-    let (store, target) = (unpack_store(PREVIOUS_RELEASE), Target::new());
+    let store = unpack_store(PREVIOUS_RELEASE);
+    let target = Target::new();
     // Another user may have no access to the folder of the build.
     let program = store.path().join("mewsd");
     run_command(Command::new("cp").arg(binary).arg(&program), 0);
@@ -185,7 +187,8 @@ fn snapshot_is_exported_with_a_data_directory(binary: &Path) {
     admin::call_ok(&daemon, "POST CreateMetadataSnapshot?node=self", None);
     put(&daemon, "late", b"not in the snapshot");
     daemon.kill();
-    let (meta, data) = (daemon.dir().join(plan::META_DIR), daemon.dir().join(plan::DATA_DIR));
+    let meta = daemon.dir().join(plan::META_DIR);
+    let data = daemon.dir().join(plan::DATA_DIR);
     let mut snapshots = fs::read_dir(meta.join(plan::SNAPSHOTS_DIR)).expect("snapshots");
     let snapshot = snapshots.next().expect("a snapshot").expect("a folder").path();
     let target = Target::new();
@@ -196,7 +199,8 @@ fn snapshot_is_exported_with_a_data_directory(binary: &Path) {
     assert_eq!(target.read_default("late"), None);
 
     // Without the layout, nothing proves that this was the only node.
-    let (copy, target) = (daemon.dir().join("copy.redb"), Target::new());
+    let copy = daemon.dir().join("copy.redb");
+    let target = Target::new();
     fs::rename(snapshot.join(plan::DATABASE), &copy).expect("a file");
     fs::remove_dir_all(meta).expect("a folder");
     let text = target.export(binary, 1, &[("--metadata", &copy), ("--data", &data)], &[]);
@@ -241,7 +245,8 @@ fn damaged_page_is_named_and_other_objects_are_exported(binary: &Path) {
     keys.iter().for_each(|key| put(&daemon, key, b"content"));
     assert!(daemon.terminate().success());
     let path = daemon.dir().join(plan::META_DIR).join(plan::DATABASE);
-    let (bytes, file) = (fs::read(&path).expect("a file"), File::options().write(true).open(&path));
+    let bytes = fs::read(&path).expect("a file");
+    let file = File::options().write(true).open(&path);
     let file = file.expect("a file");
     for (number, page) in bytes.chunks(PAGE).enumerate() {
         // The first byte of a leaf is 1. It stays, because a debug build of redb checks it in all pages at its start.
@@ -258,7 +263,8 @@ fn damaged_page_is_named_and_other_objects_are_exported(binary: &Path) {
 }
 
 fn encrypted_objects_need_consent_and_their_key(binary: &Path) {
-    let (store, target) = (unpack_store(PREVIOUS_RELEASE), Target::new());
+    let store = unpack_store(PREVIOUS_RELEASE);
+    let target = Target::new();
     assert_contains(&target.export(binary, 1, &[("--dir", store.path())], &[]), "--yes");
     assert_eq!(target.read("old-encryption/100"), None);
 
@@ -278,7 +284,8 @@ fn encrypted_objects_need_consent_and_their_key(binary: &Path) {
 
 fn stores_of_earlier_releases_are_exported(binary: &Path) {
     for release in RELEASES {
-        let (store, target) = (unpack_store(release), Target::new());
+        let store = unpack_store(release);
+        let target = Target::new();
         if release.level >= THIRD_RELEASE.level {
             // A power failure may lose the files of blocks that are in the journal.
             fs::remove_file(find_block_file(store.path(), &make_content(40_000))).expect("a file");
@@ -291,7 +298,8 @@ fn stores_of_earlier_releases_are_exported(binary: &Path) {
 }
 
 fn unsafe_sources_and_targets_are_refused(binary: &Path) {
-    let (mut daemon, target) = (Daemon::start(binary), Target::new());
+    let mut daemon = Daemon::start(binary);
+    let target = Target::new();
     assert_contains(&target.export(binary, 1, &[("--dir", daemon.dir())], &[]), "running daemon");
     daemon.kill();
     let other = unpack_store(PREVIOUS_RELEASE);
@@ -312,7 +320,8 @@ fn unsafe_sources_and_targets_are_refused(binary: &Path) {
 #[test]
 #[ignore = "starts a cluster"]
 fn export_merges_nodes_that_are_each_incomplete() {
-    let (binary, smol) = (programs::mewsd(), programs::mewsd_smol());
+    let binary = programs::mewsd();
+    let smol = programs::mewsd_smol();
     let mut cluster = Cluster::start(&[(binary.clone(), "a"), (smol, "b"), (binary.clone(), "c")]);
     put(&cluster.nodes[0], "deleted", b"old");
     cluster.kill(2);
@@ -326,7 +335,8 @@ fn export_merges_nodes_that_are_each_incomplete() {
     assert_eq!(signed::send(&cluster.nodes[2], "DELETE", "deleted", b"").status, 204);
     cluster.kill(2);
 
-    let (first, target) = (cluster.nodes[0].dir().join("mews.toml"), Target::new());
+    let first = cluster.nodes[0].dir().join("mews.toml");
+    let target = Target::new();
     let text = target.export(&binary, 1, &[("--config", &first)], &[]);
     assert_contains(&text, &format!("{} (zone c)", &cluster.id(2)[..16]));
     assert_eq!((target.read_default("early").is_some(), target.read_default("late")), (true, None));

@@ -68,7 +68,8 @@ impl ImportPair {
     }
 
     fn import_garage(&self, args: &[&str]) -> Command {
-        let (admin, s3) = (self.source.admin(), self.source.s3());
+        let admin = self.source.admin();
+        let s3 = self.source.s3();
         let token =
             std::fs::read_to_string(self.source.dir().join("admin.token")).expect("a token");
         let mut command =

@@ -126,7 +126,8 @@ fn shutdown_completes_requests_in_flight(binary: &Path) {
 fn start_error_names_the_port_in_use(binary: &Path) {
     let daemon = Daemon::start(binary);
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (dir, address) = (dir.path().display().to_string(), daemon.s3().to_string());
+    let dir = dir.path().display().to_string();
+    let address = daemon.s3().to_string();
     let text = expect_exit(binary, &quickstart_args(&dir, &address), 1);
     assert!(text.contains(&address) && text.contains("in use"), "{text}");
     assert!(text.contains("--s3-addr"), "{text}");
@@ -277,7 +278,8 @@ fn build_list_request(dir: &Path, address: SocketAddr) -> String {
         let mut lines = credentials.lines().filter_map(|line| line.split_once(" = "));
         lines.find_map(|(key, value)| (key == name).then_some(value)).expect(name)
     };
-    let (id, secret) = (value("aws_access_key_id"), value("aws_secret_access_key"));
+    let id = value("aws_access_key_id");
+    let secret = value("aws_secret_access_key");
     let access = BucketAccess { id, secret, bucket: "default" };
     let target = access.presign_at(address, "GET", "?list-type=2", &[]);
     format!("GET {target} HTTP/1.1\r\nhost: {address}\r\n\r\n")

@@ -374,7 +374,8 @@ fn a_damaged_block_is_counted(binary: &Path) {
     let mut block: Option<PathBuf> = None;
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).expect("a folder").flatten() {
-            let (path, size) = (entry.path(), entry.metadata().map_or(0, |data| data.len()));
+            let path = entry.path();
+            let size = entry.metadata().map_or(0, |data| data.len());
             if path.is_dir() {
                 folders.push(path);
             } else if size == 1 << 20 && path.components().any(|part| part.as_os_str() == "blocks")
@@ -387,7 +388,8 @@ fn a_damaged_block_is_counted(binary: &Path) {
     let mut bytes = fs::read(&block).expect("a block");
     bytes[1000] ^= 1;
     fs::write(&block, bytes).expect("a block");
-    let (target, timeout) = (signed::presign_target(daemon, "GET", "large", &[]), WAIT_TIMEOUT);
+    let target = signed::presign_target(daemon, "GET", "large", &[]);
+    let timeout = WAIT_TIMEOUT;
     let mut conn = RawConnection::connect(daemon.s3());
     conn.send(format!("GET {target} HTTP/1.1\r\nHost: {}\r\n\r\n", daemon.s3()).as_bytes());
     let response = conn.response(false, timeout).expect("an answer begins");

@@ -115,7 +115,8 @@ impl BucketAccess<'_> {
         key: &str,
         body: &[u8],
     ) -> Result<Response, String> {
-        let (target, length) = (self.presign_at(address, method, key, &[]), body.len());
+        let target = self.presign_at(address, method, key, &[]);
+        let length = body.len();
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
         );

@@ -112,7 +112,8 @@ fn stalled_clients_cannot_exhaust_the_block_buffers(binary: &Path) {
     // The earliest downloads have lost their memory, but not their connections.
     for stream in stalled.iter().skip(1).step_by(2).take(8) {
         stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).expect("a timeout");
-        let (mut reader, mut received) = (BufReader::new(stream), vec![0; large.len()]);
+        let mut reader = BufReader::new(stream);
+        let mut received = vec![0; large.len()];
         assert!(reader.by_ref().lines().any(|line| line.expect("a head").is_empty()));
         reader.read_exact(&mut received).expect("the whole body");
         assert!(received == large, "a paused download has other bytes");

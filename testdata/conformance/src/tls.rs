@@ -60,7 +60,8 @@ fn websites_and_the_s3_api_have_a_shared_port(binary: &Path) {
     let reserved = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = SocketAddr::from(([127, 0, 0, 2], reserved.local_addr().expect("bound").port()));
     let section = |name| format!("tls_bind_addr = '{address}'\nroot_domain = '{name}.localhost'");
-    let (s3, web) = (section("s3"), section("web"));
+    let s3 = section("s3");
+    let web = section("web");
     daemon.restart_with("", &format!("{s3}\n[s3_web]\n{web}\n[tls]\nself_signed = true"));
     let mut stream = connect_tls(address, &read_certificate(&daemon)).expect("a connection");
     assert_eq!(get_object(&mut stream, &daemon, address), "over plain HTTP");
@@ -166,7 +167,8 @@ fn shutdown_flushes_buffered_tls_responses(binary: &Path) {
     let readers = clients.map(|(length, mut stream)| {
         thread::spawn(move || {
             thread::sleep(Duration::from_millis(300));
-            let (mut response, mut piece) = (Vec::new(), [0; 1 << 14]);
+            let mut response = Vec::new();
+            let mut piece = [0; 1 << 14];
             let body = |response: &[u8]| {
                 let head = response.windows(4).position(|end| end == b"\r\n\r\n")?;
                 Some(response.len() - head - 4)
@@ -238,7 +240,8 @@ pub(crate) fn tls_handshake(
 fn get_object(stream: &mut TlsStream, daemon: &Daemon, address: SocketAddr) -> String {
     let target = signed::DEFAULT_ACCESS.presign_at(address, "GET", "kept", &[]);
     write!(stream, "GET {target} HTTP/1.1\r\nhost: {address}\r\n\r\n").expect("it is open");
-    let (mut text, mut piece) = (String::new(), [0; 4096]);
+    let mut text = String::new();
+    let mut piece = [0; 4096];
     loop {
         let count = match stream.read(&mut piece) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,

@@ -61,7 +61,8 @@ fn doctor_finds_no_silently_ignored_feature(binary: &Path) {
 }
 
 fn bench_compares_two_endpoints(binary: &Path) {
-    let (one, two) = (&Daemon::start(binary), &Daemon::start(binary));
+    let one = &Daemon::start(binary);
+    let two = &Daemon::start(binary);
     let other = format!("http://{}", two.s3());
     let pid = one.process_id().to_string();
     let args = ["bench", "put", "--count", "60", "--compare", &other, "--pid", &pid, "--json"];

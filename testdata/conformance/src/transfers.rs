@@ -74,7 +74,8 @@ fn put_large_object(daemon: &Daemon) -> (&'static str, Vec<u8>) {
 fn large_objects_round_trip(binary: &Path) {
     let daemon = &Daemon::start(binary);
     for (seed, len) in [(1, MIB - 1), (2, MIB), (3, MIB + 1), (4, 24 * MIB + 17)] {
-        let (key, body) = (format!("large-{len}"), incompressible_bytes(seed, len));
+        let key = format!("large-{len}");
+        let body = incompressible_bytes(seed, len);
         put_object(daemon, &key, &body);
         expect_object(daemon, &key, &body);
     }

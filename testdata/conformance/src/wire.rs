@@ -67,7 +67,8 @@ impl RawConnection {
         let stream = TcpStream::connect(address).ok()?;
         stream.set_nodelay(true).expect("TCP_NODELAY");
         let inbox = Arc::new(Inbox::default());
-        let (mut reader, into) = (stream.try_clone().expect("a descriptor"), Arc::clone(&inbox));
+        let mut reader = stream.try_clone().expect("a descriptor");
+        let into = Arc::clone(&inbox);
         thread::spawn(move || {
             let mut piece = [0; 16 << 10];
             loop {
@@ -100,7 +101,8 @@ impl RawConnection {
         let until = Instant::now() + timeout;
         let mut state = self.inbox.lock();
         loop {
-            let (ended, late) = (state.ended, Instant::now() >= until);
+            let ended = state.ended;
+            let late = Instant::now() >= until;
             match parse_response(&state.bytes, head_only, ended || late) {
                 Some((response, used)) => {
                     state.bytes.drain(..used);
@@ -177,14 +179,16 @@ fn parse_response(bytes: &[u8], head_only: bool, last: bool) -> Option<(Response
     } else {
         (rest.to_vec(), rest.len(), last)
     };
-    (response.body, response.complete) = (body, whole);
+    response.body = body;
+    response.complete = whole;
     (whole || last).then_some((response, head_len + used))
 }
 
 /// Joins chunks. Returns the body so far, the number of bytes used, and whether the body has ended. Trailers are not
 /// supported.
 fn decode_chunks(bytes: &[u8]) -> (Vec<u8>, usize, bool) {
-    let (mut body, mut at) = (Vec::new(), 0);
+    let mut body = Vec::new();
+    let mut at = 0;
     while let Some(line) = bytes[at..].windows(2).position(|window| window == b"\r\n") {
         let size = String::from_utf8_lossy(&bytes[at..at + line]);
         let size = usize::from_str_radix(&size, 16).expect("a chunk size");

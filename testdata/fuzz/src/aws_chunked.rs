@@ -48,7 +48,8 @@ pub(crate) fn decode_body(
 fn open_upload(payload: u8, len: u8) -> (S3BodyDecoder, ChunkEncoder) {
     let mut head =
         read_head(format!("PUT /b/k\nhost h\nx-amz-decoded-content-length {len}").as_bytes());
-    let (payload, config) = (PAYLOADS[usize::from(payload) % PAYLOADS.len()], Config::default());
+    let payload = PAYLOADS[usize::from(payload) % PAYLOADS.len()];
+    let config = Config::default();
     let framer = RequestSigner::new("MK1", "secret", "r")
         .sign(&mut head, payload, NOW)
         .expect("a valid head");

@@ -12,7 +12,8 @@ use crate::{aws_chunked::decode_body, routing::read_head};
 
 pub fn check_input(input: &[u8]) {
     let Some(end) = input.iter().position(|byte| *byte == b'\n') else { return };
-    let (content_type, body) = (&input[..end], &input[end + 1..]);
+    let content_type = &input[..end];
+    let body = &input[end + 1..];
     let key = ("key".to_owned(), String::from_utf8_lossy(content_type).into_owned());
     fuzz::is_allowed(&STANDARD.encode(body), &[key, ("bucket".to_owned(), "b".to_owned())]);
 

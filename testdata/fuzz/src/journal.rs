@@ -24,7 +24,8 @@ fn count_records(file: &[u8]) -> usize {
 }
 
 fn wrap_in_journal(body: &[u8]) -> Vec<u8> {
-    let (len, number) = (u32::try_from(body.len()).expect("a short input"), 1u64.to_be_bytes());
+    let len = u32::try_from(body.len()).expect("a short input");
+    let number = 1u64.to_be_bytes();
     let checksum = blake3::hash(&[&RUN_ID[..], &number, body].concat());
     let header = journal::empty_journal(&RUN_ID, SyncPolicy::EachRecord, 0);
     [&header[..], &len.to_be_bytes(), &number, &checksum.as_bytes()[..16], body].concat()

@@ -15,7 +15,8 @@ pub fn check_input(input: &[u8]) {
     let Some(at) = input.windows(SEPARATOR.len()).position(|bytes| bytes == SEPARATOR) else {
         return;
     };
-    let (first, second) = (&input[..at], &input[at + SEPARATOR.len()..]);
+    let first = &input[..at];
+    let second = &input[at + SEPARATOR.len()..];
     for table in Table::ALL {
         if let Ok(merged) = merge::merge_encoded(table, first.to_vec(), second.to_vec()) {
             let again = merge::merge_encoded(table, merged.clone(), second.to_vec());

@@ -13,7 +13,8 @@ const FOOTPRINT_MAX: usize = 80 << 20;
 pub fn check_input(mut input: &[u8]) {
     let mut now = Now::default();
     let mut insider = FuzzPeer::connect(now).expect("an honest handshake");
-    let (mut own_requests, mut peer_requests) = (BTreeSet::new(), BTreeSet::new());
+    let mut own_requests = BTreeSet::new();
+    let mut peer_requests = BTreeSet::new();
     while let [action, size, rest @ ..] = input {
         input = rest;
         let size = usize::from(*size);
@@ -67,8 +68,11 @@ pub fn list_samples() -> Vec<Vec<u8>> {
     };
     // A class, the lengths of head and payload, and two of their three bytes.
     let begin = [1, 0, 0, 0, 1, 0, 0, 0, 2, b'a', b'b'];
-    let (request, response) = (make_record(1, 1, &begin), make_record(2, 2, &begin));
-    let (ask, respond, output) = (vec![0, 5], vec![1, 9], vec![3, 0]);
+    let request = make_record(1, 1, &begin);
+    let response = make_record(2, 2, &begin);
+    let ask = vec![0, 5];
+    let respond = vec![1, 9];
+    let output = vec![3, 0];
     vec![
         [request.clone(), make_record(3, 1, b"c"), respond, output.clone()].concat(),
         [ask.clone(), output.clone(), response, make_record(4, 2, b"c")].concat(),

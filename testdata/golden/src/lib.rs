@@ -68,9 +68,11 @@ pub fn check_folder(folder: &str, texts: &BTreeMap<String, String>) {
 
 /// The lines between the first and the last that differ.
 fn format_diff(golden: &str, found: &str) -> String {
-    let (old, new): (Vec<_>, Vec<_>) = (golden.lines().collect(), found.lines().collect());
+    let old: Vec<_> = golden.lines().collect();
+    let new: Vec<_> = found.lines().collect();
     let same = old.iter().zip(&new).take_while(|(old, new)| old == new).count();
-    let (old, new) = (&old[same..], &new[same..]);
+    let old = &old[same..];
+    let new = &new[same..];
     let tail = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
     let marked = |sign: char, lines: &[&str]| {
         let shown = lines[..lines.len() - tail].iter().take(DIFF_LINES_MAX);

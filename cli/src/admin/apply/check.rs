@@ -69,7 +69,8 @@ impl<'a> ChangeChecker<'a> {
         let grants = current.keys.values().map(|key| {
             (key.access_key_id.as_str(), key.buckets.iter().map(|it| it.id.as_str()).collect())
         });
-        let (mut buckets_by_alias, mut alias_counts) = (BTreeMap::new(), BTreeMap::new());
+        let mut buckets_by_alias = BTreeMap::new();
+        let mut alias_counts = BTreeMap::new();
         for bucket in &current.listed_buckets {
             let global = bucket.global_aliases.iter().map(|alias| (None, alias.as_str()));
             let local = bucket.local_aliases.iter();
@@ -79,7 +80,8 @@ impl<'a> ChangeChecker<'a> {
                 *alias_counts.entry((key, bucket.id.as_str())).or_default() += 1;
             }
         }
-        let (buckets_by_key, named_ids) = (grants.collect(), BTreeSet::new());
+        let buckets_by_key = grants.collect();
+        let named_ids = BTreeSet::new();
         Self { current, dir, buckets_by_alias, alias_counts, buckets_by_key, named_ids }
     }
 
@@ -171,7 +173,8 @@ impl<'a> ChangeChecker<'a> {
     }
 
     fn add_bucket_to_key(&mut self, bucket: &'a str, key: &'a str) -> Result<(), String> {
-        let (bucket, key) = (self.bucket_id(bucket), self.key_id(key));
+        let bucket = self.bucket_id(bucket);
+        let key = self.key_id(key);
         let buckets = self.buckets_by_key.entry(key).or_default();
         if buckets.insert(bucket) && buckets.len() > BUCKETS_PER_KEY_MAX {
             return Err(format!("a key can have at most {BUCKETS_PER_KEY_MAX} buckets"));

@@ -109,7 +109,8 @@ fn read_state(reader: &mut ConfigReader, top: Table) -> DesiredState {
 /// `at` is the header of the table.
 fn check_keys(reader: &mut ConfigReader, at: &str, table: Table, known: &[&str]) {
     for (key, value) in table.table.iter().filter(|(key, _)| !known.contains(&&**key.get_ref())) {
-        let (name, line) = (key.get_ref(), reader.line_at(key.span().start));
+        let name = key.get_ref();
+        let line = reader.line_at(key.span().start);
         let nearest = spelling::find_nearest(known.iter().copied(), name).unwrap_or_default();
         let place = if at.is_empty() { String::new() } else { format!(" in [{at}]") };
         let advice = match quote_dotted_name(reader.text, at, name, value, known) {
@@ -139,7 +140,8 @@ fn quote_dotted_name(
     while let Some((part, inner)) =
         value.get_ref().as_table()?.iter().find(|(part, inner)| is_part(part.get_ref(), inner))
     {
-        (name, value) = (format!("{name}.{}", part.get_ref()), inner);
+        name = format!("{name}.{}", part.get_ref());
+        value = inner;
     }
     Some(format!("[{section}\"{name}\"]"))
 }
@@ -214,7 +216,8 @@ fn read_parameters(reader: &mut ConfigReader, table: Table) -> NewParameters {
 }
 
 fn read_role(reader: &mut ConfigReader, nodes: Table, name: &str) -> Option<DesiredRole> {
-    let (table, at) = (read_table(reader, nodes, name)?, format!("layout.nodes.{name}"));
+    let table = read_table(reader, nodes, name)?;
+    let at = format!("layout.nodes.{name}");
     check_keys(reader, &at, table, &["zone", "capacity", "gateway", "tags"]);
     let zone = read_string(reader, table, "zone").unwrap_or_default();
     let gateway = reader.bool(table, "gateway") == Some(true);
@@ -230,7 +233,8 @@ fn read_role(reader: &mut ConfigReader, nodes: Table, name: &str) -> Option<Desi
 }
 
 fn read_key(reader: &mut ConfigReader, keys: Table, name: &str) -> Option<DesiredKey> {
-    let (table, at) = (read_table(reader, keys, name)?, format!("keys.{name}"));
+    let table = read_table(reader, keys, name)?;
+    let at = format!("keys.{name}");
     check_keys(
         reader,
         &at,
@@ -262,7 +266,8 @@ fn read_quotas(reader: &mut ConfigReader, table: Table) -> [Option<Option<u64>>;
 }
 
 fn read_bucket(reader: &mut ConfigReader, buckets: Table, name: &str) -> Option<DesiredBucket> {
-    let (table, at) = (read_table(reader, buckets, name)?, format!("buckets.{name}"));
+    let table = read_table(reader, buckets, name)?;
+    let at = format!("buckets.{name}");
     let known =
         ["aliases", "local_aliases", "max_size", "max_objects", "website", "public", "allow"];
     check_keys(reader, &at, table, &known);

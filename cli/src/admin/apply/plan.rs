@@ -112,7 +112,9 @@ fn plan_bucket(
         let grant = find_grant(current, all.keys.get(key));
         let has = grant.map(|grant| &grant.bucket_local_aliases[..]).unwrap_or_default();
         for alias in names.iter().filter(|name| !has.contains(name)) {
-            let (bucket, key, alias) = (name.clone(), key.clone(), alias.clone());
+            let bucket = name.clone();
+            let key = key.clone();
+            let alias = alias.clone();
             changes.push(Change::Alias { bucket, alias, key: Some(key) });
         }
     }
@@ -143,7 +145,8 @@ fn plan_bucket(
     for (key, desired) in &wanted.allow {
         let differences = compare_permissions(*desired, find_grant(current, all.keys.get(key)));
         for (permissions, change) in differences.into_iter().zip([Change::Allow, Change::Revoke]) {
-            let (bucket, key) = (name.clone(), key.clone());
+            let bucket = name.clone();
+            let key = key.clone();
             if permissions != [false; 3] {
                 changes.push(change(KeyAccess { bucket, key, permissions, prefix: None }));
             }
@@ -188,7 +191,8 @@ fn plan_layout(wanted: &DesiredState, current: &CurrentState) -> Result<Vec<Chan
             changes.push(Change::Role { id, zone, capacity, tags });
         }
     }
-    let (mut new, existing) = (wanted.parameters.clone(), &layout.parameters);
+    let mut new = wanted.parameters.clone();
+    let existing = &layout.parameters;
     new.replication_factor.take_if(|copies| existing.replication_factor == u64::from(*copies));
     new.zone_redundancy.take_if(|zones| existing.zone_redundancy == *zones);
     new.primary_zone.take_if(|zone| existing.primary_zone == *zone);

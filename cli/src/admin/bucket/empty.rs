@@ -80,7 +80,8 @@ fn for_each_page(
 
 /// Fails at the first locked version. If a lock cannot be read, or is set later, the deletion itself is refused.
 fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
-    let (mut checked, mut progress) = (0, ProgressPrinter::new());
+    let mut checked = 0;
+    let mut progress = ProgressPrinter::new();
     for_each_page(client, bucket_id, |page| {
         for version in &page.version {
             let read = |setting: &str, element: &str| {
@@ -102,7 +103,8 @@ fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
                 }
                 continue;
             };
-            let (key, id) = (terminal::escape(&decode_key(&version.key)), &version.version_id);
+            let key = terminal::escape(&decode_key(&version.key));
+            let id = &version.version_id;
             return Err(Failure::Failed(format!(
                 "{key}: its version {id} has {lock}. Nothing was deleted"
             )));
@@ -113,7 +115,9 @@ fn check_unlocked(client: &Client, bucket_id: &str) -> Result<(), Failure> {
 
 /// Stops at the first request with a version that cannot be deleted.
 fn delete_pages(client: &Client, bucket_id: &str) -> Result<(), Failure> {
-    let (mut current, mut deleted, mut progress) = (Vec::new(), 0, ProgressPrinter::new());
+    let mut current = Vec::new();
+    let mut deleted = 0;
+    let mut progress = ProgressPrinter::new();
     for_each_page(client, bucket_id, |page| {
         let has_more = page.is_truncated;
         for versions in order_deletions(page, &mut current) {

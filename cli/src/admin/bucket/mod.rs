@@ -149,8 +149,8 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         [] => bucket.id.clone(),
         names => names.join(", aliases: "),
     };
-    let (mut effect, mut has_object_lock) =
-        (format!("this permanently deletes the bucket {shown}"), false);
+    let mut effect = format!("this permanently deletes the bucket {shown}");
+    let mut has_object_lock = false;
     if args.force {
         // A mistyped name such as `cafe` may be the beginning of another bucket's ID.
         if !bucket.names.contains(&args.bucket) && args.bucket.len() < shorten_id(&bucket.id).len()
@@ -405,7 +405,8 @@ fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Fa
             .cloned()
     };
     let buckets = args.bucket.iter().map(named).collect::<Result<Vec<_>, _>>()?;
-    let (mut page, mut answers) = (Page::new(), Map::new());
+    let mut page = Page::new();
+    let mut answers = Map::new();
     for bucket in buckets {
         let body = api::CleanupRequest {
             bucket_id: bucket.id.clone(),

@@ -157,7 +157,8 @@ pub fn describe_quotas(bucket: &GetBucketInfoResponse) -> String {
 }
 
 fn format_cors_rule(rule: &api::CorsRuleResponse) -> String {
-    let (methods, origins) = (rule.allowed_method.join(", "), rule.allowed_origin.join(", "));
+    let methods = rule.allowed_method.join(", ");
+    let origins = rule.allowed_origin.join(", ");
     let origins = if origins == "*" { "any origin" } else { &origins };
     let some = |names: &[String], what: &str| match names {
         [] => String::new(),
@@ -207,7 +208,8 @@ fn show_version(version: api::InspectObjectVersion) -> Page {
         return page;
     }
     let rows = version.blocks.into_iter().map(|block| {
-        let (part, offset) = (block.part_number.to_string(), block.offset.to_string());
+        let part = block.part_number.to_string();
+        let offset = block.offset.to_string();
         [block.hash, part, offset, BinarySize(block.size).to_string()]
     });
     page.table(["block", "part", "offset", "size"], rows)

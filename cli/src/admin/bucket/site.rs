@@ -40,7 +40,8 @@ pub fn list_rule_rows(bucket: &GetBucketInfoResponse) -> Vec<Vec<String>> {
 
 /// One rule, such as `docs/...: redirect to /documents/... (301)`.
 fn format_rule(rule: &WebsiteRule) -> String {
-    let (condition, redirect) = (rule.condition.as_ref(), &rule.redirect);
+    let condition = rule.condition.as_ref();
+    let redirect = &rule.redirect;
     let keys = match condition.and_then(|it| it.key_prefix_equals.as_deref()) {
         None | Some("") => "all requests".to_owned(),
         Some(prefix) => format!("{prefix}..."),

@@ -60,7 +60,8 @@ impl<'a> ChangeApplier<'a> {
     }
 
     fn apply_layout(&self, changes: &[Change], version: u64) -> Result<(), Failure> {
-        let (mut body, mut has_others) = (api::UpdateLayoutRequest::default(), false);
+        let mut body = api::UpdateLayoutRequest::default();
+        let mut has_others = false;
         for change in changes.iter().cloned() {
             if let Change::Role { id, zone, capacity, tags } = change {
                 let zone = Some(zone);
@@ -179,7 +180,8 @@ impl<'a> ChangeApplier<'a> {
 
     fn change_access(&self, call: Call, access: KeyAccess) -> Result<(), Failure> {
         let KeyAccess { bucket, key, permissions: [read, write, owner], prefix } = access;
-        let (bucket_id, access_key_id) = (self.bucket_id(bucket), self.key_id(key));
+        let bucket_id = self.bucket_id(bucket);
+        let access_key_id = self.key_id(key);
         let permissions = api::PermissionFlags { read, write, owner };
         let body = api::PermissionChange { bucket_id, access_key_id, permissions, prefix };
         self.client.post(call, &body).map(drop)

@@ -19,7 +19,8 @@ fn each_command_keeps_its_json_names_and_fields() {
     let alias = |key| Change::Alias { bucket: "b".into(), alias: "a".into(), key };
     let create = |allow| Change::CreateBucket { key: "k".into(), allow };
     let bucket = Change::MakeBucket { bucket: "b".into(), alias: "b".into(), key: None };
-    let (allow, revoke) = (Change::Allow(make_access()), Change::Revoke(make_access()));
+    let allow = Change::Allow(make_access());
+    let revoke = Change::Revoke(make_access());
     for (change, apply, import) in [
         (bucket, "makeBucket bucket", "makeBucket alias bucket key"),
         (alias(None), "alias alias bucket", "alias alias bucket key"),

@@ -89,7 +89,8 @@ fn access_that_the_source_has_revoked_is_named_or_revoked() {
         backup.disabled_reason = Some("it has expired".to_owned());
         plan_import(&mut source, &garage_inventory(), overwrites)
     };
-    let (kept, revoked) = (plan_with(false), plan_with(true));
+    let kept = plan_with(false);
+    let revoked = plan_with(true);
     assert_eq!((kept.changes.len(), kept.notes.omissions.len()), (0, 3));
     assert_eq!(revoked.notes.omissions, [""; 0]);
     let lines = planned_lines(&revoked).join("\n");

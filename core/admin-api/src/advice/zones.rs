@@ -47,8 +47,9 @@ fn describe_copies(copies: u64, complete: u64) -> String {
 
 fn describe_loss(zone: &ZoneResp) -> String {
     let without = &zone.without;
-    let (all, readable, writable) =
-        (without.partitions, without.partitions_readable, without.partitions_writable);
+    let all = without.partitions;
+    let readable = without.partitions_readable;
+    let writable = without.partitions_writable;
     let works = if without.partitions_lacking_blocks > 0
         && readable + without.partitions_lacking_blocks == all
     {

@@ -55,13 +55,15 @@ async fn run(cx: Cx, view: &View) -> Result<(), AdminError> {
     let read = read_row(cx, view.node, targets_key()).await;
     let mut memory =
         AlertMemory { targets: read.clone().unwrap_or(old.targets), ..AlertMemory::default() };
-    let (targets, mut failures) = (parse_targets(view, &memory.targets)?, Vec::new());
+    let targets = parse_targets(view, &memory.targets)?;
+    let mut failures = Vec::new();
     // A node without a role would not learn that a target is removed.
     if !targets.is_empty() && view.has_role() {
         let survey = &Survey::new(backup::read_status_with_backups(cx, view).await?.0);
         memory.sightings = old.sightings;
         survey.update_sightings(&mut memory.sightings);
-        let (sightings, channels) = (&memory.sightings, &old.channels);
+        let sightings = &memory.sightings;
+        let channels = &old.channels;
         let served = targets.iter().map(|target| async move {
             let name = target.describe();
             let mut channel = channels.get(&name.id).cloned().unwrap_or_default();

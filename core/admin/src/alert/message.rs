@@ -46,7 +46,8 @@ impl Message {
     /// `groups` are the problems that have begun, that have ended, and that last.
     pub fn new(status: &Status, mut groups: [Vec<Problem>; 3]) -> Self {
         groups.iter_mut().for_each(|group| group.sort_by_key(|it| Reverse(it.severity)));
-        let (names, [begun, ended, lasting]) = (NodeNames::from_status(status), &groups);
+        let names = NodeNames::from_status(status);
+        let [begun, ended, lasting] = &groups;
         let sender = clip_text(&names.get(&status.node.to_string()), NAME_MAX);
         let mut events = ["problem", "resolved", "reminder"].into_iter().zip(&groups);
         let (event, main) = events.find(|(_, group)| !group.is_empty()).unwrap_or(("test", begun));

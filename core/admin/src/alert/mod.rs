@@ -84,7 +84,8 @@ async fn read_targets(cx: Cx, view: &View) -> Result<Vec<Target<'_>>, AdminError
 }
 
 async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let (mut window, mut outputs) = (Window::new(futures.len().max(1)), Vec::new());
+    let mut window = Window::new(futures.len().max(1));
+    let mut outputs = Vec::new();
     futures.into_iter().for_each(|future| window.push(future));
     while let Some(output) = window.next().await {
         outputs.push(output);
@@ -112,7 +113,8 @@ pub(super) async fn send_test(cx: Cx, view: &View) -> Result<Vec<api::AlertTestR
 }
 
 fn guess_format(url: &Url) -> AlertFormat {
-    let (host, path) = (url.host.as_str(), url.target.split('?').next().unwrap_or_default());
+    let host = url.host.as_str();
+    let path = url.target.split('?').next().unwrap_or_default();
     if host.starts_with("ntfy.") {
         AlertFormat::Ntfy
     } else if host == "hooks.slack.com" || path.ends_with("/slack") {
@@ -151,8 +153,8 @@ fn parse_request(cx: Cx, request: api::AddAlertTargetRequest) -> Result<AlertTar
         let message = format!("invalid token: expected 1 to {TEXT_MAX} visible ASCII characters");
         return Err(AdminError::invalid(message));
     }
-    let (id, authorization): ([u8; 4], _) =
-        (cx.random(), auth.as_deref().map(format_authorization));
+    let id: [u8; 4] = cx.random();
+    let authorization: _ = auth.as_deref().map(format_authorization);
     let url = format!(
         "http{}://{}{}",
         if parsed.is_secure { "s" } else { "" },

@@ -133,8 +133,8 @@ impl Survey {
     }
 
     pub fn has_turn(&self) -> bool {
-        let (turn, elapsed) =
-            (self.time.seconds() / TURN_SECONDS, self.time.seconds() % TURN_SECONDS);
+        let turn = self.time.seconds() / TURN_SECONDS;
+        let elapsed = self.time.seconds() % TURN_SECONDS;
         let own = self.senders.iter().position(|node| *node == self.status.node);
         own.is_some_and(|own| own as u64 == turn % self.senders.len() as u64)
             && (elapsed < TURN_SECONDS / 2 || self.senders.len() == 1)
@@ -167,7 +167,8 @@ impl Survey {
 
     /// Whether a problem has ended if this node does not see it.
     fn can_judge(&self, alert: &SentAlert) -> bool {
-        let (own, problem) = (self.status.node, &alert.problem);
+        let own = self.status.node;
+        let problem = &alert.problem;
         let is_away = |node| !self.status.is_up(node) && self.status.history.role(node).is_some();
         // The reports of backups are in this node's database.
         let is_own_fault = |it: &Problem| {
@@ -187,7 +188,8 @@ impl Survey {
     }
 
     fn record_alert(&self, problem: &Problem) -> SentAlert {
-        let (seen, advice) = (clip_text(&problem.seen, SEEN_MAX), String::new());
+        let seen = clip_text(&problem.seen, SEEN_MAX);
+        let advice = String::new();
         SentAlert {
             problem: Problem { seen, advice, ..problem.clone() },
             node: problem.node.map(|node| node.to_string()),
@@ -204,11 +206,15 @@ impl Survey {
     ) -> Option<(Message, Vec<SentAlert>)> {
         let unseen = Sighting { present: Duration::ZERO, absent: sightings.watched };
         let look_up = |it: &Problem| sightings.problems.get(&it.key()).copied().unwrap_or(unseen);
-        let (mut begun, mut ended, mut lasting, mut open) = (vec![], vec![], vec![], vec![]);
+        let mut begun = vec![];
+        let mut ended = vec![];
+        let mut lasting = vec![];
+        let mut open = vec![];
         let mut is_due = false;
         for mut alert in sent {
             alert.problem.node = alert.node.as_deref().and_then(NodeId::from_hex);
-            let (key, absent) = (alert.problem.key(), look_up(&alert.problem).absent);
+            let key = alert.problem.key();
+            let absent = look_up(&alert.problem).absent;
             if let Some(problem) = self.problems.iter().find(|it| it.key() == key) {
                 is_due |= self.measure_age(&alert) >= DAY && look_up(problem).present >= JOIN_DELAY;
                 lasting.push(problem.clone());
@@ -222,7 +228,8 @@ impl Survey {
             }
         }
         for problem in &self.problems {
-            let (present, delay) = (look_up(problem).present, choose_delay(problem));
+            let present = look_up(problem).present;
+            let delay = choose_delay(problem);
             let alike = || open.iter().filter(|alert| alert.problem.code == problem.code);
             if present + BEGIN_DELAY >= delay + JOIN_DELAY
                 && alike().count() < SAME_CODE_MAX

@@ -70,8 +70,8 @@ impl PendingChange {
             return None;
         }
         let mut take = |field| Some(body.get_mut(field)?.take().as_str()?.to_owned());
-        let (in_query, in_body) =
-            (query.get("id").filter(|_| is_about_bucket(call)), take("bucketId"));
+        let in_query = query.get("id").filter(|_| is_about_bucket(call));
+        let in_body = take("bucketId");
         let key = in_body.as_ref().and_then(|_| take("key")).unwrap_or_default();
         let bucket_id = in_query.or(in_body.as_deref()).and_then(BucketId::from_hex);
         let mut bucket = String::new();
@@ -111,7 +111,9 @@ impl PendingChange {
                 describe_value(call, name, &answer[name], &mut details);
             }
         }
-        let (kind, operation, detail) = (EntryKind::Change, call.name(), &details.join(" "));
+        let kind = EntryKind::Change;
+        let operation = call.name();
+        let detail = &details.join(" ");
         cx.with_facts(|facts| (facts.bucket_id, facts.bucket) = (bucket_id, bucket));
         record_change(cx, Action { kind, operation, key: &key, detail, failure });
         // The call is not part of the bucket's traffic.

@@ -64,7 +64,8 @@ fn parse_filter(body: &[u8], own: NodeId) -> Result<Filter, AdminError> {
             || AdminError::invalid(format!("invalid time `{text}`; example: 2026-01-31T12:00:00Z"));
         date::parse_iso8601(text.as_bytes()).ok_or_else(invalid)
     };
-    let (limit, max) = (limit.unwrap_or(DEFAULT_LIMIT), ListHistoryRequest::LIMIT_MAX);
+    let limit = limit.unwrap_or(DEFAULT_LIMIT);
+    let max = ListHistoryRequest::LIMIT_MAX;
     if !(1..=max).contains(&limit) {
         return Err(AdminError::invalid(format!("`limit` must be from 1 to {max}")));
     }
@@ -92,7 +93,8 @@ pub(super) async fn list_own_entries(
     view: &View,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
-    let (mut filter, node) = (parse_filter(body, view.node)?, view.node.to_string());
+    let mut filter = parse_filter(body, view.node)?;
+    let node = view.node.to_string();
     if let (Some(name), None) = (&filter.bucket, filter.bucket_id) {
         filter.bucket_id = find_bucket_locally(cx, view, name).await?.map(|bucket| bucket.id);
     }
@@ -104,7 +106,9 @@ pub(super) async fn list_own_entries(
     let names = NodeNames::from_status(&cluster::read_status(cx).await?);
     let name = names.get(&node);
     let beginnings = found.beginnings.iter().map(|(section, at)| {
-        let (actor, kind, at) = (section.actor.name(), section.kind.name(), date::to_iso8601(*at));
+        let actor = section.actor.name();
+        let kind = section.kind.name();
+        let at = date::to_iso8601(*at);
         format!("{name} keeps no {actor} entries of the kind {kind} from before {at}.")
     });
     let damage = (found.damaged_lines > 0)

@@ -27,12 +27,15 @@ impl Watcher {
 
     /// The titles of the messages in the next minutes.
     fn watch(&mut self, minutes: u32) -> String {
-        let (step, mut titles) = (Duration::from_secs(30), Vec::new());
+        let step = Duration::from_secs(30);
+        let mut titles = Vec::new();
         let mut survey = Survey::new(self.status.clone());
         for _ in 0..2 * minutes {
             let now = &mut self.status.now;
-            (now.mono, now.wall) = (now.mono.after(step), now.wall.after(step));
-            (survey.status.now, survey.time) = (*now, survey.time.after(step));
+            now.mono = now.mono.after(step);
+            now.wall = now.wall.after(step);
+            survey.status.now = *now;
+            survey.time = survey.time.after(step);
             survey.update_sightings(&mut self.sightings);
             if let Some((message, open)) = survey.plan_message(&self.sightings, self.sent.clone()) {
                 titles.push(message.title);
@@ -46,7 +49,8 @@ impl Watcher {
 #[test]
 fn a_lasting_outage_is_repeated_daily_without_its_symptoms() {
     let mut watcher = Watcher::new();
-    (watcher.status.nodes[1].up, watcher.status.nodes[0].condition.failed) = (false, 1);
+    watcher.status.nodes[1].up = false;
+    watcher.status.nodes[0].condition.failed = 1;
     assert_eq!(watcher.watch(2), "");
     assert_eq!(watcher.watch(24 * 60), "Mews problem: node-down on cellar");
     assert_eq!(watcher.watch(24 * 60), "Mews reminder: node-down on cellar");
@@ -99,7 +103,8 @@ fn a_problem_that_is_out_of_sight_is_not_resolved() {
     let mut watcher = Watcher::new();
     watcher.status.jobs[0].failures = 1;
     assert_eq!(watcher.watch(20), "Mews problem: job-failing on attic");
-    (watcher.status.node, watcher.status.jobs[0].failures) = (watcher.status.nodes[1].id, 0);
+    watcher.status.node = watcher.status.nodes[1].id;
+    watcher.status.jobs[0].failures = 0;
     assert_eq!(watcher.watch(20), "");
     watcher.status.nodes[0].up = false;
     assert_eq!(watcher.watch(20), "Mews problem: node-down on attic");
@@ -176,7 +181,8 @@ fn only_a_full_administrator_changes_targets() {
 
 #[test]
 fn a_target_that_is_added_again_keeps_its_id() {
-    let (mut cluster, body) = (Cluster::replicated(1), json!({ "url": "http://a.test" }));
+    let mut cluster = Cluster::replicated(1);
+    let body = json!({ "url": "http://a.test" });
     let [first, second] = [(); 2].map(|()| cluster.admin(0, "AddAlertTarget", &body).ok());
     assert_eq!(first["id"], second["id"]);
 }

@@ -43,7 +43,8 @@ fn local_alias_shadows_the_global_alias_for_its_key() {
     host.add_key("other", "other secret", true);
     let other = |ask: Req| ask.key("other", "other secret");
     assert_eq!(host.send(other(Req::put("/shared", ""))).status, 200);
-    let (mine, shared) = (get_bucket_id(&mut host, "bucket"), get_bucket_id(&mut host, "shared"));
+    let mine = get_bucket_id(&mut host, "bucket");
+    let shared = get_bucket_id(&mut host, "shared");
     let allow = json!({
         "bucketId": shared, "accessKeyId": KEY_ID, "permissions": { "read": true, "write": true },
     });

@@ -35,7 +35,8 @@ impl DialingNode {
         dial_result: impl Fn(&str) -> DialResult,
     ) -> (Vec<String>, Duration) {
         let slot = Arc::new(OnceLock::<Result<serde_json::Value, AdminError>>::new());
-        let (result, places) = (Arc::clone(&slot), places.iter().map(|it| (*it).to_owned()));
+        let result = Arc::clone(&slot);
+        let places = places.iter().map(|it| (*it).to_owned());
         let places: Vec<String> = places.collect();
         let mut task = Task::new("connect", Seed::new([2; 32]), |cx| async move {
             let answer = cluster::connect_nodes(cx, places).await;

@@ -55,7 +55,8 @@ fn pages_continue_within_a_batch_of_long_keys() {
     let mut list = |before: Option<&str>, field| {
         list_fields(host, json!({ "kind": "deletion", "limit": 2000, "before": before }), field)
     };
-    let (cursor, newer) = (list(None, "cursor").remove(0), list(None, "key"));
+    let cursor = list(None, "cursor").remove(0);
+    let newer = list(None, "key");
     // The cursors of a lesser and a greater node.
     let time = cursor.split('/').next().unwrap();
     assert!(list(Some(&format!("{time}/0/ffffffff")), "key").is_empty());
@@ -172,7 +173,8 @@ fn bucket_metrics_are_bounded_and_hide_names_from_strangers() {
         host.view.metrics.bucket(id.unwrap()).requests.increment();
     }
     let mut scrape = |shows_names| {
-        let (view, page) = (Arc::clone(&host.view), Arc::new(std::sync::OnceLock::new()));
+        let view = Arc::clone(&host.view);
+        let page = Arc::new(std::sync::OnceLock::new());
         let slot = Arc::clone(&page);
         let mut task = host.start_task(mews_cluster::task::Task::new(
             "metrics",

@@ -52,7 +52,8 @@ fn aliases_of_a_bucket_are_limited() {
 #[test]
 fn key_over_the_prefix_limit_can_only_lose_prefixes() {
     let mut host = Host::new();
-    let (id, now) = (get_bucket_id(&mut host, "bucket"), host.now.wall);
+    let id = get_bucket_id(&mut host, "bucket");
+    let now = host.now.wall;
     let granted = Permissions { read: true, ..Permissions::default() };
     let prefixes = (0..=GRANTED_PREFIXES_MAX).map(|n| (format!("{n}/"), granted)).collect();
     let bucket = BucketId::from_hex(&id).expect("an ID");

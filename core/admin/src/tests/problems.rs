@@ -25,7 +25,8 @@ pub(super) fn three_nodes() -> Status {
             history.record_step(step, id, 1);
         }
     }
-    (status.history, status.parameters) = (history.into(), Parameters::default());
+    status.history = history.into();
+    status.parameters = Parameters::default();
     let node = |(id, name): (NodeId, &str)| NodeStatus {
         id,
         up: true,
@@ -46,12 +47,14 @@ fn free_space_follows_the_tightest_resource() {
         let answer = crate::space::describe_free_space(status);
         (answer.data_avail >> 30, answer.limited_by.expect("a limit").text)
     };
-    (status.nodes[0].disk, status.nodes[1].disk) = (free(90), free(3));
+    status.nodes[0].disk = free(90);
+    status.nodes[1].disk = free(3);
     assert_eq!(limit(&status), (2, "the data disk of cellar, with 3.0 GiB free".to_owned()));
     assert!(crate::space::describe_free_space(&status).freeform.contains("shed is unknown"));
     status.nodes[0].condition.metadata = free(1);
     assert_eq!(limit(&status), (0, "the metadata disk of attic, with 1.0 GiB free".to_owned()));
-    (status.nodes[0].disk, status.nodes[0].condition.unwritable) = (free(0), 1);
+    status.nodes[0].disk = free(0);
+    status.nodes[0].condition.unwritable = 1;
     assert_eq!(limit(&status), (0, "an unwritable data disk of attic".to_owned()));
 }
 
@@ -150,11 +153,13 @@ fn a_node_that_cannot_store_blocks_is_not_said_to_fetch_them() {
 #[test]
 fn all_views_show_the_same_state_of_a_disk() {
     for state in DiskState::ALL.into_iter().filter(|state| *state != DiskState::Ok) {
-        let (mut status, name) = (three_nodes(), state.name());
+        let mut status = three_nodes();
+        let name = state.name();
         set_only_disk(&mut status.nodes[0], state);
         assert_eq!(list_codes(&status), [format!("disk-{name}").replace("failing", "unwritable")]);
         assert_eq!(cluster::get_status(&status).nodes[0].disks[0].state, name);
-        let (health, advice) = (health::get_health(&status), join_advice(&status));
+        let health = health::get_health(&status);
+        let advice = join_advice(&status);
         assert!(advice.contains(&format!("The data disk /a of attic is {name}")), "{advice}");
         assert!(health.status.0 == "degraded" && health.message.contains(name), "{health:?}");
         assert_eq!(health.storage_nodes_full == 0, state.is_faulty());
@@ -175,7 +180,8 @@ fn a_missing_disk_is_no_copy() {
 
 #[test]
 fn errors_of_a_healed_disk_leave_the_cluster_healthy() {
-    let (mut status, mut disk) = (three_nodes(), create_disk("/a"));
+    let mut status = three_nodes();
+    let mut disk = create_disk("/a");
     disk.errors.checksum = 40;
     status.nodes[1].disks.push(disk);
     assert!(join_advice(&status).contains("`mews disk clear /a --node cellar`"));
@@ -205,7 +211,8 @@ fn a_problem_of_a_later_release_reaches_status_health_and_metrics() {
 fn a_cut_off_node_advises_neither_recovery_nor_replacement() {
     let mut status = three_nodes();
     let last_seen = Some(status.now.wall.before(std::time::Duration::from_secs(49 * 3600)));
-    (status.nodes[1].up, status.nodes[1].last_seen) = (false, last_seen);
+    status.nodes[1].up = false;
+    status.nodes[1].last_seen = last_seen;
     assert!(join_advice(&status).contains("`mews node replace cellar NEW`"));
     assert_eq!(status.list_problems()[0].since, last_seen);
     status.nodes[2].up = false;
@@ -252,7 +259,8 @@ fn the_loss_of_the_only_complete_node_is_not_called_harmless() {
     assert_eq!(list_codes(&status)[0], code::UNREACHABLE_BLOCKS.name);
     assert!(report(&status).contains("may be lost. `mews lost`"), "{}", report(&status));
     // While clients write, each node may lack some block that another one has.
-    (status.nodes[2].up, status.nodes[2].missing) = (true, lacking(1));
+    status.nodes[2].up = true;
+    status.nodes[2].missing = lacking(1);
     assert_eq!(health::get_health(&status).partitions_lacking_blocks, 0);
 }
 

@@ -45,7 +45,8 @@ fn only_bucket(host: &mut Host) -> BucketRecord {
 
 fn list_pages(host: &mut Host, query: &str) -> Vec<Vec<ObjectRecord>> {
     let first = format!("ListObjectRecords?bucketId={}{query}", only_bucket(host).id);
-    let (mut pages, mut call) = (Vec::new(), first.clone());
+    let mut pages = Vec::new();
+    let mut call = first.clone();
     loop {
         let page: ListObjectRecordsResponse =
             from_value(host.admin(&call, &Value::Null).ok()).unwrap();
@@ -234,7 +235,8 @@ fn pages_of_any_size_have_the_versions_that_s3_lists() {
 #[test]
 fn rows_in_memory_give_the_same_records_as_the_call() {
     let mut host = host_with_versions();
-    let (listed, mut records) = (list_objects(&mut host), Vec::new());
+    let listed = list_objects(&mut host);
+    let mut records = Vec::new();
     let (_, bucket) = host.store.rows(Table::Bucket).next().unwrap();
     let bucket = table::decode(Table::Bucket, bucket).unwrap();
     let rows: Vec<(Vec<u8>, bool, ObjectRow)> = (host.store.rows(Table::Object))

@@ -158,7 +158,8 @@ fn session_ends_when_the_configured_token_changes() {
     let (_, link) = create_token(cluster, "token", &json!({ "session": true }));
     let (_, session) = create_token(cluster, &link, &json!({ "session": true }));
     for configured in ["token", "another"] {
-        let (tokens, header) = (Tokens::new(Some(configured), None), format!("Bearer {session}"));
+        let tokens = Tokens::new(Some(configured), None);
+        let header = format!("Bearer {session}");
         let is_valid = cluster.run_flow(0, |cx, view| async move {
             authorize_request(cx, &view, &tokens, Some(header.as_bytes()), "ListKeys").await.is_ok()
         });

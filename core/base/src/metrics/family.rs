@@ -178,7 +178,8 @@ pub fn format_reference() -> String {
     let mut text = "| name | type | labels | description |\n|---|---|---|---|\n".to_owned();
     for Family { name, kind, labels, help } in ALL {
         let labels: Vec<String> = labels.iter().map(|label| format!("`{label}`")).collect();
-        let (kind, labels) = (kind.name(), labels.join(", "));
+        let kind = kind.name();
+        let labels = labels.join(", ");
         writeln!(text, "| `{name}` | {kind} | {labels} | {help} |").expect("text grows");
     }
     text

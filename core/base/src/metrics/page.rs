@@ -55,7 +55,9 @@ impl MetricsPage {
             return;
         }
         self.last_family = Some(family.name);
-        let (name, help, kind) = (family.name, family.help, family.kind.name());
+        let name = family.name;
+        let help = family.help;
+        let kind = family.kind.name();
         writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}").expect("text grows");
     }
 
@@ -124,7 +126,8 @@ mod tests {
 
     #[test]
     fn a_histogram_ends_with_its_sum_and_count() {
-        let (mut page, times) = (MetricsPage::default(), Histogram::<Seconds>::default());
+        let mut page = MetricsPage::default();
+        let times = Histogram::<Seconds>::default();
         times.record_duration(std::time::Duration::from_millis(30));
         page.histogram(&BLOCK_READ_DURATION, &[], &times);
         let text = page.finish();

@@ -27,7 +27,8 @@ proptest::proptest! {
 fn a_search_returns_the_newest_matches_and_names_its_limits() {
     let text = [2, 5, 3, 4, 9].map(|at| encode_line(at, "k")).concat();
     let search = |since, until| {
-        let (since, until) = (Some(Timestamp(since)), Some(Timestamp(until)));
+        let since = Some(Timestamp(since));
+        let until = Some(Timestamp(until));
         let found = search_text(&text, Filter { since, until, ..Filter::default() });
         let times: Vec<_> = found.entries.iter().map(|entry| entry.at.0).collect();
         (times, found.has_more, found.beginnings.get(&SECTION).map(|at| at.0))
@@ -46,7 +47,8 @@ fn a_torn_line_counts_as_damaged() {
 
 #[test]
 fn every_search_shows_the_entries_that_a_full_backlog_has_lost() {
-    let (mut backlog, line) = (Backlog::default(), encode_line(7, &"k".repeat(1000)));
+    let mut backlog = Backlog::default();
+    let line = encode_line(7, &"k".repeat(1000));
     (0..Backlog::BYTES_MAX / line.len() + 3).for_each(|_| backlog.push(&line));
     let filter = Filter { key: Some("other".to_owned()), ..Filter::default() };
     let gap = &search_text(&backlog.into_text(), filter).entries[0];

@@ -120,7 +120,8 @@ mod tests {
         );
         node.record_disks(Now::default(), DiskReport { unwritable: 1, ..DiskReport::default() });
         let status = node.status(Now::default());
-        let (disk, condition) = (status.nodes[0].disk, status.nodes[0].condition);
+        let disk = status.nodes[0].disk;
+        let condition = status.nodes[0].condition;
         assert_eq!((disk, condition.metadata, condition.unwritable), (space, space, 1));
     }
 }

@@ -125,7 +125,8 @@ mod tests {
     #[test]
     fn a_working_holder_is_given_up_only_for_a_far_faster_one() {
         for (spare_rate, is_stalled) in [(250_000, false), (6_000_000, true)] {
-            let (holders, spare) = (vec![(HOLDER, at(0))], vec![NodeId([2; 32])]);
+            let holders = vec![(HOLDER, at(0))];
+            let spare = vec![NodeId([2; 32])];
             let step = DeliveryStep::Wait { holders, spare, timeout: Duration::from_secs(1) };
             let stalled = Deliveries::default().record_step(at(4), step, 1 << 20, |node| {
                 let bytes_per_second = if node == HOLDER { 125_000 } else { spare_rate };
@@ -150,7 +151,8 @@ mod tests {
                 if *second <= stores {
                     names_holder(*second, DeliveryStep::End { holder: HOLDER, has_failed: false });
                 }
-                let (holders, timeout) = (vec![(HOLDER, at(0))], Duration::from_secs(1));
+                let holders = vec![(HOLDER, at(0))];
+                let timeout = Duration::from_secs(1);
                 names_holder(*second, DeliveryStep::Wait { holders, spare: Vec::new(), timeout })
             });
             assert_eq!(stall, Some(expected));

@@ -12,8 +12,9 @@ use super::gossip::{DiskReport, Space};
 impl DiskReport {
     /// Counts each file system once. A directory that takes no data has no free space.
     pub fn summarize(disks: Vec<(DiskStatus, Option<FileSystemInfo>)>) -> Self {
-        let (mut report, mut counted, mut offered) =
-            (Self::default(), BTreeSet::new(), BTreeSet::new());
+        let mut report = Self::default();
+        let mut counted = BTreeSet::new();
+        let mut offered = BTreeSet::new();
         for (disk, info) in disks {
             let works = matches!(disk.state, DiskState::Ok | DiskState::Full);
             report.unwritable += u64::from(!works);
@@ -22,8 +23,8 @@ impl DiskReport {
                 sum.get_or_insert_default();
             }
             if let Some(info) = info.filter(|info| info.space.total > 0) {
-                let (sum, device): (&mut Space, _) =
-                    (sum.get_or_insert_default(), (disk.is_metadata, info.device));
+                let sum: &mut Space = sum.get_or_insert_default();
+                let device: _ = (disk.is_metadata, info.device);
                 if counted.insert(device) {
                     sum.total = sum.total.saturating_add(disk.total);
                 }

@@ -95,7 +95,8 @@ impl Node {
     fn publish_disks(&mut self, now: Now) {
         let disks: Vec<_> =
             self.disks.observed.iter().map(|it| self.disks.describe_disk(it)).collect();
-        let (name, mut has_news) = (format_id(self.view.node), false);
+        let name = format_id(self.view.node);
+        let mut has_news = false;
         for disk in &disks {
             let before = find_same(&self.membership.info.disks, disk);
             if before.map_or(DiskState::Ok, |it| it.state) != disk.state {

@@ -92,7 +92,8 @@ impl Node {
 
     /// See [`Command::Continue`](super::control::Command::Continue).
     pub(super) fn end_fork(&mut self, now: Now, end: &Resolution) -> Result<(), CommandError> {
-        let (me, changed) = (self.view.node, CommandError::Apply(ApplyError::Changed));
+        let me = self.view.node;
+        let changed = CommandError::Apply(ApplyError::Changed);
         if self.history().compare(&end.history, me) != Relation::Chosen {
             return Err(changed);
         }

@@ -118,7 +118,8 @@ impl Node {
             self.schedule.make_due(now, Job::Sync);
         }
         if self.membership.needs_sync && self.synced_at.after(SYNC_INTERVAL_MIN) <= now {
-            (self.membership.needs_sync, self.catch_up) = (false, CatchUpState::NeedsSync);
+            self.membership.needs_sync = false;
+            self.catch_up = CatchUpState::NeedsSync;
             self.schedule.make_due(now, Job::Sync);
             // Fetching pauses while the peers are down.
             self.schedule.make_due(now, Job::Fetch);
@@ -127,7 +128,8 @@ impl Node {
 
     /// Updates the gossiped flags for missed writes. Writes may be missing while any storage node is unreachable.
     pub(super) fn report_lag(&mut self) {
-        let (me, members) = (self.view.node, &self.layouts.summary().members);
+        let me = self.view.node;
+        let members = &self.layouts.summary().members;
         let is_out_of_reach = |id: &NodeId| *id != me && !self.membership.is_up(*id);
         let storage = self.view.ring.full_copy().nodes;
         let is_comparing = self.catch_up != CatchUpState::CaughtUp || self.membership.needs_sync;
@@ -163,7 +165,8 @@ impl Node {
         self.membership.mark_recovered(now);
         self.layouts.record_sync(version, acknowledged);
         // If a later layout was acknowledged meanwhile, another run is due for it.
-        (self.synced_at, self.early_sync_version) = (now.mono, 0);
+        self.synced_at = now.mono;
+        self.early_sync_version = 0;
         self.has_synced = true;
     }
 

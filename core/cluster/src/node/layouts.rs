@@ -188,7 +188,8 @@ impl Layouts {
             digest.copy_from_slice(&blake3::hash(&bytes).as_bytes()[..16]);
             HistoryDigest(digest)
         });
-        let (cluster, members) = (history.cluster(), history.members());
+        let cluster = history.cluster();
+        let members = history.members();
         let before = self.summary.layouts_hash.filter(|_| self.saved.has_layouts_of(&history));
         let layouts_hash = digest.map(|_| before.unwrap_or_else(|| history.layouts_hash()));
         let delta =
@@ -204,7 +205,8 @@ impl Layouts {
     }
 
     fn begin_epoch(&mut self) {
-        let (layout, read) = (self.saved.version(), self.saved.read_version());
+        let layout = self.saved.version();
+        let read = self.saved.read_version();
         if self.current_epoch().is_some_and(|now| (now.layout, now.read) == (layout, read)) {
             return;
         }
@@ -232,7 +234,8 @@ impl Layouts {
     /// The origin of a task that begins now.
     fn current_origin(&self) -> Origin {
         let now = self.current_epoch().expect("the current epoch is kept");
-        let (layout, vouched) = (now.layout, self.vouched_version.min(now.read));
+        let layout = now.layout;
+        let vouched = self.vouched_version.min(now.read);
         Origin { layout, vouched, epoch: self.epoch, background: false, request: None }
     }
 
@@ -346,7 +349,8 @@ impl Layouts {
 
     /// Handles a restore of all directories from an earlier state: the node lacks rows, and fetches them.
     pub(super) fn mark_rows_lost(&mut self) {
-        (self.complete_version, self.synced_version) = (0, 0);
+        self.complete_version = 0;
+        self.synced_version = 0;
         self.dirty |= self.working.record_step(Step::Sync, self.me, self.working.read_version());
     }
 
@@ -355,7 +359,8 @@ impl Layouts {
         let before = version - 1;
         self.synced_version = self.synced_version.min(before);
         for epoch in self.epochs.values_mut() {
-            (epoch.layout, epoch.read) = (epoch.layout.min(before), epoch.read.min(before));
+            epoch.layout = epoch.layout.min(before);
+            epoch.read = epoch.read.min(before);
         }
     }
 
@@ -422,7 +427,8 @@ impl Layouts {
     /// Replaces the working history by a changed copy of it.
     pub(super) fn replace(&mut self, changed: History) {
         if changed != self.working {
-            (self.working, self.dirty) = (changed, true);
+            self.working = changed;
+            self.dirty = true;
         }
     }
 
@@ -430,7 +436,8 @@ impl Layouts {
     pub(super) fn advance(&mut self, now: Now, effects: &mut Effects) {
         if self.summary.members.contains(&self.me) {
             let oldest = self.epochs.values().next().expect("the current epoch is kept");
-            let (layout, read) = (oldest.layout, oldest.read);
+            let layout = oldest.layout;
+            let read = oldest.read;
             let synced = self.synced_version;
             let offloaded = self.offloaded_version;
             for (step, version) in [
@@ -446,7 +453,8 @@ impl Layouts {
         if self.dirty && self.saving.is_none() && self.save_at <= now.mono {
             self.dirty = false;
             self.save_counts.0 += 1;
-            let (history, bytes) = (Arc::new(self.working.clone()), self.working.encode());
+            let history = Arc::new(self.working.clone());
+            let bytes = self.working.encode();
             let file = StateFile::Layout;
             let save = effects.push(NodeEffect::Save { file, bytes: bytes.clone() });
             self.saving = Some((save, history, Bytes::from(bytes)));
@@ -477,7 +485,8 @@ impl Layouts {
                 log::error!(
                     "cannot save the layout: {reason}. This node blocks layout changes until this succeeds"
                 );
-                (self.dirty, self.save_at) = (true, now.mono.after(SAVE_RETRY_DELAY));
+                self.dirty = true;
+                self.save_at = now.mono.after(SAVE_RETRY_DELAY);
                 Some(false)
             }
         }

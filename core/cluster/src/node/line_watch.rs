@@ -104,7 +104,8 @@ impl Node {
 
     /// The lesser node of a pair reports it. A relay within a zone is a problem of its own.
     fn find_cut_lines(&self) -> Option<Problem> {
-        let (own, zone) = (self.view.node, |id| self.history().role(id).map(|role| &role.zone));
+        let own = self.view.node;
+        let zone = |id| self.history().role(id).map(|role| &role.zone);
         let mut peers = self.list_peers_with(|line| line.relayed_looks >= LOOKS_MIN);
         peers.retain(|peer| own < *peer && zone(own) != zone(*peer));
         (!peers.is_empty()).then(|| code::LINE_CUT.report(

@@ -142,7 +142,8 @@ impl Links {
     pub(super) fn record_boot(&mut self, id: LinkId, boot: u64) -> Vec<LinkId> {
         let Some(link) = self.by_id.get_mut(&id) else { return Vec::new() };
         link.boot = Some(boot);
-        let (peer, since) = (link.peer, link.since);
+        let peer = link.peer;
+        let since = link.since;
         let earlier = |link: &Link| match link.boot {
             Some(other) => other < boot && (link.process.is_none() || link.since <= since),
             None => link.since < since,
@@ -289,7 +290,8 @@ mod tests {
 
     #[test]
     fn duplicate_link_is_closed_once_both_ends_use_the_other() {
-        let (me, peer) = (NodeId(Hash::of(b"a").0), NodeId(Hash::of(b"b").0));
+        let me = NodeId(Hash::of(b"a").0);
+        let peer = NodeId(Hash::of(b"b").0);
         let (mut links, [older, newer]) = create_two_links(true, peer);
         assert_eq!(links.choose_link(me, peer), Some(newer));
         links.record_reply(newer, at(20));

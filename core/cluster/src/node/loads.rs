@@ -141,7 +141,8 @@ impl LoadScheduler {
                 // A holder that was overtaken stays overdue.
                 first.begins = first.begins.max(if *node == from { now } else { ended.begins });
             } else if *node == from && first.passed_by < PASSED_BY_MAX {
-                (first.begins, first.passed_by) = (now, first.passed_by + 1);
+                first.begins = now;
+                first.passed_by = first.passed_by + 1;
             }
         }
     }

@@ -43,7 +43,8 @@ impl LookupLimiter {
         }
         let (began, count) = &mut self.current_second;
         if now.since(*began) >= Duration::from_secs(1) {
-            (*began, *count) = (now, 0);
+            *began = now;
+            *count = 0;
         }
         if *count >= LOOKUPS_PER_SECOND {
             return LookupDecision::Later;

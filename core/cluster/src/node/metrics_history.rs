@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn history_keeps_one_day_of_samples() {
-        let (metrics, mut now) = (Metrics::default(), Now::default());
+        let metrics = Metrics::default();
+        let mut now = Now::default();
         let mut history = MetricsHistory::new(now.mono);
         for _ in 0..2000 {
             now.mono = now.mono.after(INTERVAL);

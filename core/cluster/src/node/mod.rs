@@ -185,7 +185,8 @@ impl Node {
             handed_over: Some(0),
             ..NodeInfo::default()
         };
-        let (peers, seed) = (peers.as_deref(), setup.seed.child());
+        let peers = peers.as_deref();
+        let seed = setup.seed.child();
         let membership = Membership::new(setup.id, info, setup.bootstrap, peers, seed, now);
         let schedule = Schedule::new(now.mono, &setup.config);
         // Until the stored time is known, any time is a jump ahead.
@@ -288,7 +289,8 @@ impl Node {
             Ok(_) => return rpc::encode_error(PeerError::Malformed),
             Err(error) => return rpc::encode_error(error),
         };
-        let (summary, effects) = (self.layouts.summary(), &mut self.effects);
+        let summary = self.layouts.summary();
+        let effects = &mut self.effects;
         let history = message.payload.clone();
         let received = self.membership.handle_gossip(now, link, gossip, history, summary, effects);
         if let Some(received) = received {
@@ -390,7 +392,8 @@ impl Node {
         self.requests += 1;
         self.publish_late_nodes(now);
         let refusal = if api == Api::Admin { None } else { self.find_refusal(now) };
-        let (view, seed) = (self.build_request_view(), self.seed.child());
+        let view = self.build_request_view();
+        let seed = self.seed.child();
         let task = self.service.create_request_task(api, view, seed, head, refusal);
         let origin = self.layouts.begin_task(false);
         self.prepare_task(task.with_request_id(), origin)
@@ -475,7 +478,8 @@ impl Node {
         match event {
             NodeEvent::Done => self.handle_job_done(now, id),
             NodeEvent::Answered(answer) => {
-                let (summary, effects) = (self.layouts.summary(), &mut self.effects);
+                let summary = self.layouts.summary();
+                let effects = &mut self.effects;
                 self.membership.handle_meeting_reply(now, id, &answer, effects);
                 self.membership.handle_probe_reply(now, id, &answer, effects);
                 let received =

@@ -224,7 +224,8 @@ impl PeerState {
     /// Makes this address the next to try, without a wait.
     pub(super) fn try_next(&mut self, address: &str) {
         if let Some(at) = self.addresses.iter().position(|known| known == address) {
-            (self.address_index, self.backoff) = (at, DialBackoff::default());
+            self.address_index = at;
+            self.backoff = DialBackoff::default();
         }
     }
 
@@ -246,7 +247,8 @@ mod tests {
 
     #[test]
     fn dial_backoff_doubles_each_round_up_to_its_limit() {
-        let (mut backoff, mut seed) = (DialBackoff::default(), Seed::new([1; 32]));
+        let mut backoff = DialBackoff::default();
+        let mut seed = Seed::new([1; 32]);
         let mut waits = Vec::new();
         for _ in 0..14 {
             let before = backoff.retry_at;
@@ -257,7 +259,8 @@ mod tests {
             let full = (1000 << (at / 2)).min(30_000);
             assert!((full / 2..=full).contains(wait), "{waits:?}");
         }
-        let (now, second) = (backoff.retry_at, Duration::from_secs(1));
+        let now = backoff.retry_at;
+        let second = Duration::from_secs(1);
         backoff.record_disconnect(second * 20, now, &mut seed);
         assert_eq!(backoff.failures, 1, "it was up, and did not stay");
         assert!((now.after(second / 2)..=now.after(second)).contains(&backoff.retry_at));

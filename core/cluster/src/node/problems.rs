@@ -89,7 +89,8 @@ impl Node {
             let at = first_seen.get(&key).copied().unwrap_or(now.mono);
             (key, at)
         };
-        (*first_seen, *tracked_at) = (keys.map(date).collect(), Some(now.mono));
+        *first_seen = keys.map(date).collect();
+        *tracked_at = Some(now.mono);
     }
 
     /// Needs no timeout of its own, because jobs wake the node every second.

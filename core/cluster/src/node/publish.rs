@@ -89,7 +89,8 @@ impl Node {
         let mut peers: BTreeMap<NodeId, Peer> = members.map(|id| (*id, down(id))).collect();
         peers.extend(self.membership.up_peers().map(|(id, peer)| {
             let PeerState { rtt, clock, slow_rates, relay, .. } = *peer;
-            let (boot, holds_rows_back) = (peer.boot(), peer.holds_rows_back());
+            let boot = peer.boot();
+            let holds_rows_back = peer.holds_rows_back();
             (id, Peer { up: true, rtt, clock, boot, slow_rates, relay, holds_rows_back })
         }));
         let distance = |id: NodeId| {

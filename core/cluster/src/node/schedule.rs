@@ -126,7 +126,8 @@ impl Schedule {
         };
         let state = |timing: &'static JobTiming| {
             let clamp = |time: Duration| time.min(most(timing)).max(least(timing));
-            let (job, due) = (timing.job, Some(now.after(clamp(timing.delay))));
+            let job = timing.job;
+            let due = Some(now.after(clamp(timing.delay)));
             let status =
                 JobStatus { job, due, failures: 0, errors: 0, last_error: None, stall: None };
             JobState { timing, interval: clamp(timing.interval), rerun: false, status }

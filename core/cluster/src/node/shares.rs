@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn each_tenant_leaves_half_of_the_remaining_places() {
-        let (mut shares, mut in_flight) = (RequestShares::default(), UNSHARED_REQUESTS_MAX);
+        let mut shares = RequestShares::default();
+        let mut in_flight = UNSHARED_REQUESTS_MAX;
         let admitted = ["a", "b", "a", "c"].map(|name| {
             let count = (in_flight + 1..)
                 .take_while(|number| {

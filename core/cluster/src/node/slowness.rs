@@ -199,7 +199,8 @@ mod tests {
             let past = [PeriodCounts { all, held_up, ..PeriodCounts::default() }].into();
             Slowness { past, ..Slowness::default() }.find_problem(&view).map(|it| it.text())
         };
-        let (disk, peer) = (WaitCause::DataDisk, |id| WaitCause::Peer(node_id(id)));
+        let disk = WaitCause::DataDisk;
+        let peer = |id| WaitCause::Peer(node_id(id));
         for (cause, part) in [
             (disk, "its data disk"),
             (peer(2), "round trip 900 ms"),

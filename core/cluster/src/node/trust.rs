@@ -150,8 +150,8 @@ impl Node {
                 self.change_keyring(now, |file| file.keyring.add_member(node));
             }
             Some(invitation) if self.find_invitation(invitation).is_some() => {
-                let (link, deadline) =
-                    (self.membership.links.allocate_id(), now.mono.after(GUEST_TIMEOUT));
+                let link = self.membership.links.allocate_id();
+                let deadline = now.mono.after(GUEST_TIMEOUT);
                 self.trust.guests.insert(link, Guest { node, invitation, deadline });
                 self.close_old_guests(now);
                 return PeerAccess::Guest(link);
@@ -264,7 +264,8 @@ impl Node {
             file.keyring.add_member(node);
             for invitation in file.invitations.iter_mut().filter(|it| it.secret == secret) {
                 if invitation.guests.insert(node, name.clone()).is_none() {
-                    let (name, id) = (format_node_name(node, Some(&name)), invitation.id());
+                    let name = format_node_name(node, Some(&name));
+                    let id = invitation.id();
                     log::info!("node {name} joins with invitation {id}");
                 }
             }
@@ -294,7 +295,8 @@ impl Node {
             }
         }
         self.reconcile(now);
-        let (state, port) = (&self.membership.keyring, self.membership.info.port);
+        let state = &self.membership.keyring;
+        let port = self.membership.info.port;
         Ok(TrustReport { file: state.file().clone(), is_saved: state.is_saved(), port })
     }
 
@@ -349,7 +351,8 @@ impl Node {
             .up_peers()
             .find(|(id, it)| members.contains(id) && it.level < Some(needed));
         if let Some((old, _)) = old {
-            let (name, release) = (self.name_peer(old), needed.release());
+            let name = self.name_peer(old);
+            let release = needed.release();
             return Err(format!(
                 "node {name} would ignore the ban; upgrade it to {release} first, or stop it"
             ));

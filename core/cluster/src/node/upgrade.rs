@@ -49,8 +49,11 @@ impl Upgrade {
     /// The nodes that count and are not connected with the level of this node. Those that block the next level come
     /// first: the ones that need an upgrade, then the ones that are down.
     pub(super) fn find_obstacles(&self, status: &Status) -> Vec<UpgradeObstacle> {
-        let (counted, members) = (self.counted_nodes(status), status.history.members());
-        let (mut oldest, mut down, mut older) = (Vec::new(), Vec::new(), Vec::new());
+        let counted = self.counted_nodes(status);
+        let members = status.history.members();
+        let mut oldest = Vec::new();
+        let mut down = Vec::new();
+        let mut older = Vec::new();
         for id in counted {
             // This node forgets a removed one that is down for long.
             let forgotten = NodeStatus { id, ..NodeStatus::default() };

@@ -107,7 +107,8 @@ impl Uplink {
     /// Admits an upload once the earlier ones of its tenant have only just enough left to keep the line busy.
     pub fn admit_upload(&mut self, now: Instant, turn: UplinkTurn) -> Admission {
         let upload = self.register_upload(now, turn);
-        (upload.since, upload.contended_at) = (now, now);
+        upload.since = now;
+        upload.contended_at = now;
         let own = (upload.arrived_at, turn.request);
         let mut ahead = self.uploads.iter().filter(|(id, other)| {
             other.tenant == turn.tenant
@@ -130,7 +131,8 @@ impl Uplink {
             return Admission::Refused;
         }
         let upload = self.register_upload(now, turn);
-        (upload.unread, upload.waiting) = (unread, bytes);
+        upload.unread = unread;
+        upload.waiting = bytes;
         let rank = |upload: &UploadState| {
             let state = &self.tenants[&upload.tenant];
             let is_overdue = !state.was_last_overdue && now >= upload.since.after(TURN_WAIT_MAX);
@@ -154,7 +156,9 @@ impl Uplink {
         self.tenants.insert(tenant, TenantState { busy_until: start + bytes, was_last_overdue });
         self.virtual_time = start;
         let upload = self.uploads.get_mut(&request).expect("inserted above");
-        (upload.waiting, upload.sending, upload.since) = (0, upload.sending + bytes, now);
+        upload.waiting = 0;
+        upload.sending = upload.sending + bytes;
+        upload.since = now;
         Admission::Now
     }
 

@@ -140,7 +140,8 @@ impl std::fmt::Display for LayoutPlan {
             (self.tolerance.data, "no data is lost", "loses some data"),
         ];
         for (ToleratedFailures { zones, nodes }, still, or_else) in kinds {
-            let (any_zones, any_nodes) = (counted(zones, "zone"), counted(nodes, "node"));
+            let any_zones = counted(zones, "zone");
+            let any_nodes = counted(nodes, "node");
             match (zones, nodes) {
                 (0, 0) => writeln!(f, "The failure of one node {or_else}.")?,
                 (0, _) => writeln!(f, "With any {any_nodes} down, but no whole zone, {still}.")?,
@@ -231,7 +232,8 @@ impl std::fmt::Display for RoundSize {
                 let exact = hundredths * unit / 100;
                 let fits = (100..u128::from(base) * 100).contains(&hundredths);
                 if fits && exact.abs_diff(self.0.into()) <= exact / 1_000_000 {
-                    let (whole, rest) = (hundredths / 100, format!("{:02}", hundredths % 100));
+                    let whole = hundredths / 100;
+                    let rest = format!("{:02}", hundredths % 100);
                     let rest = rest.trim_end_matches('0');
                     let prefix = if base == 1024 { &prefix.to_uppercase() } else { prefix };
                     let point = if rest.is_empty() { "" } else { "." };

@@ -145,7 +145,8 @@ fn grow_to_three_nodes() -> History {
 #[test]
 fn draft_is_rejected_if_the_staged_changes_differ() {
     let mut history = single_node_history();
-    let (early, late) = (Timestamp(5), Timestamp(9));
+    let early = Timestamp(5);
+    let late = Timestamp(9);
     history.stage_role(node_id(2), Some(build_role("b", 1 << 30)), early).expect("staged");
     let draft = history.draft().expect("a plan");
     history.stage_role(node_id(3), Some(build_role("b", 1 << 30)), late).expect("staged");
@@ -315,7 +316,8 @@ fn merge_picks_one_of_two_layouts_and_reports_the_conflict() {
         }
         history
     };
-    let (mut a, b) = (with(2), with(3));
+    let mut a = with(2);
+    let b = with(3);
     let merge = a.merge(&b).expect("one cluster");
     assert_eq!(merge.conflict, Some(2));
     assert_eq!(a.conflicts().collect::<Vec<_>>(), [2]);
@@ -346,7 +348,8 @@ fn merging_two_recovered_sides_forces_the_next_version() {
             assert_eq!((history.version(), history.forced_version()), (version, version));
             history
         };
-        let (a, b) = (side(1), side(2));
+        let a = side(1);
+        let b = side(2);
         let both = merge_histories(&a, &b);
         assert_eq!(both.forced_version(), version + 1);
         assert_eq!(merge_histories(&b, &a), both);
@@ -368,7 +371,8 @@ fn conflict_forces_a_version_only_if_a_side_continued_alone() {
         history.record_step(Step::Ack, node_id(1), 3);
         history
     };
-    let (mut a, b) = (with(4), with(5));
+    let mut a = with(4);
+    let b = with(5);
     let both = merge_histories(&a, &b);
     assert_eq!((both.conflicts().collect::<Vec<_>>(), both.forced_version()), (vec![3], 0));
     assert!(a.skip_dead(3, &[node_id(2)], &[node_id(2)], true));
@@ -389,7 +393,8 @@ fn merge_discards_trackers_of_the_losing_layout() {
         history.record_step(Step::Ack, node_id(n), 2);
         history
     };
-    let (two, three) = (with(2), with(3));
+    let two = with(2);
+    let three = with(3);
     let both = merge_histories(&two, &three);
     let won = u8::from(both.current() == three.current()) + 2;
     assert_eq!(both.trackers().get(Step::Ack, node_id(won)), 2);

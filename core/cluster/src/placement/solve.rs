@@ -153,7 +153,8 @@ impl AssignmentProblem {
 
     /// Whether the zones of these nodes, and those of the missing copies, can satisfy the redundancy.
     fn can_span_zones<'n>(&self, nodes: impl Iterator<Item = &'n usize> + Clone) -> bool {
-        let (mut zones, mut count) = (0, 0);
+        let mut zones = 0;
+        let mut count = 0;
         for (n, node) in nodes.clone().enumerate() {
             let zone = self.zone_of[*node];
             count += 1;
@@ -194,8 +195,8 @@ impl AssignmentProblem {
             let redundancy = u16::try_from(self.redundancy).expect("it was a u16");
             return Err(SolveError::TooFewZones { zones: self.zones, redundancy });
         }
-        let (mut possible, mut impossible) =
-            (0, self.capacities.iter().max().map_or(1, |most| most.saturating_add(1)));
+        let mut possible = 0;
+        let mut impossible = self.capacities.iter().max().map_or(1, |most| most.saturating_add(1));
         while impossible - possible > 1 {
             let size = possible + (impossible - possible) / 2;
             if self.is_feasible(&self.quotas(size)) {

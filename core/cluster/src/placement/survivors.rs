@@ -20,7 +20,8 @@ impl Survivors {
     pub fn count(history: &History, lost: &[NodeId], complete: impl Fn(NodeId) -> bool) -> Self {
         let Some(layout) = history.layout(history.read_version()) else { return Self::default() };
         let replication = usize::from(layout.parameters.replication);
-        let (mut copies, mut stale) = (vec![0; replication + 1], 0);
+        let mut copies = vec![0; replication + 1];
+        let mut stale = 0;
         for partition in 0..layout.partitions() {
             let nodes = history.replicas(layout, partition);
             let left = nodes.iter().filter(|node| !lost.contains(node) && complete(**node)).count();

@@ -12,7 +12,8 @@ impl Status {
     /// All problems of the cluster that the queried node knows of, the most severe first.
     pub fn list_problems(&self) -> Vec<Problem> {
         let availability = self.assess();
-        let (storage, former) = (self.list_storage_nodes(), self.former_holders());
+        let storage = self.list_storage_nodes();
+        let former = self.former_holders();
         let mut problems = cluster::find_problems(self, availability);
         // The last reports of a banned node are those of the thief.
         for node in self.nodes.iter().filter(|node| !self.is_locked_out(node.id)) {

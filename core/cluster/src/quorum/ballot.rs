@@ -67,7 +67,8 @@ pub async fn change_alias(
     name: &str,
     decide: impl Fn(&AliasRow) -> Option<NameChange>,
 ) -> Result<AliasRow, PeerError> {
-    let (mut failures, mut finished) = (0, None);
+    let mut failures = 0;
+    let mut finished = None;
     for round in 0..ROUNDS_MAX {
         if round > 0 {
             let pause = ROUND_BACKOFF.random_delay(round, cx.random());
@@ -253,7 +254,8 @@ impl<'a> Proposer<'a> {
         &self,
         rows: Vec<(NodeId, Option<Vec<u8>>, BallotRow)>,
     ) -> Result<Option<Vec<(NodeId, BallotRow)>>, RoundError> {
-        let (table, key) = (Table::Ballot, self.key.clone());
+        let table = Table::Ballot;
+        let key = self.key.clone();
         let mut pending = PendingCalls::new();
         for (node, before, row) in rows {
             let op =
@@ -266,7 +268,8 @@ impl<'a> Proposer<'a> {
             pending.push((node, row), self.cx.commit(node, batch));
         }
         let mut timer = WriteTimer::for_commit(self.cx, self.view, &self.sets);
-        let (mut swapped, mut failure) = (Vec::new(), None);
+        let mut swapped = Vec::new();
+        let mut failure = None;
         while !self.is_majority(&swapped, |(node, _)| *node) {
             if pending.is_empty() {
                 return failure.map_or(Ok(None), |error| Err(RoundError::Interrupted(error)));
@@ -287,7 +290,8 @@ impl<'a> Proposer<'a> {
         for row in &settled.rows {
             // A proposer of a later release may have tables that this one does not know.
             let table = row.table().ok_or(PeerError::Malformed)?;
-            let (key, value) = (row.key.clone(), row.value.clone());
+            let key = row.key.clone();
+            let value = row.value.clone();
             ops.push(Op::Merge { table, key, value, inline: None });
         }
         let batch = Batch::new(self.cx.now().wall, ops);
@@ -327,7 +331,8 @@ fn is_half_done(accepted: &Accepted, acceptors: &[(NodeId, Acceptor)]) -> bool {
 
 fn decode_acceptor(values: Vec<Option<Vec<u8>>>) -> Result<Acceptor, PeerError> {
     let mut values = values.into_iter();
-    let (value, alias) = (values.next().flatten(), values.next().flatten());
+    let value = values.next().flatten();
+    let alias = values.next().flatten();
     let row = value.as_deref().map(|value| table::decode(Table::Ballot, value));
     let row = row.transpose().map_err(PeerError::Store)?.unwrap_or_default();
     let alias = alias.as_deref().map(|value| table::decode(Table::Alias, value));

@@ -101,7 +101,8 @@ pub async fn write_references(
     let mut pending = PendingCalls::new();
     for (node, check) in checks {
         // A replica whose data disk hangs commits, but never checks. One that has committed later then takes its place.
-        let (is_spare, call) = (!has_applied(&node), &call);
+        let is_spare = !has_applied(&node);
+        let call = &call;
         pending.push(
             node,
             Box::pin(async move {

@@ -110,8 +110,11 @@ pub async fn claim_key(
             (None, failure) => Err(failure.unwrap_or(PeerError::Unreachable)),
         };
     }
-    let (mut row, mut proposal): (Option<ObjectRow>, Option<Proposal>) = (None, None);
-    let (mut rows, mut places, mut abandoned) = (Vec::new(), Vec::new(), true);
+    let mut row: Option<ObjectRow> = None;
+    let mut proposal: Option<Proposal> = None;
+    let mut rows = Vec::new();
+    let mut places = Vec::new();
+    let mut abandoned = true;
     for (node, found, accepted, is_old) in answers.granted {
         let stored = found.as_ref().map(decode_object_row).transpose()?;
         row = match (row, stored.clone()) {
@@ -127,7 +130,8 @@ pub async fn claim_key(
                 .as_ref()
                 .is_none_or(|latest| accepted.write_order() > latest.row.write_order())
             {
-                let (payload, manifest) = (found.inline, found.blocks);
+                let payload = found.inline;
+                let manifest = found.blocks;
                 proposal = Some(Proposal { row: accepted, payload, manifest });
             }
         }
@@ -161,8 +165,8 @@ pub async fn write_back_latest(
     let (nodes, answers): (Vec<_>, Vec<_>) =
         rows.into_iter().map(|(node, found)| (node, Answer::Object(found))).unzip();
     let merged = merge_replica_answers(&read, &answers)?;
-    let (responses, terms) =
-        ((&nodes[..], &answers[..]), RepairConditions { guards, collected: None });
+    let responses = (&nodes[..], &answers[..]);
+    let terms = RepairConditions { guards, collected: None };
     let repaired =
         repair::repair_sharded(cx, view, position, &read, responses, &merged, terms).await?;
     Ok(repaired == RepairOutcome::Done)

@@ -55,7 +55,8 @@ pub async fn list_confirmed_rows<R: Row>(
     view: &View,
     keep: impl Fn(&R) -> bool,
 ) -> Result<Vec<(Vec<u8>, R)>, PeerError> {
-    let (mut all, mut from) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut from = Vec::new();
     loop {
         let rows = scan_confirmed(cx, view, R::TABLE, from, FULL_COPY_PAGE).await?;
         let last = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == FULL_COPY_PAGE);

@@ -194,13 +194,17 @@ where
     if need == 0 || groups[0].order.len() < need {
         return Err(if view.recovering { PeerError::Syncing } else { PeerError::Unreachable });
     }
-    let (pending, asked, answers) = (PendingCalls::new(), Vec::new(), Vec::new());
+    let pending = PendingCalls::new();
+    let asked = Vec::new();
+    let answers = Vec::new();
     let mut state = GroupRead { call, groups, pending, asked, answers };
     state.ask_enough();
-    let (mut failure, mut deadline) = (None, None);
+    let mut failure = None;
+    let mut deadline = None;
     loop {
         let first = &state.groups[0];
-        let (answered, pending) = (state.count_answered(first), state.count_pending(first));
+        let answered = state.count_answered(first);
+        let pending = state.count_pending(first);
         if answered + pending < need {
             return Err(failure.unwrap_or(PeerError::Unreachable));
         }

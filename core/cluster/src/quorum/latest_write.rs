@@ -112,7 +112,8 @@ pub async fn write_each_as_latest(
     position: Position,
     batch: Batch,
 ) -> Result<Vec<LatestWrite>, PeerError> {
-    let (sets, rows) = (view.ring.write_sets(position), list_object_indices(&batch.ops));
+    let sets = view.ring.write_sets(position);
+    let rows = list_object_indices(&batch.ops);
     let of_each = |answers: &[(NodeId, Applied)]| -> Vec<LatestWrite> {
         rows.iter().map(|row| decide_outcome(view, &sets, answers, *row)).collect()
     };
@@ -180,9 +181,13 @@ fn decide_outcome(
     row: usize,
 ) -> LatestWrite {
     let lacks = |node: NodeId| node == view.node && view.recovering;
-    let (mut stands, mut barred, mut all) = (true, true, true);
+    let mut stands = true;
+    let mut barred = true;
+    let mut all = true;
     for set in sets {
-        let (mut merged, mut last, mut never) = (0, 0, 0);
+        let mut merged = 0;
+        let mut last = 0;
+        let mut never = 0;
         for (node, applied) in answers.iter().filter(|(node, _)| set.nodes.contains(node)) {
             merged += 1;
             match applied.find_superseded(row).map(|superseded| superseded.stood) {

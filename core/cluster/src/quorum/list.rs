@@ -55,7 +55,8 @@ async fn read_agreed_page(
     list: &ListQuery,
 ) -> Result<Option<Listing>, PeerError> {
     let Some(replicas) = find_common_replicas(view, list) else { return Ok(None) };
-    let (read, need) = (Read::List(list.clone()), replicas.read_quorum());
+    let read = Read::List(list.clone());
+    let need = replicas.read_quorum();
     let plan = DigestPlan::new(view, &read, replicas, need);
     if !plan.has_digests() {
         return Ok(None);
@@ -97,7 +98,8 @@ async fn list_replicated(
     // One more entry than requested shows whether there are more.
     let page = limit.saturating_add(1).max(PAGE_MIN);
     let mut query = ListQuery { merged: true, limit: page, ..list };
-    let (mut is_first, mut tries_digests) = (true, among.is_none());
+    let mut is_first = true;
+    let mut tries_digests = among.is_none();
     loop {
         let agreed = if tries_digests { read_agreed_page(cx, view, &query).await? } else { None };
         tries_digests = agreed.is_some();

@@ -64,7 +64,8 @@ fn assess_source(view: &View, holders: &[NodeId], node: NodeId) -> SourceCost {
 
 /// How many blocks of `len` bytes keep the lines from these holders busy. 0 if one of them is nearby.
 pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
-    let (holders, len) = (holders.iter().filter(|node| view.is_up(**node)), u64::from(len.max(1)));
+    let holders = holders.iter().filter(|node| view.is_up(**node));
+    let len = u64::from(len.max(1));
     if holders.clone().any(|node| is_nearby(view, *node)) {
         return 0;
     }
@@ -86,7 +87,8 @@ pub async fn load_from_sources(
     let cost = |node: &NodeId| assess_source(view, holders, *node);
     let is_job = lane == Lane::Background;
     let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
-    let (mut pending, mut is_scheduled) = (PendingCalls::new(), false);
+    let mut pending = PendingCalls::new();
+    let mut is_scheduled = false;
     while !sources.is_empty() || !pending.is_empty() {
         // Each load holds memory. But the first two lines may both turn out to be thin.
         let lowest = sources.iter().map(cost).min().filter(|cost| match pending.len() {
@@ -101,7 +103,8 @@ pub async fn load_from_sources(
             candidates.next()
         } else {
             is_scheduled = true;
-            let (asked, candidates) = (pending.keys().copied().collect(), candidates.collect());
+            let asked = pending.keys().copied().collect();
+            let candidates = candidates.collect();
             let query = SourceQuery { block, bytes, lane, asked, candidates };
             match cx.control(Command::ChooseSource(query)).await {
                 Ok(Report::Source(chosen)) => chosen,
@@ -131,7 +134,8 @@ pub async fn load_from_sources(
 /// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
 pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Payload, PeerError> {
     let sources = view.ring.sources(Position::of_block(hash));
-    let (mut failure, mut is_lost_here) = (None, false);
+    let mut failure = None;
+    let mut is_lost_here = false;
     let mut on_failure = |node, error| {
         let is_lost = matches!(error, PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_));
         is_lost_here |= is_lost && node == view.node;

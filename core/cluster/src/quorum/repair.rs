@@ -54,7 +54,8 @@ pub(super) struct CollectedCounts(Vec<(NodeId, Vec<u8>)>);
 impl CollectedCounts {
     /// The condition for a node. A node that has not answered must never have collected anything.
     fn guard(&self, node: NodeId) -> Guard {
-        let (table, key) = (Table::Meta, COLLECTED_COUNT_KEY.to_vec());
+        let table = Table::Meta;
+        let key = COLLECTED_COUNT_KEY.to_vec();
         match self.0.iter().find(|(each, _)| *each == node) {
             Some((_, value)) => Guard::Unchanged { table, key, value: value.clone() },
             None => Guard::Absent { table, key },
@@ -75,7 +76,8 @@ pub(super) async fn read_collected_counts(
     for node in view.ring.holders(position) {
         pending.push(node, cx.read(node, read.clone()));
     }
-    let (mut responded, mut counts) = (Vec::new(), Vec::new());
+    let mut responded = Vec::new();
+    let mut counts = Vec::new();
     let is_enough = |responded: &[NodeId]| sets.iter().all(|set| set.has_write_quorum(responded));
     while !pending.is_empty() && !is_enough(&responded) {
         let (node, answer) = pending.next().await;
@@ -276,7 +278,8 @@ fn collect_differing_rows(
         let value = value
             .as_ref()
             .filter(|value| repaired(*table) && (!has_quorums || differs(at, value)))?;
-        let (key, value) = (key.clone(), value.clone());
+        let key = key.clone();
+        let value = value.clone();
         Some(Op::Merge { table: *table, key, value, inline: None })
     })
     .collect()
@@ -393,7 +396,8 @@ fn object_ops(position: Position, row_key: &[u8], found: &ObjectReply, row: &Obj
         Content::Blocks(_, data) => (Some(data.data), None),
         Content::Parts(_, parts) => (Some(parts.upload), None),
     };
-    let (key, value) = (row_key.to_vec(), found.row.clone());
+    let key = row_key.to_vec();
+    let value = found.row.clone();
     let object = Op::Merge { table: Table::Object, key, value, inline };
     let kept = row.to_version_row(row_key, false).map(|(key, row)| Op::merge(key, &row));
     data.map(|data| mark_intent_done(position, data))

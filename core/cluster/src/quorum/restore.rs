@@ -84,7 +84,8 @@ fn build_restore_ops(read: &Read, merged: &Answer) -> Vec<Op> {
             if inline && found.inline.is_none() {
                 return Vec::new();
             }
-            let (key, value) = (key.clone(), found.row.clone());
+            let key = key.clone();
+            let value = found.row.clone();
             let inline = found.inline.clone().filter(|_| inline);
             let blocks = found.blocks.iter();
             let blocks = blocks.map(|(key, value)| merge(Table::BlockList, key, value));

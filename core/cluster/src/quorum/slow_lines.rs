@@ -240,10 +240,14 @@ pub(super) async fn store_on_quorum(
     let fast_holders: Vec<NodeId> =
         holders.into_iter().filter(|node| !spare.contains(node)).collect();
     let sets = view.ring.write_sets(Position::of_block(hash));
-    let (pending, counted) = (PendingCalls::new(), Vec::new());
+    let pending = PendingCalls::new();
+    let counted = Vec::new();
     let mut delivery = BlockDelivery { cx, sets, block, then, spare, pending, counted };
     fast_holders.into_iter().for_each(|node| delivery.send_to(node));
-    let (mut answers, mut stored, mut refused, mut failure) = (Vec::new(), Vec::new(), None, None);
+    let mut answers = Vec::new();
+    let mut stored = Vec::new();
+    let mut refused = None;
+    let mut failure = None;
     while !delivery.sets.iter().all(|set| set.has_write_quorum(&stored)) {
         delivery.send_to_spares();
         let awaited = delivery.pending.keys().map(|(node, _)| node);

@@ -47,7 +47,8 @@ pub async fn read_usage(
     let asked = holders.iter().filter(|(node, _)| view.is_up(**node));
     let asked: Vec<_> =
         asked.map(|(node, held)| (*held, cx.read(*node, build_counter_read(bucket)))).collect();
-    let (mut counts, mut failure) = (Vec::new(), None);
+    let mut counts = Vec::new();
+    let mut failure = None;
     for (held, asked) in asked {
         match asked.await.and_then(decode_counter) {
             Ok(row) => counts.push(NodeCounts { shards: held, row }),
@@ -131,7 +132,8 @@ mod tests {
 
     fn build_counts(all: &[(usize, u64)]) -> Vec<NodeCounts> {
         let counted = |(shards, objects): &(usize, u64)| {
-            let (bytes, uploads) = (objects * 10, 1);
+            let bytes = objects * 10;
+            let uploads = 1;
             let row = CounterRow { objects: *objects, bytes, uploads, ..CounterRow::default() };
             NodeCounts { shards: *shards, row }
         };

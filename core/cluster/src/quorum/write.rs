@@ -71,7 +71,8 @@ pub(super) async fn write_or_give_up(
     }
     let none = |set| SetTally { set, applied: 0, failed: 0 };
     let mut tallies: Vec<SetTally<'_>> = sets.iter().copied().map(none).collect();
-    let (mut refused, mut failure) = (None, None);
+    let mut refused = None;
+    let mut failure = None;
     while !tallies.iter().all(SetTally::is_reached) || !(is_decided(answers) || pending.is_empty())
     {
         let gives_up = refused.is_some() && pending.keys().all(|node| late_nodes.contains(node));

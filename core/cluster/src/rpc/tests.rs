@@ -159,7 +159,8 @@ fn request_id_adds_at_most_sixteen_bytes() {
     let effect = || PeerEffect::LoadBlock { hash: HASH };
     let sent =
         |request| build_call(NODE, effect(), Origin { request, ..Origin::default() }).message;
-    let (without, with) = (sent(None), sent(Some(id)));
+    let without = sent(None);
+    let with = sent(Some(id));
     let block = encoding::encode_block(Bytes::from_static(b"plain"), None);
     let ask = AdminCall { call: String::new(), parameters: String::new(), request: None };
     let effects = || {

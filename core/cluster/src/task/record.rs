@@ -39,8 +39,9 @@ impl Cx {
     /// Names the sender in the history and in all further log lines.
     pub fn set_actor(self, kind: ActorKind, id: &str, name: &str) {
         self.with_facts(|facts| {
-            (facts.actor, facts.actor_id, facts.actor_name) =
-                (kind, id.to_owned(), name.to_owned());
+            facts.actor = kind;
+            facts.actor_id = id.to_owned();
+            facts.actor_name = name.to_owned();
         });
     }
 

@@ -124,7 +124,8 @@ fn collect_wait_reports(serves: bool, reads: &[u64]) -> Vec<(u64, Waits)> {
         }
     });
     task = task.with_metrics(NODE, Arc::default());
-    let (mut now, mut reports) = (0, Vec::new());
+    let mut now = 0;
+    let mut reports = Vec::new();
     task.start(at_nanos(now));
     let mut reads = reads.iter();
     while let Some((id, effect)) = task.poll_effect() {
@@ -163,7 +164,8 @@ fn request_task_reports_its_waits_every_second_and_at_its_end() {
 
 #[test]
 fn a_slow_request_blames_only_the_waits_that_held_it_up() {
-    let (needed, unneeded) = (NodeId([2; 32]), NodeId([3; 32]));
+    let needed = NodeId([2; 32]);
+    let unneeded = NodeId([3; 32]);
     let task = Task::new("test", Seed::new([0; 32]), |cx| async move {
         cx.pull_chunk(1, 1).await.expect("a chunk");
         let [own, second, third] =

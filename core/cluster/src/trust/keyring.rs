@@ -78,7 +78,8 @@ impl Keyring {
         let ban = self.ban.get_or_insert_default();
         ban.shares.insert(share);
         ban.banned = &(&ban.banned | banned) - &members;
-        (ban.members, ban.saved_by) = (members, BTreeSet::new());
+        ban.members = members;
+        ban.saved_by = BTreeSet::new();
         // The thief may have chosen a number that no rotation can exceed.
         self.active_key = self.active_key.map(|(_, key)| (0, key));
     }
@@ -169,7 +170,8 @@ mod tests {
 
     #[test]
     fn rotation_after_a_ban_wins_over_a_key_of_the_thief_and_no_key_is_lost() {
-        let (planted, fresh) = (Secret([200; 32]), Secret([1; 32]));
+        let planted = Secret([200; 32]);
+        let fresh = Secret([1; 32]);
         let keys = [(planted, to_ids(&[2]))].into();
         let absent = Keyring { ban: None, keys, active_key: Some((u64::MAX, planted)) };
         for mut absent in [with_ban(absent.clone(), 2, &[1, 2]), absent] {

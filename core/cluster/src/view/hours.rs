@@ -27,7 +27,8 @@ impl DailyHours {
             Some(_) | None => return None,
         };
         let (from, until) = span.split_once('-')?;
-        let (from, until) = (parse_minutes(from)?, parse_minutes(until)?);
+        let from = parse_minutes(from)?;
+        let until = parse_minutes(until)?;
         (from % MINUTES_PER_DAY != until % MINUTES_PER_DAY && offset.abs() <= 14 * 60)
             .then_some(Self { from, until, offset })
     }
@@ -49,7 +50,8 @@ impl DailyHours {
 
 fn parse_minutes(text: &str) -> Option<i64> {
     let (hours, minutes) = text.split_once(':').unwrap_or((text, "0"));
-    let (hours, minutes): (u8, u8) = (hours.parse().ok()?, minutes.parse().ok()?);
+    let hours: u8 = hours.parse().ok()?;
+    let minutes: u8 = minutes.parse().ok()?;
     let total = i64::from(hours) * 60 + i64::from(minutes);
     (minutes < 60 && total <= MINUTES_PER_DAY).then_some(total)
 }

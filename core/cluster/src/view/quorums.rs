@@ -81,7 +81,8 @@ impl Consistency {
     /// as many replicas as before, or all that are left, and finds each such write. A write quorum is no smaller,
     /// because its callers rely on the same property.
     pub fn quorums(self, left: usize, before: usize) -> Quorums {
-        let (read, one) = (before.div_ceil(2).min(left), left.min(1));
+        let read = before.div_ceil(2).min(left);
+        let one = left.min(1);
         let write = (left + 1 - left.div_ceil(2)).max(read);
         match self {
             Self::Consistent => Quorums { read, write },

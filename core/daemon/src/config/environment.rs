@@ -102,14 +102,17 @@ pub fn apply_environment(
     if !errors.is_empty() {
         return Err(errors);
     }
-    (setup.rpc_secret, setup.config.encryption_keys) = (rpc_secret, encryption_keys);
-    (setup.admin_token, setup.metrics_token) = (admin_token, metrics_token);
+    setup.rpc_secret = rpc_secret;
+    setup.config.encryption_keys = encryption_keys;
+    setup.admin_token = admin_token;
+    setup.metrics_token = metrics_token;
     Ok(())
 }
 
 /// The root user of a container that has run MinIO before.
 fn read_minio_key(secrets: &SecretReader<'_>) -> Option<Result<KeyPair, String>> {
-    let (names, mut reader) = (["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"], ConfigReader::new(""));
+    let names = ["MINIO_ROOT_USER", "MINIO_ROOT_PASSWORD"];
+    let mut reader = ConfigReader::new("");
     let values = names.map(|name| secrets.read_variable(&mut reader, name, |_| None));
     if let Some(error) = reader.errors.into_iter().next() {
         return Some(Err(error.text));
@@ -180,7 +183,8 @@ mod tests {
             let key = wanted.minio_key.or(wanted.key.map(Ok)).unwrap()?;
             Ok::<_, String>(format!("{} {}", key.id, key.secret))
         };
-        let (user, password) = (("MINIO_ROOT_USER", "root"), ("MINIO_ROOT_PASSWORD", "password"));
+        let user = ("MINIO_ROOT_USER", "root");
+        let password = ("MINIO_ROOT_PASSWORD", "password");
         assert_eq!(read_key(&[user, password, ("MEWS_ACCESS_KEY", "")]).unwrap(), "root password");
         let file = ("MINIO_ROOT_PASSWORD_FILE", "/secret");
         assert_eq!(read_key(&[user, file]).unwrap(), "root token-from-a-file");
@@ -211,7 +215,8 @@ mod tests {
 
     #[test]
     fn quickstart_reads_secrets_from_the_environment() {
-        let (rpc, key) = ("07".repeat(32), "08".repeat(32));
+        let rpc = "07".repeat(32);
+        let key = "08".repeat(32);
         let setup = start_with(&[
             ("MEWS_ADMIN_TOKEN", TOKEN),
             ("MEWS_METRICS_TOKEN_FILE", "/public"),

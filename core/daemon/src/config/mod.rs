@@ -355,7 +355,8 @@ fn read_upload_idle_max(
     let (low, high) = UPLOAD_IDLE_RANGE;
     let time = span::parse(&value).filter(|time| (low..=high).contains(time));
     if time.is_none() {
-        let (low, high) = (span::format_duration(low), span::format_duration(high));
+        let low = span::format_duration(low);
+        let high = span::format_duration(high);
         let expected = format!("a duration from {low} to {high}, such as \"7d\", or \"never\"");
         reader.error_at(line, format!("abort_idle_uploads_after must be {expected}"));
     }

@@ -213,7 +213,8 @@ impl<'a> ConfigReader<'a> {
         key: &str,
         (low, high): (Duration, Duration),
     ) -> Option<Duration> {
-        let (least, most) = (span::format_duration(low), span::format_duration(high));
+        let least = span::format_duration(low);
+        let most = span::format_duration(high);
         let expected = format!("a duration from {least} to {most}, such as \"6h\" or \"1d 12h\"");
         let read = |value: &DeValue<'_>| {
             span::parse(value.as_str()?).filter(|span| (low..=high).contains(span))

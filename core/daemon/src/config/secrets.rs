@@ -83,7 +83,8 @@ impl SecretReader<'_> {
             }
             (Some(Located { line, value }), None) => {
                 if self.is_exposed(self.source.mode) {
-                    let (path, mode) = (self.source.path, self.source.mode & 0o777);
+                    let path = self.source.path;
+                    let mode = self.source.mode & 0o777;
                     reader.error_at(line, format!(
                         "{path} contains {name} and is world-readable (mode {mode:04o}); run chmod 600 {path}, or use {key}_file"
                     ));

@@ -340,7 +340,8 @@ fn tls_needs_a_certificate_and_an_address() {
     let address = "[s3_api]\ntls_bind_addr = \"[::]:443\"\n";
     let with = |tls: &str| format!("{MINIMAL}{address}[tls]\n{tls}");
     let certificate = |text: &str| parse_setup(text).tls.expect("TLS is on").certificate;
-    let (chain, key) = ("/tls/chain.pem".to_owned(), "/tls/key.pem".to_owned());
+    let chain = "/tls/chain.pem".to_owned();
+    let key = "/tls/key.pem".to_owned();
     assert_eq!(certificate(&with(files)), Certificate::Files { certificate: chain, key });
     assert_eq!(certificate(&with("self_signed = true\n")), Certificate::SelfSigned);
     assert!(parse_setup(&with(files)).has_api(Api::S3), "it needs no plain HTTP");
@@ -437,7 +438,8 @@ fn shared_port_needs_distinct_host_names_and_one_protocol() {
             "{MINIMAL}[tls]\nself_signed = true\n[s3_api]\ntls_bind_addr = ':443'\n{s3}\n[s3_web]\n{web}"
         )
     };
-    let (root, shared) = ("root_domain = 'example.org'", "tls_bind_addr = ':443'");
+    let root = "root_domain = 'example.org'";
+    let shared = "tls_bind_addr = ':443'";
     let setup = parse_setup(&build(root, shared));
     assert!(setup.shares_port(true) && !setup.shares_port(false));
     assert!(expect_errors(&build("", shared)).contains("set public_url or root_domain"));

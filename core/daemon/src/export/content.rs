@@ -35,7 +35,8 @@ pub fn list_parts(
     let is_ours = |page: &ManifestRow| {
         manifest.completion.is_none() || page.completion == manifest.completion
     };
-    let (mut parts, mut are_all_ours) = (Vec::new(), true);
+    let mut parts = Vec::new();
+    let mut are_all_ours = true;
     for page_key in manifest.page_keys(position) {
         let copies = read_copies::<ManifestRow>(replicas, &page_key).into_iter();
         let page = copies.max_by_key(|page| (is_ours(page), page.completion));
@@ -66,7 +67,8 @@ impl ContentReader<'_> {
     /// Passes the decrypted bytes of a version to `write`, a block at a time.
     pub fn read(&self, position: Position, row: &ObjectRow, write: Sink<'_>) -> Result<(), String> {
         let Some(meta) = row.content.meta() else { return Ok(()) };
-        let (decryptor, salt) = (self.find_decryptor(meta)?, meta.sse.map(|sse| sse.salt));
+        let decryptor = self.find_decryptor(meta)?;
+        let salt = meta.sse.map(|sse| sse.salt);
         let mut copy_data = |data, size, salt: Option<Salt>| {
             self.read_blocks((position, data), size, |offset, block| {
                 write(&decrypt(decryptor.as_ref(), salt.map(|salt| (salt, offset)), block))

@@ -145,7 +145,8 @@ fn find_gap(sources: &[SourceFacts], history: &History, layout: &Layout, mode: C
         source.defects.is_empty() && source.synced_version.max(synced_min) >= layout.version
     };
     let complete: BTreeSet<_> = sources.iter().filter(vouches).filter_map(|it| it.node).collect();
-    let (mut gap, mut helpful) = (Gap::default(), BTreeSet::new());
+    let mut gap = Gap::default();
+    let mut helpful = BTreeSet::new();
     for partition in 0..layout.partitions() {
         let replicas = history.replicas(layout, partition);
         let needed = if mode == Consistency::Dangerous {

@@ -107,7 +107,8 @@ impl RangeReader<'_> {
             if self.table == Table::BlockList {
                 return None;
             }
-            (self.position, self.cursor) = (self.find_end_of_damage()?, None);
+            self.position = self.find_end_of_damage()?;
+            self.cursor = None;
         }
     }
 
@@ -118,7 +119,8 @@ impl RangeReader<'_> {
                 || self.replica.rows.cursor(self.table, from, self.until.as_deref())?.advance();
             from > &self.position[..] && seek().is_ok()
         };
-        let (bytes, mut last) = (Vec::from_iter(1..=u8::MAX), Vec::new());
+        let bytes = Vec::from_iter(1..=u8::MAX);
+        let mut last = Vec::new();
         // S3 keys are UTF-8, so no further one follows a byte 0xff. Each failed read costs a panic of redb.
         let is_last = |key: &Vec<u8>| key.ends_with(&[u8::MAX]) && *key > self.position;
         while last.len() < BISECTED_KEY_BYTES && !is_last(&last) {
@@ -130,7 +132,8 @@ impl RangeReader<'_> {
     }
 
     fn try_read_next(&mut self) -> Result<Option<Vec<u8>>, StoreError> {
-        let (rows, until) = (&self.replica.rows, self.until.as_deref());
+        let rows = &self.replica.rows;
+        let until = self.until.as_deref();
         let cursor = match &mut self.cursor {
             Some(cursor) => cursor,
             none => none.insert(rows.cursor(self.table, &self.position, until)?),
@@ -165,7 +168,8 @@ fn scan_groups<'a, R: Row>(
         }
     }
     std::iter::from_fn(move || {
-        let (group, mut copies) = (waiting.first_key_value()?.0.clone(), Vec::new());
+        let group = waiting.first_key_value()?.0.clone();
+        let mut copies = Vec::new();
         while let Some(readers) = waiting.remove(&group) {
             for (reader, value) in readers {
                 let row = reader.replica.decode(R::TABLE, &reader.position, &value);

@@ -82,7 +82,8 @@ fn describe_keys(replicas: &[Replica], bucket: &BucketRow) -> Vec<String> {
 #[test]
 fn latest_row_wins_and_tombstones_count() {
     let deleted = ObjectRow::new(version_at(2), Content::Deleted);
-    let (old, new) = (make_object(1, None), make_object(2, None));
+    let old = make_object(1, None);
+    let new = make_object(2, None);
     let first = make_store(&[("a", old.clone()), ("b", old.clone()), ("c", new.clone())]);
     let second = make_store(&[("a", new), ("b", deleted), ("c", old.clone()), ("a\0", old)]);
     let keys = describe_keys(&[first, second].map(Replica::new), &make_bucket());
@@ -93,7 +94,8 @@ fn latest_row_wins_and_tombstones_count() {
 fn null_version_survives_on_a_replica_that_has_missed_versioning() {
     let first = make_store(&[("k", make_object(1, None))]);
     let second = make_store(&[("k", make_object(2, Some(VersionSlot::Id)))]);
-    let (replicas, bucket) = ([first, second].map(Replica::new), make_bucket());
+    let replicas = [first, second].map(Replica::new);
+    let bucket = make_bucket();
     assert_eq!(describe_keys(&replicas, &bucket), ["k Some(2) [1, 2]"]);
     let found = find_version(&replicas, (BUCKET, &bucket), b"k", Version::Null);
     assert_eq!(found.unwrap().1.version, version_at(1));
@@ -195,11 +197,14 @@ fn damaged_page_loses_only_its_own_rows() {
 
 #[test]
 fn encrypted_parts_are_assembled_from_the_rows_of_several_replicas() {
-    let (position, old_key) = (Position(7), EncryptionKey::new([2; 32]));
-    let (mut stores, mut blocks) = ([(); 3].map(|()| MapStore::default()), BTreeMap::new());
+    let position = Position(7);
+    let old_key = EncryptionKey::new([2; 32]);
+    let mut stores = [(); 3].map(|()| MapStore::default());
+    let mut blocks = BTreeMap::new();
     let cipher = Decryptor(Secret::new(old_key.bytes()));
     let parts = [(1_u8, ["ab", "cd"]), (2, ["ef", "gh"])].map(|(number, texts)| {
-        let (data, salt) = (version_at(number.into()), [number; 16]);
+        let data = version_at(number.into());
+        let salt = [number; 16];
         for ((text, offset), store) in texts.into_iter().zip([0, 2]).zip(&mut stores) {
             let sealed = decrypt(Some(&cipher), Some((salt, offset)), Bytes::from(text));
             let row = BlockListRow { block: Hash::of(&sealed), len: 2 };
@@ -207,7 +212,8 @@ fn encrypted_parts_are_assembled_from_the_rows_of_several_replicas() {
             store.put(Table::BlockList, &row_key, &table::encode(&row)).unwrap();
             blocks.insert(row.block, sealed);
         }
-        let (etag, salt) = (String::new(), Some(salt));
+        let etag = String::new();
+        let salt = Some(salt);
         let part =
             PartRow { data, size: 4, block_max: 2, etag, checksum: None, salt, finished: None };
         ManifestPart { number: number.into(), offset: 4 * u64::from(number - 1), part }
@@ -221,7 +227,8 @@ fn encrypted_parts_are_assembled_from_the_rows_of_several_replicas() {
     let row =
         ObjectRow::new(upload, Content::Parts(Meta { size: 8, sse, ..Meta::default() }, manifest));
 
-    let (replicas, keys) = (stores.map(Replica::new), [EncryptionKey::new([1; 32]), old_key]);
+    let replicas = stores.map(Replica::new);
+    let keys = [EncryptionKey::new([1; 32]), old_key];
     let read = |replicas, keys| {
         let bytes = RefCell::new(Vec::new());
         let reader =

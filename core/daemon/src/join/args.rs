@@ -72,8 +72,8 @@ impl JoinArgs {
             return Ok(Invocation::Serve { config, adopt_data, join: Some(options) });
         }
         let usual = Quickstart::with_dir(dir.unwrap_or_else(|| "./mews-data".to_owned()));
-        let (s3_addr, admin_addr) =
-            (s3_addr.unwrap_or(usual.s3_addr), admin_addr.unwrap_or(usual.admin_addr));
+        let s3_addr = s3_addr.unwrap_or(usual.s3_addr);
+        let admin_addr = admin_addr.unwrap_or(usual.admin_addr);
         let args = Quickstart { s3_addr, rpc_addr, web_addr, admin_addr, adopt_data, ..usual };
         join_in_dir(args.apply_environment(environment)?, options)
     }
@@ -83,7 +83,8 @@ impl JoinArgs {
             given.clone().or_else(|| environment(variable).filter(|value| !value.is_empty()))
         };
         let token = read(&self.token, "MEWS_JOIN").map(|text| text.parse()).transpose()?;
-        let (name, zone) = (read(&self.name, "MEWS_NAME"), read(&self.zone, "MEWS_ZONE"));
+        let name = read(&self.name, "MEWS_NAME");
+        let zone = read(&self.zone, "MEWS_ZONE");
         let capacity = read(&self.capacity, "MEWS_CAPACITY").map(|text| size::parse(&text));
         let capacity =
             capacity.transpose().map_err(|error| format!("invalid capacity: {error}"))?;

@@ -61,7 +61,8 @@ impl DirPolicy {
     ) -> Result<BlockStore, BlockStoreError> {
         loop {
             let reasons = left_out.iter().map(|(path, it)| (path.clone(), format!("it {it}")));
-            let (disk, reasons) = (Arc::clone(disk), reasons.collect());
+            let disk = Arc::clone(disk);
+            let reasons = reasons.collect();
             let (path, problem) =
                 match BlockStore::open_without(disk, dirs.to_vec(), options.clone(), &reasons) {
                     Err(BlockStoreError::Disk { path, error }) if self.has_other_copies => {

@@ -89,7 +89,8 @@ pub struct DataDirFacts {
 impl DataDirFacts {
     /// A directory that the start leaves out.
     pub fn unknown(path: &str) -> Self {
-        let (path, real_path) = (path.to_owned(), path.to_owned());
+        let real_path = path.to_owned();
+        let path = path.to_owned();
         Self {
             path,
             real_path,

@@ -142,7 +142,8 @@ fn run_plan(
     facts: &Facts,
     perform: &mut dyn FnMut(Step, &mut Findings) -> Result<(), StartupError>,
 ) -> Result<SavedState, StartupError> {
-    let (mut found, mut done) = (Findings::default(), 0);
+    let mut found = Findings::default();
+    let mut done = 0;
     loop {
         let Plan { steps, end } = plan_start(facts, &found);
         let count = steps.len();
@@ -346,7 +347,8 @@ impl Planner<'_> {
         } else if is_alone {
             self.record_loss(&messages::loss_with_orphans(cause));
         } else {
-            (db.rows.synced_version, db.rows.has_lost_rows) = (ROWS_LOST, true);
+            db.rows.synced_version = ROWS_LOST;
+            db.rows.has_lost_rows = true;
         }
         self.steps.push(Step::AdvanceBoot { past: last_start, has_lost_rows: !is_alone });
         db.boot = db.boot.max(last_start.saturating_add(1));

@@ -25,7 +25,8 @@ impl Disks {
     /// A single node before its eighth start, after a clean stop.
     fn new() -> Self {
         let owner = Some(DataDirOwner { node: NODE, start_count: 7, database: Some(DATABASE) });
-        let (path, real_path) = ("data".to_owned(), "/data".to_owned());
+        let path = "data".to_owned();
+        let real_path = "/data".to_owned();
         let facts = Facts {
             purpose: Purpose::Quickstart { capacity: 1 << 30 },
             adopt_data: false,
@@ -58,14 +59,16 @@ impl Disks {
             data_dirs: BTreeSet::from(["/data".to_owned()]),
             ..RowFacts::default()
         };
-        let (format, journal) = (Format::CURRENT, JournalState::Ended);
+        let format = Format::CURRENT;
+        let journal = JournalState::Ended;
         let db = DatabaseFacts { boot: 8, format, journal, has_journaled_blocks: false, rows };
         Self { facts, db, has_missing_blocks: false, is_full: false }
     }
 
     /// Performs the start. Returns the names of its steps, its log, and its result.
     fn start(&self) -> (String, String, Result<SavedState, StartupError>) {
-        let (mut steps, mut last) = (Vec::new(), Findings::default());
+        let mut steps = Vec::new();
+        let mut last = Findings::default();
         let result = run_start(&self.facts, |step, found| {
             if step == Step::OpenDatabase {
                 found.database = Some(self.db.clone());
@@ -133,7 +136,8 @@ const IN_CLUSTER: Change = |disks| {
     disks.facts.layout = Some(history.encode());
 };
 const KILLED: Change = |disks| {
-    (disks.facts.has_journal, disks.db.journal) = (true, JournalState::Complete);
+    disks.facts.has_journal = true;
+    disks.db.journal = JournalState::Complete;
 };
 const JOURNALED_BLOCKS: Change = |disks| {
     KILLED(disks);
@@ -141,7 +145,8 @@ const JOURNALED_BLOCKS: Change = |disks| {
 };
 const LOST_JOURNAL: Change = |disks| disks.db.journal = JournalState::Incomplete;
 const NEWER_JOURNAL: Change = |disks| {
-    (disks.facts.has_journal, disks.db.journal) = (true, JournalState::Newer);
+    disks.facts.has_journal = true;
+    disks.db.journal = JournalState::Newer;
 };
 const OLDER: Change = |disks| disks.db.boot = 5;
 const SNAPSHOT: Change = |disks| disks.db.rows.is_copy = true;
@@ -151,16 +156,22 @@ const SALVAGED: Change = |disks| {
     disks.db.rows.salvage = Some((SalvageLoss::Rows, Default::default()));
 };
 const NO_DATABASE: Change = |disks| {
-    (disks.facts.has_database, disks.db.boot, disks.db.rows) = (false, 1, RowFacts::default());
+    disks.facts.has_database = false;
+    disks.db.boot = 1;
+    disks.db.rows = RowFacts::default();
 };
 const NO_LAYOUT: Change = |disks| disks.facts.layout = None;
 /// All files of the metadata directory but the database are gone.
 const NO_META: Change = |disks| {
     let facts = &mut disks.facts;
-    (facts.node, facts.has_key, facts.meta_owner, facts.layout) = (OTHER_NODE, false, None, None);
+    facts.node = OTHER_NODE;
+    facts.has_key = false;
+    facts.meta_owner = None;
+    facts.layout = None;
 };
 const EMPTY_DATA: Change = |disks| {
-    (disks.facts.data_dirs[0].owner, disks.facts.data_dirs[0].has_blocks) = (None, false);
+    disks.facts.data_dirs[0].owner = None;
+    disks.facts.data_dirs[0].has_blocks = false;
 };
 const FOREIGN_DATA: Change = |disks| {
     let owner = DataDirOwner { node: OTHER_NODE, start_count: 99, database: Some(OTHER_DATABASE) };

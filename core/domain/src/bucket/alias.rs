@@ -65,7 +65,8 @@ fn check_alias_limit<'a>(names: impl Iterator<Item = &'a str>, new: &str) -> Res
 
 /// The caller has validated the name.
 pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
-    let (row, now) = (&get(cx, view, id).await?, cx.now().wall);
+    let row = &get(cx, view, id).await?;
+    let now = cx.now().wall;
     let taken = || Err(Error::NameTaken(name.to_owned()));
     check_alias_limit(row.global_aliases(), name)?;
     let gone = || Err(Error::NoSuchBucket(id.to_string()));
@@ -140,7 +141,8 @@ pub async fn add_local(
     name: &str,
 ) -> Result<(), Error> {
     get(cx, view, id).await?;
-    let (key, now) = (key::get(cx, view, key_id).await?, cx.now().wall);
+    let key = key::get(cx, view, key_id).await?;
+    let now = cx.now().wall;
     let taken = || Err(Error::NameTaken(name.to_owned()));
     if resolve_local(cx, view, &key, name).await?.is_some_and(|other| other != id) {
         return taken();
@@ -180,7 +182,8 @@ pub async fn remove_local(
 
 /// Returns the bucket's row. Fails unless the bucket has several aliases, global or local.
 async fn check_not_last_alias(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> {
-    let (row, keys) = (get(cx, view, id).await?, key::list_all(cx, view).await?);
+    let row = get(cx, view, id).await?;
+    let keys = key::list_all(cx, view).await?;
     let local: usize = keys.values().map(|key| key.local_aliases(id).count()).sum();
     if row.global_aliases().count() + local > 1 { Ok(row) } else { Err(Error::LastAlias) }
 }
@@ -189,7 +192,8 @@ async fn check_not_last_alias(cx: Cx, view: &View, id: BucketId) -> Result<Bucke
 pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
     let row = &check_not_last_alias(cx, view, id).await?;
     let other = || Err(Error::NoSuchAlias(name.to_owned()));
-    let (now, key) = (cx.now().wall, name.as_bytes().to_vec());
+    let now = cx.now().wall;
+    let key = name.as_bytes().to_vec();
     let value =
         quorum::get_confirmed(cx, view, vec![(Table::Alias, key.clone())]).await?.pop().flatten();
     let Some(value) = value else { return other() };

@@ -49,7 +49,8 @@ pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOu
     }
     for _ in 0..ATTEMPTS_MAX {
         let now = cx.now().wall;
-        let (table, key) = (Table::Bucket, id.0.to_vec());
+        let table = Table::Bucket;
+        let key = id.0.to_vec();
         let Some(value) = quorum::get_local(cx, view, vec![(table, key.clone())]).await?.remove(0)
         else {
             return Ok(DeleteOutcome::NotFound);
@@ -149,7 +150,8 @@ async fn choose_ballot_alias(
             return Ok(Some((name, alias.bucket.at)));
         }
     }
-    let (name, now) = (internal_alias(id), cx.now().wall);
+    let name = internal_alias(id);
+    let now = cx.now().wall;
     let decided = quorum::change_alias(cx, view, &name, |current| {
         let at = Stamp::later_than(now, current.bucket.at);
         (current.bucket.value != Some(id)).then(|| build_change(id, row, &name, at, true))
@@ -171,7 +173,8 @@ async fn has_objects(
         let shards = shards.flat_map(|shard| kinds.iter().map(move |kind| kind.shard(shard)));
         ListQuery { shards: shards.collect(), from, ..ListKind::Objects.first_page(id, 1) }
     };
-    let (both, old) = ([ListKind::Objects, ListKind::Versions], 0..row.shards);
+    let both = [ListKind::Objects, ListKind::Versions];
+    let old = 0..row.shards;
     let mut lists = match row.reshard.as_ref().map(|reshard| &reshard.copied) {
         None | Some(KeyBound::Nothing) => vec![list(old, &both, ListStart::Start)],
         Some(KeyBound::Through(last)) => {

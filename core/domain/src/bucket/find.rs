@@ -48,7 +48,8 @@ impl ResolvedBucket {
     /// A guard that the bucket is not deleted when a batch is applied at `position`. Among several nodes, some may not
     /// have the bucket's row yet.
     pub fn exists_guard(&self, view: &View, position: Position) -> Guard {
-        let (table, key) = (Table::Bucket, self.id.0.to_vec());
+        let table = Table::Bucket;
+        let key = self.id.0.to_vec();
         if quorum::has_single_replica(view, position) && quorum::has_single_full_copy(view) {
             Guard::Live { table, key }
         } else {

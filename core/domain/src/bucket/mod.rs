@@ -85,7 +85,8 @@ pub async fn find(cx: Cx, view: &View, text: &str) -> Result<BucketId, Error> {
         Err(Error::NoSuchBucket(_)) => {}
         found => return found,
     }
-    let (buckets, keys) = (list_all(cx, view).await?, key::list_all(cx, view).await?);
+    let buckets = list_all(cx, view).await?;
+    let keys = key::list_all(cx, view).await?;
     let is_match = |id: &BucketId| {
         id.to_string().starts_with(text)
             || keys.values().any(|key| key.resolve_local_alias(text) == Some(*id))

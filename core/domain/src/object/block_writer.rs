@@ -96,7 +96,8 @@ pub async fn store_body(
             if quorum::has_single_replica(view, position)
                 && quorum::have_same_replicas(view, position, Position::of_block(block.hash())) =>
         {
-            let (block_max, hash) = (block.len(), block.hash());
+            let block_max = block.len();
+            let hash = block.hash();
             let rows =
                 vec![block_list_op(position, data, 0, &block), block_ref_op(position, data, hash)];
             let pending_block = Some((block, rows));
@@ -270,7 +271,8 @@ impl<'a> BlockWriter<'a> {
         first: Option<Payload>,
         end: Option<BodySummary>,
     ) -> Result<BodySummary, ObjectError> {
-        let (mut block, mut end) = (first, end);
+        let mut block = first;
+        let mut end = end;
         loop {
             if let Some(block) = block {
                 self.push(block).await?;
@@ -280,7 +282,8 @@ impl<'a> BlockWriter<'a> {
             }
             let pull = self.cx.pull_chunk(self.view.config.block_size, 0);
             let pulled = self.window.run_during(pull).await.map_err(ObjectError::Body)?;
-            (block, end) = (chunk_to_block(pulled.chunk, self.view), pulled.end);
+            block = chunk_to_block(pulled.chunk, self.view);
+            end = pulled.end;
         }
     }
 
@@ -290,7 +293,8 @@ impl<'a> BlockWriter<'a> {
         if self.offset == 0 || !is_single_node {
             rows.insert(0, intent_op(self.position, self.data, self.intent.clone()));
         }
-        let (cx, old_view) = (self.cx, self.view);
+        let cx = self.cx;
+        let old_view = self.view;
         let refreshed = if self.offset > 0 {
             self.window.run_during(quorum::refresh_line_rates(cx, old_view)).await
         } else {
@@ -357,7 +361,8 @@ async fn store_listed_block(
     mut rows: Vec<Op>,
     reference: Op,
 ) -> Result<(), PeerError> {
-    let (now, hash) = (cx.now().wall, block.hash());
+    let now = cx.now().wall;
+    let hash = block.hash();
     if quorum::have_same_replicas(view, position, Position::of_block(hash)) {
         rows.push(reference);
         quorum::store_block(cx, view, block, Batch::new(now, rows)).await?;

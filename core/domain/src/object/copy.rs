@@ -186,7 +186,8 @@ async fn copy_slices(
     let decryptor = recode.decryptor.as_ref();
     let mut digests = DigestHashers::new(options);
     let mut page = PendingEntries::default();
-    let (mut offset, mut block_max) = (0, 0);
+    let mut offset = 0;
+    let mut block_max = 0;
     let mut window = Window::new(BLOCKS_IN_MEMORY);
     let mut ended = false;
     loop {

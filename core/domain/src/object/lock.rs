@@ -64,7 +64,8 @@ pub async fn apply_change(
     let Some(stored) = stored else { return Ok(false) };
     // Later than the version, whatever its writer's clock said: new tags give its row an empty lock under the version's
     // own ID as ballot, which must lose against this change.
-    let (mut seen, mut known_lock) = (stored.row.version.stamp(), stored.row.lock);
+    let mut seen = stored.row.version.stamp();
+    let mut known_lock = stored.row.lock;
     let began = cx.now().mono;
     for round in 0..ROUNDS_MAX {
         register.back_off(round).await;

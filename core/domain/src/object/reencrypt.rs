@@ -116,7 +116,9 @@ async fn copy_content(
     new: Meta,
     recode: &Reencryption,
 ) -> Result<ObjectWrite, ObjectError> {
-    let (position, whole, options) = (target.position, 0..new.size, DigestOptions::default());
+    let position = target.position;
+    let whole = 0..new.size;
+    let options = DigestOptions::default();
     let guards = vec![Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() }];
     let write = |content| ObjectWrite::new(content, MarkValues::default(), guards);
     let Some(slices) = BlockSlices::of_object(position, stored, whole.clone()) else {

@@ -90,7 +90,8 @@ impl RowRegister<'_> {
         guards: Vec<Guard>,
     ) -> Result<Option<ClaimResult>, ObjectError> {
         let Self { cx, view, target, .. } = *self;
-        let (position, key) = (target.position, &target.row_key);
+        let position = target.position;
+        let key = &target.row_key;
         // Reads on a crowded line may take longer than a promise is relied on. Then the writer claims again.
         let deadline = cx.now().mono.after(WRITE_DURATION_MAX / 2);
         let claim = quorum::claim_key(cx, view, position, key, ballot, grant, guards.clone());

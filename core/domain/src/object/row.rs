@@ -97,7 +97,8 @@ async fn read_with_repair(
     payload: bool,
     needs_write_quorum: bool,
 ) -> Result<Option<StoredObject>, ObjectError> {
-    let (bucket, guards) = (target.bucket, write_back_guards(target.bucket));
+    let bucket = target.bucket;
+    let guards = write_back_guards(target.bucket);
     for _ in 0..RETRIES_MAX {
         let read = Read::Object { key: target.row_key.clone(), payload };
         let answer =
@@ -113,7 +114,8 @@ async fn read_with_repair(
 
 /// The guards of a read repair.
 pub(super) fn write_back_guards(bucket: BucketId) -> [Guard; 2] {
-    let (table, key) = (Table::Bucket, bucket.0.to_vec());
+    let table = Table::Bucket;
+    let key = bucket.0.to_vec();
     [Guard::NotDeleted { table, key }, Guard::Unsealed { bucket }]
 }
 
@@ -144,7 +146,8 @@ pub struct ObjectWrite {
 impl ObjectWrite {
     /// A write without a payload, other changes or a condition.
     pub fn new(content: Content, marks: MarkValues, guards: Vec<Guard>) -> Self {
-        let (ops, manifest) = (Vec::new(), Vec::new());
+        let ops = Vec::new();
+        let manifest = Vec::new();
         Self { content, marks, inline: None, guards, ops, manifest, invocation_id: None }
     }
 }
@@ -298,7 +301,8 @@ async fn write_single_replica(
     write: ObjectWrite,
     body: Option<&StoredBody>,
 ) -> Result<WriteOutcome, ObjectError> {
-    let (mut seen, mut tried) = (Stamp(0), None);
+    let mut seen = Stamp(0);
+    let mut tried = None;
     for _ in 0..RETRIES_MAX {
         let attempt = WriteAttempt::next(cx, view, tried, seen);
         let mut guards = write.guards.clone();
@@ -313,7 +317,8 @@ async fn write_single_replica(
         }
         match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
             Ok(Outcome::Applied(Applied { superseded_by: Some(stamp), .. })) => {
-                (seen, tried) = (stamp, Some(attempt));
+                seen = stamp;
+                tried = Some(attempt);
             }
             Ok(_) => return Ok(attempt.outcome()),
             Err(Guard::Newest { .. }) => seen = seen.max(read_stamp(cx, view, target).await?),
@@ -370,7 +375,8 @@ async fn write_replicated_until_latest(
     target: &Target,
     write: ObjectWrite,
 ) -> Result<WriteOutcome, ObjectError> {
-    let (mut seen, mut tried) = (Stamp(0), None);
+    let mut seen = Stamp(0);
+    let mut tried = None;
     for _ in 0..RETRIES_MAX {
         let attempt = WriteAttempt::next(cx, view, tried, seen);
         tried = Some(attempt);
@@ -433,7 +439,8 @@ impl WriteAttempt {
         let before = before.map(|id| {
             let tombstone = ObjectRow::new(self.version, Content::Deleted);
             let locked = |_| Lock { ballot: Some(self.version), ..Lock::default() };
-            let (copy_source, lock) = (target.lock.map(|_| id), target.lock.map(locked));
+            let copy_source = target.lock.map(|_| id);
+            let lock = target.lock.map(locked);
             Op::merge(
                 target.version_key(Version::Id(id)),
                 &ObjectRow { copy_source, lock, ..tombstone },
@@ -455,7 +462,8 @@ fn build_batch(
     write: &ObjectWrite,
 ) -> Batch {
     let row = attempt.row(target, write.content.clone());
-    let (version, mut row) = (attempt.version, row.with_local_request_id(write.invocation_id));
+    let version = attempt.version;
+    let mut row = row.with_local_request_id(write.invocation_id);
     row.marks = MutableAttrs::new(version.stamp(), write.marks.clone());
     let mut ops = Vec::new();
     if let (Content::Parts(_, parts), false) = (&mut row.content, write.manifest.is_empty()) {

@@ -248,7 +248,8 @@ impl BlockListCursor {
             return Err(damaged_error(Table::BlockList, "a block is missing in the list"));
         }
         let within = |n: u64| u32::try_from(n).expect("not longer than the block");
-        let (skip, take) = (within(from - begin), within(end.min(until) - from));
+        let skip = within(from - begin);
+        let take = within(end.min(until) - from);
         let salt = self.salt.map(|salt| (salt, from - self.start));
         Ok(Some(BlockSlice { block: row.block, block_len: row.len, skip, take, salt }))
     }

@@ -85,7 +85,8 @@ pub async fn report_policy_problems(cx: Cx, view: &View) {
 }
 
 async fn list_policy_problems(cx: Cx, view: &View) -> Result<Vec<Problem>, PeerError> {
-    let (mut problems, mut more) = (Vec::new(), 0);
+    let mut problems = Vec::new();
+    let mut more = 0;
     let mut pager = Pager::local(cx, view, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
     while let Some(rows) = pager.next_page().await? {
         for (id, value) in &rows {

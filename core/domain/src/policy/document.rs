@@ -67,7 +67,8 @@ impl<'de> Deserialize<'de> for Json {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Json, A::Error> {
-                let (mut members, mut names) = (Vec::new(), BTreeSet::new());
+                let mut members = Vec::new();
+                let mut names = BTreeSet::new();
                 while let Some((name, value)) = map.next_entry::<String, Json>()? {
                     if !names.insert(name.clone()) {
                         return Err(serde::de::Error::custom(format!("{name} is there twice")));
@@ -116,7 +117,8 @@ pub(super) fn parse(
     is_own_bucket: &dyn Fn(&str) -> bool,
 ) -> Result<BucketPolicy, String> {
     let document: Json = serde_json::from_str(document).map_err(|error| error.to_string())?;
-    let (mut has_variables, mut statements) = (false, None);
+    let mut has_variables = false;
+    let mut statements = None;
     for (name, value) in document.into_object("the policy")? {
         match name.as_str() {
             "Version" => {
@@ -151,7 +153,10 @@ fn parse_statement(
     is_own_bucket: &dyn Fn(&str) -> bool,
     has_variables: bool,
 ) -> Result<Statement, String> {
-    let (mut effect, mut principals, mut actions, mut resources) = (None, None, None, None);
+    let mut effect = None;
+    let mut principals = None;
+    let mut actions = None;
+    let mut resources = None;
     let mut conditions = Vec::new();
     for (name, value) in value.into_object("a statement")? {
         let is_negated = name.starts_with("Not");
@@ -208,7 +213,9 @@ fn parse_principals(value: Json) -> Result<Principals, String> {
         Json::Text(text) if text == "*" => return Ok(Principals::Everybody),
         Json::Text(_) | Json::List(_) | Json::Object(_) => value.into_object("Principal")?,
     };
-    let (mut keys, mut foreign, mut all) = (Vec::new(), Vec::new(), false);
+    let mut keys = Vec::new();
+    let mut foreign = Vec::new();
+    let mut all = false;
     for (family, names) in members {
         if family != "AWS" {
             return Err(format!("principals of the kind {family} do not exist in this store"));

@@ -35,7 +35,8 @@ impl Pattern {
         wildcards: Wildcards,
         has_variables: bool,
     ) -> Result<Self, String> {
-        let (mut tokens, mut rest) = (Vec::new(), text);
+        let mut tokens = Vec::new();
+        let mut rest = text;
         while let Some(next) = rest.chars().next() {
             if has_variables && let Some(variable) = rest.strip_prefix("${") {
                 let (inside, after) =

@@ -86,7 +86,9 @@ pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, Pe
     let keys = tables.map(|table| (table, block_key.clone())).to_vec();
     let mut rows = quorum::get_local(cx, view, keys).await?.into_iter();
     let mut next = || rows.next().expect("an answer for each key");
-    let (count, queued, error) = (next(), next(), next());
+    let count = next();
+    let queued = next();
+    let error = next();
     let pager = Pager::local(cx, view, Table::BlockRef, key::prefix_range(block_key));
     let rows = pager.limit(REFS_MAX).first_page().await?.rows;
     let referrers = rows.into_iter().map(|(row_key, value)| {
@@ -132,7 +134,8 @@ pub async fn queue_retry(cx: Cx, view: &View, blocks: &[Hash]) -> Result<(), Pee
 
 /// Queues every block that could not be fetched. Returns their number.
 pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    let (mut after, mut count) = (None, 0);
+    let mut after = None;
+    let mut count = 0;
     loop {
         let page = list_errors(cx, view, after).await?;
         let blocks: Vec<Hash> = page.iter().map(|(block, _)| *block).collect();

@@ -61,8 +61,10 @@ pub struct LostPage {
 
 /// Checks the rows of objects from the key `from` on, for about `CALL_TIME`.
 pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPage, PeerError> {
-    let (began, mut found) = (cx.now().mono, LostPage::default());
-    let (by_quorum, by_nearest) = (view.for_deletion(), view.for_stale_reads());
+    let began = cx.now().mono;
+    let mut found = LostPage::default();
+    let by_quorum = view.for_deletion();
+    let by_nearest = view.for_stale_reads();
     for partition in view.ring.partitions() {
         let (start, until) = key::partition_range(partition);
         from = from.max(start);
@@ -103,7 +105,8 @@ async fn check_rows(
     rows: Rows,
     found: &mut LostPage,
 ) -> Result<(), PeerError> {
-    let (mut window, mut results) = (Window::new(CHECKS_IN_FLIGHT), Vec::new());
+    let mut window = Window::new(CHECKS_IN_FLIGHT);
+    let mut results = Vec::new();
     for (row_key, value) in rows {
         if window.is_full() {
             results.extend(window.next().await);

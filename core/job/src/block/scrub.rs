@@ -193,7 +193,8 @@ impl ScrubControl {
 /// Stores a command. The scrub follows it within a minute.
 pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result<(), PeerError> {
     let mut control = load_control(cx, view).await?;
-    let (now, unset) = (cx.now().wall, ScrubControl::default());
+    let now = cx.now().wall;
+    let unset = ScrubControl::default();
     match command {
         ScrubRequest::Start => control = ScrubControl { start: Some(now), ..unset },
         ScrubRequest::Pause(time) => control.paused_until = Some(now.after(time.min(PAUSE_MAX))),
@@ -260,7 +261,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         return Ok(JobOutcome::Stalled("a data disk does not answer"));
     }
     super::presence::run_requested_check(cx, view).await?;
-    let (slice, interval) = (TimeSlice::begin(cx, view), view.config.tuning.scrub_interval);
+    let slice = TimeSlice::begin(cx, view);
+    let interval = view.config.tuning.scrub_interval;
     let control = load_control(cx, view).await?;
     if control.is_paused(cx.now().wall) {
         return Ok(JobOutcome::Done);

@@ -93,7 +93,8 @@ pub(super) async fn report_failures(cx: Cx, inventory: &Inventory<'_>) {
     });
     let (names, errors): (Vec<_>, Vec<_>) = failing.unzip();
     let problem = errors.first().map(|error| {
-        let (names, error) = (problem::join_some(&names), error.replace('`', "'"));
+        let names = problem::join_some(&names);
+        let error = error.replace('`', "'");
         let seen = format!("The renewal of the TLS certificate {names} keeps failing: {error}.");
         let advice = "See `mews tls list`, correct the cause, then run `mews tls renew DOMAIN`.";
         Problem {

@@ -94,7 +94,8 @@ fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
 }
 
 async fn scan_files(cx: Cx, view: &View) -> Result<OrphanScan, PeerError> {
-    let (mut after, mut scan) = (None, OrphanScan::default());
+    let mut after = None;
+    let mut scan = OrphanScan::default();
     loop {
         let began = cx.now().mono;
         let page = cx.run_chore(BlockChore::List { after, limit: PAGE_ROWS }).await?.into_files();

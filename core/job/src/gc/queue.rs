@@ -148,7 +148,8 @@ async fn check_claim(
     let claim: ClaimRow = table::decode(Table::Claim, claim)?;
     if claim.at > cx.now().wall.after(claim::WRITE_DURATION_MAX) {
         // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
-        let (key, ballot) = (row_key.to_vec(), claim.promised.next(claim.promised));
+        let key = row_key.to_vec();
+        let ballot = claim.promised.next(claim.promised);
         commit_local(cx, view, vec![Op::Claim { key, ballot, proposal: None, writer: None }])
             .await?;
         return Ok(ClaimState::InProgress);
@@ -177,7 +178,9 @@ async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcom
         if seen / ITEMS_PER_LOG_LINE > before / ITEMS_PER_LOG_LINE {
             log::info!("queue: processed {seen} entries in this run, more are due");
         }
-        let (mut reaps, mut tombstones, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let mut reaps = Vec::new();
+        let mut tombstones = Vec::new();
+        let mut others = Vec::new();
         for (row_key, value) in rows {
             match table::decode::<QueueItem>(Table::Queue, &value) {
                 Ok(QueueItem::Reap { block }) => reaps.push((row_key, block)),
@@ -257,7 +260,8 @@ async fn postpone_snapshot_blocks(
     }
     let keys = entries.iter().map(|(_, block)| (Table::BlockCount, key::block_count(*block)));
     let counts = quorum::get_local(cx, view, keys.collect()).await?;
-    let (mut free, mut ops) = (Vec::new(), Vec::new());
+    let mut free = Vec::new();
+    let mut ops = Vec::new();
     for ((row_key, block), count) in entries.into_iter().zip(counts) {
         let count = count.map(|value| table::decode::<BlockCountRow>(Table::BlockCount, &value));
         // The transaction refuses a row that does not decode.

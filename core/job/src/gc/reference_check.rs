@@ -43,7 +43,8 @@ impl DataRef<'_> {
         referrer: Option<&RowRef>,
     ) -> Result<bool, PeerError> {
         let Self { cx, view, position, .. } = self;
-        let (mut unreferenced, mut ranges) = (BTreeSet::from([self.id]), Vec::new());
+        let mut unreferenced = BTreeSet::from([self.id]);
+        let mut ranges = Vec::new();
         match referrer {
             Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
                 let read = Read::Get(vec![(*table, row_key.clone())]);

@@ -61,7 +61,8 @@ impl Tombstone {
     }
 
     fn collect_op(&self) -> Result<Op, PeerError> {
-        let (key, value) = (self.key.clone(), self.value.clone());
+        let key = self.key.clone();
+        let value = self.value.clone();
         Ok(Op::Collect { table: self.table()?, key, value })
     }
 }
@@ -78,8 +79,8 @@ pub(crate) async fn collect_tombstones(
     for tombstone in tombstones {
         match (tombstone.table(), tombstone.position()) {
             (Ok(_), Ok(position)) => {
-                let (holders, former) =
-                    (view.ring.holders(position), view.ring.former_holders(position));
+                let holders = view.ring.holders(position);
+                let former = view.ring.former_holders(position);
                 groups.entry(HolderGroup { holders, former }).or_default().push(tombstone);
             }
             (Err(error), _) | (_, Err(error)) => {
@@ -112,7 +113,8 @@ async fn collect_group(
     let (tombstones, gone) = split_by_flags(tombstones, is_current);
     let mut ops: Vec<Op> =
         gone.into_iter().map(|gone| remove_op(Table::Queue, gone.queue_key)).collect();
-    let (now, delay) = (cx.now().wall, view.config.tombstone_delay);
+    let now = cx.now().wall;
+    let delay = view.config.tombstone_delay;
     let is_recent = |each: &Tombstone| {
         each.table().is_ok_and(|table| {
             digest::is_recent_tombstone(table, &each.value, now, delay).unwrap_or(false)

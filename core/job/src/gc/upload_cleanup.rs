@@ -136,7 +136,8 @@ impl DataRef<'_> {
     /// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16 bytes.
     async fn read_used_parts(self, source: ScanSource) -> Result<BTreeSet<VersionId>, PeerError> {
         let Self { cx, view, position, id } = self;
-        let (table, range) = (Table::Manifest, key::data_range(position, id));
+        let table = Table::Manifest;
+        let range = key::data_range(position, id);
         let mut pager = Pager::new(cx, view, source, table, range).limit(page_limit(table));
         let mut used = BTreeSet::new();
         while let Some((row_key, value)) = pager.next_row().await? {

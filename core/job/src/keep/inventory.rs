@@ -140,7 +140,8 @@ pub struct Inventory {
 }
 
 pub async fn count_objects(cx: Cx, view: &View, node: NodeId) -> Result<Inventory, PeerError> {
-    let (losses, mut all) = (count_losses(cx, node).await?, Inventory::default());
+    let losses = count_losses(cx, node).await?;
+    let mut all = Inventory::default();
     let mut objects = KeptObjects::new(cx, view, node, Vec::new());
     while let Some(object) = objects.next().await? {
         *(if object.is_deleted { &mut all.deleted } else { &mut all.overwritten }) += 1;
@@ -165,7 +166,8 @@ impl Inventory {
             "`mews kept list` names them, `mews kept restore` undeletes them, and `mews kept discard` frees their space.",
         ));
         problem::report(cx, code::RESTORABLE_OBJECTS, offer).await;
-        let (overwritten, deleted) = (self.overwritten, self.deleted - offered);
+        let overwritten = self.overwritten;
+        let deleted = self.deleted - offered;
         let kept = (is_waiting && overwritten + deleted > 0).then(|| code::KEPT_DATA.report(
             Subject::Node,
             format!("Its site is behind, so it keeps the earlier contents of {overwritten} overwritten and {deleted} deleted objects, up to {}.", BinarySize(self.bytes.saturating_sub(offered_bytes))),

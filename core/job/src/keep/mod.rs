@@ -146,7 +146,8 @@ enum Progress {
 
 impl Keeper<'_> {
     async fn work(&mut self) -> Result<Progress, PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         if !self.site.nodes.contains(&view.node) {
             return self.stop().await;
         }
@@ -176,7 +177,8 @@ impl Keeper<'_> {
         &mut self,
         peers: &[(NodeId, KeepState)],
     ) -> Result<Progress, PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let latest = peers.iter().map(|(_, peer)| peer.round).max().unwrap_or(0);
         if latest > self.state.round + 1 {
             self.state.round = latest;
@@ -227,7 +229,8 @@ impl Keeper<'_> {
     }
 
     async fn take_request(&mut self) -> Result<(), PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let done = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
         match read_meta(cx, view, REQUEST_KEY).await? {
             None => Ok(()),
@@ -252,7 +255,8 @@ impl Keeper<'_> {
     /// The other nodes of the site that keep data. Those of earlier releases keep none. A recovery may have split the
     /// site, so after a loss, nodes outside it count too while they keep objects: they may pin blocks of this one.
     async fn read_peers(&self) -> Result<Vec<(NodeId, KeepState)>, PeerError> {
-        let (site, mut peers) = (&self.site.nodes, Vec::new());
+        let site = &self.site.nodes;
+        let mut peers = Vec::new();
         let nodes =
             if self.switch.losses > 0 { self.view.ring.list_storage_nodes() } else { site.clone() };
         for node in nodes.into_iter().filter(|node| *node != self.view.node) {
@@ -264,7 +268,8 @@ impl Keeper<'_> {
     }
 
     async fn take_inventory(&mut self) -> Result<Inventory, PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let inventory = inventory::count_objects(cx, view, view.node).await?;
         let state = KeepState {
             has_data: has_rows(cx, view, kept::PREFIX).await?,

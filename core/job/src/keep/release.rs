@@ -44,9 +44,11 @@ struct Pinnable {
 }
 
 const PINNABLE: [Pinnable; 3] = {
-    let (prefix, pin_prefix) = (kept::LIST_PREFIX, DATA_PIN_PREFIX);
+    let prefix = kept::LIST_PREFIX;
+    let pin_prefix = DATA_PIN_PREFIX;
     let lists = Pinnable { prefix, pin_prefix, id_len: 2 + 16, table: Table::BlockList };
-    let (prefix, pin_prefix) = (kept::BLOCK_PREFIX, BLOCK_PIN_PREFIX);
+    let prefix = kept::BLOCK_PREFIX;
+    let pin_prefix = BLOCK_PIN_PREFIX;
     let blocks = Pinnable { prefix, pin_prefix, id_len: 32, table: Table::BlockCount };
     [lists, Pinnable { prefix: kept::MANIFEST_PREFIX, table: Table::Manifest, ..lists }, blocks]
 };
@@ -73,7 +75,8 @@ fn pin_op(prefix: &[u8], id: &[u8], owner: &[u8]) -> Op {
 impl Keeper<'_> {
     /// `peers` are the other nodes that may have pins.
     pub(super) async fn release_old(&self, peers: Vec<NodeId>) -> Result<(), PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let mut objects = KeptObjects::new(cx, view, view.node, Vec::new());
         while let Some(object) = objects.next().await? {
             match self.release_versions(&object).await {
@@ -114,7 +117,9 @@ impl Keeper<'_> {
 
     /// Keeps the last complete version of an object, and later ones that may yet become complete.
     async fn release_versions(&self, summary: &KeptSummary) -> Result<(), PeerError> {
-        let (cx, view, newest) = (self.cx, self.view, &summary.newest);
+        let cx = self.cx;
+        let view = self.view;
+        let newest = &summary.newest;
         let is_offered = newest.losses < self.switch.losses;
         // The blocks of an offered object are on the site as it was before the loss.
         let nodes = if is_offered { &view.ring.list_storage_nodes() } else { &self.site.nodes };
@@ -159,7 +164,9 @@ impl Keeper<'_> {
         position: Position,
         KeptVersion { stored, object }: KeptVersion,
     ) -> Result<bool, PeerError> {
-        let (cx, view, content) = (self.cx, self.view, &object.row.content);
+        let cx = self.cx;
+        let view = self.view;
+        let content = &object.row.content;
         let pin_data = |id| pin_op(DATA_PIN_PREFIX, &key::intent(position, id), &stored.0);
         let Some(lists) = reader.list_data(position, content).await? else { return Ok(false) };
         let mut ops = Vec::from_iter(content.data_id().map(pin_data));
@@ -183,7 +190,8 @@ impl Keeper<'_> {
 
     /// Removes the pins of versions that are no longer kept. A damaged pin stays, because its version is unknown.
     async fn remove_unused_pins(&self) -> Result<(), PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let mut pager = Pager::local(cx, view, Table::Meta, key::prefix_range(PIN_PREFIX));
         while let Some(rows) = pager.next_page().await? {
             let parse = |(pin, value): (_, Vec<u8>)| {
@@ -244,7 +252,8 @@ impl Keeper<'_> {
 
     /// Removes kept rows, and queues the blocks whose deletion they have stopped. Rows that a hook has changed stay.
     async fn release_rows(&self, rows: Rows) -> Result<(), PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let list_ops = |(kept_key, value): &(Vec<u8>, Vec<u8>)| {
             let block = kept_key.strip_prefix(kept::BLOCK_PREFIX).and_then(Hash::from_slice);
             let is_due = |_: &Hash| {

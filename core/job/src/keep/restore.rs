@@ -78,7 +78,8 @@ impl Keeper<'_> {
         let ring = &self.view.ring;
         while let Some(Restoration { pass, next, deleted_in }) = self.state.restoration.clone() {
             if pass == RestorePass::Repeated {
-                let (mut from, mut restored) = (Some(Vec::new()), 0);
+                let mut from = Some(Vec::new());
+                let mut restored = 0;
                 while let Some(next) = from {
                     from = self.restore_kept(next, &[], &mut restored).await?;
                 }
@@ -166,7 +167,8 @@ impl Keeper<'_> {
         row_key: &[u8],
         may_undelete: bool,
     ) -> Result<Outcome, PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(Table::Object, row_key));
         let (id, (_, name)) = place.ok_or_else(|| malformed_key(Table::Object, row_key))?;
         let bucket: Option<BucketRow> = get_row(cx, view, Table::Bucket, &id.0).await?;

@@ -139,7 +139,8 @@ async fn copy_data(
         }
         Content::Parts(meta, parts) => {
             let pages = reader.read_manifest(from, (meta, parts)).await?;
-            let (mut pages, mut ops) = (pages.ok_or(PeerError::Missing)?, Vec::new());
+            let mut pages = pages.ok_or(PeerError::Missing)?;
+            let mut ops = Vec::new();
             for part in pages.iter_mut().flat_map(|page| &mut page.parts).map(|it| &mut it.part) {
                 part.data =
                     copy_list(reader, to, from, ListCursor::new(part.data, part.size)).await?;

@@ -100,7 +100,8 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     };
     let before = load_progress(cx, view).await?;
     let today = now.0 / DAY_MILLIS;
-    let (progress, walk) = (before.clone(), VersionWalk::default());
+    let progress = before.clone();
+    let walk = VersionWalk::default();
     let mut pass = LifecyclePass { cx, view, now, progress, walk, removed: 0, skipped: 0 };
     if before.next.is_none() && before.day != today {
         pass.progress = LifecycleProgress { day: today, next: Some(LifecycleCursor::default()) };
@@ -335,8 +336,9 @@ impl LifecycleBucket {
             // Only the event gets a request ID. If the task had one, it would count as a client's request.
             let request = RequestId(cx.random()).to_text();
             let cause = EventSource { request, node: view.node, sender: None, address: None };
-            let (rules, created_event, removed_prefix) =
-                (rules.clone(), "", "s3:LifecycleExpiration");
+            let rules = rules.clone();
+            let created_event = "";
+            let removed_prefix = "s3:LifecycleExpiration";
             let supports_minio = view.supports(Feature::MinioEvents);
             Arc::new(EventContext {
                 rules,

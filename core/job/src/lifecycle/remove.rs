@@ -172,7 +172,8 @@ impl Remover<'_> {
 
 /// Requires that this node knows the bucket's rules, and that no deletion has begun: a delete marker is a version, too.
 fn bucket_guards(bucket: &LifecycleBucket) -> Vec<Guard> {
-    let (table, key) = (Table::Bucket, bucket.id.0.to_vec());
+    let table = Table::Bucket;
+    let key = bucket.id.0.to_vec();
     let rules = Guard::Rules { bucket: bucket.id, since: bucket.row.rules_changed_at() };
     vec![Guard::NotDeleted { table, key }, Guard::Unsealed { bucket: bucket.id }, rules]
 }

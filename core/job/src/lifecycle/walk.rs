@@ -103,7 +103,8 @@ mod tests {
 
     fn find_candidates(mut rows: Vec<(Vec<u8>, ObjectRow)>) -> Vec<(u64, ItemKind, u64)> {
         rows.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let (mut walk, mut found) = (VersionWalk::default(), Vec::new());
+        let mut walk = VersionWalk::default();
+        let mut found = Vec::new();
         rows.into_iter().for_each(|(row_key, row)| walk.add(row_key, row, &mut found));
         walk.finish(&mut found);
         let second = |at: Timestamp| at.seconds();

@@ -133,7 +133,8 @@ impl HandOver<'_> {
     /// The partitions that this node no longer holds. Nodes with a role compare full copies among each other. A node
     /// without a role has to hand them over.
     fn list_released(&self, table: Table) -> Vec<PartitionBounds> {
-        let (ring, me) = (&self.view.ring, self.view.node);
+        let ring = &self.view.ring;
+        let me = self.view.node;
         if FULL_COPY_TABLES.contains(&table) {
             let member = ring.members().contains(&me);
             return if member { Vec::new() } else { vec![(Position(0), Position(0))] };
@@ -247,7 +248,8 @@ impl HandOver<'_> {
         let has = self.send_rows(table, &full_rows, &answers).await;
         let all_answered =
             sets.iter().flat_map(|set| set.nodes).all(|node| answers.contains_key(node));
-        let (mut deleted, mut doubtful) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut doubtful = Vec::new();
         for (at, row) in full_rows.iter().enumerate() {
             let nowhere = answers.values().all(|it| it.values.get(at).is_some_and(Option::is_none));
             let Some(row) = row else {
@@ -342,9 +344,11 @@ impl HandOver<'_> {
         rows: &[Option<PendingRow>],
         answers: &BTreeMap<NodeId, Testimony>,
     ) -> BTreeSet<(NodeId, usize)> {
-        let (mut has, mut calls) = (BTreeSet::new(), Vec::new());
+        let mut has = BTreeSet::new();
+        let mut calls = Vec::new();
         for (node, Testimony { values, .. }) in answers {
-            let (mut batch, mut sent) = (Batch::new(self.cx.now().wall, Vec::new()), Vec::new());
+            let mut batch = Batch::new(self.cx.now().wall, Vec::new());
+            let mut sent = Vec::new();
             for (at, (row, theirs)) in rows.iter().zip(values).enumerate() {
                 let Some(row) = row else { continue };
                 match row.decide_send(table, theirs.as_ref()) {
@@ -540,8 +544,9 @@ impl PendingRow {
         if !is_complete || (!is_young && unchanged.is_none()) {
             return SendDecision::Never;
         }
-        let (key, value, inline) =
-            (key.clone(), value.clone(), digest::to_inline_bytes(inline.clone()));
+        let key = key.clone();
+        let value = value.clone();
+        let inline = digest::to_inline_bytes(inline.clone());
         SendDecision::Send(unchanged, Op::Merge { table, key, value, inline })
     }
 }

@@ -121,7 +121,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         row.hand_over = HandOverProgress::default();
     }
     let before = row.clone();
-    (row.ended, row.hand_over.held) = (None, held.max(row.hand_over.held));
+    row.ended = None;
+    row.hand_over.held = held.max(row.hand_over.held);
     let mut verdict = hand_over(cx, view, slice, &mut row).await;
     if verdict == Ok(JobOutcome::Done) && row.hand_over.held > 0 {
         // The data of held rows stays until the operator has decided.
@@ -139,7 +140,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         if row.hand_over.damaged > 0 {
             repair::report_lost(cx, view, row.hand_over.damaged).await?;
         }
-        (row.hand_over, row.ended) = (HandOverProgress::default(), Some(cx.now().wall));
+        row.hand_over = HandOverProgress::default();
+        row.ended = Some(cx.now().wall);
         row.restore = false;
         row.clean_version = if settled { version } else { row.clean_version };
     }
@@ -149,7 +151,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 
 /// Puts held rows back into their tables, if the operator has asked for it. The hand-over then begins again.
 async fn publish_held_rows(cx: Cx, view: &View, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
-    let (version, oldest) = (view.ring.version(), view.ring.oldest());
+    let version = view.ring.version();
+    let oldest = view.ring.oldest();
     let clean_version = read_clean_version(cx, view).await?;
     let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
     while held_rows::publish_page(cx, view, set_meta_op(PROGRESS_KEY, &row)).await? {

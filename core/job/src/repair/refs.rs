@@ -183,7 +183,8 @@ async fn restore_reference(
     data: VersionId,
     block: Hash,
 ) -> Result<bool, PeerError> {
-    let (at, ref_key) = (Position::of_block(block), key::block_ref(block, data));
+    let at = Position::of_block(block);
+    let ref_key = key::block_ref(block, data);
     let there = Read::Get(vec![(Table::BlockRef, ref_key.clone())]);
     if quorum::read(cx, view, at, there).await?.into_values() != [None] {
         return Ok(false);

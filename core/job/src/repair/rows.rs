@@ -142,7 +142,8 @@ async fn find_lost_payloads<'r>(
     view: &View,
     rows: &'r [(Vec<u8>, Vec<u8>)],
 ) -> Result<Vec<(&'r Vec<u8>, ObjectRow)>, PeerError> {
-    let (mut objects, mut payloads) = (Vec::new(), Vec::new());
+    let mut objects = Vec::new();
+    let mut payloads = Vec::new();
     for (row_key, value) in rows {
         if let Ok(row) = table::decode::<ObjectRow>(Table::Object, value)
             && let Content::Inline(meta) = &row.content

@@ -64,7 +64,8 @@ impl BucketMove<'_> {
         let range = self.row_range(shard, ListKind::Objects, keys);
         let source = ShardReader::open(self, position, range, all, true).await?;
         let (mut from, until) = self.row_range(shard, ListKind::Versions, keys);
-        let (mut found, mut versioned) = (false, BTreeSet::new());
+        let mut found = false;
+        let mut versioned = BTreeSet::new();
         while from < until {
             let page = source.read_versions((from, until.clone()), PAGE_ROWS).await?;
             from = page.range.1.clone();

@@ -207,7 +207,8 @@ impl ShardCopier {
         unsettled: &BTreeSet<Vec<u8>>,
     ) -> Result<RowCopy, PeerError> {
         let mut copy = RowCopy::new(mover, &s3_key(Table::Object, row_key)?, row.version);
-        let (mut row, mut inline) = (row.clone(), None);
+        let mut row = row.clone();
+        let mut inline = None;
         match &mut row.content {
             Content::Deleted | Content::Marker => {}
             Content::Inline(_) => {
@@ -315,14 +316,16 @@ impl ShardCopier {
         }
         let BucketMove { cx, view, .. } = *mover;
         let position = copy.target.position;
-        let (at, data) = (Position::of_shard(mover.id, self.shard), cx.new_version_after(Stamp(0)));
+        let at = Position::of_shard(mover.id, self.shard);
+        let data = cx.new_version_after(Stamp(0));
         let intent = intent_op(position, data, block_writer::new_intent(view, referrer));
         let (_, until) = key::data_range(at, old);
         let mut offset = 0;
         while offset < size {
             let range = (key::block_list(at, old, offset), until.clone());
             let page = read_list_page(mover, at, range).await?;
-            let (mut lines, mut references) = (vec![intent.clone()], Vec::new());
+            let mut lines = vec![intent.clone()];
+            let mut references = Vec::new();
             for (row_key, value) in page {
                 if key::parse_block_list_offset(&row_key) != Some(offset) {
                     break;
@@ -392,12 +395,15 @@ async fn read_list_page(
     position: Position,
     (from, until): key::RowRange,
 ) -> Result<Rows, PeerError> {
-    let (cx, view, table) = (mover.cx, mover.view, Table::BlockList);
+    let cx = mover.cx;
+    let view = mover.view;
+    let table = Table::BlockList;
     if !is_stuck(mover) {
         let pager = Pager::quorum(cx, view, position, table, (from, until));
         return Ok(pager.first_page().await?.rows);
     }
-    let (read, mut all) = (Read::Scan { table, from, until, limit: PAGE_ROWS }, BTreeMap::new());
+    let read = Read::Scan { table, from, until, limit: PAGE_ROWS };
+    let mut all = BTreeMap::new();
     for node in view.ring.replicas(position).nodes {
         let Answer::Rows(rows) = quorum::read_holder(cx, view, *node, read.clone()).await? else {
             return Err(PeerError::Malformed);
@@ -430,7 +436,8 @@ impl RowCopy {
     /// Fails because a row of this table is missing, unless that has kept a slice frozen for long. Then the copy is as
     /// unreadable as the original, and clients can delete it.
     fn report_incomplete(&self, mover: &BucketMove<'_>, table: Table) -> Result<(), PeerError> {
-        let (bucket, key) = (self.target.bucket, String::from_utf8_lossy(self.target.key()));
+        let bucket = self.target.bucket;
+        let key = String::from_utf8_lossy(self.target.key());
         let what =
             format!("{key:?} (version or upload {}) in bucket {bucket} is incomplete", self.id);
         if is_stuck(mover) {

@@ -68,7 +68,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let unfinished = scan_meta(cx, view, UNFINISHED_PREFIX, PAGE_ROWS).await?;
     // In weaker modes, a read quorum may lack acknowledged writes.
     let may_freeze = view.config.consistency == Consistency::Consistent && is_cluster_stable(view);
-    let (slice, mut failure, mut is_moving) = (TimeSlice::begin(cx, view), None, false);
+    let slice = TimeSlice::begin(cx, view);
+    let mut failure = None;
+    let mut is_moving = false;
     for (row_key, _) in unfinished.rows {
         let id = row_key.strip_prefix(UNFINISHED_PREFIX).and_then(BucketId::from_slice);
         let Some(id) = id else { continue };
@@ -120,8 +122,8 @@ async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), Peer
         let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
         let Some(mut row) = row.filter(may_move) else { continue };
         let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
-        let (since, shards) =
-            (Stamp::later_than(cx.now().wall, row.rules_changed_at()), config.shards);
+        let since = Stamp::later_than(cx.now().wall, row.rules_changed_at());
+        let shards = config.shards;
         row.reshard =
             Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
         let batch = Batch::new(cx.now().wall, vec![Op::merge(id.0, &row)]);
@@ -292,7 +294,8 @@ impl BucketMove<'_> {
             return Ok(());
         }
         if end > self.reshard.frozen {
-            (self.reshard.frozen, self.reshard.frozen_at) = (end.clone(), self.cx.now().wall);
+            self.reshard.frozen = end.clone();
+            self.reshard.frozen_at = self.cx.now().wall;
         }
         self.publish_progress().await?;
         // A deleted bucket has no keys left in its old shards.

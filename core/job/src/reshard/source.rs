@@ -102,7 +102,8 @@ impl<'a> ShardReader<'a> {
     ) -> Result<Self, PeerError> {
         let BucketMove { cx, view, .. } = *mover;
         let mut source = Self { cx, view, range, is_frozen, replicas: Vec::new() };
-        let (mut nodes, mut failure) = (view.ring.replicas(position).nodes, PeerError::Unreachable);
+        let mut nodes = view.ring.replicas(position).nodes;
+        let mut failure = PeerError::Unreachable;
         while source.replicas.len() < need {
             let missing = need - source.replicas.len();
             let next = nodes.split_off(..missing).ok_or_else(|| failure.clone())?;
@@ -122,7 +123,8 @@ impl<'a> ShardReader<'a> {
     }
 
     async fn read_objects(&self, node: NodeId) -> Result<Rows, PeerError> {
-        let (mut all, mut from) = (Vec::new(), Some(self.range.0.clone()));
+        let mut all = Vec::new();
+        let mut from = Some(self.range.0.clone());
         while let Some(first) = from {
             let page = self.scan(node, (first, self.range.1.clone()), PAGE_ROWS).await?;
             all.extend(page.rows);
@@ -231,7 +233,8 @@ impl<'a> ShardReader<'a> {
         &self,
         keys: Vec<(Table, Vec<u8>)>,
     ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
-        let (mut merged, read) = (Answer::Values(vec![None; keys.len()]), Read::Get(keys));
+        let mut merged = Answer::Values(vec![None; keys.len()]);
+        let read = Read::Get(keys);
         for (node, _) in &self.replicas {
             let answer = quorum::read_holder(self.cx, self.view, *node, read.clone()).await?;
             if !matches!(answer, Answer::Values(_)) {
@@ -271,7 +274,8 @@ async fn write_back(
 pub(super) type KeyedRow = (Vec<u8>, ObjectRow);
 
 fn decode_range(store: &MapStore, (from, until): &ShardRange) -> Result<Vec<KeyedRow>, StoreError> {
-    let (mut rows, mut cursor) = (Vec::new(), store.cursor(Table::Object, from, Some(until))?);
+    let mut rows = Vec::new();
+    let mut cursor = store.cursor(Table::Object, from, Some(until))?;
     while cursor.advance()? {
         rows.push((cursor.key().to_vec(), table::decode(Table::Object, cursor.value())?));
     }

@@ -123,8 +123,11 @@ pub(crate) struct SnapshotHold {
 impl SnapshotHold {
     /// A hold that a wrong clock has dated in the future begins again.
     pub(crate) async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        let (now, duration) = (cx.now(), view.config.tuning.snapshot_hold);
-        let (corrected, mut holds, mut ops) = (view.corrected_time(now), Vec::new(), Vec::new());
+        let now = cx.now();
+        let duration = view.config.tuning.snapshot_hold;
+        let corrected = view.corrected_time(now);
+        let mut holds = Vec::new();
+        let mut ops = Vec::new();
         for (row_key, mut hold) in list_holds(cx, view).await? {
             if hold.since.is_ahead_of(corrected) {
                 hold.since = corrected;

@@ -84,7 +84,8 @@ fn append_range(ranges: &mut Vec<(PositionRange, u64)>, range: PositionRange, ro
         && let [joined] = join_ranges(&[*last, range])[..]
         && *sum + rows < HASHES_PER_READ as u64
     {
-        (*last, *sum) = (joined, *sum + rows);
+        *last = joined;
+        *sum = *sum + rows;
     } else {
         ranges.push((range, rows));
     }
@@ -98,7 +99,8 @@ impl SyncRun<'_> {
         ranges: &[PositionRange],
     ) -> Result<(), SyncError> {
         let lacks = |theirs: &Fingerprint, ours: &Fingerprint| theirs.rows > 0 && theirs != ours;
-        let (joined, mut ranges) = (join_ranges(ranges), ranges.to_vec());
+        let joined = join_ranges(ranges);
+        let mut ranges = ranges.to_vec();
         if joined.len() < ranges.len() {
             // Most replicas are equal, and then one fingerprint for each table will do.
             let unequal = self.find_differing(peer, &joined, lacks).await?;
@@ -110,7 +112,8 @@ impl SyncRun<'_> {
         }
         let mut level = self.find_differing(peer, &ranges, lacks).await?;
         while !level.is_empty() {
-            let (mut narrower, mut small) = (Vec::new(), Vec::new());
+            let mut narrower = Vec::new();
+            let mut small = Vec::new();
             for (range, (theirs, ours)) in level {
                 // Narrowing down saves nothing where most rows are missing.
                 let is_sparse = ours <= theirs / 2 && theirs < HASHES_PER_READ as u64;
@@ -159,7 +162,8 @@ impl SyncRun<'_> {
             let keys = (key_range(*table, *first).0, key_range(*table, *last).1);
             window.push(self.pull_page(peer, *table, keys, ranges.len()));
         }
-        let (mut pulled, mut damaged) = (0, false);
+        let mut pulled = 0;
+        let mut damaged = false;
         for ((table, _, last), _) in ranges {
             let PulledPage { rows, is_damaged, next } =
                 window.next().await.expect("one for each range")?;
@@ -390,7 +394,8 @@ impl SyncRun<'_> {
         mut keys: Vec<RowKey>,
         concurrent: usize,
     ) -> Result<(u64, Vec<RowKey>), SyncError> {
-        let (mut pulled, mut withheld) = (0, Vec::new());
+        let mut pulled = 0;
+        let mut withheld = Vec::new();
         let bytes = (self.limit_bytes(peer) / concurrent).min(PAGE_BYTES);
         let mut fitting = keys.len();
         while !keys.is_empty() {
@@ -482,7 +487,8 @@ pub(super) fn split_positions(
     if first == last {
         return None;
     }
-    let (start, end) = (u32::from(first.0), u32::from(last.0) + 1);
+    let start = u32::from(first.0);
+    let end = u32::from(last.0) + 1;
     debug_assert!(start < end, "position ranges are ordered");
     let width = (end - start).div_ceil(FAN_OUT);
     let narrow = |position: u32| u16::try_from(position).expect("between two positions");
@@ -504,7 +510,8 @@ pub(super) fn key_range(table: Table, position: Position) -> KeyRange {
 }
 
 fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
-    let (key, value) = (key.into_vec(), value.into_vec());
+    let key = key.into_vec();
+    let value = value.into_vec();
     Op::Merge { table, key, value, inline: to_inline_bytes(inline) }
 }
 

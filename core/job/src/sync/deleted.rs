@@ -108,7 +108,8 @@ impl SuspectRow {
 
     /// Removes the row. If this node is its holder, also queues the cleanup of what it refers to.
     fn removal_ops(&self, view: &View, now: Timestamp) -> Vec<Op> {
-        let (table, key) = (self.range.0, self.key.clone());
+        let table = self.range.0;
+        let key = self.key.clone();
         if !view.ring.holds(view.node, self.range.1) {
             return vec![Op::Forget { table, key }];
         }
@@ -131,7 +132,8 @@ impl SyncRun<'_> {
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
     ) -> Result<bool, PeerError> {
-        let (judge, mut all) = (Judge::load(self.cx, self.view).await?, true);
+        let judge = Judge::load(self.cx, self.view).await?;
+        let mut all = true;
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
             let ring = &self.view.ring;
@@ -164,7 +166,8 @@ impl SyncRun<'_> {
         peer: NodeId,
         ranges: Vec<PositionRange>,
     ) -> Result<(), SyncError> {
-        let (mut level, mut positions) = (ranges, Vec::new());
+        let mut level = ranges;
+        let mut positions = Vec::new();
         while !level.is_empty() {
             let differs =
                 self.find_differing(peer, &level, |theirs, ours| ours.rows > 0 && theirs != ours);
@@ -231,7 +234,8 @@ impl SyncRun<'_> {
         }
         // A write in flight may have reached this node first.
         self.cx.sleep(RPC_TIMEOUT_MAX + RPC_TIMEOUT, Reason("writes under way")).await;
-        let (mut removed, mut held) = (0, 0);
+        let mut removed = 0;
+        let mut held = 0;
         for chunk in
             suspects.chunk_by(|a, b| a.range == b.range).flat_map(|rows| rows.chunks(PAGE_ROWS))
         {
@@ -344,7 +348,8 @@ impl SyncRun<'_> {
     }
 
     async fn is_unlisted(&self, row: &SuspectRow) -> Result<bool, PeerError> {
-        let (cx, view) = (self.cx, self.view);
+        let cx = self.cx;
+        let view = self.view;
         let reference = table::decode(Table::BlockRef, &row.value)?;
         let (BlockRefRow::Live { owner: Some(owner) }, Some((_, data))) =
             (reference, key::parse_block_ref(&row.key))

@@ -80,7 +80,8 @@ pub(crate) async fn hold_back(
         let found = found.into_compared().into_rows().unwrap_or_default();
         let keys = rows.iter().map(|(row_key, _)| (Table::Meta, key::held_row(table, row_key)));
         let held = quorum::get_local(cx, view, keys.collect()).await?;
-        let (mut batch, mut total) = (Batch::new(cx.now().wall, Vec::new()), count.rows());
+        let mut batch = Batch::new(cx.now().wall, Vec::new());
+        let mut total = count.rows();
         for (((row_key, value), row), held) in rows.iter().zip(found).zip(held) {
             let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
             total += u64::from(held.is_none());
@@ -88,7 +89,8 @@ pub(crate) async fn hold_back(
             if table != Table::BlockRef {
                 batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
             }
-            let (key, value) = (row_key.to_vec(), value.to_vec());
+            let key = row_key.to_vec();
+            let value = value.to_vec();
             batch.guards.push(Guard::Unchanged { table, key, value });
         }
         if total > count.rows() {
@@ -217,7 +219,8 @@ async fn plan_release(
     let key = row_key.to_vec();
     if let Decision::Publish = decision {
         let (value, inline): FullRow = table::decode(Table::Meta, held_value)?;
-        let (value, inline) = (ByteBuf::into_vec(value), digest::to_inline_bytes(inline));
+        let value = ByteBuf::into_vec(value);
+        let inline = digest::to_inline_bytes(inline);
         return Ok(Some(Op::Merge { table, key, value, inline }));
     }
     // A holder's reference has spread, and is the repairs' business.
@@ -241,7 +244,8 @@ async fn release_page(
     let count = HeldCount::read(cx, view).await?;
     let pager = Pager::local(cx, view, Table::Meta, key::held_range(&[]));
     let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
-    let (released, is_last) = (page.rows.len() as u64, page.next.is_none());
+    let released = page.rows.len() as u64;
+    let is_last = page.next.is_none();
     for (held_key, value) in page.rows {
         ops.extend(plan_release(cx, view, decision, &held_key, &value).await?);
         ops.push(remove_op(Table::Meta, held_key));

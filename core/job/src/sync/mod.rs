@@ -226,7 +226,8 @@ impl<'a> SyncRun<'a> {
         &mut self,
         chunk: &[(Position, Position)],
     ) -> Result<Coverage, PeerError> {
-        let (mut began, pulled) = (self.cx.now().mono, self.pulled);
+        let mut began = self.cx.now().mono;
+        let pulled = self.pulled;
         let ring = &self.view.ring;
         let mut peers: BTreeSet<NodeId> =
             chunk.iter().flat_map(|(first, _)| ring.holders(*first)).collect();

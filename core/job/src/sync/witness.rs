@@ -111,7 +111,9 @@ impl SyncRun<'_> {
 
     /// Since when this node has lost nothing, as of the end of a run.
     fn lossless_since(&self, coverage: Coverage, stored: Option<Witness>) -> Timestamp {
-        let (view, ring, now) = (self.view, &self.view.ring, self.now());
+        let view = self.view;
+        let ring = &self.view.ring;
+        let now = self.now();
         let is_new = !view.recovering && view.complete_version == 0;
         if is_new && ring.version() == 1 {
             // Nothing was written before the first layout.

@@ -89,7 +89,8 @@ fn failed_orders_back_off_and_are_reported() {
         host.elapse(MINUTE);
     }
     let methods: Vec<Method> = host.authority.orders.iter().map(|(_, method)| *method).collect();
-    let (first, second) = (Method::TlsAlpn, Method::Http);
+    let first = Method::TlsAlpn;
+    let second = Method::Http;
     assert_eq!(methods, [first, second, first, second, first, second]);
     let told = host.authority.reported.as_ref().expect("the missing certificate");
     assert!(told.needs_attention(host.now.wall));
@@ -283,7 +284,8 @@ fn renewal_follows_the_window_of_the_authority() {
     let mut host = acme_host();
     let issued = host.now.wall;
     let window = |start: u32, end: u32| {
-        let (start, end) = (issued.after(start * DAY), issued.after(end * DAY));
+        let start = issued.after(start * DAY);
+        let end = issued.after(end * DAY);
         Some(RenewalInfo { start, end, explanation: None, retry_after: Some(120 * MINUTE) })
     };
     let run_after = |host: &mut Host, time: Duration| {

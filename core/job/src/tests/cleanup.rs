@@ -54,7 +54,8 @@ fn write_manifest(host: &mut Host, parts: &[u64]) {
 }
 
 fn enqueue_cleanup(host: &mut Host, tidy: bool) {
-    let (position, upload) = (POSITION, test_id(UPLOAD_ID));
+    let position = POSITION;
+    let upload = test_id(UPLOAD_ID);
     let job = if tidy {
         QueueItem::TidyUpload { position, upload }
     } else {
@@ -298,7 +299,8 @@ fn node_without_role_quarantines_its_orphans() {
     host.elapse(Duration::from_secs(24 * 3600));
     let without = |view: &mut View| {
         let other = View::single(NodeId([9; 32]), 1, Config::default());
-        (view.ring, view.complete_version) = (other.ring, 0);
+        view.ring = other.ring;
+        view.complete_version = 0;
     };
     assert_eq!(run_orphans_with_view(&mut host, without), 0);
 }

@@ -52,7 +52,8 @@ const REPLICATED_TABLES: [Table; 5] =
 
 fn cluster_with_rows(replicas: usize) -> (Cluster, BucketId) {
     let mut cluster = fully_replicated(replicas);
-    let (bucket, blocks) = (BucketId([5; 16]), [test_block(1), test_block(2)]);
+    let bucket = BucketId([5; 16]);
+    let blocks = [test_block(1), test_block(2)];
     for host in &mut cluster.hosts {
         host.put_data(POSITION, test_id(1), &blocks);
         host.apply_ops(bucket_rows(bucket));

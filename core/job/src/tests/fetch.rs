@@ -41,7 +41,8 @@ fn queue_block_repair(cluster: &mut Cluster, index: usize, block: Hash) {
 fn lost_and_damaged_blocks_are_refetched() {
     let blocks: Vec<Payload> = (0..5).map(test_block).collect();
     let mut cluster = cluster_with_blocks(&blocks);
-    let (lost, damaged) = (blocks[1].hash(), blocks[2].hash());
+    let lost = blocks[1].hash();
+    let damaged = blocks[2].hash();
     cluster.hosts[0].lose_block(lost);
     cluster.hosts[0].damage_block(damaged);
     cluster.elapse(DEFAULT_INTERVAL);
@@ -306,7 +307,8 @@ fn blocks_that_a_dead_disk_rejects_are_no_errors() {
 #[test]
 fn a_disk_error_is_no_proof_of_loss() {
     use crate::block::purge::{Survival, find_survival};
-    let (mut host, error) = (bare_host(1), PeerError::Disk("not mounted".to_owned()));
+    let mut host = bare_host(1);
+    let error = PeerError::Disk("not mounted".to_owned());
     host.faults.load = Some((0, error.clone()));
     let found = host
         .run_flow(|cx, view| async move { find_survival(cx, &view, test_block(1).hash()).await });

@@ -22,8 +22,8 @@ fn version_now(cluster: &Cluster, number: u8) -> VersionId {
 
 fn object_op(key: &[u8], version: VersionId, content: Content) -> Op {
     let inline = matches!(content, Content::Inline(_)).then(|| b"x".to_vec().into());
-    let (key, value) =
-        (key::object(BUCKET, 0, key), table::encode(&ObjectRow::new(version, content)));
+    let key = key::object(BUCKET, 0, key);
+    let value = table::encode(&ObjectRow::new(version, content));
     Op::Merge { table: Table::Object, key, value, inline }
 }
 
@@ -88,7 +88,8 @@ impl HandingOver for Cluster {
 #[test]
 fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
     let mut cluster = Cluster::with_old_layout();
-    let (data, block) = (version_now(&cluster, 1), test_block(7));
+    let data = version_now(&cluster, 1);
+    let block = test_block(7);
     let position = Position::of_shard(BUCKET, 0);
     let content =
         Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
@@ -115,7 +116,8 @@ fn acknowledged_writes_of_a_cut_off_side_are_handed_over_with_their_blocks() {
 #[test]
 fn an_object_whose_data_was_dropped_is_not_handed_over() {
     let mut cluster = Cluster::with_old_layout();
-    let (data, position) = (version_now(&cluster, 1), Position::of_shard(BUCKET, 0));
+    let data = version_now(&cluster, 1);
+    let position = Position::of_shard(BUCKET, 0);
     let content =
         Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
     cluster.hosts[0].apply_ops(vec![object_op(b"key", data, content)]);
@@ -217,7 +219,8 @@ fn loss_before_last_full_sync_does_not_block_offload() {
     }
     cluster.elapse(7 * DAY);
     for index in [2, 3, 4] {
-        let (table, key) = (Table::Object, key::object(BUCKET, 0, b"key"));
+        let table = Table::Object;
+        let key = key::object(BUCKET, 0, b"key");
         cluster.hosts[index].apply_ops(vec![Op::Forget { table, key }]);
     }
     cluster.set_layouts(&[&old_and_new_layouts().1], 2);
@@ -228,7 +231,8 @@ fn loss_before_last_full_sync_does_not_block_offload() {
 /// The skipped nodes have an old object of one block, which the others lack.
 fn return_with_an_object_in_doubt() -> (Cluster, Hash) {
     let mut cluster = Cluster::with_old_layout();
-    let (data, block) = (version_now(&cluster, 1), test_block(7));
+    let data = version_now(&cluster, 1);
+    let block = test_block(7);
     let content =
         Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
     for index in [0, 1] {
@@ -274,7 +278,8 @@ fn discarding_held_rows_lets_a_removed_node_drain() {
 #[test]
 fn an_old_reference_of_a_listed_object_is_handed_over() {
     let mut cluster = Cluster::with_old_layout();
-    let (data, block) = (version_now(&cluster, 1), test_block(7));
+    let data = version_now(&cluster, 1);
+    let block = test_block(7);
     assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
     cluster.hosts[0].apply_ops(vec![ref_row(data, &block)]);
     for index in [2, 3, 4] {
@@ -359,7 +364,8 @@ fn hand_over_waits_until_holder_clocks_are_known() {
     cluster.write_to_old_quorum(&[object_op(b"key", version_now(&cluster, 1), inline_content())]);
     cluster.set_layouts(&[&old_and_new_layouts().1], 2);
     for peer in cluster.hosts[0].view_mut().peers.values_mut() {
-        (peer.up, peer.clock) = (false, None);
+        peer.up = false;
+        peer.clock = None;
     }
     cluster.skew[1..].fill((7 * DAY).as_millis() as u64);
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed);
@@ -406,7 +412,8 @@ fn damage_object_rows(host: &mut Host) {
 /// With two copies, one is a read quorum. But its damaged row may have a sound copy on the node that is away.
 #[test]
 fn sync_does_not_treat_damaged_row_as_absent() {
-    let (old, new) = (build_layout(1, 4, |_| vec![0, 1]), build_layout(2, 4, |_| vec![2, 3]));
+    let old = build_layout(1, 4, |_| vec![0, 1]);
+    let new = build_layout(2, 4, |_| vec![2, 3]);
     let mut cluster = Cluster::without_rows(4, &old);
     cluster.hosts.iter_mut().for_each(|host| host.view_mut().complete_version = 0);
     cluster.sync_all();
@@ -443,7 +450,8 @@ fn damaged_row_of_holder_does_not_count_as_replica() {
 #[test]
 fn a_damaged_row_that_no_other_node_has_is_reported_and_removed() {
     let mut cluster = Cluster::with_old_layout();
-    let (data, block) = (version_now(&cluster, 1), test_block(7));
+    let data = version_now(&cluster, 1);
+    let block = test_block(7);
     let position = Position::of_shard(BUCKET, 0);
     let content =
         Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
@@ -488,11 +496,13 @@ fn a_damaged_row_is_handed_over_by_another_node_that_has_it() {
 
 #[test]
 fn a_node_without_a_role_hands_its_buckets_over() {
-    let (old, new) = (build_layout(1, 5, |_| vec![2, 3, 4]), build_layout(2, 3, |_| vec![0, 1, 2]));
+    let old = build_layout(1, 5, |_| vec![2, 3, 4]);
+    let new = build_layout(2, 3, |_| vec![0, 1, 2]);
     let mut cluster = Cluster::without_rows(5, &old);
     let at = version_now(&cluster, 1).stamp();
     let row = AliasRow { bucket: Lww { at, value: Some(BUCKET) } };
-    let (key, value) = (b"photos".to_vec(), table::encode(&row));
+    let key = b"photos".to_vec();
+    let value = table::encode(&row);
     let bucket = Op::Merge { table: Table::Alias, key, value, inline: None };
     for index in [3, 4] {
         cluster.hosts[index].apply_ops(vec![bucket.clone()]);

@@ -137,7 +137,8 @@ impl TwoSites for Cluster {
     }
 
     fn lose_primary(&mut self) {
-        let (old, new) = (two_sites_layout(), layout_held_by(2, &SITE));
+        let old = two_sites_layout();
+        let new = layout_held_by(2, &SITE);
         self.forced_version = 2;
         self.set_layouts(&[&old, &new], 1);
         for host in &mut self.hosts {
@@ -365,7 +366,8 @@ fn nothing_is_released_during_a_cut_or_while_a_node_of_the_site_is_down() {
         (1..5).for_each(|number| cluster.delete_at_primary(&format!("{number}")));
         cluster.elapse(Duration::from_secs(601));
         cluster.run_each(&ALL, &[Job::Queue, Job::Queue]);
-        let (rows, stored) = (cluster.count_kept(&SITE, kept::PREFIX), cluster.count_site_blocks());
+        let rows = cluster.count_kept(&SITE, kept::PREFIX);
+        let stored = cluster.count_site_blocks();
         cluster.set_down(down);
         cluster.work_for(&SITE.into_iter().filter(|at| !down.contains(at)).collect::<Vec<_>>(), 12);
         assert_eq!((cluster.count_kept(&SITE, kept::PREFIX), stored), (rows, 20));

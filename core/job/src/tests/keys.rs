@@ -16,7 +16,8 @@ fn set_keys(cluster: &mut Cluster, keys: &[u8]) {
         let config = &mut host.view_mut().config;
         config.encryption_keys = keys.iter().map(|byte| EncryptionKey::new([*byte; 32])).collect();
         // Small, because tests encrypt slowly.
-        (config.block_size, config.part_min) = (16 << 10, 1);
+        config.block_size = 16 << 10;
+        config.part_min = 1;
     }
 }
 

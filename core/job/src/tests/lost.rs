@@ -18,7 +18,8 @@ fn list_lost(cluster: &mut Cluster, at: usize) -> (Vec<(String, Loss)>, LostPage
         all.objects.extend(page.objects);
         all.checked += page.checked;
         all.lacks_quorum |= page.lacks_quorum;
-        (all.error, all.next) = (all.error.or(page.error), page.next);
+        all.error = all.error.or(page.error);
+        all.next = page.next;
     }
     let mut names: Vec<_> =
         all.objects.iter().map(|(name, loss)| (name.to_string(), *loss)).collect();

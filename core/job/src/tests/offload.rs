@@ -41,7 +41,9 @@ impl Offloading for Cluster {
         }
         for (row_key, value) in rows {
             for index in block_holders(layout, Hash::from_slice(&row_key[..32]).unwrap()) {
-                let (table, key, value) = (Table::BlockRef, row_key.clone(), value.clone());
+                let table = Table::BlockRef;
+                let key = row_key.clone();
+                let value = value.clone();
                 self.hosts[index].apply_ops(vec![Op::Merge { table, key, value, inline: None }]);
             }
         }
@@ -191,7 +193,8 @@ fn with_former_holder(row: Option<BlockRefRow>) -> (Cluster, VersionId) {
     cluster.place_blocks(&old, data, &[test_block(1)]);
     cluster.set_layouts(&[&new], 2);
     if let Some(row) = row {
-        let (key, value) = (key::block_ref(test_block(1).hash(), data), table::encode(&row));
+        let key = key::block_ref(test_block(1).hash(), data);
+        let value = table::encode(&row);
         let op = Op::Merge { table: Table::BlockRef, key, value, inline: None };
         cluster.hosts[1].apply_ops(vec![op]);
     }

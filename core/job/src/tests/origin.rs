@@ -34,7 +34,8 @@ fn found_cluster() -> Cluster {
     cluster.elapse(Duration::from_secs(3 * 24 * 3600));
     for host in &mut cluster.hosts {
         let view = host.view_mut();
-        (view.cluster, view.complete_version) = (Some(ClusterId([9; 16])), 0);
+        view.cluster = Some(ClusterId([9; 16]));
+        view.complete_version = 0;
     }
     cluster.sync_all();
     cluster.activate_layouts(&[layout]);
@@ -44,10 +45,12 @@ fn found_cluster() -> Cluster {
 /// Node 2 recovers after a restore.
 fn recover(cluster: &mut Cluster) {
     let view = cluster.hosts[2].view_mut();
-    (view.recovering, view.complete_version) = (true, 0);
+    view.recovering = true;
+    view.complete_version = 0;
     assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
     let view = cluster.hosts[2].view_mut();
-    (view.recovering, view.complete_version) = (false, 1);
+    view.recovering = false;
+    view.complete_version = 1;
 }
 
 fn restore_into_new_cluster(has_origin: bool) -> Cluster {

@@ -38,7 +38,8 @@ fn done_intent() -> Op {
 #[test]
 fn a_replaced_node_that_comes_back_drops_no_live_data() {
     for named_by in [None, object_referrer()] {
-        let (old, new) = (layout_held_by(1, &[0, 1, 2]), layout_held_by(2, &[0, 1, 3]));
+        let old = layout_held_by(1, &[0, 1, 2]);
+        let new = layout_held_by(2, &[0, 1, 3]);
         let mut cluster = cluster_with_layouts(&[old.clone(), new.clone()]);
         cluster.activate_layouts(&[old]);
         cluster.apply_on_replicas([vec![writing_intent(named_by)], data_ops(5)].concat());
@@ -150,8 +151,9 @@ fn abandoned_data_waits_for_the_end_of_a_salvage() {
 /// An abort raced with a completion while several nodes held the upload. Now one node holds it, and it is complete.
 #[test]
 fn sole_holder_keeps_referenced_data_despite_queued_drop() {
-    let (position, upload, unless) =
-        (shard_position(), test_id(3), Some(key::object(BUCKET, 0, b"key")));
+    let position = shard_position();
+    let upload = test_id(3);
+    let unless = Some(key::object(BUCKET, 0, b"key"));
     for (job, named) in [
         (
             QueueItem::DropUpload { position, upload, unless: None, aborted: None },

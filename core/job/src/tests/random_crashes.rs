@@ -80,7 +80,8 @@ impl RandomRun {
                 self.last_id += 1;
                 let data = test_id(self.last_id);
                 let blocks: Vec<Payload> = numbers.iter().map(|n| test_block(*n)).collect();
-                let (view, seed) = (self.host.view.clone(), self.host.seed.child());
+                let view = self.host.view.clone();
+                let seed = self.host.seed.child();
                 let done = Arc::new(std::sync::OnceLock::new());
                 let slot = Arc::clone(&done);
                 let task = Task::new("writer", seed, |cx| async move {

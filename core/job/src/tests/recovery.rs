@@ -34,8 +34,8 @@ fn adopt_history(host: &mut Host, history: &History) {
     view.ring =
         ring.without_lost(&|node, version| history.is_lost(node, version), &history.members());
     view.complete_version = view.ring.read_version();
-    (view.is_left_out, view.keeps_copies) =
-        (history.is_left_out(me), history.lacks_copies_without(me));
+    view.is_left_out = history.is_left_out(me);
+    view.keeps_copies = history.lacks_copies_without(me);
 }
 
 /// Three nodes with a copy of everything, which go on without those that are lost.
@@ -56,16 +56,16 @@ fn cluster_without(lost: &[usize]) -> (Cluster, History) {
 #[test]
 fn an_acknowledged_write_is_read_after_one_of_its_nodes_was_lost() {
     let (mut cluster, _) = cluster_without(&[0]);
-    let (bucket, row) = (
-        BucketId([7; 16]),
-        ObjectRow::new(test_id(1), Content::Inline(Meta { size: 1, ..Meta::default() })),
-    );
-    let (table, key) = (Table::Object, key::object(bucket, 0, b"key"));
+    let bucket = BucketId([7; 16]);
+    let row = ObjectRow::new(test_id(1), Content::Inline(Meta { size: 1, ..Meta::default() }));
+    let table = Table::Object;
+    let key = key::object(bucket, 0, b"key");
     let value = table::encode(&row);
     let inline = Some(b"x".to_vec().into());
     cluster.hosts[2].apply_ops(vec![Op::Merge { table, key: key.clone(), value, inline }]);
     let read = |cluster: &mut Cluster| {
-        let (position, key) = (Position::of_shard(bucket, 0), key.clone());
+        let position = Position::of_shard(bucket, 0);
+        let key = key.clone();
         let read = Read::Object { key, payload: false };
         cluster.run_flow(1, |cx, view| async move { quorum::read(cx, &view, position, read).await })
     };
@@ -95,7 +95,8 @@ fn a_lost_node_hands_over_but_erases_nothing_while_copies_are_missing() {
     let mut cluster = cluster_after_return();
     let version = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
     let row = ObjectRow::new(version, Content::Inline(Meta { size: 1, ..Meta::default() }));
-    let (key, value) = (key::object(BucketId([7; 16]), 0, b"key"), table::encode(&row));
+    let key = key::object(BucketId([7; 16]), 0, b"key");
+    let value = table::encode(&row);
     let inline = Some(b"x".to_vec().into());
     cluster.hosts[0].apply_ops(vec![Op::Merge { table: Table::Object, key, value, inline }]);
     for (keeps_copies, rows) in [(true, 1), (true, 1), (false, 0)] {
@@ -112,10 +113,12 @@ fn a_lost_node_hands_over_but_erases_nothing_while_copies_are_missing() {
 fn data_that_a_lost_node_has_dropped_stays_on_the_present_holders() {
     let mut cluster = cluster_after_return();
     let data = VersionId::new(Stamp::from_wall(cluster.now.wall), [1; 8]);
-    let (position, block) = (Position(7), test_block(7));
+    let position = Position(7);
+    let block = test_block(7);
     cluster.hosts[1]
         .apply_ops(vec![ref_row(data, &block), block_list_op(position, data, 0, &block)]);
-    let (key, value) = (key::block_ref(block.hash(), data), table::encode(&BlockRefRow::Dropped));
+    let key = key::block_ref(block.hash(), data);
+    let value = table::encode(&BlockRefRow::Dropped);
     let reference = Op::Merge { table: Table::BlockRef, key, value, inline: None };
     cluster.hosts[0].apply_ops(vec![reference, intent_op(position, data, IntentRow::Dropped)]);
     assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);

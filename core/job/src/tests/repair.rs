@@ -213,7 +213,8 @@ pub(super) fn bucket_rows(bucket: BucketId) -> Vec<Op> {
 /// An open upload with a part of 20 bytes.
 fn upload_rows(bucket: BucketId) -> Vec<Op> {
     let open = UploadRow::Open(Default::default());
-    let (data, etag) = (test_id(3), String::new());
+    let data = test_id(3);
+    let etag = String::new();
     let part =
         PartRow { data, size: 20, block_max: 8, etag, checksum: None, salt: None, finished: None };
     let merge = |table, key, value| Op::Merge { table, key, value, inline: None };
@@ -270,7 +271,9 @@ fn repairs_drop_orphaned_data_and_uploads() {
     let bucket = BucketId([5; 16]);
     let position = Position::of_shard(bucket, 0);
     let blocks: Vec<Payload> = (0..6).map(test_block).collect();
-    let (leaked, of_part, fresh) = (test_id(2), test_id(3), now_id(&cluster, 4));
+    let leaked = test_id(2);
+    let of_part = test_id(3);
+    let fresh = now_id(&cluster, 4);
     let host = &mut cluster.hosts[0];
     host.apply_ops(bucket_rows(bucket));
     for (data, blocks) in [

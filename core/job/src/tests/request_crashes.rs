@@ -21,7 +21,9 @@ fn collect_ids(host: &Host, table: Table) -> BTreeSet<VersionId> {
 
 /// Asserts that each row and block is reachable from an object or an open upload.
 fn assert_no_garbage(host: &Host) {
-    let (mut data, mut uploads, mut inline) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    let mut data = BTreeSet::new();
+    let mut uploads = BTreeSet::new();
+    let mut inline = BTreeSet::new();
     for (_, row) in decode_rows::<ObjectRow>(host, Table::Object) {
         match row.content {
             Content::Deleted | Content::Marker => {}

@@ -82,7 +82,8 @@ fn an_unacknowledged_write_does_not_replace_an_acknowledged_one() {
 #[test]
 fn an_unacknowledged_completion_does_not_replace_an_acknowledged_one() {
     let mut cluster = cluster_with_old_object();
-    let (upload, key) = (test_id(7), key::object(BUCKET, 0, b"completed"));
+    let upload = test_id(7);
+    let key = key::object(BUCKET, 0, b"completed");
     cluster.apply_on_replicas(completion_ops(key.clone(), upload, test_id(8)));
     let acknowledged = cluster.replicated_rows(0);
     cluster.hosts[2].apply_ops(completion_ops(key, upload, test_id(9)));
@@ -379,7 +380,8 @@ fn object_from_before_forced_layout_is_held_back() {
         cluster.forced_version = 2 * u64::from(split);
         replace_and_readd_node(&mut cluster);
         for at in [0, 1] {
-            let (table, key) = (Table::Object, key::object(BUCKET, 0, b"key"));
+            let table = Table::Object;
+            let key = key::object(BUCKET, 0, b"key");
             cluster.hosts[at].apply_ops(vec![Op::Forget { table, key }]);
         }
         assert!(matches!(cluster.run(2, Job::Sync), JobOutcome::Synced { .. }));
@@ -393,7 +395,8 @@ fn object_from_before_forced_layout_is_held_back() {
 fn object_lost_by_other_replicas_is_held_back() {
     let mut cluster = cluster_with_old_object();
     let snapshot = cluster.hosts[2].store.clone();
-    let (table, key) = (Table::Object, key::object(BUCKET, 0, b"key"));
+    let table = Table::Object;
+    let key = key::object(BUCKET, 0, b"key");
     cluster.hosts[0].apply_ops(vec![Op::Forget { table, key }]);
     for at in [1, 2] {
         cluster.hosts[at].store = MapStore::default();
@@ -520,7 +523,8 @@ fn a_replica_that_has_offloaded_an_object_does_not_prove_its_deletion() {
     }
     cluster.activate_layouts(&[layout_held_by(2, &[3, 4, 5]), layout_held_by(3, &[0, 1, 2])]);
     for at in [0, 1] {
-        let (table, key) = (Table::Object, key::object(BUCKET, 0, b"key"));
+        let table = Table::Object;
+        let key = key::object(BUCKET, 0, b"key");
         cluster.hosts[at].apply_ops(vec![Op::Forget { table, key }]);
     }
     cluster.hosts[2].view_mut().recovering = true;

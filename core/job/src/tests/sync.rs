@@ -96,7 +96,8 @@ proptest! {
         cluster.sync_all();
         prop_assert_eq!(cluster.replicated_rows(0), cluster.replicated_rows(1));
         prop_assert_eq!(cluster.replicated_rows(1), cluster.replicated_rows(2));
-        let (rows, hashes) = (cluster.traffic.rows, cluster.traffic.hashes);
+        let rows = cluster.traffic.rows;
+        let hashes = cluster.traffic.hashes;
         cluster.sync_all();
         prop_assert_eq!((rows, hashes), (cluster.traffic.rows, cluster.traffic.hashes), "equals compare by fingerprints");
     }

@@ -217,7 +217,8 @@ fn tombstone_collection_backs_off_while_replica_is_down() {
 #[test]
 fn late_queued_drop_creates_no_new_tombstone() {
     let unless = Some(key::object(BUCKET, 0, b"key"));
-    let (position, upload) = (shard_position(), test_id(3));
+    let position = shard_position();
+    let upload = test_id(3);
     for late in [
         QueueItem::DropData { position, data: test_id(5), unless },
         QueueItem::DropData { position, data: test_id(5), unless: None },

@@ -63,7 +63,8 @@ pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
 /// Reads the rows, and reports the problems to the node.
 pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let node = format!("--node {:.16}", view.node.to_string());
-    let (mut notices, mut problems) = (Notices::default(), Vec::new());
+    let mut notices = Notices::default();
+    let mut problems = Vec::new();
     let loss = read_meta::<String>(cx, view, LOSS_KEY).await?;
     let keeps_blocks = salvage::follow_salvage(cx, view, loss.is_some()).await?;
     if let Some(loss) = loss {

@@ -166,7 +166,8 @@ impl AccessCheck<'_> {
         before: &MutableAttrs,
         after: &MutableAttrs,
     ) -> Result<(), S3Error> {
-        let (acl, tags) = (after.acl.value, &before.tags.value);
+        let acl = after.acl.value;
+        let tags = &before.tags.value;
         let tags_decide =
             || policy::has_property(&self.bucket.row, BucketPolicy::depends_on_object_tags);
         let may_share = (self.op == Operation::PutObjectAcl && acl != Acl::Private)
@@ -218,7 +219,8 @@ impl AccessCheck<'_> {
     }
 
     fn has_permission(&self) -> bool {
-        let (needs, permissions) = (self.op.needs(), self.collect_permissions());
+        let needs = self.op.needs();
+        let permissions = self.collect_permissions();
         let has_any_prefix = matches!(needs, Requirement::Any | Requirement::CreateBucket)
             && !self.bucket.prefixes.is_empty();
         self.sender.is_some()

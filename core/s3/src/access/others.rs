@@ -50,7 +50,9 @@ fn is_bucket_write(op: Operation) -> bool {
 
 /// The access that public settings give to a sender without permission for the operation.
 pub(super) fn find_public_grant(access: &AccessCheck<'_>) -> Option<AccessGrant> {
-    let (op, row, is_signed) = (access.op, &access.bucket.row, access.sender.is_some());
+    let op = access.op;
+    let row = &access.bucket.row;
+    let is_signed = access.sender.is_some();
     // Bucket settings cover current versions only. An older one may have been deleted or replaced on purpose.
     let is_current = !access.names_version();
     if is_object_read(op) {

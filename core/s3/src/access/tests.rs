@@ -142,7 +142,8 @@ fn conditions_match_aws_examples() {
         eval_policy(&allow_if(condition), "GetObject", Some("k"), sent)
     };
     let header = |name: &str, value: &str| signed_input(Req::put("/b/k", "").header(name, value));
-    let (yes, no) = (Decision::Allow, Decision::NoMatch);
+    let yes = Decision::Allow;
+    let no = Decision::NoMatch;
     for (condition, sent, expected) in [
         (
             r#"{"StringEquals": {"s3:x-amz-acl": ["public-read", "private"]}}"#,

@@ -150,7 +150,8 @@ pub fn uri_encode(out: &mut String, bytes: &[u8], keep_slash: bool) {
 fn push_query<'a>(out: &mut String, pairs: impl Iterator<Item = (&'a str, &'a str)>) {
     let mut pairs: Vec<_> = pairs
         .map(|(name, value)| {
-            let (mut encoded, mut encoded_value) = (String::new(), String::new());
+            let mut encoded = String::new();
+            let mut encoded_value = String::new();
             uri_encode(&mut encoded, name.as_bytes(), false);
             uri_encode(&mut encoded_value, value.as_bytes(), false);
             (encoded, encoded_value)

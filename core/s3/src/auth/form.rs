@@ -23,7 +23,8 @@ pub(super) fn parse_claim(form: &FormUpload, config: &Config) -> Result<Signatur
         S3Error::invalid_argument(name, "", message)
     };
     let get = |name: &'static str| form.field(name).ok_or_else(|| missing(name));
-    let (mode, policy) = (PayloadMode::Unsigned, get("policy")?.to_owned());
+    let mode = PayloadMode::Unsigned;
+    let policy = get("policy")?.to_owned();
     match form.field("x-amz-algorithm") {
         Some(ALGORITHM) => {}
         Some("AWS4-ECDSA-P256-SHA256") => return Err(sigv4a_error()),
@@ -53,6 +54,7 @@ pub(super) fn parse_claim(form: &FormUpload, config: &Config) -> Result<Signatur
         )
     };
     let credential = parse_credential(get("x-amz-credential")?, config, &malformed)?;
-    let (date, signature) = (get("x-amz-date")?.to_owned(), get("x-amz-signature")?);
+    let date = get("x-amz-date")?.to_owned();
+    let signature = get("x-amz-signature")?;
     Ok(credential.into_claim(mode, date, SignedContent::Policy(policy), signature))
 }

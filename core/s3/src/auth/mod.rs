@@ -110,7 +110,8 @@ struct Credential {
 impl Credential {
     /// Fails unless the scope is for the day of `date`, which has the format of `x-amz-date`.
     fn check_day(&self, date: &str) -> Result<(), String> {
-        let (day, expected) = (&self.scope.day, &date[..8]);
+        let day = &self.scope.day;
+        let expected = &date[..8];
         if day == expected {
             return Ok(());
         }

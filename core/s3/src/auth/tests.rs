@@ -469,7 +469,8 @@ fn proxy_may_rewrite_accept_encoding_and_remove_expect() {
         head.headers.retain(|(name, _)| name != "expect" && name != "range");
         verify_head(head, secret, NOW)
     };
-    let (identity, expect) = (("accept-encoding", "identity"), ("expect", "100-continue"));
+    let identity = ("accept-encoding", "identity");
+    let expect = ("expect", "100-continue");
     for fields in [&[identity][..], &[expect], &[("accept-encoding", "gzip"), expect]] {
         pass_proxy(fields, "secret").unwrap();
         assert_eq!(error_code(pass_proxy(fields, "wrong")), Code::SignatureDoesNotMatch);

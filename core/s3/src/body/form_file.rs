@@ -74,7 +74,8 @@ mod tests {
 
     /// Decodes a body that arrives in pieces of this length.
     fn decode_in_pieces(body: &str, piece: usize, max: u64) -> Result<String, BodyError> {
-        let (mut file, mut sink) = (FormFileDecoder::new(b"X", max), HashingSink::new(None));
+        let mut file = FormFileDecoder::new(b"X", max);
+        let mut sink = HashingSink::new(None);
         let mut out = BytesMut::new();
         for raw in body.as_bytes().chunks(piece) {
             let before = out.len();

@@ -106,7 +106,8 @@ fn parse_checksum(
 
 /// The error for a header that cannot be a checksum of its algorithm.
 pub(crate) fn invalid_checksum_error(algorithm: Algorithm) -> S3Error {
-    let (name, len) = (algorithm.header_name(), algorithm.digest_len());
+    let name = algorithm.header_name();
+    let len = algorithm.digest_len();
     S3Error::invalid_request(format!(
         "Value for {name} header is invalid: it must be the Base64 form of {len} bytes."
     ))

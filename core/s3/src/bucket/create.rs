@@ -64,8 +64,8 @@ pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
     let lock = call.request.header("x-amz-bucket-object-lock-enabled");
     let lock = lock.is_some_and(|value| value.eq_ignore_ascii_case(b"true"));
     let ownership = call.request.header_text("x-amz-object-ownership")?;
-    let (acl, ownership) =
-        (parse_acl_header(&call.request)?.unwrap_or_default(), ownership.and_then(parse_ownership));
+    let acl = parse_acl_header(&call.request)?.unwrap_or_default();
+    let ownership = ownership.and_then(parse_ownership);
     ownership::check_acl(ownership, acl)?;
     let settings = NewSettings {
         lock,

@@ -87,7 +87,8 @@ pub(crate) async fn get_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Respo
 
 /// The document of a bucket's encryption configuration; `None` if it has none.
 pub(super) fn print_encryption(row: &BucketRow) -> Result<Option<Bytes>, S3Error> {
-    let (encrypts, options) = (row.encryption.value, row.encryption_options.value);
+    let encrypts = row.encryption.value;
+    let options = row.encryption_options.value;
     if !encrypts && options == EncryptionOptions::default() {
         return Ok(None);
     }

@@ -428,7 +428,8 @@ mod tests {
                 "<NoncurrentVersionExpiration><{name}>3</{name}></NoncurrentVersionExpiration>"
             ))
         };
-        let (all, prefix) = (filtered("<Filter/>"), "<Filter><Prefix>a</Prefix></Filter>");
+        let all = filtered("<Filter/>");
+        let prefix = "<Filter><Prefix>a</Prefix></Filter>";
         for (theirs, of_aws) in [
             (filtered(""), all.clone()),
             (format!("{all}<ExpiryUpdatedAt>2025-01-01T10:00:00Z</ExpiryUpdatedAt>"), all.clone()),

@@ -155,8 +155,8 @@ impl Setting for Notifications {
 /// Whether an event may match both rules.
 fn rules_overlap(a: &NotificationRule, b: &NotificationRule) -> bool {
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
-    let (prefixes, suffixes) =
-        ([text(&a.prefix), text(&b.prefix)], [text(&a.suffix), text(&b.suffix)]);
+    let prefixes = [text(&a.prefix), text(&b.prefix)];
+    let suffixes = [text(&a.suffix), text(&b.suffix)];
     let [one, other] = &prefixes;
     let prefixes_overlap = one.starts_with(other) || other.starts_with(one);
     let [one, other] = &suffixes;
@@ -202,7 +202,8 @@ impl EventRuleXml {
             );
             return Err(S3Error::invalid_argument("Event", event, message));
         }
-        let (mut prefix, mut suffix) = (None, None);
+        let mut prefix = None;
+        let mut suffix = None;
         let filter = self.filter.and_then(|filter| filter.key).map(|key| key.rules);
         for FilterRuleXml { name, value } in filter.unwrap_or_default() {
             let place = match name.to_ascii_lowercase().as_str() {
@@ -279,7 +280,8 @@ pub(crate) async fn put_bucket_notification_configuration(
 
 /// Queues a test event, beside the events of the bucket's first index shard.
 async fn queue_test_event(cx: Cx, call: &S3Call, webhook: &str) -> Result<(), S3Error> {
-    let (target, version) = (call.bucket().target(b""), cx.new_version_after(Stamp(0)));
+    let target = call.bucket().target(b"");
+    let version = cx.new_version_after(Stamp(0));
     let sender = call.signer.as_ref().map(|signer| &*signer.id);
     let event = EventRow {
         name: TEST_EVENT.to_owned(),

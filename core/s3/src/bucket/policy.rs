@@ -66,7 +66,8 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response,
         return Err(malformed_policy(fault));
     }
     let respelled = if call.view.level < Level(3) { respell_id(text) } else { None };
-    let (text, now) = (respelled.as_deref().unwrap_or(text), cx.now().wall);
+    let text = respelled.as_deref().unwrap_or(text);
+    let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         let blocks = row.public_access_block.value.is_some_and(|block| block.block_policy);
         if blocks && policy.is_public() {

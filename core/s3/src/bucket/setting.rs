@@ -148,7 +148,8 @@ pub(super) async fn store_setting<S: Setting>(
     value: S::Value,
 ) -> Result<(), S3Error> {
     S::check_config(call, &value)?;
-    let (bucket, now) = (call.bucket(), cx.now().wall);
+    let bucket = call.bucket();
+    let now = cx.now().wall;
     let live = |row| S::Row::require_live(bucket, row);
     let mut written_at = None;
     let change = |row: &mut S::Row| {

@@ -33,8 +33,8 @@ fn copy_response(
     checksum: ChecksumXml,
     modified: Timestamp,
 ) -> Result<Response, S3Error> {
-    let (last_modified, etag) =
-        (date::to_iso8601(date::round_to_second(modified)), format!("\"{etag}\""));
+    let last_modified = date::to_iso8601(date::round_to_second(modified));
+    let etag = format!("\"{etag}\"");
     let document = CopyXml { last_modified, etag, checksum };
     Ok(Response::xml(200, xml::to_xml(root, &document)?))
 }

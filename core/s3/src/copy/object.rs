@@ -168,7 +168,8 @@ async fn derive_checksum(
     let (Some(checksum), Content::Parts(_, parts)) = (&source.checksum, content) else {
         return Ok((full_object_checksum(source).cloned(), None));
     };
-    let (algorithm, scope) = (checksum.algorithm, Scope::FullObject);
+    let algorithm = checksum.algorithm;
+    let scope = Scope::FullObject;
     if checksum.scope == scope {
         return Ok((Some(checksum.clone()), None));
     }
@@ -358,7 +359,9 @@ impl ObjectCopy<'_> {
         new: Meta,
         options: DigestOptions,
     ) -> Result<(WriteOutcome, Meta), S3Error> {
-        let (cx, view, position) = (self.cx, &self.call.view, self.target.position);
+        let cx = self.cx;
+        let view = &self.call.view;
+        let position = self.target.position;
         let dest = (position, self.target.row_ref());
         let CopiedData { list, digests, intent, .. } =
             copy::copy_data(cx, view, dest, slices, options, Stamp(0), self.recode).await?;
@@ -386,7 +389,8 @@ impl ObjectCopy<'_> {
 
     /// The metadata to store: with SSE-C, its checksum is encrypted.
     fn encrypt_checksum(&self, new: &Meta) -> Meta {
-        let (view, encryptor) = (&self.call.view, self.recode.encryptor.as_ref());
+        let view = &self.call.view;
+        let encryptor = self.recode.encryptor.as_ref();
         let checksum = encrypt_checksum(view, encryptor, &new.etag, new.checksum.clone());
         Meta { checksum, ..new.clone() }
     }

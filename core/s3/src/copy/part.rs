@@ -85,7 +85,9 @@ async fn try_copy(
     let requested = context.checksum_kind.map(|kind| kind.algorithm);
     let default = default_checksum_algorithm(&call.view, recode.encryptor.as_ref());
     let options = DigestOptions { md5: true, checksum: requested.or(default) };
-    let (view, position, seen) = (&call.view, upload.target.position, context.replaced_stamp);
+    let view = &call.view;
+    let position = upload.target.position;
+    let seen = context.replaced_stamp;
     let body = match BlockSlices::of_object(from.position, stored, range.clone()) {
         Some(slices) if len > 0 => {
             let dest = (position, upload.part_ref(number));

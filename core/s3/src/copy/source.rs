@@ -45,7 +45,8 @@ pub(crate) async fn resolve_and_authorize(
     let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
-        let (key, name) = (Some(&*call.signer().key), &source.bucket);
+        let key = Some(&*call.signer().key);
+        let name = &source.bucket;
         let found =
             find_or_confirm(cx, &call.view, key, name, |found| found.permissions.read).await?;
         found.ok_or_else(|| no_such_bucket(&source.bucket))?

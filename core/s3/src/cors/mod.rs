@@ -92,11 +92,13 @@ fn matches_pattern(pattern: &str, text: &str) -> bool {
 /// Like [`matches_pattern`], but ignores case, for header field names. Does not copy, because a request may compare many names
 /// with many patterns.
 fn matches_header_name(pattern: &str, name: &str) -> bool {
-    let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
+    let pattern = pattern.as_bytes();
+    let name = name.as_bytes();
     match pattern.iter().position(|byte| *byte == b'*') {
         None => pattern.eq_ignore_ascii_case(name),
         Some(at) => {
-            let (start, end) = (&pattern[..at], &pattern[at + 1..]);
+            let start = &pattern[..at];
+            let end = &pattern[at + 1..];
             name.len() >= start.len() + end.len()
                 && name[..start.len()].eq_ignore_ascii_case(start)
                 && name[name.len() - end.len()..].eq_ignore_ascii_case(end)

@@ -17,7 +17,8 @@ fn valid_rules(rules: Value) -> Vec<CorsRule> {
 
 fn preflight_request(origin: &str, method: &str, headers: &[&str]) -> CorsRequest {
     let headers = headers.iter().map(|name| (*name).to_owned()).collect();
-    let (origin, method) = (origin.to_owned(), method.to_owned());
+    let origin = origin.to_owned();
+    let method = method.to_owned();
     CorsRequest { origin, method, headers, is_preflight: true }
 }
 

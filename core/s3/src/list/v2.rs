@@ -49,7 +49,8 @@ pub(crate) async fn list_objects_v2(cx: Cx, call: &S3Call) -> Result<Response, S
         (None, None) => ListStart::Start,
     };
     let listing = page::read_page(cx, call, Table::Object, &params, from).await?;
-    let (key_count, is_truncated) = (listing.entries.len(), listing.truncated);
+    let key_count = listing.entries.len();
+    let is_truncated = listing.truncated;
     let next = page::last_key(&listing).filter(|_| is_truncated);
     let next_continuation_token = next.map(|last| token::encode_token(bucket_name, last));
     let wants_owner = query.get("fetch-owner").filter(|text| text.eq_ignore_ascii_case("true"));

@@ -258,7 +258,8 @@ pub async fn read_version_page(
         return unavailable("all versions of this page were deleted meanwhile; retry".to_owned());
     }
     let has_more = truncated || entries.len() > limit;
-    let (mut entries, mut listed) = (entries.into_iter().peekable(), Vec::new());
+    let mut entries = entries.into_iter().peekable();
+    let mut listed = Vec::new();
     while listed.len() < limit
         && let Some(VersionEntry { key, version: Some(row), .. }) = entries.next()
     {
@@ -358,7 +359,8 @@ fn merge_listings(
         rows.versions.extend(null);
         rows.current = current;
     }
-    let (mut entries, mut damaged) = (Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut damaged = None;
     for (key, rows) in keys {
         let end = versions_end.as_ref().filter(|(end, _)| *end == key).map(|(_, last)| *last);
         if is_covered(&key) {

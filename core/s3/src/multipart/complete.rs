@@ -145,7 +145,9 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
         meta.checksum = encrypt_checksum(&call.view, encryptor.as_ref(), &meta.etag, meta.checksum);
         let write = build_write(call, &upload, (meta, marks), chosen, &stored);
-        let (view, name, target) = (&call.view, &call.bucket().name, &upload.target);
+        let view = &call.view;
+        let name = &call.bucket().name;
+        let target = &upload.target;
         let written = match &condition {
             Some(condition) => {
                 let write = conditional_write::write(cx, view, name, target, condition, write);
@@ -222,7 +224,8 @@ fn build_write(
         // The manifest keeps the stored checksum, which may be encrypted.
         part.part.checksum.clone_from(&stored[&part.number].0.checksum);
     }
-    let (view, position) = (&call.view, upload.target.position);
+    let view = &call.view;
+    let position = upload.target.position;
     let is_sole = quorum::has_single_replica(view, position);
     let mut guards = vec![call.bucket().exists_guard(view, position), upload.open_guard(view)];
     if !is_sole {

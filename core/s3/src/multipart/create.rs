@@ -49,7 +49,8 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let row = UploadRow::Open(options);
     quota::admit(cx, call, &target, quota::Addition::Object(0)).await?;
     let upload = Upload { target, id: cx.new_version_after(Stamp(0)) };
-    let (bucket, upload_id) = (&call.bucket().name, upload.id.to_string());
+    let bucket = &call.bucket().name;
+    let upload_id = upload.id.to_string();
     let created = CreatedXml { bucket, key: key_element(call), upload_id };
     let document = xml::to_xml("InitiateMultipartUploadResult", &created)?;
     let alive = call.bucket().exists_guard(&call.view, upload.target.position);

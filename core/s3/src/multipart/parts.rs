@@ -338,7 +338,8 @@ mod tests {
             Code::InvalidPart
         );
         let mut stored_with = |value: u8| {
-            let (scope, value) = (Scope::FullObject, vec![0, 0, 0, value]);
+            let scope = Scope::FullObject;
+            let value = vec![0, 0, 0, value];
             let checksum = Some(Checksum::new(Algorithm::Crc32, scope, value));
             stored.insert(1, PartRow { checksum, ..part_row(MD5_A, 1) });
             select_listed(std::slice::from_ref(&with), PART_MIN, |number| stored.get(&number))

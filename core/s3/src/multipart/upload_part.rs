@@ -47,7 +47,8 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
     let view = &call.view;
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
-    let (position, part) = (upload.target.position, upload.part_ref(number));
+    let position = upload.target.position;
+    let part = upload.part_ref(number);
     let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await;
     let size = body.as_ref().ok().map(|body| body.summary.len);
     quotas.charge_undeclared(cx, len, room, size).await;
@@ -94,7 +95,8 @@ pub(crate) async fn prepare_part(
     call: &S3Call,
     number: u16,
 ) -> Result<PartContext, S3Error> {
-    let (view, read_part) = (&call.view, || upload.read_parts(cx, &call.view, number, 1));
+    let view = &call.view;
+    let read_part = || upload.read_parts(cx, &call.view, number, 1);
     let (row, parts) = if quorum::has_single_replica(view, upload.target.position) {
         (upload.read_row(cx, view).await?, None)
     } else {
@@ -123,7 +125,8 @@ pub(crate) async fn commit_part(
     body: &StoredBody,
     encryptor: Option<&Encryptor>,
 ) -> Result<PartRow, S3Error> {
-    let (view, position) = (&call.view, upload.target.position);
+    let view = &call.view;
+    let position = upload.target.position;
     let etag = hex::encode(body.summary.md5);
     let row = PartRow {
         data: body.data,

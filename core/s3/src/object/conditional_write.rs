@@ -63,7 +63,8 @@ impl WriteCondition {
             let values: Vec<_> = call.request.head.get_all(name).collect();
             (!values.is_empty()).then(|| values.join(&b','))
         };
-        let (if_match, if_none_match) = (tags("if-match"), tags("if-none-match"));
+        let if_match = tags("if-match");
+        let if_none_match = tags("if-none-match");
         if_match.as_ref().or(if_none_match.as_ref())?;
         let invocation_id = hash_invocation_id(call);
         Some(Self { if_match, if_none_match, invocation_id, ..Self::default() })
@@ -111,8 +112,10 @@ impl WriteCondition {
                 None => Ok(()),
             };
         };
-        let (etag, written) = (&meta.etag, row.last_modified());
-        let (if_match, if_none) = (self.if_match.as_deref(), self.if_none_match.as_deref());
+        let etag = &meta.etag;
+        let written = row.last_modified();
+        let if_match = self.if_match.as_deref();
+        let if_none = self.if_none_match.as_deref();
         let failed = [
             (
                 "if-none-match",
@@ -231,7 +234,9 @@ pub(crate) async fn write_by_consensus(
     let view = view.for_deletion();
     let register = RowRegister { cx, view: &view, target, bucket };
     let id = cx.new_version_after(Stamp(0));
-    let (latest_ballot, last_proposal, is_blocked) = (Stamp(0), None, false);
+    let latest_ballot = Stamp(0);
+    let last_proposal = None;
+    let is_blocked = false;
     let mut attempt =
         ConsensusWrite { register, condition, write, latest_ballot, last_proposal, is_blocked, id };
     let mut result = attempt.run(writer).await;
@@ -267,7 +272,8 @@ pub(crate) async fn write_locally(
             let result = before.map(WriteOutcome::of).ok_or(failed);
             return WriteReport { result, is_data_unused: true };
         }
-        let (table, key) = (Table::Object, target.row_key.clone());
+        let table = Table::Object;
+        let key = target.row_key.clone();
         write.guards.truncate(own_guards);
         write.guards.push(match stored {
             Some(stored) => Guard::Unchanged { table, key, value: stored.encoded },
@@ -412,7 +418,8 @@ impl ConsensusWrite<'_> {
         let row = ObjectRow::conditional(self.id, content, base, ballot, oldest);
         let mut row = row.with_request_id(self.condition.invocation_id);
         row.marks = MutableAttrs::new(self.id.stamp(), marks);
-        (row.slot, row.lock) = (self.register.target.slot, self.register.target.lock);
+        row.slot = self.register.target.slot;
+        row.lock = self.register.target.lock;
         row.date = self.register.view.choose_date(self.id.stamp(), self.register.cx.now());
         let row = match self.last_proposal.as_ref() {
             Some(&ObjectRow { version, written_at, date, .. }) => {

@@ -367,7 +367,8 @@ async fn delete_while_resharding(
     call: &S3Call,
     object: &DeleteEntry,
 ) -> Result<Result<MarkerId, S3Error>, S3Error> {
-    let (mut call, key) = (Cow::Borrowed(call), object.key.as_bytes());
+    let mut call = Cow::Borrowed(call);
+    let key = object.key.as_bytes();
     resharding::wait_for_key(cx, &mut call, key).await?;
     let target = call.bucket().target(key);
     let deleted = delete_one(cx, &call, &target, object).await;
@@ -466,7 +467,8 @@ async fn delete_group<'a>(
     }
     let mut live: Vec<_> = live.into_iter().map(|each| (each, None)).collect();
     let mut seen = Stamp(0);
-    let (mut uncertain, mut markers) = (Vec::new(), Vec::new());
+    let mut uncertain = Vec::new();
+    let mut markers = Vec::new();
     for _ in 0..RETRIES_MAX {
         if live.is_empty() {
             break;
@@ -545,7 +547,8 @@ async fn find_existing<'a>(
     let keys = targets.keys().map(|row_key| (Table::Object, row_key.clone())).collect();
     let values =
         quorum::read_from_write_quorum(cx, view, position, Read::Get(keys)).await?.into_values();
-    let (mut live, mut deleted) = (Vec::with_capacity(values.len()), Vec::new());
+    let mut live = Vec::with_capacity(values.len());
+    let mut deleted = Vec::new();
     for (target, value) in targets.iter().zip(values) {
         let Some(value) = value else { continue };
         let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;

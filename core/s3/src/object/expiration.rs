@@ -22,7 +22,9 @@ pub(crate) fn add_header(
     tags: &Tags,
     modified: Timestamp,
 ) -> Response {
-    let (kind, size, tags) = (ItemKind::Current, Some(size), Some(tags));
+    let kind = ItemKind::Current;
+    let size = Some(size);
+    let tags = Some(tags);
     let item = LifecycleItem { kind, key: b"", size, tags, since: modified };
     let Some((date, id)) = find_first_rule(call, item) else { return response };
     response.header("x-amz-expiration", format!("expiry-date=\"{date}\", rule-id=\"{id}\""))

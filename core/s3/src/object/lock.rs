@@ -173,7 +173,8 @@ async fn read_version_lock(
 async fn change_lock(cx: Cx, call: &S3Call, change: LockChange) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, true).await?;
-    let (version, bypass) = (Version::of(&stored.row), bypasses_governance(cx, call, &target));
+    let version = Version::of(&stored.row);
+    let bypass = bypasses_governance(cx, call, &target);
     let stored = Some(stored).filter(|_| matches!(target.version, Some(Version::Id(_))));
     if Box::pin(apply_change(cx, &call.view, &target, version, stored, change, bypass)).await? {
         return Ok(Response::empty(200));

@@ -110,10 +110,8 @@ pub struct ObjectOptions {
 impl ObjectOptions {
     pub fn from_request(call: &S3Call) -> Result<Self, S3Error> {
         let headers = stored_headers(&call.request)?;
-        let (tags, acl) = (
-            tagging::parse_header(&call.request)?,
-            parse_new_acl(&call.request, &call.bucket().row)?,
-        );
+        let tags = tagging::parse_header(&call.request)?;
+        let acl = parse_new_acl(&call.request, &call.bucket().row)?;
         Ok(Self { headers, marks: MarkValues { tags, acl } })
     }
 }

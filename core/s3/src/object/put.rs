@@ -46,7 +46,8 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     }
     let len = check_length(&call.request)?;
     let options = ObjectOptions::from_request(call)?;
-    let (view, bucket) = (&*call.view, call.bucket());
+    let view = &*call.view;
+    let bucket = call.bucket();
     let etag = parse_restored_etag(call)?;
     let condition = WriteCondition::from_headers(call);
     let needs_consensus = match &condition {
@@ -56,11 +57,13 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let quotas = &QuotaCheck::load(cx, call).await?;
     let room = quotas.admit(cx, &target, Addition::Object(len)).await?;
     let encryptor = sse::new_encryptor(cx, call)?;
-    let (condition, encryptor) = (condition.as_ref(), encryptor.as_ref());
+    let condition = condition.as_ref();
+    let encryptor = encryptor.as_ref();
     call.open_object_body(cx, encryptor, None, room)?;
     call.wait_for_uplink(cx, target.position).await;
 
-    let (form, tags) = (call.request.form.as_deref(), options.marks.tags.clone());
+    let form = call.request.form.as_deref();
+    let tags = options.marks.tags.clone();
     let mut put = ObjectPut {
         view,
         bucket,

@@ -32,7 +32,8 @@ pub(crate) async fn update_marks(
     tags: Option<&Tags>,
     change: impl FnOnce(&mut MutableAttrs, Timestamp),
 ) -> Result<ObjectRow, S3Error> {
-    let (view, target) = (&call.view, call.target());
+    let view = &call.view;
+    let target = call.target();
     let (read_at, mut stored) = match &call.object {
         Some(object) => (object.read_at, object.stored.clone()),
         None => {

@@ -152,7 +152,8 @@ pub(crate) async fn delete_by_id(
     version: Version,
     condition: Option<&WriteCondition>,
 ) -> Result<RemovedVersion, S3Error> {
-    let (view, position) = (&call.view.for_deletion(), target.position);
+    let view = &call.view.for_deletion();
+    let position = target.position;
     let has_lock = call.bucket().row.lock.value.is_some();
     let stored = read(cx, view, target, version, has_lock).await?;
     let found = stored.as_ref().map(|stored| stored.row.clone());
@@ -173,8 +174,8 @@ pub(crate) async fn delete_by_id(
     if has_lock {
         if found.is_some() {
             let stored = stored.filter(|_| version != Version::Null);
-            let (change, bypass) =
-                (LockChange::Delete, lock::bypasses_governance(cx, call, target));
+            let change = LockChange::Delete;
+            let bypass = lock::bypasses_governance(cx, call, target);
             Box::pin(apply_change(cx, view, target, version, stored, change, bypass)).await?;
             event::enqueue_event(cx, view, target, cx.now().wall, removal).await?;
         }

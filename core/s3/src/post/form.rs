@@ -78,8 +78,8 @@ pub(super) fn parse(body: &[u8], boundary: &[u8], is_whole: bool) -> Result<Pars
         let header_end = find_bytes(body, b"\r\n\r\n", line_end).ok_or_else(unfinished)?;
         let header =
             std::str::from_utf8(&body[line_end..header_end]).map_err(|_| malformed_form())?;
-        let (begin, disposition) =
-            (header_end + 4, find_disposition(header).ok_or_else(malformed_form)?);
+        let begin = header_end + 4;
+        let disposition = find_disposition(header).ok_or_else(malformed_form)?;
         let name =
             find_parameter(disposition, "name").ok_or_else(malformed_form)?.to_ascii_lowercase();
         if name == "file" {

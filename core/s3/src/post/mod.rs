@@ -129,12 +129,10 @@ pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     let mut response =
         match (redirect.and_then(parse_redirect), upload.field("success_action_status")) {
             (Some(url), _) => {
-                let (bucket, key) =
-                    (url_encode(bucket, NON_ALPHANUMERIC), url_encode(&key, NON_ALPHANUMERIC));
-                let (separator, etag) = (
-                    if url.contains('?') { '&' } else { '?' },
-                    url_encode(&etag, NON_ALPHANUMERIC),
-                );
+                let bucket = url_encode(bucket, NON_ALPHANUMERIC);
+                let key = url_encode(&key, NON_ALPHANUMERIC);
+                let separator = if url.contains('?') { '&' } else { '?' };
+                let etag = url_encode(&etag, NON_ALPHANUMERIC);
                 location = format!("{url}{separator}bucket={bucket}&key={key}&etag={etag}");
                 Response::empty(303)
             }

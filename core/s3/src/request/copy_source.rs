@@ -42,7 +42,8 @@ pub fn parse(header: &[u8], config: &Config) -> Result<CopySource, S3Error> {
     let path = strip_origin(&path, config).unwrap_or(path);
     let path = path.strip_prefix(b"/").unwrap_or(&path);
     let slash = path.iter().position(|byte| *byte == b'/').ok_or_else(malformed)?;
-    let (bucket, key) = (&path[..slash], &path[slash + 1..]);
+    let bucket = &path[..slash];
+    let key = &path[slash + 1..];
     if bucket.is_empty() || key.is_empty() || std::str::from_utf8(key).is_err() {
         return Err(malformed());
     }

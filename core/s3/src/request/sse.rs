@@ -70,7 +70,9 @@ pub(crate) fn parse_customer_key(
     }
     let field =
         |name: &str| request.header(&format!("{prefix}{name}")).filter(|text| !text.is_empty());
-    let (algorithm, key, md5) = (field("algorithm"), field("key"), field("key-md5"));
+    let algorithm = field("algorithm");
+    let md5 = field("key-md5");
+    let key = field("key");
     if algorithm.or(key).or(md5).is_none() {
         return Ok(None);
     }
@@ -104,7 +106,8 @@ pub(crate) fn parse_customer_key(
 
 /// Whether a field about encryption has a meaning for the operation. The others are refused by name.
 pub(crate) fn accepts_header(op: Operation, name: &str) -> bool {
-    let (is_copy, is_upload) = (op.is_copy(), op.creates_object());
+    let is_copy = op.is_copy();
+    let is_upload = op.creates_object();
     let has_key = is_upload
         || is_copy
         || matches!(

@@ -179,7 +179,8 @@ mod tests {
 
     #[test]
     fn tags_beyond_aws_limits_are_refused() {
-        let (key, value) = ("é".repeat(TAG_KEY_MAX), "é".repeat(TAG_VALUE_MAX));
+        let key = "é".repeat(TAG_KEY_MAX);
+        let value = "é".repeat(TAG_VALUE_MAX);
         let names: Vec<String> = (0..=OBJECT_TAGS_MAX).map(|n| format!("k{n}")).collect();
         let many: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "")).collect();
         assert!(parse_tags(tagging_xml(&[(&key, &value)]).as_bytes(), 1).is_ok());

@@ -98,7 +98,8 @@ async fn handle_request(
         return response;
     }
     let (request, claim) = parse_request(cx, &view, head, context).await?;
-    let (mut call, mut resolver) = (S3Call::new(view, request), Resolver::new(claim));
+    let mut call = S3Call::new(view, request);
+    let mut resolver = Resolver::new(claim);
     loop {
         let verdict = match resolver.resolve_call(cx, &mut call).await {
             Ok(()) => {
@@ -167,7 +168,8 @@ pub(crate) async fn authorize_call(cx: Cx, call: &mut S3Call) -> Result<(), S3Er
     history::set_target(cx, call);
     let S3Call { view, request, signer, bucket, .. } = call;
     let key = signer.as_ref().map(|signer| (&*signer.id, &*signer.key));
-    let (sender, found) = (key.map(|(id, _)| id), bucket.as_ref());
+    let sender = key.map(|(id, _)| id);
+    let found = bucket.as_ref();
     request.is_upload_encrypted = sse::has_encrypted_upload(cx, view, request, found).await?;
     let grants = acl::translate_grant_headers(request, sender, found);
     let allowed = access::authorize_request(view, cx.now().wall, request, key, found)?;
@@ -185,7 +187,8 @@ pub(crate) async fn authorize_call(cx: Cx, call: &mut S3Call) -> Result<(), S3Er
 
 /// Decides by the ACL and the tags of the object. The call keeps its row, so the operation needs no second read.
 async fn authorize_object(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
-    let (op, read_at) = (call.request.op, cx.now().wall);
+    let op = call.request.op;
+    let read_at = cx.now().wall;
     if op == Operation::GetObjectAttributes {
         attributes::parse_attribute_names(call)?;
     }

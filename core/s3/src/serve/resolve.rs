@@ -49,9 +49,11 @@ impl Resolver {
 
     /// Sets the signer and the bucket of the call, which then needs authorisation.
     pub(super) async fn resolve_call(&mut self, cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
-        (call.allowed, call.object) = (AccessGrant::Nothing, None);
+        call.allowed = AccessGrant::Nothing;
+        call.object = None;
         let S3Call { view, request, signer, bucket, .. } = call;
-        let (keys, confirmed) = (self.list_row_keys(request), self.reading != Reading::Local);
+        let keys = self.list_row_keys(request);
+        let confirmed = self.reading != Reading::Local;
         let (source, rows) = if confirmed {
             (RowSource::Quorum, &quorum::get_confirmed(cx, view, keys).await?)
         } else {

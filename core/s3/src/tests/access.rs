@@ -43,7 +43,8 @@ fn a_request_without_signature_is_denied() {
 
 /// Makes objects with these prefixes public, or all objects.
 fn make_public(host: &mut Host, prefixes: &[&str]) {
-    let (id, prefixes) = (bucket_id(host), prefixes.iter().map(|text| (*text).to_owned()));
+    let id = bucket_id(host);
+    let prefixes = prefixes.iter().map(|text| (*text).to_owned());
     let value = host.store.get(Table::Bucket, &id.0).expect("a map").expect("a bucket");
     let mut row: BucketRow = table::decode(Table::Bucket, &value).expect("a bucket");
     let at = Stamp::later_than(host.now.wall, row.public_read.at);

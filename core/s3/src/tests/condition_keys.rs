@@ -52,7 +52,8 @@ fn missing_key_is_404_only_under_a_listable_prefix() {
 fn lock_conditions_apply_to_headers_and_documents() {
     let mut host = host_with_lock();
     put_ok(&mut host, "/bucket/k", "x");
-    let (near, far) = (date_in_days(&host, 10), date_in_days(&host, 11));
+    let near = date_in_days(&host, 10);
+    let far = date_in_days(&host, 11);
     let upload = |mode: &str, until: &str| {
         let req = Req::put("/bucket/new", "x").with_md5().header("x-amz-object-lock-mode", mode);
         req.header("x-amz-object-lock-retain-until-date", until)

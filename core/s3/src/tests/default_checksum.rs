@@ -77,7 +77,8 @@ fn upload_without_an_algorithm_gets_the_crc_that_all_its_parts_have() {
     assert_eq!(reply.element("ChecksumCRC64NVME"), Some(CHECK_VALUE));
     let read = read_with_checksum(&mut host, Req::get("/bucket/k"));
     assert_eq!(read.header(HEADER), Some(CHECK_VALUE));
-    let (crc32, sha1) = (Some(Algorithm::Crc32), Some(Algorithm::Sha1));
+    let crc32 = Some(Algorithm::Crc32);
+    let sha1 = Some(Algorithm::Sha1);
     let reply = upload_parts(&mut host, [("1234", crc32), ("56789", crc32)]);
     assert_eq!(reply.element("ChecksumCRC32"), Some("y/Q5Jg=="));
     for [first, second] in [[None, crc32], [sha1, sha1]] {
@@ -143,7 +144,8 @@ fn attributes_list_parts_only_with_a_composite_checksum() {
 #[test]
 fn completion_recognises_a_composite_crc_by_its_part_count() {
     let mut host = setup_host();
-    let (upload, name) = (create_upload(&mut host, "/bucket/k"), "x-amz-checksum-crc32");
+    let upload = create_upload(&mut host, "/bucket/k");
+    let name = "x-amz-checksum-crc32";
     let sent = host.send(part_req("/bucket/k", &upload, 1, b"123456789").header(name, "y/Q5Jg=="));
     let of_part = digest::compute_checksum(Algorithm::Crc32, b"123456789").value;
     let composite = digest::compute_checksum(Algorithm::Crc32, &of_part).to_base64(None) + "-1";
@@ -153,7 +155,8 @@ fn completion_recognises_a_composite_crc_by_its_part_count() {
 
 #[test]
 fn disconnect_ends_only_a_completion_that_reads_the_parts() {
-    let (mut host, body) = (setup_host(), test_data(4500));
+    let mut host = setup_host();
+    let body = test_data(4500);
     let upload = create_upload(&mut host, "/bucket/k");
     let sent = host.send(part_req("/bucket/k", &upload, 1, &body));
     for (crc, expected) in [(Algorithm::Crc32, "400 RequestTimeout"), (Algorithm::Crc64Nvme, "200")]

@@ -151,7 +151,8 @@ fn head_returns_the_headers_of_get_without_a_body() {
             let req = Req::new(method, "/bucket/k");
             headers.iter().fold(req, |req, (name, value)| req.header(name, value))
         };
-        let (get, head) = (host.send(req("GET")), host.send(req("HEAD")));
+        let get = host.send(req("GET"));
+        let head = host.send(req("HEAD"));
         assert_eq!(get.status, head.status);
         let names = ["etag", "last-modified", "content-range", "accept-ranges", "content-type"];
         for name in names.iter().filter(|_| get.status < 300) {
@@ -304,8 +305,10 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
     let target = super::build_call(host, Req::put(&format!("/bucket/{key}"), "")).target();
     let merge = |table, key, value| Op::Merge { table, key, value, inline: None };
     let all = test_data(parts.iter().map(|(_, size)| size).sum());
-    let (mut rest, mut offset) = (&all[..], 0);
-    let (mut ops, mut listed) = (Vec::new(), Vec::new());
+    let mut rest = &all[..];
+    let mut offset = 0;
+    let mut ops = Vec::new();
+    let mut listed = Vec::new();
     for (number, size) in parts {
         let (content, after) = rest.split_at(*size);
         let data = VersionId::new(Stamp(u64::from(*number)), [5; 8]);
@@ -315,7 +318,8 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
             let row_key = key::block_list(target.position, data, index as u64 * 1000);
             ops.push(merge(Table::BlockList, row_key, table::encode(&row)));
         }
-        let (size, block_max) = (*size as u64, 1000.min(*size as u32));
+        let block_max = 1000.min(*size as u32);
+        let size = *size as u64;
         let part = PartRow {
             data,
             size,
@@ -326,7 +330,8 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
             finished: None,
         };
         listed.push(ManifestPart { number: *number, offset, part });
-        (rest, offset) = (after, offset + size);
+        rest = after;
+        offset = offset + size;
     }
     let mut pages = Vec::new();
     for (page, parts) in (0..).zip(listed.chunks(ManifestRow::PARTS_PER_PAGE)) {
@@ -388,7 +393,8 @@ fn a_manifest_of_several_pages_is_searched_by_number_and_offset() {
         let number = index + 1;
         let reply = host.send(Req::get(&format!("/bucket/k?partNumber={number}")));
         assert_eq!(reply.body, all[index * 101..(index + 1) * 101], "part {number}");
-        let (first, last) = (index * 101 + 100, (index * 101 + 130).min(all.len() - 1));
+        let first = index * 101 + 100;
+        let last = (index * 101 + 130).min(all.len() - 1);
         let result = get_range(&mut host, "/bucket/k", &format!("bytes={first}-{last}"));
         assert_eq!(result.2, all[first..=last]);
     }

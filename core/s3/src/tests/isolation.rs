@@ -142,7 +142,8 @@ fn list_requests(store: &Fixture, guess: &str) -> Vec<Req> {
     let mut requests = Vec::new();
     for (method, is_object, parameter) in list_routes() {
         for (at, key) in KEYS.into_iter().enumerate() {
-            let (old, other) = (&store.versions[at][0], KEYS[1 - at]);
+            let old = &store.versions[at][0];
+            let other = KEYS[1 - at];
             let path = if is_object { format!("/bucket/{key}") } else { "/bucket".to_owned() };
             let selector = match parameter {
                 Some("uploadId") if method == "PUT" => {
@@ -269,7 +270,8 @@ fn write_only_key_cannot_learn_object_contents() {
 #[test]
 fn writes_leak_nothing_outside_the_readable_prefix() {
     for write_prefix in ["", "mine/"] {
-        let (read_prefix, write_prefix) = (Some("mine/"), Some(write_prefix));
+        let read_prefix = Some("mine/");
+        let write_prefix = Some(write_prefix);
         assert_stays_within_grant(Principal { read_prefix, write_prefix, ..Principal::default() });
     }
 }

@@ -116,7 +116,8 @@ fn default_retention_is_validated_and_applied() {
     let head = host.send(Req::new("HEAD", &target));
     let [mode, until, hold] = lock_headers(&head);
     assert_eq!((mode, hold), (Some("COMPLIANCE"), None));
-    let (until, expected) = (until.expect("a date"), date_in_days(&host, 3));
+    let until = until.expect("a date");
+    let expected = date_in_days(&host, 3);
     assert_eq!(
         until.split_once('.').map(|(seconds, _)| seconds),
         expected.split_once('.').map(|(seconds, _)| seconds)
@@ -236,7 +237,8 @@ fn empty_lock_headers_request_no_lock() {
 #[test]
 fn invalid_lock_requests_are_refused() {
     let mut host = host_with_lock();
-    let (past, future) = (date::to_iso8601(Timestamp(0)), date_in_days(&host, 1));
+    let past = date::to_iso8601(Timestamp(0));
+    let future = date_in_days(&host, 1);
     let target = put_version(&mut host, &[]);
     for (req, expected) in [
         (put_retention(&target, "GOVERNANCE", &past), "400 InvalidArgument"),

@@ -84,7 +84,8 @@ fn queued_jobs(host: &Host) -> Vec<QueueItem> {
 fn parts_become_an_object_in_one_commit() {
     let mut host = setup_host();
     let upload = create_upload(&mut host, "/bucket/k");
-    let (first, last) = (test_data(PART_LEN + 3), b"the end".to_vec());
+    let first = test_data(PART_LEN + 3);
+    let last = b"the end".to_vec();
     let etags = [
         put_part(&mut host, "/bucket/k", &upload, 2, &first),
         put_part(&mut host, "/bucket/k", &upload, 9, &last),
@@ -530,7 +531,8 @@ fn completion_succeeds_if_a_duplicate_request_finishes_first() {
 
 #[test]
 fn answers_leave_out_a_key_that_xml_cannot_represent() {
-    let (mut host, target) = (Host::new(), "/bucket/a%01");
+    let mut host = Host::new();
+    let target = "/bucket/a%01";
     let created = host.send(Req::new("POST", &format!("{target}?uploads")));
     let upload = created.element("UploadId").expect("an id");
     let etag = put_part(&mut host, target, upload, 1, b"x");

@@ -40,7 +40,8 @@ fn a_denial_that_names_no_access_key_is_refused() {
     let mut set = |effect, principal, condition| -> Reply {
         host.send(Req::put("/bucket?policy", policy_json(effect, principal, condition)))
     };
-    let (own, none) = (format!("arn:aws:iam:::user/{KEY_ID}"), json!({}));
+    let own = format!("arn:aws:iam:::user/{KEY_ID}");
+    let none = json!({});
     for name in [
         &format!("arn:aws:iam::123456789012:user/{KEY_ID}"),
         "arn:aws:iam:::user/intern",
@@ -92,8 +93,8 @@ fn a_stored_denial_that_names_no_access_key_stays_and_is_reported() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", "x");
     let (id, value) = host.store.rows(Table::Bucket).next().expect("a bucket");
-    let (id, mut row) =
-        (id.to_vec(), table::decode::<BucketRow>(Table::Bucket, value).expect("a row"));
+    let id = id.to_vec();
+    let mut row = table::decode::<BucketRow>(Table::Bucket, value).expect("a row");
     let names =
         json!({ "AWS": ["arn:aws:iam:::user/intern", format!("arn:aws:iam:::user/{KEY_ID}")] });
     row.policy.set(Some(policy_json("Deny", names, json!({}))), host.now.wall);
@@ -172,8 +173,8 @@ fn a_version_with_a_public_acl_is_readable_by_its_id() {
 #[test]
 fn ignored_fields_meet_no_condition() {
     let put = |target: &str| Req::put(&format!("/bucket/k{target}"), "");
-    let (part, create) =
-        (|| put("?uploadId=1&partNumber=1"), Req::new("POST", "/bucket/k?uploads"));
+    let part = || put("?uploadId=1&partNumber=1");
+    let create = Req::new("POST", "/bucket/k?uploads");
     let headers = [
         ("x-amz-server-side-encryption-customer-algorithm", "", put("")),
         ("if-none-match", "*", create),

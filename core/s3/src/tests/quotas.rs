@@ -336,8 +336,8 @@ fn turnover_is_bounded() {
 #[test]
 fn key_quota_covers_all_its_buckets_and_all_their_writers() {
     let mut host = Host::new();
-    let (update, quotas) =
-        (format!("UpdateKey?id={KEY_ID}"), json!({ "quotas": { "maxSize": 5000 } }));
+    let update = format!("UpdateKey?id={KEY_ID}");
+    let quotas = json!({ "quotas": { "maxSize": 5000 } });
     host.view_mut().level = Level(3);
     assert_eq!(host.admin(&update, &quotas).error(), "501 NotImplemented");
     host.view_mut().level = Level(4);

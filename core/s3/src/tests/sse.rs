@@ -27,7 +27,8 @@ fn setup_host() -> Host {
     config.encryption_keys = vec![EncryptionKey::new([9; 32])];
     config.compression = None;
     // Small, because tests encrypt slowly.
-    (config.block_size, config.part_min) = (16 << 10, 1);
+    config.block_size = 16 << 10;
+    config.part_min = 1;
     host
 }
 
@@ -356,7 +357,8 @@ fn read_checksum(host: &mut Host, req: Req, algorithm: Algorithm) -> Option<Stri
 #[test]
 fn checksums_of_objects_with_a_clients_key_are_stored_encrypted() {
     for body in [plain_text(10), plain_text(40_000)] {
-        let (mut host, algorithm) = (setup_host(), Algorithm::Sha256);
+        let mut host = setup_host();
+        let algorithm = Algorithm::Sha256;
         let (value, text) = compute_checksum(algorithm, &body);
         let put = sse_c(Req::put("/bucket/k", body)).header(algorithm.header_name(), &text);
         assert_eq!(host.send(put).header(algorithm.header_name()), Some(&*text));
@@ -379,7 +381,8 @@ fn checksums_of_objects_with_a_clients_key_are_stored_encrypted() {
 
 #[test]
 fn a_copy_onto_itself_encrypts_a_checksum_from_before_the_upgrade() {
-    let (mut host, algorithm) = (setup_host(), Algorithm::Sha256);
+    let mut host = setup_host();
+    let algorithm = Algorithm::Sha256;
     let (value, text) = compute_checksum(algorithm, PLAIN);
     host.view_mut().level = Level(2);
     host.send(sse_c(Req::put("/bucket/k", PLAIN)).header(algorithm.header_name(), &text));
@@ -459,7 +462,8 @@ fn default_checksum_never_reveals_data_with_a_clients_key() {
 
 #[test]
 fn paused_download_continues_at_the_right_byte() {
-    let (mut host, body) = (setup_host(), plain_text(60_000));
+    let mut host = setup_host();
+    let body = plain_text(60_000);
     send_ok(&mut host, Req::put("/bucket/k", body.clone()).header(SSE_S3, "AES256"));
     for (pause_after, no_spare_memory) in [(1001, false), (1001, true), (16_000, false)] {
         host.faults.pause_after = Some(pause_after);
@@ -482,7 +486,8 @@ fn policy_that_demands_sse_c_checks_each_side_of_a_copy() {
 
 #[test]
 fn completion_verifies_a_crc_that_the_parts_lack() {
-    let (mut host, body) = (setup_host(), plain_text(40_000));
+    let mut host = setup_host();
+    let body = plain_text(40_000);
     let [plain, sse_s3]: [fn(Req) -> Req; 2] = [|req| req, |req| req.header(SSE_S3, "AES256")];
     for (encrypt, add_key) in [(plain, plain), (sse_s3, plain), (sse_c, sse_c)] {
         for crc in [Algorithm::Crc32, Algorithm::Crc64Nvme] {

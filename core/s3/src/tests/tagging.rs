@@ -167,7 +167,8 @@ fn object_tags_need_read_or_write_and_bucket_tags_need_owner() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", "x");
     host.add_key("other", "secret", false);
-    let (read, write) = (Permissions { read: true, ..Permissions::default() }, true);
+    let read = Permissions { read: true, ..Permissions::default() };
+    let write = true;
     let mut outcomes = |permissions| {
         set_permissions(&mut host, "other", permissions);
         let reqs = [

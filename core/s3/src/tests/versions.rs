@@ -43,7 +43,8 @@ fn delete_ok(host: &mut Host, target: &str) -> Reply {
 fn list_entries(host: &mut Host, query: &str, ids: &[&str]) -> String {
     let reply = host.send(Req::get(&format!("/bucket?versions{query}")));
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
-    let (keys, versions) = (reply.elements("Key"), reply.elements("VersionId"));
+    let keys = reply.elements("Key");
+    let versions = reply.elements("VersionId");
     let latest = reply.elements("IsLatest");
     let lines = keys.iter().zip(versions).zip(latest).map(|((key, version), latest)| {
         let id = ids.iter().position(|id| *id == version);
@@ -165,7 +166,9 @@ fn version_listing_is_independent_of_page_size() {
     assert_eq!(whole.matches("latest").count(), 3);
     assert_eq!(whole.split(", ").count(), 8, "{whole}");
     for size in 1..6 {
-        let (mut lines, mut prefixes, mut from) = (Vec::new(), Vec::new(), String::new());
+        let mut lines = Vec::new();
+        let mut prefixes = Vec::new();
+        let mut from = String::new();
         loop {
             let query = format!("&delimiter=/&max-keys={size}{from}");
             let reply = host.send(Req::get(&format!("/bucket?versions{query}")));
@@ -176,8 +179,8 @@ fn version_listing_is_independent_of_page_size() {
             if reply.elements("IsTruncated") != ["true"] {
                 break;
             }
-            let (key, id) =
-                (reply.elements("NextKeyMarker"), reply.elements("NextVersionIdMarker"));
+            let key = reply.elements("NextKeyMarker");
+            let id = reply.elements("NextVersionIdMarker");
             from = format!("&key-marker={}&version-id-marker={}", key.join(""), id.join(""));
         }
         assert_eq!(lines.join(", "), whole, "{size} a page");
@@ -270,7 +273,8 @@ fn tagging_a_version_does_not_affect_other_versions() {
     let b = put_version(&mut host, "k", "b");
     let marker = delete_ok(&mut host, "k").header("x-amz-version-id").expect("an id").to_owned();
     host.elapse(Duration::from_secs(3 * 86_400));
-    let (at_a, at_b) = (format!("/bucket/k?versionId={a}"), format!("/bucket/k?versionId={b}"));
+    let at_a = format!("/bucket/k?versionId={a}");
+    let at_b = format!("/bucket/k?versionId={b}");
     assert_eq!(host.send(tag(&at_a, &[("t", "1")])).outcome(), "200");
     assert_eq!(host.send(Req::get("/bucket/k")).outcome(), "404 NoSuchKey");
     assert_eq!(list_entries(&mut host, "", &[&a, &b, &marker]), "k 2 latest, k 1, k 0");

@@ -45,13 +45,15 @@ impl PageRequest {
         let Site { bucket, website } = site;
         let op = if head.method == "HEAD" { Operation::HeadObject } else { Operation::GetObject };
         let request = Request::for_object_read(head, &bucket.name, Vec::new(), op);
-        let (view, bucket) = (Arc::clone(view), Some(bucket));
+        let view = Arc::clone(view);
+        let bucket = Some(bucket);
         let call = S3Call { bucket, allowed: AccessGrant::Website, ..S3Call::new(view, request) };
         Self { call, website, requested_key: Vec::new(), host }
     }
 
     pub(super) async fn respond(mut self, cx: Cx, visit: &RequestLog) -> Response {
-        let (head, config) = (&self.call.request.head, &self.call.view.config);
+        let head = &self.call.request.head;
+        let config = &self.call.view.config;
         if head.client_scheme() == "https" {
             self.website.rules.retain(|rule| !rule::is_https_upgrade(rule, &self.host));
         } else if config.web.redirect_to_https {

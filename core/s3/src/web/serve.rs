@@ -114,7 +114,8 @@ async fn handle_request(
     let host = request_host(&head);
     let site = Site::find(cx, view, &host).await?.ok_or_else(|| no_such_website(&host))?;
     cx.with_facts(|facts| {
-        (facts.bucket_id, facts.bucket) = (Some(site.bucket.id), site.bucket.name.clone());
+        facts.bucket_id = Some(site.bucket.id);
+        facts.bucket = site.bucket.name.clone();
         facts.key =
             percent_encoding::percent_decode_str(visit.path.trim_start_matches('/')).collect();
     });

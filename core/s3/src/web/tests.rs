@@ -55,7 +55,8 @@ fn store_website(host: &mut Host, website: Website) {
 }
 
 fn website_with_rules(rules: Vec<RoutingRule>) -> Website {
-    let (index, error) = ("index.html".to_owned(), Some("404.html".to_owned()));
+    let index = "index.html".to_owned();
+    let error = Some("404.html".to_owned());
     Website { index, error, rules, redirect_all: None }
 }
 

@@ -118,7 +118,8 @@ mod tests {
         document: &str,
         piece: u64,
     ) -> Result<(Vec<(String, String)>, usize), S3Error> {
-        let (mut all, mut pieces) = (Vec::new(), 1);
+        let mut all = Vec::new();
+        let mut pieces = 1;
         let mut elements = ElementReader::new(document.as_bytes(), "List")?;
         while elements.read(piece, |element| {
             all.push((element.name().to_owned(), element.parse()?));

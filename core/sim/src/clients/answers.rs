@@ -95,7 +95,9 @@ impl Clients {
 
     /// Checks the answer to a request of no particular client against the model.
     pub fn check_final_read(&mut self, s3_op: ClientRequest, began: Tick, response: &HttpResponse) {
-        let (may_break, may_get_503, writes) = (false, false, Vec::new());
+        let may_break = false;
+        let may_get_503 = false;
+        let writes = Vec::new();
         let counter_min = self.counter.lower_bound();
         let pending = PendingRequest {
             client: 0,

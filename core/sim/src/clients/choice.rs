@@ -116,7 +116,8 @@ impl Clients {
     /// The next request for a client's upload.
     fn continue_upload(&mut self, upload: &OpenUpload) -> ClientRequest {
         let OpenUpload { key, id, parts, .. } = upload;
-        let (key, id) = (key.clone(), id.clone());
+        let key = key.clone();
+        let id = id.clone();
         let chance = self.rng.below(8);
         if chance == 0 {
             return ClientRequest::Abort(key, id);

@@ -42,8 +42,9 @@ impl Host {
 
     /// The work of the daemons' monitor threads.
     pub(super) fn monitor_disks(&mut self, world: &mut World) {
-        let (now, disk, is_reported) =
-            (self.now(world), self.disk(), self.options.data_dirs.is_some());
+        let now = self.now(world);
+        let disk = self.disk();
+        let is_reported = self.options.data_dirs.is_some();
         let process = self.process();
         let due = process.dirs.ticked_at.map_or(now.mono, |at| at.after(Duration::from_secs(1)));
         if now.mono < due {
@@ -149,7 +150,8 @@ impl Host {
         if !self.uses_block_files(event) {
             return false;
         }
-        let (disk, process) = (Arc::clone(&self.disk), self.process());
+        let disk = Arc::clone(&self.disk);
+        let process = self.process();
         if process.dirs.hung_call.is_none() {
             disk.set_dir_fault(&dir, None);
             let call = process.files.begin_call(&dir, Access::Read);

@@ -32,7 +32,8 @@ impl Host {
         if self.options.fault != Some(PlantedFault::HiddenRecovery) {
             self.state_files = SavedState::default();
         }
-        (self.meta_owner, self.backup) = (None, None);
+        self.meta_owner = None;
+        self.backup = None;
         self.snapshots.clear();
         self.salvage = Default::default();
         self.disk = Arc::new(SimDisk::new(self.options.fault));
@@ -107,9 +108,12 @@ impl Host {
         world.stats.losses += 1;
         world.trace.record(world.now, format_args!("host {} loses its metadata", self.number));
         self.database_disk = create_database_disk(&self.options);
-        (self.state_files, self.meta_owner, self.backup) = (SavedState::default(), None, None);
+        self.state_files = SavedState::default();
+        self.meta_owner = None;
+        self.backup = None;
         if !keeps_key {
-            (self.node, self.has_key) = (NodeId(self.derive_unique_bytes()), false);
+            self.node = NodeId(self.derive_unique_bytes());
+            self.has_key = false;
         }
     }
 
@@ -188,9 +192,11 @@ impl Host {
         world.stats.losses += 1;
         world.trace.record(world.now, format_args!("host {} is rolled back", self.number));
         let HostSnapshot { database_disk, disk, saved, meta_owner, node, has_key } = image;
-        (self.database_disk, self.state_files, self.meta_owner) =
-            (database_disk, saved, meta_owner);
-        (self.node, self.has_key) = (node, has_key);
+        self.database_disk = database_disk;
+        self.state_files = saved;
+        self.meta_owner = meta_owner;
+        self.node = node;
+        self.has_key = has_key;
         self.disk = Arc::new(disk);
     }
 }

@@ -371,7 +371,8 @@ impl Host {
         if self.options.fault == Some(PlantedFault::HiddenRecovery) {
             let highest = &mut self.state_files.synced_version;
             *highest = saved.synced_version.max(*highest);
-            (saved.synced_version, saved.has_lost_rows) = (*highest, false);
+            saved.synced_version = *highest;
+            saved.has_lost_rows = false;
         }
         let setup = self.build_setup(boot, saved);
         let service = Service::new(Tokens::new(Some(ADMIN_TOKEN), None));
@@ -399,7 +400,8 @@ impl Host {
 
     fn build_setup(&mut self, boot: u64, saved: SavedState) -> Setup {
         let saved = SavedState { keyring: self.state_files.keyring.clone(), ..saved };
-        let (seed, config) = (self.rng.seed(), self.options.config.clone());
+        let seed = self.rng.seed();
+        let config = self.options.config.clone();
         if self.options.is_single_node {
             return Setup { saved, ..Setup::single_node(self.node, boot, config, seed) };
         }

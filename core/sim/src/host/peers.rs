@@ -217,11 +217,14 @@ impl Host {
             self.process().node.record_commit_start(now, to);
         }
         let call = rpc::build_call(to, effect, origin);
-        let (host, caller) = (self.number, Caller::Task(task, id));
+        let host = self.number;
+        let caller = Caller::Task(task, id);
         match self.process().node.link_to(call.to) {
             Some(link) => {
-                let (expect, message) = (Some(call.expected), call.message);
-                let (priority, timeout) = (call.priority, call.timeout);
+                let expect = Some(call.expected);
+                let message = call.message;
+                let priority = call.priority;
+                let timeout = call.timeout;
                 let call = NetOutput::Call(OutgoingCall {
                     host,
                     link,

@@ -304,7 +304,8 @@ impl Host {
     /// The writer: commits all waiting batches in one transaction.
     pub(super) fn commit_queued_batches(&mut self, world: &mut World) {
         let process = self.process();
-        let (mut group, mut blocks) = (CommitGroup::default(), Vec::new());
+        let mut group = CommitGroup::default();
+        let mut blocks = Vec::new();
         while !group.is_full(false)
             && let Some((batch, mut waiter)) = process.commit_queue.pop_front()
         {

@@ -26,7 +26,8 @@ impl Host {
             world.client_events.push_back(ClientEvent::Response(request, None));
             return;
         };
-        let (method, target) = (&sent.head.method, String::from_utf8_lossy(&sent.head.target));
+        let method = &sent.head.method;
+        let target = String::from_utf8_lossy(&sent.head.target);
         world.trace.record(
             now.mono,
             format_args!("host {} request {request}: {method} {target}", self.number),
@@ -110,7 +111,8 @@ impl Host {
                     let is_read = self.find_task(task).is_some_and(|running| running.is_read);
                     fault_injection::corrupt_outcome(fault, is_read, &mut completion);
                 }
-                let (what, digest) = (&completion, fault_injection::hash_completion(&completion));
+                let what = &completion;
+                let digest = fault_injection::hash_completion(&completion);
                 world.trace.record_lazily(
                     now.mono,
                     &[1, self.number as u64, task, id.0, digest],
@@ -192,7 +194,9 @@ impl Host {
                     world.net_output.push_back(NetOutput::Close { host: self.number, link });
                 }
                 NodeEffect::Call { link, priority, message, timeout } => {
-                    let (host, caller, expect) = (self.number, Caller::Node(id), None);
+                    let host = self.number;
+                    let caller = Caller::Node(id);
+                    let expect = None;
                     let timeout = timeout.into();
                     let call = NetOutput::Call(OutgoingCall {
                         host,

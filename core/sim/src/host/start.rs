@@ -213,7 +213,8 @@ impl Host {
     }
 
     pub(super) fn deletion_delays(&self) -> DeletionDelays {
-        let (config, fault) = (&self.options.config, self.options.fault);
+        let config = &self.options.config;
+        let fault = self.options.fault;
         let unless = |planted, delay| if fault == Some(planted) { Duration::ZERO } else { delay };
         DeletionDelays {
             block: unless(PlantedFault::NoBlockDelay, config.block_delay),

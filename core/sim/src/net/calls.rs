@@ -14,7 +14,8 @@ use crate::{
 impl Net {
     /// No message may go to a node that the sender has locked out.
     pub(super) fn check_ban(&self, world: &mut World, hosts: &[Host], conn: u64, end: usize) {
-        let (from, to) = (&self.conns[&conn].ends[end], self.conns[&conn].ends[1 - end].host);
+        let from = &self.conns[&conn].ends[end];
+        let to = self.conns[&conn].ends[1 - end].host;
         if from.alive && hosts[from.host].keyring().is_some_and(|it| it.locks_out(hosts[to].node)) {
             world
                 .errors
@@ -26,7 +27,8 @@ impl Net {
         let OutgoingCall { host, link, caller, expect, .. } = call;
         let end = self.ends.get(&(host, link)).copied();
         let Some((number, from)) = end else {
-            let (peer, gone) = (hosts[host].node, Err(PeerError::Unreachable));
+            let peer = hosts[host].node;
+            let gone = Err(PeerError::Unreachable);
             return hosts[host].handle_peer_reply(world, peer, caller, expect, gone);
         };
         world.stats.messages += 1;
@@ -111,12 +113,14 @@ impl Net {
     ) {
         let Some(conn) = self.conns.get_mut(&token.conn) else { return };
         let Some(open) = conn.calls.remove(&token.stream) else { return };
-        let (host, peer) = (conn.ends[open.from].host, conn.ends[1 - open.from].host);
+        let host = conn.ends[open.from].host;
+        let peer = conn.ends[1 - open.from].host;
         self.callers.remove(&(host, open.caller));
         let peer = self.node_ids[peer];
         if let (Caller::Node(_), Ok(_), None) = (open.caller, &result, &conn.wire) {
             // Gossip replaces the wire's measurements.
-            let (sample, end) = (world.now.since(open.begun), &mut conn.ends[open.from]);
+            let sample = world.now.since(open.begun);
+            let end = &mut conn.ends[open.from];
             let rtt = end.rtt.map_or(sample, |rtt| rtt - rtt / 8 + sample / 8);
             end.rtt = Some(rtt);
             let link = end.link;

@@ -111,8 +111,8 @@ impl Net {
         } else if !shake_hands(world, hosts, dial.host, to) {
             self.fail_dial(world, hosts, &dial, "locked out");
         } else {
-            let (from, protocol) =
-                (dial.host, hosts[dial.host].protocol().min(hosts[to].protocol()));
+            let from = dial.host;
+            let protocol = hosts[dial.host].protocol().min(hosts[to].protocol());
             let source = format!("host-{from}:{}", 40_000 + self.next_id % 20_000);
             let dialler = hosts[from].node;
             let theirs = hosts[to].link_accepted(world, dialler, protocol, source);
@@ -137,7 +137,8 @@ impl Net {
         if !self.is_dial_pending(&first, crash_count) {
             return self.fail_dial(world, hosts, &second, "closed");
         }
-        let (one, other) = (first.host, second.host);
+        let one = first.host;
+        let other = second.host;
         if !shake_hands(world, hosts, one, other) {
             self.fail_dial(world, hosts, &first, "locked out");
             return self.fail_dial(world, hosts, &second, "locked out");
@@ -189,7 +190,8 @@ impl Net {
         let ends = ends.map(|(host, link)| ConnectionEnd { host, link, alive: true, rtt: None });
         let wire =
             self.conditions.uplink_rate.map(|_| lines::open_wire(world, &mut self.rng, number));
-        let (calls, held_events) = (BTreeMap::new(), Vec::new());
+        let calls = BTreeMap::new();
+        let held_events = Vec::new();
         self.conns.insert(
             number,
             SimConnection { ends, calls, held_events, relay, is_relay_down: false, wire },

@@ -178,7 +178,8 @@ impl Net {
                 world::WorldEvent::Net(NetEvent::WireTimer(conn, end)),
             );
         }
-        let (rtt, rates) = (wire.connection.rtt(), wire.connection.rates());
+        let rtt = wire.connection.rtt();
+        let rates = wire.connection.rates();
         let before =
             (std::mem::replace(&mut wire.rtt, rtt), std::mem::replace(&mut wire.rates, rates));
         let own = &self.conns[&conn].ends[end];
@@ -259,7 +260,8 @@ impl Net {
     /// Even hops are an uplink and the internet. Odd ones are a downlink.
     fn enter_hop(&mut self, world: &mut World, number: u64, from: usize, hop: usize, piece: Bytes) {
         let (a, b) = self.conns[&number].list_hops(from)[hop / 2];
-        let (is_uplink, bytes) = (hop.is_multiple_of(2), piece.len() as u64);
+        let is_uplink = hop.is_multiple_of(2);
+        let bytes = piece.len() as u64;
         let mut wait = if is_uplink { self.latency(a, b, 0) } else { Duration::ZERO };
         if let Some(path) = self.find_path((a, b)) {
             let (free, rate) = if is_uplink {

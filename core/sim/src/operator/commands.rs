@@ -142,7 +142,8 @@ impl Operator<'_> {
             let drained = self.find_host(&id);
             self.stop(drained);
             self.stress.cluster.hosts[drained].wipe(&mut self.stress.cluster.world);
-            (self.snapshots[drained], self.images[drained]) = (None, None);
+            self.snapshots[drained] = None;
+            self.images[drained] = None;
             self.start(drained)?;
         }
         Ok(())

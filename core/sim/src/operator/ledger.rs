@@ -64,7 +64,8 @@ impl Operator<'_> {
             let key = format!("k{}", self.rng.below(KEYS));
             let earlier = self.ledger.0.get(&key).map_or(0, Vec::len);
             let block = self.stress.plan.options.config.block_size as usize;
-            let (kind, number) = (self.rng.below(6), self.rng.next_u64() << 1);
+            let kind = self.rng.below(6);
+            let number = self.rng.next_u64() << 1;
             let len = if kind < 2 { 1 + earlier } else { 2 * block + 1 + earlier };
             let content = (kind > 0).then_some(TestContent { number, len });
             let response = match content {
@@ -116,7 +117,8 @@ impl Operator<'_> {
         for (key, allowed) in owed.collect::<Vec<_>>() {
             let host = self.pick_running().ok_or("no host is up")?;
             let response = self.stress.call(host, &ClientRequest::Get(key.clone()))?;
-            let (status, len) = (response.head.status, response.body.len());
+            let status = response.head.status;
+            let len = response.body.len();
             let is_served =
                 |content: &TestContent| status == 200 && response.body == content.bytes();
             if !allowed.iter().any(is_served) {

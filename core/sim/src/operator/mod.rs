@@ -47,8 +47,9 @@ pub(crate) fn run(stress: &mut Stress) -> Result<(), String> {
     stress.create_empty_cluster(|_| CAPACITY_MIN)?;
     // Both sides of a fork drop data by their own rows.
     stress.cluster.world.is_split_brain = true;
-    let (rng, hosts, moves) =
-        (stress.rng.child(), stress.cluster.hosts.len(), stress.plan.moves.clone());
+    let rng = stress.rng.child();
+    let hosts = stress.cluster.hosts.len();
+    let moves = stress.plan.moves.clone();
     let snapshots = vec![None; hosts];
     let images = (0..hosts).map(|_| None).collect();
     let mut operator = Operator { stress, rng, ledger: Ledger::default(), snapshots, images };

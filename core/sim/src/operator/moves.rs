@@ -149,7 +149,8 @@ impl Operator<'_> {
     }
 
     fn cut_lines(&mut self) -> Result<(), String> {
-        let (side, mut rest) = (self.pick_group(), self.list_hosts());
+        let side = self.pick_group();
+        let mut rest = self.list_hosts();
         rest.retain(|host| !side.contains(host));
         self.record(&format!("hosts {side:?} are cut off from {rest:?}"));
         let cluster = &mut self.stress.cluster;
@@ -178,7 +179,8 @@ impl Operator<'_> {
     }
 
     pub(super) fn start_all(&mut self) -> Result<(), String> {
-        let (mut stopped, running) = (self.list_hosts(), self.list_running());
+        let mut stopped = self.list_hosts();
+        let running = self.list_running();
         stopped.retain(|host| !running.contains(host));
         stopped.into_iter().try_for_each(|host| self.start(host))
     }
@@ -225,7 +227,8 @@ impl Operator<'_> {
 
     fn lose_all_metadata(&mut self) -> Result<(), String> {
         let restored = if self.rng.one_in(3) { self.list_hosts() } else { self.pick_group() };
-        let (is_restored_first, keeps_keys) = (self.rng.one_in(3), self.rng.one_in(2));
+        let is_restored_first = self.rng.one_in(3);
+        let keeps_keys = self.rng.one_in(2);
         self.stress.cluster.net.heal(&mut self.stress.cluster.world);
         for host in self.list_hosts() {
             self.stop(host);

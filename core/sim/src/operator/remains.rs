@@ -30,7 +30,8 @@ struct HostRemains {
 pub(super) struct Remains(Vec<HostRemains>);
 
 fn read_table(rows: &dyn Snapshot, table: Table) -> Result<Rows, StoreError> {
-    let (mut cursor, mut all) = (rows.cursor(table, &[], None)?, Rows::new());
+    let mut cursor = rows.cursor(table, &[], None)?;
+    let mut all = Rows::new();
     while cursor.advance()? {
         all.insert(cursor.key().to_vec(), cursor.value().to_vec());
     }
@@ -56,8 +57,8 @@ fn read_host(rows: &dyn Snapshot, files: &[String]) -> Result<HostRemains, Store
             blocks.extend(key::parse_block_ref(&row_key).filter(has_file));
         }
     }
-    let (manifests, block_lists) =
-        (read_table(rows, Table::Manifest)?, read_table(rows, Table::BlockList)?);
+    let manifests = read_table(rows, Table::Manifest)?;
+    let block_lists = read_table(rows, Table::BlockList)?;
     Ok(HostRemains { objects, manifests, block_lists, blocks })
 }
 

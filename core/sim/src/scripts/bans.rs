@@ -117,7 +117,8 @@ fn start_any(stress: &mut Stress, hosts: &[usize]) -> Result<usize, String> {
 fn ban_host(stress: &mut Stress, at: usize, host: usize, members: &[usize]) -> Result<(), String> {
     start_any(stress, &[at])?;
     let find_id = |host: &usize| stress.cluster.hosts[*host].node;
-    let (banned, members) = ([find_id(&host)].into(), members.iter().map(find_id).collect());
+    let banned = [find_id(&host)].into();
+    let members = members.iter().map(find_id).collect();
     stress.cluster.control(at, Command::Trust(TrustCommand::Ban { banned, members })).map(drop)
 }
 

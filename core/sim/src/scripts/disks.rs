@@ -30,8 +30,8 @@ fn break_each_disk(stress: &mut Stress) -> Result<(), String> {
     let mut objects = Vec::new();
     use_every_node(stress, &mut objects)?;
     let host = stress.rng.pick(&[0, 1, 2]);
-    let (disk, dirs) =
-        (stress.cluster.hosts[host].disk(), stress.cluster.hosts[host].list_data_dirs());
+    let disk = stress.cluster.hosts[host].disk();
+    let dirs = stress.cluster.hosts[host].list_data_dirs();
     let dir = &dirs[stress.rng.pick(&[0, dirs.len() - 1])].path;
     let first = stress.rng.pick(&[0, 1, 2, 3]);
     wait(stress, 10 * SECOND)?;
@@ -97,7 +97,8 @@ fn check_views(
     (host, dir): (usize, &str),
     code: Option<&str>,
 ) -> Result<(), String> {
-    let (node, subject) = (Some(stress.cluster.hosts[host].node), Subject::Disk(dir.to_owned()));
+    let node = Some(stress.cluster.hosts[host].node);
+    let subject = Subject::Disk(dir.to_owned());
     for viewer in &stress.cluster.hosts {
         let problems =
             viewer.status(&stress.cluster.world).ok_or("a host is down")?.list_problems();

@@ -84,7 +84,8 @@ fn serve_and_end_fork(stress: &mut Stress) -> Result<(), String> {
     }
     put_object(stress, 1, 3)?;
     put_object(stress, 2, 4)?;
-    let (at, chosen) = (stress.rng.index(3), stress.rng.index(3));
+    let at = stress.rng.index(3);
+    let chosen = stress.rng.index(3);
     stress.end_fork(at, chosen)?;
     (0..5).try_for_each(|number| get_object(stress, chosen, number))?;
     let role = |host: usize| {
@@ -111,7 +112,8 @@ impl Stress {
         })?;
         let fork = read_status(self, at)?.fork.ok_or("the fork has ended")?;
         let end = fork.resolve(self.cluster.hosts[chosen].node).map_err(|it| it.to_string())?;
-        let (version, yielding) = (end.history.version(), end.yielding.clone());
+        let version = end.history.version();
+        let yielding = end.yielding.clone();
         self.cluster.control(at, Command::Continue(Box::new(end)))?;
         let end = self.cluster.world.now.after(10 * MINUTE);
         loop {

@@ -133,8 +133,8 @@ fn saturate_uplink(stress: &mut Stress) -> Result<(), String> {
     let mut took = time_requests(stress, 9)?;
     check_at_most("seconds of the first upload", took, 3.0 * uplink_seconds(stress, PART))?;
     for (number, len) in [(21, 1000), (22, 100_000)] {
-        let (small, began) =
-            (send_request(stress, 0, build_put(number, len)), stress.cluster.world.now);
+        let small = send_request(stress, 0, build_put(number, len));
+        let began = stress.cluster.world.now;
         super::wait_for_response(stress, small)?;
         let beside = stress.cluster.world.now.since(began).as_secs_f64();
         check_at_most("seconds of a small PUT", beside, alone + 1.5)?;
@@ -206,8 +206,8 @@ fn heal_a_node(stress: &mut Stress) -> Result<(), String> {
                 SIZE as f64 / 2.0,
             )
         })?;
-        let (took, allowed) =
-            (time_health(stress)?, uplink_seconds(stress, SIZE / 2) * share as f64);
+        let took = time_health(stress)?;
+        let allowed = uplink_seconds(stress, SIZE / 2) * share as f64;
         check_at_most("seconds of the heal", took, 1.25 * allowed)?;
         check_at_most("seconds that the limit demands", 0.8 * allowed, took)?;
     }

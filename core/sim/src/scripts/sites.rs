@@ -76,8 +76,8 @@ fn lose_the_primary_zone(stress: &mut Stress) -> Result<(), String> {
     release_effects(stress);
     stress.boot(SITE[1])?;
     wait(stress, 60 * SECOND)?;
-    let (lost, now) =
-        (PRIMARY.map(|host| stress.cluster.hosts[host].node), stress.cluster.world.true_time());
+    let lost = PRIMARY.map(|host| stress.cluster.hosts[host].node);
+    let now = stress.cluster.world.true_time();
     stress.cluster.change_layout(SITE[0], |history| {
         let draft = history.draft_without(lost.to_vec());
         let applied = draft.and_then(|draft| history.apply(draft, ClusterId([7; 16]), now));

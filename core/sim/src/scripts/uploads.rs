@@ -10,7 +10,8 @@ pub(super) fn hang_a_holders_disk(stress: &mut Stress) -> Result<(), String> {
     let usual = time_request(stress, 0, build_put(0, SIZE))?;
     time_health(stress)?;
     let host = &stress.cluster.hosts[1];
-    let (disk, dirs) = (host.disk(), host.list_data_dirs());
+    let disk = host.disk();
+    let dirs = host.list_data_dirs();
     dirs.iter().for_each(|dir| disk.set_dir_fault(&dir.path, Some(DirFault::Hung)));
     let took = time_request(stress, 0, build_put(1, SIZE))?;
     dirs.iter().for_each(|dir| disk.set_dir_fault(&dir.path, None));

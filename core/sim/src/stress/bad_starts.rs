@@ -31,7 +31,8 @@ impl Stress {
         } else {
             self.stop_host(host, Crash::Power);
         }
-        let (data, meta) = (self.cluster.hosts[host].disk(), self.cluster.hosts[host].disk_image());
+        let data = self.cluster.hosts[host].disk();
+        let meta = self.cluster.hosts[host].disk_image();
         self.cluster.world.stats.disk_errors += 1;
         data.mem.set_capacity(0);
         meta.set_full(true);
@@ -58,7 +59,8 @@ impl Stress {
 
     /// Stops a host without a checkpoint, and gives its database format 2 or 3.
     fn stop_in_earlier_format(&mut self, host: usize) -> Result<(), String> {
-        let (how, format) = (self.rng.pick(&[Crash::Kill, Crash::Power]), self.rng.pick(&[2, 3]));
+        let how = self.rng.pick(&[Crash::Kill, Crash::Power]);
+        let format = self.rng.pick(&[2, 3]);
         self.stop_host(host, how);
         self.cluster.world.stats.upgrades += 1;
         self.add_trace_line(&format!("host {host} has a database of format {format}"));

@@ -83,7 +83,8 @@ impl Stress {
     ) -> Result<(), String> {
         let Some(status) = self.read_claims(host) else { return Ok(()) };
         let claim = status.assess();
-        let (can_read, can_write) = (claim.readable > 0, claim.writable > 0);
+        let can_read = claim.readable > 0;
+        let can_write = claim.writable > 0;
         let has_rows = can_read || claim.lacking_blocks > 0;
         let may_read = has_rows || claim.stalled > 0;
         let put = |content| ClientRequest::Put(format!("new-{}", large.number), content);

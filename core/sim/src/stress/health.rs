@@ -82,7 +82,8 @@ impl Stress {
         }
         for key in self.clients.history.keys() {
             for host in self.members.clone() {
-                let (s3_op, began) = (ClientRequest::Get(key.clone()), self.clients.history.tick());
+                let s3_op = ClientRequest::Get(key.clone());
+                let began = self.clients.history.tick();
                 let response = self.call(host, &s3_op)?;
                 self.clients.check_final_read(s3_op, began, &response);
             }
@@ -91,7 +92,8 @@ impl Stress {
     }
 
     fn check_health_claim(&mut self) -> Result<(), String> {
-        let (options, world) = (&self.plan.options, &self.cluster.world);
+        let options = &self.plan.options;
+        let world = &self.cluster.world;
         let claims_health = |host: &&Host| {
             let status = host.status(world);
             options.fault == Some(PlantedFault::AlwaysHealthy)

@@ -20,8 +20,8 @@ impl Stress {
         let stores = hosts.iter().filter_map(|host| self.cluster.hosts[*host].stores());
         let rows = stores.filter_map(|(db, _)| {
             let rows = db.read(|snapshot| {
-                let (mut rows, mut cursor) =
-                    (Vec::new(), snapshot.cursor(Table::Bucket, &[], None)?);
+                let mut rows = Vec::new();
+                let mut cursor = snapshot.cursor(Table::Bucket, &[], None)?;
                 while cursor.advance()? {
                     rows.extend(decode::<BucketRow>(Table::Bucket, cursor.value()).ok());
                 }

@@ -28,7 +28,8 @@ impl Stress {
         if others.is_empty() || self.count_down_hosts() >= self.plan.down_hosts_max {
             return;
         }
-        let (host, how) = (self.rng.pick(&others), self.rng.pick(&[Crash::Kill, Crash::Power]));
+        let host = self.rng.pick(&others);
+        let how = self.rng.pick(&[Crash::Kill, Crash::Power]);
         self.crash_and_reboot(host, how);
         self.cluster.hosts[host].install_release(&mut self.cluster.world, level);
     }

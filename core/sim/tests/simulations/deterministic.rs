@@ -10,7 +10,8 @@ use mews_sim::{
 fn same_seed_gives_the_same_trace() {
     let scenario = SingleNodeScenario { ops: 80, ..SingleNodeScenario::default() };
     for seed in [3, 4] {
-        let (a, b) = (workload::run(seed, &scenario), workload::run(seed, &scenario));
+        let a = workload::run(seed, &scenario);
+        let b = workload::run(seed, &scenario);
         assert_eq!(a.errors, Vec::<String>::new());
         assert!(a.ops == 80 && a.stats.effects > 300, "{a:?}");
         assert_eq!(a.trace_hash, b.trace_hash);

@@ -8,9 +8,11 @@ use mews_sim::{
 
 /// Starts the host, with a power failure at this step of either disk. Returns whether the start was complete before.
 fn crash_during_boot(cluster: &mut Cluster, step: u64) -> bool {
-    let (disk_image, disk) = (cluster.hosts[0].disk_image(), cluster.hosts[0].disk());
+    let disk_image = cluster.hosts[0].disk_image();
+    let disk = cluster.hosts[0].disk();
     disk_image.stop_at(disk_image.steps() + step);
-    let (database, files) = (disk_image.steps(), disk.mem.steps());
+    let database = disk_image.steps();
+    let files = disk.mem.steps();
     disk.mem.fail_at_step(files + step, true);
     let started = cluster.boot(0).is_ok();
     let whole = disk_image.steps() < database + step && disk.mem.steps() < files + step;

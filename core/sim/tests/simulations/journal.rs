@@ -94,7 +94,8 @@ fn fail_power_at(step: u64) -> bool {
     let mut seed = Seed::new([u8::try_from(step % 251).expect("small"); 32]);
     let database_disk = DatabaseDisk::new(Engine::Redb);
     let disk_image = &database_disk.disk_image;
-    let (mut done, mut failed) = (0, true);
+    let mut done = 0;
+    let mut failed = true;
     for _ in 0..2 {
         let db = boot_db(&database_disk);
         assert_eq!(count_and_check_objects(&db), done);
@@ -123,7 +124,8 @@ fn a_power_failure_at_any_step_loses_nothing() {
 
 #[test]
 fn unsynced_journal_survives_a_kill_but_loses_its_tail_on_power_failure() {
-    let (mut lost, mut replayed) = (0, 0);
+    let mut lost = 0;
+    let mut replayed = 0;
     for number in 0..25 {
         let mut seed = Seed::new([number; 32]);
         let mut database_disk = DatabaseDisk::new(Engine::Redb);

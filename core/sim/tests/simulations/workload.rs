@@ -5,7 +5,8 @@ use mews_sim::workload::{self, SingleNodeScenario};
 #[test]
 fn random_single_node_workloads_survive_crashes() {
     let scenario = SingleNodeScenario::default();
-    let (mut kills, mut power) = (0, 0);
+    let mut kills = 0;
+    let mut power = 0;
     for seed in 1..=12 {
         let report = workload::run(seed, &scenario);
         assert!(report.errors.is_empty(), "seed {seed}: {}", report.errors.join("\n"));

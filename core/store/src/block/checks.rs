@@ -64,7 +64,8 @@ impl BlockStore {
         let is_same_device =
             before.is_none_or(|it| it.is_ok_and(|info| Some(info.device) == device));
         let seen = dir.watch.lock();
-        let (is_failing, is_missing) = (seen.is_failing, seen.describe_absence().is_some());
+        let is_failing = seen.is_failing;
+        let is_missing = seen.describe_absence().is_some();
         drop(seen);
         if is_same_device && !is_failing && !is_missing {
             return;

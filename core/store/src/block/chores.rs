@@ -152,7 +152,8 @@ impl BlockStore {
         if health != BlockHealth::Sound || self.fsync == DataFsync::Off {
             return Ok(health);
         }
-        let (mut is_durable, mut failure) = (false, None);
+        let mut is_durable = false;
+        let mut failure = None;
         for (dir, form, file) in self.dirs.candidate_paths(hash) {
             match self.modified_time(&file) {
                 Ok(Some(_)) => {
@@ -208,7 +209,8 @@ impl BlockStore {
     /// If true, a rebalance need not read or move the block.
     fn is_only_in_preferred_dir(&self, hash: Hash) -> Result<bool, PeerError> {
         let preferred = self.dirs.rank_dirs(hash)[0];
-        let (mut in_preferred, mut elsewhere) = (false, false);
+        let mut in_preferred = false;
+        let mut elsewhere = false;
         for (dir, _, file) in self.dirs.candidate_paths(hash) {
             let stat = self.modified_time(&file)?;
             in_preferred |= stat.is_some() && dir == preferred;

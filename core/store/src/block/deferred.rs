@@ -52,7 +52,8 @@ impl BlockStore {
     /// Makes these files and their folders durable, with one sync for each data directory. Returns the blocks for which
     /// that is not certain: a sync of their directory has failed, now or earlier, or their file is gone.
     pub(crate) fn sync_deferred(&self, files: &[DeferredFile]) -> BTreeSet<Hash> {
-        let (disk, dirs) = (&self.dirs.disk, &self.dirs.dirs);
+        let disk = &self.dirs.disk;
+        let dirs = &self.dirs.dirs;
         let mut synced: BTreeSet<usize> = files.iter().map(|file| file.dir).collect();
         synced.retain(|dir| {
             let dir = &dirs[*dir];
@@ -103,7 +104,8 @@ impl BlockStore {
         dir: usize,
         block: &Payload,
     ) -> Result<StagedFile, PeerError> {
-        let (hash, (form, bytes)) = (block.hash(), block.stored_bytes());
+        let hash = block.hash();
+        let (form, bytes) = block.stored_bytes();
         match self.write_tmp_file(index, dir, hash, form, bytes, false) {
             Err(PeerError::Full) => {
                 let file = self.dirs.dirs[dir].file_path(hash, form);

@@ -216,7 +216,8 @@ fn list_branches(disk: &dyn Disk, dir: &str) -> Result<BTreeSet<u8>, DiskError> 
 /// Judges by the first branch with any contents: leaves are never removed.
 fn has_leaf_folders(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     for first in list_branches(disk, dir)? {
-        let (mut has_leaf, mut has_file) = (false, false);
+        let mut has_leaf = false;
+        let mut has_file = false;
         disk.scan(&format!("{dir}/blocks/{first:02x}"), &mut |name, _| {
             has_leaf |= parse_folder_name(name).is_some();
             has_file |= parse_file_name(name).is_some();
@@ -281,7 +282,8 @@ impl BlockDirs {
         }
         let mut opened = Vec::with_capacity(dirs.len());
         for dir in &dirs {
-            let (path, marker) = (dir.path.clone(), format!("{}/{MARKER_FILE}", dir.path));
+            let path = dir.path.clone();
+            let marker = format!("{}/{MARKER_FILE}", dir.path);
             let failed = |error| BlockStoreError::Disk { path: dir.path.clone(), error };
             let reason = left_out.get(&path).cloned();
             let has_marker = reason.is_some() || disk.stat(&marker).map_err(failed)?.is_some();
@@ -310,7 +312,8 @@ impl BlockDirs {
             .map(|index| (index, minus_log2(mix_bits(block ^ self.dirs[index].placement_key))))
             .collect();
         order.sort_by(|(a, log_a), (b, log_b)| {
-            let (dir_a, dir_b) = (&self.dirs[*a], &self.dirs[*b]);
+            let dir_a = &self.dirs[*a];
+            let dir_b = &self.dirs[*b];
             // Score = capacity / log, greatest first. Multiplied out, because integers are the same on every machine.
             let score_a = u128::from(dir_a.capacity) * u128::from(*log_b);
             let score_b = u128::from(dir_b.capacity) * u128::from(*log_a);
@@ -387,7 +390,8 @@ impl SpaceBudget<'_> {
 }
 
 fn prepare_data_dir(disk: &dyn Disk, path: &str, has_marker: bool) -> Result<(), DiskError> {
-    let (blocks, tmp) = (format!("{path}/blocks"), format!("{path}/tmp"));
+    let blocks = format!("{path}/blocks");
+    let tmp = format!("{path}/tmp");
     disk.create_dir(&blocks)?;
     disk.create_dir(&tmp)?;
     // A NAS may add folders of its own. The temporary files of Mews end with a number.

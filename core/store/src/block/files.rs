@@ -309,7 +309,8 @@ impl BlockStore {
 
     /// Unlinks every file of a block, those that were set aside included. Returns whether there was any.
     pub(super) fn unlink_all(&self, hash: Hash) -> Result<bool, PeerError> {
-        let (mut any, mut failure) = (false, None);
+        let mut any = false;
+        let mut failure = None;
         for (_, _, file) in self.dirs.candidate_paths(hash) {
             let damaged = format!("{file}{CORRUPTED_SUFFIX}");
             let orphaned = [&file, &damaged].map(|file| format!("{file}{ORPHAN_SUFFIX}"));

@@ -233,7 +233,8 @@ impl MemDiskState {
             self.names.keys().chain(self.durable_names.keys()).cloned().collect();
         let mut names = Names::new();
         for path in paths {
-            let (new, old) = (self.names.get(&path), self.durable_names.get(&path));
+            let new = self.names.get(&path);
+            let old = self.durable_names.get(&path);
             let survivor = if new == old || seed.below(2) == 0 { old } else { new };
             // In order of path, a folder comes before its contents.
             if let Some(entry) = survivor
@@ -312,7 +313,8 @@ impl Disk for MemDisk {
         }
         let free = state.free_bytes();
         let fits = usize::try_from(free).unwrap_or(usize::MAX).min(bytes.len());
-        let (written, modified) = (bytes[..fits].to_vec(), state.clock);
+        let written = bytes[..fits].to_vec();
+        let modified = state.clock;
         let inode = Inode { bytes: written, durable: None, modified, is_write_lost: false };
         let number = state.next_inode;
         state.next_inode += 1;
@@ -336,7 +338,8 @@ impl Disk for MemDisk {
         if let Some(NameEntry::File(inode)) = state.names.get(path).copied()
             && let Some(inode) = state.inodes.get_mut(&inode)
         {
-            (inode.bytes, inode.is_write_lost) = (bytes.to_vec(), false);
+            inode.bytes = bytes.to_vec();
+            inode.is_write_lost = false;
         }
         Ok(())
     }
@@ -513,7 +516,8 @@ mod tests {
 
     #[test]
     fn only_synced_files_always_survive_a_crash() {
-        let (mut lost, mut kept) = (0, 0);
+        let mut lost = 0;
+        let mut kept = 0;
         for n in 0..64 {
             let disk = MemDisk::new();
             disk.create_dir("d").unwrap();

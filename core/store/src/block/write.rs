@@ -135,7 +135,8 @@ impl BlockStore {
             return Ok((dir, StagedFile { index, hash, tmp: None, file }));
         }
         let (form, bytes) = block.stored_bytes();
-        let (mut failure, mut refused) = (None, Vec::new());
+        let mut failure = None;
+        let mut refused = Vec::new();
         while let Some(dir) = budget.allocate(hash, bytes.len() as u64, &refused) {
             match self.write_tmp_file(index, dir, hash, form, bytes, is_direct) {
                 Ok(staged) => return Ok((dir, staged)),

@@ -31,7 +31,8 @@ impl Db {
 
     /// Whether the rows use at most this many bytes. An estimate comes first, so that a usual start reads little.
     fn fits_into(&self, bytes: u64) -> Result<bool, StoreError> {
-        let (rows, mut stored) = (self.snapshot()?, 0);
+        let rows = self.snapshot()?;
+        let mut stored = 0;
         for table in Table::ALL {
             let count = rows.count(table)?;
             stored +=

@@ -12,7 +12,8 @@ fn fill_database(count: u64) -> Db {
 
 /// All rows as stored, except those of [`Table::Meta`], which marks a copy.
 fn list_rows(db: &Db) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
-    let (snapshot, mut rows) = (db.snapshot().unwrap(), Vec::new());
+    let snapshot = db.snapshot().unwrap();
+    let mut rows = Vec::new();
     for table in Table::ALL.into_iter().filter(|table| *table != Table::Meta) {
         for (key, value) in snapshot.raw_rows(table).unwrap().map(Result::unwrap) {
             rows.push((table, key.value().to_vec(), value.value().to_vec()));
@@ -23,12 +24,15 @@ fn list_rows(db: &Db) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
 
 #[test]
 fn copy_equals_the_database_at_its_last_step() {
-    let (db, copied, mut steps) = (fill_database(1000), TestDisk::default(), 1);
+    let db = fill_database(1000);
+    let copied = TestDisk::default();
+    let mut steps = 1;
     let mut write = || {
         steps += 1;
         // On both sides of the cursor: new objects, replaced ones, and removed rows.
         for name in [steps, 500 + steps, 990 - steps].map(|n| format!("{n:04}")) {
-            let (table, key) = (Table::Object, named_key(&format!("{:04}", 100 + steps)));
+            let table = Table::Object;
+            let key = named_key(&format!("{:04}", 100 + steps));
             let remove = Batch::new(Timestamp(1), vec![Op::Remove { table, key }]);
             db.commit(&[put_batch(&name, steps), put_batch(&format!("{name}+"), 1), remove])
                 .unwrap();
@@ -41,7 +45,9 @@ fn copy_equals_the_database_at_its_last_step() {
 
 #[test]
 fn copy_that_falls_behind_the_writer_is_finished_from_one_state() {
-    let (db, copied, mut states) = (fill_database(500), TestDisk::default(), Vec::new());
+    let db = fill_database(500);
+    let copied = TestDisk::default();
+    let mut states = Vec::new();
     let mut write = || {
         let at = states.len() as u64 + 2;
         let batches: Vec<Batch> = (0..500).map(|n| put_batch(&format!("{n:04}"), at)).collect();
@@ -57,7 +63,9 @@ fn copy_that_falls_behind_the_writer_is_finished_from_one_state() {
 fn writes_during_a_copy_reuse_the_pages_of_the_database() {
     let db = fill_database(1000);
     let count_pages = || db.database.begin_write().unwrap().stats().unwrap().allocated_pages();
-    let (before, mut most, mut commits) = (count_pages(), 0, 0);
+    let before = count_pages();
+    let mut most = 0;
+    let mut commits = 0;
     let mut write = || {
         for _ in 0..10 {
             commits += 1;
@@ -79,7 +87,8 @@ fn copy_owns_no_snapshots() {
         snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
         table,
     };
-    let (db, copied) = (fill_database(1), TestDisk::default());
+    let db = fill_database(1);
+    let copied = TestDisk::default();
     let own = [OwnSnapshot { at: Timestamp(1), is_daily: true, is_complete: true }];
     db.set_meta(OWN_SNAPSHOTS_KEY, &table::encode(&own.to_vec())).unwrap();
     copy_database(&db, copied.clone(), &mut || {}).expect("copied");

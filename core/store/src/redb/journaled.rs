@@ -64,7 +64,8 @@ impl Journal {
 
     /// Call only after a checkpoint: the next record overwrites the first.
     fn rewind(&mut self) {
-        (self.write_offset, self.changes) = (journal::FIRST_RECORD_OFFSET, 0);
+        self.write_offset = journal::FIRST_RECORD_OFFSET;
+        self.changes = 0;
         self.deferred.clear();
     }
 }
@@ -157,12 +158,14 @@ impl Db {
         if end > journal.len {
             self.sync_blocks(Some(journal), blocks, transaction)?;
             transaction.set_quick_repair(true);
-            (journal.last_record, journal.idle_ticks) = (number, 0);
+            journal.last_record = number;
+            journal.idle_ticks = 0;
             // If this commit fails, the process writes no more.
             journal.rewind();
             return Ok(());
         }
-        (journal.last_record, journal.idle_ticks) = (number, 0);
+        journal.last_record = number;
+        journal.idle_ticks = 0;
         journal.write(|journal| {
             journal.file.write(journal.write_offset, &record)?;
             if journal.syncs_each { journal.file.sync_data() } else { Ok(()) }
@@ -221,7 +224,9 @@ impl Db {
         journal: Option<RecoveredJournal<'_>>,
     ) -> Result<JournalReplay, StoreError> {
         let position = self.read_journal_position()?;
-        let (mut last, mut count, mut whole) = (position.number, 0, true);
+        let mut last = position.number;
+        let mut count = 0;
+        let mut whole = true;
         let journal = match journal {
             // A journal may remain from an interrupted start or stop.
             _ if position.run == Some(JournalPosition::NO_RUN) => {
@@ -261,7 +266,8 @@ impl Db {
                 log::error!("a part of record {number} of the journal cannot be applied again");
                 whole = false;
             }
-            (last, count) = (number, count + 1);
+            last = number;
+            count = count + 1;
         }
         // Records that were not synced may be missing in the middle.
         if !journal.may_be_truncated && records.has_record_after(last) {
@@ -335,7 +341,8 @@ impl Db {
     fn checkpoint_journal(&self, journal: &mut Journal) -> Result<(), StoreError> {
         if !journal.is_empty() {
             // A number without a record tells a replay that the blocks of the earlier records are durable.
-            let (number, run) = (journal.last_record + 1, Some(journal.run));
+            let number = journal.last_record + 1;
+            let run = Some(journal.run);
             self.commit_position(JournalPosition { number, run }, Some(journal))?;
             journal.last_record = number;
             journal.rewind();

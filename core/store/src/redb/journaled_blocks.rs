@@ -52,7 +52,8 @@ impl Db {
         }
         // Not the shared snapshot, which would stay open and prevent a compaction.
         let rows = self.snapshot()?;
-        let (mut seen, mut needed) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut needed = Vec::new();
         for block in decode_blocks(journal.records.clone(), |hash| seen.insert(hash))? {
             if rows.get(Table::BlockCount, &key::block_count(block.hash()))?.is_some() {
                 needed.push(block);
@@ -88,7 +89,8 @@ impl Db {
         let files = self.files.as_ref().expect("only a database with a block store gets blocks");
         let all: BTreeSet<Hash> = deferred.iter().map(|file| file.hash).collect();
         let result = Arc::new(OnceLock::new());
-        let (store, synced) = (Arc::clone(files), Arc::clone(&result));
+        let store = Arc::clone(files);
+        let synced = Arc::clone(&result);
         (self.run_sync)(Box::new(move || drop(synced.set(store.sync_deferred(&deferred)))));
         let mut uncertain = result.get().cloned().unwrap_or(all);
         let fresh = fresh.iter().filter(|deferred| uncertain.remove(&deferred.block.hash()));

@@ -45,8 +45,9 @@ impl NodeDisks {
         let files =
             BlockStore::open(self.data.clone(), self.dirs.iter().map(dir).collect(), options);
         let files = Arc::new(files.map_err(|error| error.to_string())?);
-        let (mut db, left, mut replayed) =
-            (open_db(&self.database), self.journal.lock_state().0.clone(), 0);
+        let mut db = open_db(&self.database);
+        let left = self.journal.lock_state().0.clone();
+        let mut replayed = 0;
         if let Ok(journal) = parse_journal(&left, "") {
             db.replay(Some(journal.clone())).unwrap();
             let blocks = db.list_journaled_blocks(&journal).unwrap();

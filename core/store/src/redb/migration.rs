@@ -101,7 +101,8 @@ impl MigrationChunk {
         let range = rows.range::<&[u8]>((Bound::Included(&from[..]), Bound::Unbounded))?;
         for (count, row) in range.enumerate() {
             let (row_key, stored) = row?;
-            let (row_key, stored) = (row_key.value(), stored.value());
+            let row_key = row_key.value();
+            let stored = stored.value();
             // The rows of `Meta` are few, and a start reads them before it continues a migration.
             if *table != Table::Meta && (count >= CHUNK_ROWS || chunk.bytes >= CHUNK_BYTES) {
                 chunk.next = Some(row_key.to_vec());
@@ -238,7 +239,8 @@ impl Db {
         self.format.write_marker(&transaction)?;
         // Its rows may be of any cluster: the file may be a restored snapshot.
         self.format.put_meta(&transaction, ORIGIN_KEY, &table::encode(&OriginRow::default()))?;
-        let (row_key, hold) = (key::upgrade_snapshot(snapshot), HoldRow::new(epoch, snapshot));
+        let row_key = key::upgrade_snapshot(snapshot);
+        let hold = HoldRow::new(epoch, snapshot);
         self.format.put_meta(&transaction, &row_key, &table::encode(&hold))?;
         self.format.put_meta(&transaction, snapshots::EPOCH_KEY, &table::encode(&(epoch + 1)))?;
         if earlier >= Format::WITH_CHECKSUMS {
@@ -270,7 +272,8 @@ impl Db {
             next = self.convert_chunk(self.begin_durable()?, &at, with_payloads)?;
             chunks += 1;
             if chunks % CHUNKS_PER_LOG_LINE == 0 {
-                let (number, tables) = (u8::from(at.table) + 1, Table::ALL.len());
+                let number = u8::from(at.table) + 1;
+                let tables = Table::ALL.len();
                 log::info!("converting the metadata database: table {number} of {tables}");
             }
         }

@@ -258,7 +258,8 @@ fn a_snapshot_before_the_migration_has_the_earlier_format() {
 fn migration_from_format_1_counts_the_parts_of_open_uploads() {
     let disk = TestDisk::default();
     let db = open_db(&disk);
-    let (bucket, id) = (BucketId([7; 16]), make_version(1));
+    let bucket = BucketId([7; 16]);
+    let id = make_version(1);
     let part = PartRow {
         data: id,
         size: 20,
@@ -291,7 +292,8 @@ fn migration_from_format_1_counts_the_parts_of_open_uploads() {
 #[test]
 fn migration_from_format_3_weighs_metadata() {
     let disk = TestDisk::default();
-    let (db, bucket) = (fill_database(&disk), [5; 16]);
+    let db = fill_database(&disk);
+    let bucket = [5; 16];
     let op = Op::merge(bucket, &BucketRow { shards: 1, ..BucketRow::default() });
     db.commit(&[Batch::new(Timestamp(1), vec![op])]).expect("committed");
     let expected = list_all_stored(&db);

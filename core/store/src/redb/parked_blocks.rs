@@ -61,7 +61,9 @@ impl Db {
 
     /// The blocks that are still counted, and the removals of all rows.
     fn read_parked_blocks(&self) -> Result<(Vec<Payload>, Vec<Op>), StoreError> {
-        let (mut blocks, mut removals, rows) = (Vec::new(), Vec::new(), self.snapshot()?);
+        let mut blocks = Vec::new();
+        let mut removals = Vec::new();
+        let rows = self.snapshot()?;
         let mut cursor = rows.cursor(Table::Meta, PARKED_PREFIX, Some(PARKED_END))?;
         while cursor.advance()? {
             removals.push(Op::Remove { table: Table::Meta, key: cursor.key().to_vec() });

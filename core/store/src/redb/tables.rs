@@ -36,7 +36,8 @@ pub struct DbSnapshot {
 
 impl DbSnapshot {
     pub(super) fn new(transaction: ReadTransaction, db: &Db) -> Self {
-        let (metrics, damage) = (Arc::clone(&db.metrics), Arc::clone(&db.damage));
+        let metrics = Arc::clone(&db.metrics);
+        let damage = Arc::clone(&db.damage);
         Self { transaction, tables: Default::default(), format: db.format, metrics, damage }
     }
 
@@ -188,7 +189,8 @@ impl<'t> WriteTables<'t> {
         db: &'t Db,
         replaced: &'t mut ReplacedVersions,
     ) -> Self {
-        let (format, metrics) = (db.format, &*db.metrics);
+        let format = db.format;
+        let metrics = &*db.metrics;
         Self {
             transaction,
             tables: Default::default(),
@@ -251,14 +253,16 @@ impl Snapshot for WriteTables<'_> {
 impl Writer for WriteTables<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
         let stored = self.format.encode_value(key, value);
-        let (damage, rows) = (self.damage, self.table_mut(table, key)?);
+        let damage = self.damage;
+        let rows = self.table_mut(table, key)?;
         damage.guard_write(|| rows.insert(key, &stored[..]).map(drop))?;
         self.metrics.table(table).updates.increment();
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        let (damage, rows) = (self.damage, self.table_mut(table, key)?);
+        let damage = self.damage;
+        let rows = self.table_mut(table, key)?;
         let removed = damage.guard_write(|| rows.remove(key).map(|old| old.is_some()))?;
         if removed {
             self.metrics.table(table).deletes.increment();

@@ -35,7 +35,8 @@ impl Row for ObjectRow {
     const TABLE: Table = Table::Object;
 
     fn merge(self, other: Self) -> Self {
-        let (ours, theirs) = (self.write_order(), other.write_order());
+        let ours = self.write_order();
+        let theirs = other.write_order();
         if !ours.is_same_write(theirs) {
             return if ours > theirs { self } else { other };
         }

@@ -219,8 +219,11 @@ fn any_reshard() -> impl Strategy<Value = Reshard> {
     let bound = prop_oneof![Just(KeyBound::Nothing), key, Just(KeyBound::All)];
     (proptest::array::uniform5(bound), [0..3_u64, 0..3, 0..3]).prop_map(|(bounds, times)| {
         let [frozen, copied, moved, expiring, cleaned] = bounds;
-        let (since, frozen_at) = (Stamp(times[0]), Timestamp(times[1]));
-        let (expiring, first_shard, shards) = ((expiring, Timestamp(times[2])), 256, 256);
+        let since = Stamp(times[0]);
+        let frozen_at = Timestamp(times[1]);
+        let expiring = (expiring, Timestamp(times[2]));
+        let first_shard = 256;
+        let shards = 256;
         Reshard { since, first_shard, shards, frozen, frozen_at, copied, moved, expiring, cleaned }
     })
 }
@@ -392,7 +395,9 @@ fn assert_merge_laws<R: Row + Debug>(a: R, b: R, c: R) {
     assert_eq!(merge(&a, &a), a, "idempotent");
     assert_eq!(merge(&merge(&a, &b), &b), merge(&a, &b), "absorbing");
 
-    let [a, b, c] = [encode(&a), encode(&b), encode(&c)];
+    let a = encode(&a);
+    let b = encode(&b);
+    let c = encode(&c);
     let merge = |x: &[u8], y: &[u8]| {
         merge_encoded(R::TABLE, x.to_vec(), y.to_vec()).expect("rows of this table decode")
     };
@@ -479,7 +484,8 @@ fn merged_replica_answers_have_the_latest_tags() {
         ObjectRow { marks: MutableAttrs::new(Stamp(3), tags.into()), ..row.clone() }
     };
     let answer = |row: &ObjectRow, payload: &'static [u8]| {
-        let (row, inline) = (encode(row), Some(payload.into()));
+        let row = encode(row);
+        let inline = Some(payload.into());
         Answer::Object(Some(ObjectReply { row, inline, blocks: Vec::new() }))
     };
     let untagged = answer(&copy, b"copy");

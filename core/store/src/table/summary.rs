@@ -50,7 +50,8 @@ impl<'a> ObjectSummary<'a> {
         let mut cbor = CborReader(self.headers);
         for _ in 0..cbor.read_head(ARRAY)? {
             cbor.read_head(ARRAY)?;
-            let (stored, value) = (cbor.read_string(TEXT)?, cbor.read_string(BYTES)?);
+            let stored = cbor.read_string(TEXT)?;
+            let value = cbor.read_string(BYTES)?;
             if stored == name.as_bytes() {
                 return Some(value);
             }
@@ -59,7 +60,9 @@ impl<'a> ObjectSummary<'a> {
     }
 
     fn read_row(mut cbor: CborReader<'a>) -> Option<Option<Self>> {
-        let (mut version, mut written_at, mut content) = (None, None, None);
+        let mut version = None;
+        let mut written_at = None;
+        let mut content = None;
         let mut date = None;
         for _ in 0..cbor.read_head(MAP)? {
             match cbor.read_string(TEXT)? {
@@ -179,7 +182,8 @@ pub(super) fn read_key_row(encoded: &[u8]) -> Option<AccessKeyRow> {
 }
 
 fn read_checksum_kind(cbor: &mut CborReader<'_>) -> Option<ChecksumKind> {
-    let (mut algorithm, mut scope) = (None, None);
+    let mut algorithm = None;
+    let mut scope = None;
     for _ in 0..cbor.read_head(MAP)? {
         match cbor.read_string(TEXT)? {
             b"a" => algorithm = cbor.read_variant(),
@@ -244,7 +248,8 @@ impl<'a> CborReader<'a> {
 
     /// Passes the next item with all that it contains, and returns its bytes.
     fn skip_item(&mut self) -> Option<&'a [u8]> {
-        let (all, mut left) = (self.0, 1_u64);
+        let all = self.0;
+        let mut left = 1_u64;
         while left > 0 {
             let inside = match self.peek_type()? {
                 kind @ (BYTES | TEXT) => self.read_string(kind).map(|_| 0)?,

@@ -41,7 +41,8 @@ impl Connection {
                 decrypt.decrypt(&mut input[LENGTH_FIELD_LEN..LENGTH_FIELD_LEN + len])?;
             keepalive.mark_alive();
             if session.auth_deadline.take().is_some() {
-                let (peer, protocol) = (session.peer, session.version);
+                let peer = session.peer;
+                let protocol = session.version;
                 self.events.push_back(Event::Established { peer, protocol }.into());
             }
             let mut last_piece = None;
@@ -81,7 +82,8 @@ impl Connection {
             self.events.push_back(Event::Established { peer, protocol: version }.into());
         }
         let auth_deadline = self.is_dialer.then_some(deadline);
-        let (rate_meter, throttle) = (RateMeter::default(), Throttle::new());
+        let rate_meter = RateMeter::default();
+        let throttle = Throttle::new();
         let session = Session {
             peer,
             preferred_secret,
@@ -116,7 +118,8 @@ impl Connection {
                 );
             }
             Frame::Begin { kind: MessageKind::Response, stream, priority, head, payload, data } => {
-                let (lengths, windows) = ((head, payload), &mut self.windows);
+                let lengths = (head, payload);
+                let windows = &mut self.windows;
                 self.outgoing.handle_first_frame(stream, priority, lengths, data, windows)?
             }
             Frame::Continuation { data: [], .. } => {

@@ -81,7 +81,9 @@ pub(super) struct MaliciousPeer {
 impl MaliciousPeer {
     pub fn new() -> Self {
         let pair = ConnectionPair::established();
-        let (dialer, victim, now) = (pair.dialer, pair.acceptor, pair.now);
+        let dialer = pair.dialer;
+        let victim = pair.acceptor;
+        let now = pair.now;
         Self { victim, encrypt: dialer.into_send_cipher(), now }
     }
 

@@ -22,10 +22,8 @@ fn aes_is_negotiated_only_if_both_ends_support_it() {
         (false, true, Cipher::ChaChaPoly),
         (false, false, Cipher::ChaChaPoly),
     ] {
-        let (one, other) = (
-            Identity { has_aes: one, ..identity_of(1) },
-            Identity { has_aes: other, ..identity_of(2) },
-        );
+        let one = Identity { has_aes: one, ..identity_of(1) };
+        let other = Identity { has_aes: other, ..identity_of(2) };
         let mut pair = ConnectionPair::new(&one, &other, None);
         pair.flush().expect("an honest pair");
         assert_eq!(pair.dialer.negotiated(), Some((PROTOCOL_VERSIONS.1, cipher)));
@@ -56,7 +54,8 @@ fn handshake_with_a_wrong_secret_fails_on_both_ends() {
 
 #[test]
 fn dialer_aborts_the_handshake_with_an_unexpected_peer() {
-    let (expected, found) = (identity_of(3).id, identity_of(2).id);
+    let expected = identity_of(3).id;
+    let found = identity_of(2).id;
     let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), Some(expected));
     assert_eq!(pair.flush(), Err(WireError::WrongPeer { expected, found }));
     assert!(!pair.dialer.poll_output(pair.now, &mut pair.to_acceptor));
@@ -146,7 +145,8 @@ fn foreign_protocols_and_unsupported_versions_are_refused() {
 #[test]
 fn handshake_succeeds_when_delivered_byte_by_byte() {
     let mut pair = ConnectionPair::new(&identity_of(1), &identity_of(2), None);
-    let (mut to_acceptor, mut to_dialer) = (BytesMut::new(), BytesMut::new());
+    let mut to_acceptor = BytesMut::new();
+    let mut to_dialer = BytesMut::new();
     for _ in 0..10 {
         pair.dialer.poll_output(pair.now, &mut to_acceptor);
         pair.acceptor.poll_output(pair.now, &mut to_dialer);

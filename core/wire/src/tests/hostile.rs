@@ -70,8 +70,10 @@ proptest! {
     #[test]
     fn arbitrary_frames_from_an_authenticated_peer_keep_invariants(steps in vec(any_step(), 1..60)) {
         let mut peer = MaliciousPeer::new();
-        let (mut asked, mut served) = (Vec::new(), Vec::new());
-        let (mut handed, mut out) = (BTreeSet::new(), BytesMut::new());
+        let mut asked = Vec::new();
+        let mut served = Vec::new();
+        let mut handed = BTreeSet::new();
+        let mut out = BytesMut::new();
         for step in steps {
             match step {
                 FuzzStep::Frames(frames) if frames.len() < RECORD_MAX - 18 => {
@@ -219,7 +221,9 @@ proptest! {
             }
         }
         let mut cuts = cuts.iter().cycle();
-        let (mut wire, mut back, mut got) = (BytesMut::new(), BytesMut::new(), Vec::new());
+        let mut wire = BytesMut::new();
+        let mut back = BytesMut::new();
+        let mut got = Vec::new();
         loop {
             let moved = pair.dialer.poll_output(pair.now, &mut wire)
                 | pair.acceptor.poll_output(pair.now, &mut back);

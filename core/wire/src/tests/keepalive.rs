@@ -25,7 +25,8 @@ fn both_ends_measure_the_round_trip() {
 #[test]
 fn idle_connection_stays_alive_with_a_ping_every_five_seconds() {
     let mut pair = ConnectionPair::established();
-    let (mut bytes, end) = (0, at_ms(3_600_000).mono);
+    let mut bytes = 0;
+    let end = at_ms(3_600_000).mono;
     while pair.now.mono < end {
         let next = [&pair.dialer, &pair.acceptor].map(|end| end.poll_timeout().expect("alive").0);
         pair.now.mono = next[0].min(next[1]);

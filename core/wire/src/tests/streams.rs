@@ -201,7 +201,8 @@ fn full_send_queue_rejects_only_requests_of_its_priority() {
     let mut pair = ConnectionPair::established();
     for priority in Priority::ALL {
         let class = priority as usize;
-        let (mut bytes, mut asked) = (0, 0);
+        let mut bytes = 0;
+        let mut asked = 0;
         let one = new_message(b"", 64 << 10);
         while pair.dialer.request(pair.now, priority, one.clone(), TIMEOUT).is_ok() {
             bytes += one.len();

@@ -58,7 +58,8 @@ impl Line {
     }
 
     fn pass_seconds(&mut self, seconds: f64) -> Usage {
-        let (mut flows, mut queues) = (std::mem::take(&mut self.flows), Vec::new());
+        let mut flows = std::mem::take(&mut self.flows);
+        let mut queues = Vec::new();
         flows.iter_mut().for_each(|flow| flow.bytes = 0);
         for _ in 0..(seconds * 500.0) as u64 {
             self.now += 2 * MILLI;
@@ -77,7 +78,8 @@ impl Line {
         let ConnectionPair { dialer, acceptor, to_dialer, to_acceptor, .. } = &mut flow.pair;
         let ends = [(dialer, to_dialer), (acceptor, to_acceptor)];
         for (side, (end, input)) in ends.into_iter().enumerate() {
-            let (now, before) = (self.read_clocks()[side], input.len());
+            let now = self.read_clocks()[side];
+            let before = input.len();
             while flow.packets[side].front().is_some_and(|(at, _)| *at <= self.now) {
                 input.unsplit(flow.packets[side].pop_front().unwrap().1);
             }

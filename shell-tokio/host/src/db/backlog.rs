@@ -80,13 +80,15 @@ mod tests {
 
     #[test]
     fn refused_writes_are_readable_and_reach_the_file_in_order() {
-        let (file, backlog) = (redb::backends::InMemoryBackend::new(), WriteBacklog::default());
+        let file = redb::backends::InMemoryBackend::new();
+        let backlog = WriteBacklog::default();
         file.set_len(8).unwrap();
         assert!(backlog.write(0, b"x", || Err(io::Error::other("broken"))).is_err());
         backlog.write(0, b"aaaa", || Err(io::ErrorKind::StorageFull.into())).unwrap();
         backlog.write(3, b"bcde", || panic!("it overtakes")).unwrap();
         backlog.truncate(5);
-        let (mut before, mut after) = ([9; 5], [9; 5]);
+        let mut before = [9; 5];
+        let mut after = [9; 5];
         backlog.read(1, &mut before, |out| file.read(1, out)).unwrap();
         backlog.flush(&file).unwrap();
         file.read(1, &mut after).unwrap();

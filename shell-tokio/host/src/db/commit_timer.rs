@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn longest_commit_is_reported_while_running_and_once_after() {
-        let (commits, start) = (CommitTimer::default(), Instant::now());
+        let commits = CommitTimer::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let longest = |seconds| commits.take_longest(at(seconds)).as_secs();
         assert_eq!(longest(0), 0);

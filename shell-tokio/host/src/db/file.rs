@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn reads_count_as_slow_for_a_while_after_a_miss() {
-        let (file, misses) = (tempfile::tempfile().unwrap(), Arc::<PageCacheMisses>::default());
+        let file = tempfile::tempfile().unwrap();
+        let misses = Arc::<PageCacheMisses>::default();
         let can_tell = system::read_from_page_cache(&file, 0, &mut [0]).is_some();
         let ballast = Arc::new(Ballast::new(Path::new("unused")));
         let database = DatabaseFile::new(file, Arc::clone(&misses), ballast).unwrap();

@@ -84,7 +84,8 @@ pub fn finish_replay(db: &Db, meta: &Path) -> Result<(), StartupError> {
 
 /// Keeps a journal that is of no use here under another name.
 pub fn set_aside(meta: &Path) -> Result<(), StartupError> {
-    let (path, aside) = (meta.join(plan::JOURNAL), meta.join(plan::FOREIGN_JOURNAL));
+    let path = meta.join(plan::JOURNAL);
+    let aside = meta.join(plan::FOREIGN_JOURNAL);
     if if_found(fs::rename(&path, &aside)).map_err(startup_error(&path))?.is_some() {
         log::warn!("the journal is kept as {}", aside.display());
     }
@@ -95,7 +96,8 @@ pub fn set_aside(meta: &Path) -> Result<(), StartupError> {
 pub fn begin(db: &Db, dir: &StoreDir, bytes: usize, fsync: bool) -> Result<(), StartupError> {
     let meta = &dir.meta;
     let path = meta.join(plan::JOURNAL);
-    let (run, machine) = (machine::random_bytes()?, system::read_boot_id());
+    let run = machine::random_bytes()?;
+    let machine = system::read_boot_id();
     let syncs =
         if fsync { SyncPolicy::EachRecord } else { SyncPolicy::Periodic { boot_id: &machine } };
     disk::replace_file(&path, &journal::empty_journal(&run, syncs, bytes))

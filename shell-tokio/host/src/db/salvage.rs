@@ -96,7 +96,8 @@ pub(crate) fn spawn_watcher<R: Runtime>(
     dir: &str,
     salvage_failure: Option<String>,
 ) -> Result<oneshot::Receiver<()>, StartupError> {
-    let (host, meta) = (Arc::clone(host), PathBuf::from(dir));
+    let host = Arc::clone(host);
+    let meta = PathBuf::from(dir);
     let mut report = DatabaseReport {
         dir: dir.to_owned(),
         salvage_failure,
@@ -133,7 +134,8 @@ fn verify_if_suspect(db: &Db, meta: &Path) -> io::Result<()> {
 }
 
 fn update_report(report: &mut DatabaseReport, db: &Db, meta: &Path) -> io::Result<()> {
-    (report.panics, report.has_room) = (db.metrics().panics.get(), false);
+    report.panics = db.metrics().panics.get();
+    report.has_room = false;
     if db.is_damaged() && !std::mem::replace(&mut report.is_damaged, true) {
         log::error!(
             "a part of the metadata database in {} is unreadable. Check the disk; `mews status` shows what to do",

@@ -59,7 +59,8 @@ impl Snapshots {
             let dirs = dirs.filter(|dir| (dir.read_only || configured.is_some()) == is_unused);
             dirs.map(|dir| Path::new(&dir.path).join(DAILY_DIR)).collect()
         };
-        let (mut daily_dirs, former_dirs) = (in_data_dirs(false), in_data_dirs(true));
+        let mut daily_dirs = in_data_dirs(false);
+        let former_dirs = in_data_dirs(true);
         let dir = configured.unwrap_or_else(|| meta.join(plan::SNAPSHOTS_DIR));
         if daily_dirs.is_empty() {
             daily_dirs.push(dir.clone());
@@ -125,7 +126,8 @@ impl Snapshots {
 
     /// The directory for the next snapshot. One that fails is skipped, if there are others.
     fn choose_dir(&self, is_daily: bool) -> Result<PathBuf, PeerError> {
-        let (mut places, mut failure) = (Vec::new(), None);
+        let mut places = Vec::new();
+        let mut failure = None;
         for dir in self.select_dirs(is_daily) {
             match self.prepare_place(dir) {
                 Ok(place) => places.push(place),
@@ -153,7 +155,8 @@ impl Snapshots {
         let is_daily = snapshots::parse_name(name).is_some_and(|id| id.is_daily);
         let dir = self.choose_dir(is_daily)?;
         // Not a valid name of a snapshot, so that the remains of a crash are never taken for one.
-        let (partial, path) = (dir.join(plan::SNAPSHOT_PARTIAL), dir.join(name));
+        let partial = dir.join(plan::SNAPSHOT_PARTIAL);
+        let path = dir.join(name);
         disk::create_dirs(&partial).map_err(|error| disk_error(&partial, &error))?;
         let file = partial.join(plan::DATABASE);
         let private = if is_daily { check_private(&partial) } else { Ok(()) };

@@ -106,12 +106,13 @@ fn run_writer(
     (space, commits): (&SpaceReserve, &CommitTimer),
     queue: &mut mpsc::Receiver<(Batch, CommitWaiter)>,
 ) -> Result<(), StoreError> {
-    let (mut group, mut checkpoints) =
-        (CommitGroup::default(), CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX });
+    let mut group = CommitGroup::default();
+    let mut checkpoints = CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX };
     while let Some(first) = queue.blocking_recv() {
         // A disk that does not report its space may be full.
         let full_disk = space.is_disk_full().unwrap_or(true);
-        let (mut blocks, mut block_bytes) = (Vec::new(), 0);
+        let mut blocks = Vec::new();
+        let mut block_bytes = 0;
         let waiting = std::iter::from_fn(|| queue.try_recv().ok());
         for (batch, mut waiter) in std::iter::once(first).chain(waiting) {
             if let Some(block) = waiter.block.as_mut().and_then(|block| block.deferred.take()) {

@@ -151,7 +151,8 @@ mod tests {
     #[test]
     fn a_refused_write_frees_the_ballast_and_then_waits() {
         let meta = tempfile::tempdir().unwrap();
-        let (ballast, dir) = (Ballast::new(meta.path()), meta.path().join(plan::BALLAST_DIR));
+        let ballast = Ballast::new(meta.path());
+        let dir = meta.path().join(plan::BALLAST_DIR);
         let write = |is_full| if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
         fs::create_dir(&dir).unwrap();
         assert!(

@@ -117,7 +117,8 @@ impl BlockCache {
         if files.has_slow_dir() || files.has_stalled_dir() {
             return None;
         }
-        let (ring, files) = (Arc::clone(&self.ring), Arc::clone(files));
+        let ring = Arc::clone(&self.ring);
+        let files = Arc::clone(files);
         let work = move || {
             let _call = files.begin_call(ring.directory.as_ref()?.to_str()?, Access::Write).ok()?;
             Some(work(&ring))

@@ -70,7 +70,8 @@ fn run_block_writer(
     limits: WriteLimits,
     queue: &mut mpsc::Receiver<QueuedBlock>,
 ) {
-    let (mut blocks, mut waiters) = (Vec::new(), Vec::new());
+    let mut blocks = Vec::new();
+    let mut waiters = Vec::new();
     while let Some(first) = queue.blocking_recv() {
         let waiting = std::iter::from_fn(|| queue.try_recv().ok());
         let mut bytes = 0;

@@ -130,7 +130,8 @@ impl<R: Runtime> Blocks<R> {
         writer: &Writer,
         abandoned: impl Future<Output = ()>,
     ) -> Result<Outcome, PeerError> {
-        let (hash, payload) = (block.hash(), &block);
+        let hash = block.hash();
+        let payload = &block;
         let stored = self.workers.run::<R, _, _>(|set| async move {
             let pin = loop {
                 match self.files.try_pin(hash)? {
@@ -160,7 +161,8 @@ impl<R: Runtime> Blocks<R> {
         work: impl FnOnce(&BlockStore) -> Result<T, PeerError> + Clone + Send + Sync + 'static,
     ) -> impl Future<Output = Result<T, PeerError>> {
         Box::pin(self.workers.run::<R, _, _>(move |set| {
-            let (files, work) = (Arc::clone(&self.files), work.clone());
+            let files = Arc::clone(&self.files);
+            let work = work.clone();
             async move { run_with_permit(&self.runtime, &set.permits, move || work(&files)).await? }
         }))
     }

@@ -51,7 +51,8 @@ pub struct HistoryFiles {
 impl HistoryFiles {
     fn new(meta: &Path, reserve: Arc<SpaceReserve>, wake: SyncSender<()>) -> Self {
         let (backlogs, unwritten) = Default::default();
-        let (dir, search_permit) = (meta.join(plan::HISTORY_DIR), Arc::new(Semaphore::new(1)));
+        let dir = meta.join(plan::HISTORY_DIR);
+        let search_permit = Arc::new(Semaphore::new(1));
         Self { dir, reserve, backlogs, unwritten, wake, search_permit }
     }
 
@@ -93,7 +94,8 @@ impl HistoryFiles {
     }
 
     pub fn write_backlogs(&self) -> Result<(), String> {
-        let (mut unwritten, mut result) = (self.unwritten.lock(), Ok(()));
+        let mut unwritten = self.unwritten.lock();
+        let mut result = Ok(());
         for section in Section::list_all() {
             let take_backlog = || self.backlogs.lock().remove(&section).map(Backlog::into_text);
             let earlier = unwritten.remove(&section).into_iter();
@@ -242,7 +244,8 @@ mod tests {
     #[test]
     fn a_torn_line_spares_the_next_entry() {
         let meta = tempfile::tempdir().unwrap();
-        let (files, record) = (open_files(meta.path(), 0), encode_change(ActorKind::Admin, "k"));
+        let files = open_files(meta.path(), 0);
+        let record = encode_change(ActorKind::Admin, "k");
         files.write_lines(record.section, &record.line[..9]).unwrap();
         files.write_lines(record.section, &record.line).unwrap();
         let found = search_key(&files);

@@ -68,8 +68,11 @@ impl DiskMonitor {
         reserve: &Arc<SpaceReserve>,
         commits: &Arc<CommitTimer>,
     ) -> Arc<Self> {
-        let (db, files, reserve) = (Arc::clone(db), Arc::clone(files), Arc::clone(reserve));
-        let (meta, commits) = (setup.metadata_dir.clone(), Arc::clone(commits));
+        let db = Arc::clone(db);
+        let files = Arc::clone(files);
+        let reserve = Arc::clone(reserve);
+        let meta = setup.metadata_dir.clone();
+        let commits = Arc::clone(commits);
         Arc::new(Self { meta, db, files, reserve, commits, measured: Mutex::default() })
     }
 
@@ -85,7 +88,9 @@ impl DiskMonitor {
             check();
             repeat(&format!("space-{dir}"), CHECK_INTERVAL, check)?;
         }
-        let (monitor, clock, mut next_page_scan) = (Arc::clone(&self), host.clock, Instant::now());
+        let monitor = Arc::clone(&self);
+        let clock = host.clock;
+        let mut next_page_scan = Instant::now();
         self.measure_metadata(clock.now().wall);
         repeat("space", CHECK_INTERVAL, move || {
             adjust_ballast(Path::new(&monitor.meta));
@@ -121,7 +126,8 @@ impl DiskMonitor {
             self.db.add_damage_to(&mut status);
             disks.push((status, measured.ok()));
         }
-        let (report, metrics) = (DiskReport::summarize(disks), self.db.metrics());
+        let report = DiskReport::summarize(disks);
+        let metrics = self.db.metrics();
         for (space, room) in
             [(report.data, &metrics.data_space), (report.metadata, &metrics.metadata_space)]
         {

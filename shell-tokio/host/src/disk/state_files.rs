@@ -34,7 +34,8 @@ impl StateFiles {
             let path = self.path(file);
             disk::if_found(fs::read(&path)).map_err(startup_error(&path))
         };
-        let (layout, peers) = (read(StateFile::Layout)?, read(StateFile::Peers)?);
+        let layout = read(StateFile::Layout)?;
+        let peers = read(StateFile::Peers)?;
         Ok(SavedState { layout, peers, ..SavedState::default() })
     }
 

@@ -33,7 +33,8 @@ fn split_into_pages(
     let end = offset + len as u64;
     (offset / PAGE_BYTES..end.div_ceil(PAGE_BYTES)).map(move |page| {
         let start = page * PAGE_BYTES;
-        let (from, until) = (start.max(offset), (start + PAGE_BYTES).min(end));
+        let from = start.max(offset);
+        let until = (start + PAGE_BYTES).min(end);
         let relative_to = |base: u64| (from - base) as usize..(until - base) as usize;
         (page, relative_to(start), relative_to(offset))
     })
@@ -76,7 +77,8 @@ impl StorageBackend for Overlay {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         let mut changes = self.changes.lock();
-        (changes.len, changes.file_len) = (len, changes.file_len.min(len));
+        changes.len = len;
+        changes.file_len = changes.file_len.min(len);
         changes.pages.retain(|page, _| page * PAGE_BYTES < len);
         if let Some(last) = changes.pages.get_mut(&(len / PAGE_BYTES)) {
             last[(len % PAGE_BYTES) as usize..].fill(0);
@@ -122,8 +124,8 @@ mod tests {
         let original: Vec<u8> = (0..20_000_u32).map(|at| (at % 251) as u8 + 1).collect();
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(&original).unwrap();
-        let (overlay, mut model) =
-            (Overlay::new(file.reopen().unwrap()).unwrap(), original.clone());
+        let overlay = Overlay::new(file.reopen().unwrap()).unwrap();
+        let mut model = original.clone();
         let steps = [
             (10, 20, 20_000),
             (4000, 9000, 12_500),

@@ -44,7 +44,8 @@ impl<'a> ExportSource<'a> {
         let keys = scan_rows::<AccessKeyRow>(&nodes.replicas, key::ALL)
             .filter(|(_, row)| !row.deleted)
             .map(|(id, row)| (String::from_utf8_lossy(&id).into_owned(), row));
-        let (buckets, keys) = (buckets.collect(), keys.collect());
+        let buckets = buckets.collect();
+        let keys = keys.collect();
         Self { nodes, consistency, buckets, keys, has_reported_gap: AtomicBool::new(false) }
     }
 
@@ -93,7 +94,8 @@ impl<'a> ExportSource<'a> {
         bucket: &BucketRecord,
         record: &ObjectRecord,
     ) -> Result<(Position, ObjectRow), ReadError> {
-        let (bucket, key) = (self.find_bucket(bucket), record.key.as_bytes());
+        let bucket = self.find_bucket(bucket);
+        let key = record.key.as_bytes();
         let version = record.version_id.as_deref().map_or(Some(Version::Null), Version::parse);
         version
             .and_then(|version| rows::find_version(&self.nodes.replicas, bucket, key, version))
@@ -141,7 +143,8 @@ impl ObjectReader for &ExportSource<'_> {
         into: &mut dyn Write,
     ) -> Result<(), ReadError> {
         let (position, row) = self.find_version(bucket, version)?;
-        let (replicas, keys) = (&self.nodes.replicas, &self.nodes.keys);
+        let replicas = &self.nodes.replicas;
+        let keys = &self.nodes.keys;
         let reader =
             ContentReader { replicas, keys, load_block: &|hash| self.nodes.load_block(hash) };
         let mut write = |bytes: &[u8]| into.write_all(bytes).map_err(|error| error.to_string());

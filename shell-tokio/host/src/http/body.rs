@@ -35,7 +35,8 @@ impl<R: Runtime> IncomingBody<R> {
         memory: PoolClient,
         drain_max: u64,
     ) -> Self {
-        let (pace, deadline) = (ProgressDeadline::of_body(limits), Deadline::new(clock));
+        let pace = ProgressDeadline::of_body(limits);
+        let deadline = Deadline::new(clock);
         Self { clock, body, pace, deadline, memory, drain_max }
     }
 

@@ -32,7 +32,8 @@ impl<R: Runtime> BodyReader<R> {
     }
 
     pub(crate) async fn pull(&mut self, block: u32, inline: u32) -> Result<PulledChunk, BodyError> {
-        let (clock, mut queued) = (self.host.clock, Duration::ZERO);
+        let clock = self.host.clock;
+        let mut queued = Duration::ZERO;
         loop {
             match self.chunker.pull(block, inline)? {
                 ChunkerStep::NeedInput => self.body.feed_chunker(&mut self.chunker).await,
@@ -46,7 +47,8 @@ impl<R: Runtime> BodyReader<R> {
                         ChunkContent::None => Chunk::None,
                         ChunkContent::Inline(plain) => Chunk::Inline(plain),
                         ChunkContent::Block(plain) => {
-                            let (permit, began) = (self.permit.take(), clock.mono());
+                            let permit = self.permit.take();
+                            let began = clock.mono();
                             let sealed = self.host.blocks.encode_block(plain, permit).await;
                             queued += clock.mono().since(began);
                             Chunk::Block(sealed.map_err(|_| BodyError::Incomplete)?)

@@ -68,7 +68,8 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
 
     fn call(&self, request: Request<Incoming>) -> ResponseFuture<R> {
         self.idle.mark_busy();
-        let (host, slot) = (Arc::clone(&self.host), Arc::clone(&self.slot));
+        let host = Arc::clone(&self.host);
+        let slot = Arc::clone(&self.slot);
         let busy = BusyGuard { host, _slot: slot, idle: self.idle.clone() };
         let (parts, body) = request.into_parts();
         let checked = self
@@ -78,7 +79,8 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
         let ((api, visitor), head, meta) = match checked {
             Ok(checked) => checked,
             Err(reject) => {
-                let (response, busy) = (Err(reject), Some(busy));
+                let response = Err(reject);
+                let busy = Some(busy);
                 return ResponseFuture {
                     busy,
                     response,

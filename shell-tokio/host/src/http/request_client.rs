@@ -72,7 +72,8 @@ impl<R: Runtime> RequestClient<R> {
         memory: buffers::PoolClient,
         slot: Arc<ConnectionSlot>,
     ) -> Self {
-        let (response_sender, body_reader) = (Some(response_sender), Some(Box::new(body_reader)));
+        let response_sender = Some(response_sender);
+        let body_reader = Some(Box::new(body_reader));
         Self {
             response_sender,
             stream: None,
@@ -134,7 +135,8 @@ impl<R: Runtime> RequestClient<R> {
         &self,
         bytes: Bytes,
     ) -> impl Future<Output = Result<Bytes, ClientGone>> + Send + use<R> {
-        let (bytes, memory) = (self.memory.attach_next_permit(bytes), self.memory.clone());
+        let bytes = self.memory.attach_next_permit(bytes);
+        let memory = self.memory.clone();
         let stream = self.stream.clone().expect("the response is a stream");
         let (unsent, rest) = (!self.is_response_short).then(oneshot::channel).unzip();
         async move {

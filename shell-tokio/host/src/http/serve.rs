@@ -161,8 +161,8 @@ impl<R: Runtime> Server<R> {
     /// Answers a connection without reading its request, and closes it.
     async fn send_rejection(&self, stream: R::Stream, reject: Reject) {
         let clock = self.host.clock;
-        let (idle, memory) =
-            (IdleTracker::new(clock.mono()), self.host.blocks.new_connection_memory().download);
+        let idle = IdleTracker::new(clock.mono());
+        let memory = self.host.blocks.new_connection_memory().download;
         let mut stream =
             TimedStream::<R>::new(MaybeTlsStream::Plain(stream), clock, &self.limits, idle, memory);
         let refusal = reject.to_wire();

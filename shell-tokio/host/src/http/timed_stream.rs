@@ -154,8 +154,10 @@ impl<R: Runtime> TimedStream<R> {
         memory: PoolClient,
     ) -> Self {
         let write_pace = ProgressDeadline::of_write(limits);
-        let (read_deadline, write_deadline) = (Deadline::new(clock), Deadline::new(clock));
-        let (limits, head_start) = (*limits, None);
+        let read_deadline = Deadline::new(clock);
+        let write_deadline = Deadline::new(clock);
+        let limits = *limits;
+        let head_start = None;
         Self {
             stream,
             clock,

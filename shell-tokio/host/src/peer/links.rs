@@ -291,7 +291,8 @@ struct LinkLoop<'a, R: Runtime> {
 
 impl<'a, R: Runtime> LinkLoop<'a, R> {
     fn new(host: &'a Arc<Host<R>>, link: &'a Arc<Link<R>>, end: RuntimeLinkEnd<R>) -> Self {
-        let (input, output) = (BytesMut::new(), BytesMut::new());
+        let input = BytesMut::new();
+        let output = BytesMut::new();
         let close_reason = CloseReason::Wire(WireError::Closed);
         let deadline = Deadline::new(host.clock);
         Self {
@@ -332,7 +333,8 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
 
     /// Handles events, and waits for bytes to move, a new event or a deadline.
     async fn step(&mut self, stream: &mut R::Stream) -> Result<(), CloseReason> {
-        let (link, timeout) = (self.link, self.process_events()?);
+        let link = self.link;
+        let timeout = self.process_events()?;
         let woken = async {
             link.wake.notified().await;
             Ok(())
@@ -408,7 +410,8 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
 
     /// Runs timeouts and handles events. Returns the next deadline.
     fn process_events(&mut self) -> Result<Option<Instant>, WireError> {
-        let (clock, link) = (self.host.clock, self.link);
+        let clock = self.host.clock;
+        let link = self.link;
         if let Some(limits) = self.peer.and_then(|peer| self.limits.poll(self.host, Some(peer))) {
             link.connection.set_limits(limits, &self.host.traffic);
         }
@@ -429,7 +432,8 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
             }
             LinkEvent::RttChanged(rtt) => {
                 let now = self.host.clock.now();
-                let (end, peer) = (&self.end, self.peer);
+                let end = &self.end;
+                let peer = self.peer;
                 let is_in_use = self.host.with_node(|node| {
                     end.report_rtt(node, now, rtt);
                     peer.and_then(|peer| node.link_to(peer)) == end.id()
@@ -487,13 +491,15 @@ impl<'a, R: Runtime> LinkLoop<'a, R> {
     fn serve_request(&self, stream: StreamId, priority: Priority, message: Message) {
         // A peer that is locked out may have sent a request with its handshake.
         let Some(id) = self.end.id() else { return };
-        let (now, is_short) = (self.host.clock.now(), message.len() <= INLINE_REQUEST_MAX);
+        let now = self.host.clock.now();
+        let is_short = message.len() <= INLINE_REQUEST_MAX;
         match self.host.with_node(|node| node.serve_peer(now, id, message)) {
             PeerResponse::Reply(message) => {
                 drop(self.link.connection.respond(now, stream, message))
             }
             PeerResponse::Run(task, slot) => {
-                let (host, link) = (Arc::clone(self.host), Arc::clone(self.link));
+                let host = Arc::clone(self.host);
+                let link = Arc::clone(self.link);
                 let served = ServedRequest { host, link, stream, origin: task.origin(), slot };
                 let task = task.with_origin(Origin {
                     background: priority == Priority::Background,

@@ -119,7 +119,8 @@ async fn forward_bytes<R: Runtime>(host: &Arc<Host<R>>, mut legs: [Leg<R>; 2]) -
         // No message may outlive its connection, so the end discards what is queued.
         SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
     }
-    let (mut deadline, mut poller) = (Deadline::<R>::new(host.clock), LimitsPoller::default());
+    let mut deadline = Deadline::<R>::new(host.clock);
+    let mut poller = LimitsPoller::default();
     let mut shares: [TrafficShare; 2] = Default::default();
     loop {
         if let Some(limits) = poller.poll(host, None) {
@@ -133,7 +134,8 @@ async fn forward_bytes<R: Runtime>(host: &Arc<Host<R>>, mut legs: [Leg<R>; 2]) -
         }
         let until = host.clock.mono().after(IDLE_TIMEOUT);
         let step = poll_fn(|cx| {
-            let ([one, other], mut wake_at) = (&mut legs, until);
+            let [one, other] = &mut legs;
+            let mut wake_at = until;
             let there = poll_direction(cx, host, (one, other), &mut shares[0], &mut wake_at)?;
             let back = poll_direction(cx, host, (other, one), &mut shares[1], &mut wake_at)?;
             if there.is_ready() || back.is_ready() {

@@ -107,13 +107,14 @@ mod tests {
 
     #[test]
     fn blocks_wait_once_the_send_window_is_full() {
-        let (room, block) = (RequestLimiter::new(256 * MIB), MIB + 500);
+        let room = RequestLimiter::new(256 * MIB);
+        let block = MIB + 500;
         let mut inside = Vec::new();
         while let Some(entered) = poll_once(room.acquire(Priority::Bulk, block)) {
             inside.push(entered.expect("it is open"));
         }
-        let (window, bytes) =
-            (WINDOW_BYTES[Priority::Bulk as usize] as usize, inside.len() * block);
+        let window = WINDOW_BYTES[Priority::Bulk as usize] as usize;
+        let bytes = inside.len() * block;
         assert!(bytes > window && bytes <= window + window / 4, "{bytes}");
         assert!(
             poll_once(room.acquire(Priority::Request, 100)).is_some(),

@@ -55,8 +55,11 @@ type PollResult<W, S> = (Vec<LinkEvent<W, S>>, Option<Instant>);
 
 impl<W, S> SharedConnection<W, S> {
     pub fn new(connection: Connection) -> Self {
-        let (waiting, serving) = (BTreeMap::new(), BTreeMap::new());
-        let (closing, rtt, rates) = (false, None, Rates::default());
+        let waiting = BTreeMap::new();
+        let serving = BTreeMap::new();
+        let closing = false;
+        let rtt = None;
+        let rates = Rates::default();
         let state =
             ConnectionState { connection, waiting, serving, closing, schedule: None, rtt, rates };
         Self { state: Mutex::new(state) }
@@ -229,7 +232,8 @@ mod tests {
 
     impl TestEnd {
         fn new(connection: Connection) -> Self {
-            let (input, output) = (BytesMut::new(), BytesMut::new());
+            let input = BytesMut::new();
+            let output = BytesMut::new();
             Self {
                 shared: SharedConnection::new(connection),
                 input,
@@ -285,7 +289,8 @@ mod tests {
     /// Two connected ends.
     fn connect_pair() -> [TestEnd; 2] {
         let identity = |name| Identity::new([name; 32], [9; 32], true);
-        let (seed, now) = (|name| Seed::new([name; 32]), Now::default());
+        let seed = |name| Seed::new([name; 32]);
+        let now = Now::default();
         let mut ends = [
             TestEnd::new(Connection::dial(&identity(1), Some(identity(2).id), seed(1), now)),
             TestEnd::new(Connection::accept(&identity(2), seed(2), now)),

@@ -78,7 +78,8 @@ pub fn check_paths(setup: &Setup, notes: &mut Vec<String>) -> std::io::Result<Ve
         check_access(path, true).err().map(|it| format!("{key}: {}", it.explain(path)))
     };
     let mut problems = Vec::from_iter(explain("metadata_dir", &setup.metadata_dir));
-    let (policy, mut lacks_disk) = (probe::read_policy(setup), false);
+    let policy = probe::read_policy(setup);
+    let mut lacks_disk = false;
     let results = probe::visit_data_dirs(setup, policy, check_data_dir)?;
     for (DataDir { path, read_only, .. }, result) in setup.data_dirs.iter().zip(results) {
         match result.unwrap_or(Err(DirProblem::Hung)) {
@@ -115,7 +116,8 @@ pub(super) fn check_data_dir(dir: &DataDir, policy: DirPolicy) -> Result<DirUse,
 
 /// Root may use any directory, but the daemon probably runs as the owner of its metadata.
 fn compare_owners(meta: &str, data: &str) -> Option<String> {
-    let (user, owner) = (fs::metadata(meta).ok()?.uid(), fs::metadata(data).ok()?.uid());
+    let user = fs::metadata(meta).ok()?.uid();
+    let owner = fs::metadata(data).ok()?.uid();
     (rustix::process::geteuid().is_root() && user != 0 && user != owner).then(|| {
         format!(
             "{data} and {meta} have different owners; repeat this check as the user of the daemon"

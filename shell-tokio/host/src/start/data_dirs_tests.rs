@@ -21,7 +21,8 @@ use super::{
 };
 
 fn keep_two_copies(home: &TestHome) {
-    let (mut history, now) = (History::default(), Timestamp(1000));
+    let mut history = History::default();
+    let now = Timestamp(1000);
     for node in [read_owner(&home.setup().metadata_dir).unwrap().node, NodeId([9; 32])] {
         history.stage_role(node, Some(layouts::default_role(1 << 30)), now).unwrap();
     }
@@ -68,7 +69,8 @@ fn blocks_and_snapshots_avoid_disks_that_are_left_out() {
     open_node(&setup).unwrap();
     keep_two_copies(&home);
     fs::remove_dir_all(path("gone")).unwrap();
-    let (lock, tmp) = (path("no-lock/mews-data.lock"), path("no-tmp/tmp"));
+    let lock = path("no-lock/mews-data.lock");
+    let tmp = path("no-tmp/tmp");
     fs::remove_file(&lock).and_then(|()| fs::create_dir(&lock)).unwrap();
     fs::remove_dir(&tmp).and_then(|()| fs::write(&tmp, "")).unwrap();
     let (_, node) = open_node(&setup).unwrap();
@@ -149,7 +151,8 @@ fn adopt_data_of_applies_only_to_the_successor_of_that_node() {
 
 #[test]
 fn disk_of_another_node_causes_no_restart() {
-    let (home, other) = (TestHome::new("late"), TestHome::new("late-foreign"));
+    let home = TestHome::new("late");
+    let other = TestHome::new("late-foreign");
     drop((home.open_ok(), other.open_ok()));
     keep_two_copies(&home);
     let setup = home.setup();

@@ -115,7 +115,8 @@ async fn fetch_secrets<R: Runtime>(
 }
 
 fn store_secrets(setup: &Setup, welcome: &Welcome) -> Result<(), StartupError> {
-    let (meta, secret) = (Path::new(&setup.metadata_dir), welcome.first_secret.0);
+    let meta = Path::new(&setup.metadata_dir);
+    let secret = welcome.first_secret.0;
     let mut own_keys = setup.config.encryption_keys.iter().take(1);
     if (welcome.keyring.ban.is_none() && setup.rpc_secret.is_some_and(|own| own != secret))
         || own_keys.any(|own| !welcome.has_key(own))
@@ -160,7 +161,8 @@ fn request_welcome(
     request: &Request,
     clock: Clock,
 ) -> Result<Welcome, JoinError> {
-    let (mut input, deadline) = (BytesMut::new(), clock.mono().after(STEP_TIMEOUT));
+    let mut input = BytesMut::new();
+    let deadline = clock.mono().after(STEP_TIMEOUT);
     let failed =
         |error| JoinError::Refused(format!("the inviting node has failed ({error}); see its log"));
     loop {
@@ -193,7 +195,8 @@ fn exchange_bytes(
     input: &mut BytesMut,
     clock: Clock,
 ) -> Result<(), WireError> {
-    let (mut output, mut buffer) = (BytesMut::new(), [0; 4096]);
+    let mut output = BytesMut::new();
+    let mut buffer = [0; 4096];
     connection.handle_timeout(clock.now())?;
     connection.poll_output(clock.now(), &mut output);
     match stream.write_all(&output).and_then(|()| stream.read(&mut buffer)) {

@@ -19,11 +19,14 @@ pub(super) fn spawn_watcher(
     setup: &Setup,
     files: &Arc<BlockStore>,
 ) -> Result<Arc<Notify>, StartupError> {
-    let (awaited, found) = (store_dir.data.lock().list_awaited(setup), Arc::new(Notify::new()));
+    let awaited = store_dir.data.lock().list_awaited(setup);
+    let found = Arc::new(Notify::new());
     if awaited.is_empty() {
         return Ok(found);
     }
-    let (setup, files, notify) = (setup.clone(), Arc::clone(files), Arc::clone(&found));
+    let setup = setup.clone();
+    let files = Arc::clone(files);
+    let notify = Arc::clone(&found);
     let mut logged = BTreeSet::new();
     let watch = move || {
         for dir in awaited.iter().cycle() {

@@ -76,7 +76,8 @@ fn run_command(
     let program = words.next().unwrap_or_else(|| name.to_owned());
     let words: Vec<String> = words.collect();
     let variable = |name: &str| std::env::var(name).ok();
-    let (rules, form) = (variable("MEWS_LOG"), variable("MEWS_LOG_FORMAT"));
+    let rules = variable("MEWS_LOG");
+    let form = variable("MEWS_LOG_FORMAT");
     let logging = LogConfig::parse(rules.as_deref(), form.as_deref());
     logger::start(logging.map_err(|text| Exit::Usage(format!("{text}\n")))?);
     let failed = |error| Exit::from_startup_error(name, &error);

@@ -72,7 +72,8 @@ impl<'a> Starter<'a> {
                 .ok_or_else(|| StartupError::NodeKey { path: path.display().to_string() })?,
             None => NodeKey::from_random(random_bytes()?),
         };
-        let (has_key, journaled_blocks) = (text.is_some(), Vec::new());
+        let has_key = text.is_some();
+        let journaled_blocks = Vec::new();
         Ok(Self {
             dir,
             setup,
@@ -144,7 +145,8 @@ impl<'a> Starter<'a> {
     }
 
     fn gather_facts(&self, purpose: Purpose, now: Timestamp) -> Result<Facts, StartupError> {
-        let (setup, database) = (self.setup, self.path(plan::DATABASE));
+        let setup = self.setup;
+        let database = self.path(plan::DATABASE);
         let has_database = fs::metadata(&database).is_ok_and(|file| file.len() > 0);
         let SavedState { layout, peers, .. } = self.state_files().load()?;
         let dirs = self.dir.data.lock().facts.clone();
@@ -183,8 +185,10 @@ impl<'a> Starter<'a> {
         found: &mut Findings,
         now: Timestamp,
     ) -> Result<(), StartupError> {
-        let (dir, setup) = (self.dir, self.setup);
-        let (meta, fsync) = (&dir.meta, setup.config.metadata_fsync);
+        let dir = self.dir;
+        let setup = self.setup;
+        let meta = &dir.meta;
+        let fsync = setup.config.metadata_fsync;
         let failed = |error| dir.explain_store_error(error);
         match step {
             Step::Log(level, text) => log::log!(level, "{text}"),
@@ -258,7 +262,8 @@ impl<'a> Starter<'a> {
             })?,
             Step::SaveOwner(owner) => dir.data.lock().save_owner(setup, owner)?,
             Step::SaveLayout(bytes) => {
-                let (state, file) = (self.state_files(), StateFile::Layout);
+                let state = self.state_files();
+                let file = StateFile::Layout;
                 state.save(file, &bytes).map_err(startup_error(&state.path(file)))?;
             }
             Step::BeginJournal => {

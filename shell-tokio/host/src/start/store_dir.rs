@@ -179,7 +179,8 @@ impl StoreDir {
         if let (Some(token), Some(home)) = (&setup.admin_token, &self.home) {
             write_if_changed(&home.join(plan::ADMIN_TOKEN), &format!("{token}\n"))?;
         }
-        let (id, state) = (key.id(), StateFiles { meta: self.meta.clone() });
+        let id = key.id();
+        let state = StateFiles { meta: self.meta.clone() };
         let database = |error| self.explain_store_error(error);
         let rows = db.snapshot().map_err(database)?;
         let mut config = setup.config.clone();

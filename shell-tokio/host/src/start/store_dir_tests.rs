@@ -187,7 +187,8 @@ fn manually_restored_snapshot_starts_recovery() {
     drop(first);
     let member = home.open_ok();
     assert!(!is_recovering(&member), "nothing is wrong");
-    let (boot, at) = (member.node.view().boot, Timestamp(1));
+    let boot = member.node.view().boot;
+    let at = Timestamp(1);
     let id = SnapshotId { at, is_daily: false };
     let taken = member.snapshots.perform(&member.db, SnapshotCommand::Take { id, rest: 0 });
     assert_eq!(taken, Ok(vec![id]));
@@ -381,7 +382,8 @@ fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory
     home.open_ok();
 
     fs::remove_dir_all(home.meta("")).expect("removed");
-    let (meta, data) = (String::new(), String::new());
+    let meta = String::new();
+    let data = String::new();
     let lost =
         mews_core::daemon::startup::StartupError::NoDatabase { meta, data, former_owner: None };
     let refusal = crate::db::snapshots::Snapshots::new(&home.setup()).name_in_refusal(lost);
@@ -409,7 +411,8 @@ fn lost_node_key_error_suggests_node_replace() {
 
 #[test]
 fn start_fails_with_data_dir_of_another_node_or_database() {
-    let (home, other) = (TestHome::new("owner"), TestHome::new("owner-of-another"));
+    let home = TestHome::new("owner");
+    let other = TestHome::new("owner-of-another");
     store_a_block(&home.open_ok());
     other.open_ok();
     let error = other.open_with_data_of(&home, false).err().expect("it is the other node's");
@@ -447,7 +450,8 @@ fn data_directories_of_earlier_releases_are_adopted() {
 
 #[test]
 fn two_daemons_cannot_share_a_data_directory() {
-    let (home, other) = (TestHome::new("locked"), TestHome::new("locked-out"));
+    let home = TestHome::new("locked");
+    let other = TestHome::new("locked-out");
     let _daemon = open_node(&home.setup()).expect("it starts");
     let error = other.open_with_data_of(&home, false).err().expect("it is in use");
     // This process holds both locks, so the daemon takes them for one directory with two names.
@@ -476,7 +480,8 @@ pub(super) fn leave_block_in_journal(home: &TestHome) -> Option<Hash> {
 fn journal_stays_if_the_start_is_refused_for_a_replaced_disk() {
     let home = TestHome::new("journaled-replaced");
     let Some(hash) = leave_block_in_journal(&home) else { return };
-    let (data, new) = (home.0.join(plan::DATA_DIR), home.0.join("new"));
+    let data = home.0.join(plan::DATA_DIR);
+    let new = home.0.join("new");
     fs::remove_dir_all(data.join("blocks")).expect("removed");
     fs::rename(&data, &new).expect("moved");
     let mut setup = home.setup();
@@ -489,10 +494,12 @@ fn journal_stays_if_the_start_is_refused_for_a_replaced_disk() {
 
 #[test]
 fn blocks_in_the_journal_are_written_only_to_the_own_mounted_disk() {
-    let (home, other) = (TestHome::new("journaled-block"), TestHome::new("journaled-elsewhere"));
+    let home = TestHome::new("journaled-block");
+    let other = TestHome::new("journaled-elsewhere");
     other.open_ok();
     let Some(hash) = leave_block_in_journal(&home) else { return };
-    let (data, unmounted) = (home.0.join(plan::DATA_DIR), other.meta("unmounted"));
+    let data = home.0.join(plan::DATA_DIR);
+    let unmounted = other.meta("unmounted");
     fs::remove_dir_all(data.join("blocks")).expect("removed");
     let error = home.open_with_data_of(&other, false).err().expect("that is another node's");
     assert!(error.contains("belongs to node"), "{error}");

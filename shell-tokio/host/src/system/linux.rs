@@ -46,7 +46,8 @@ pub fn try_sync_file_system(path: &Path) -> io::Result<bool> {
 
 /// Opens a directory for [`sync_file_system`]; `None` if that would not be reliable.
 pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
-    let (magic, system) = (rustix::fs::statfs(dir)?.f_type.into(), rustix::system::uname());
+    let magic = rustix::fs::statfs(dir)?.f_type.into();
+    let system = rustix::system::uname();
     let is_reliable = syncfs::is_reliable(magic, &system.release().to_string_lossy());
     is_reliable.then(|| File::open(dir)).transpose()
 }
@@ -220,7 +221,8 @@ mod tests {
     fn notifications_reach_abstract_sockets() {
         let name = format!("mews-test-{}", std::process::id());
         let manager = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap());
-        let (manager, mut state) = (manager.unwrap(), [0; 7]);
+        let manager = manager.unwrap();
+        let mut state = [0; 7];
         send_notification(format!("@{name}").as_ref(), "READY=1").unwrap();
         manager.recv(&mut state).unwrap();
         assert_eq!(&state, b"READY=1");

@@ -225,7 +225,8 @@ impl<R: Runtime> AcmeSession<R> {
         })?;
         let tls = load_connector(runtime).await?;
         let found = fetch_resource(runtime, &tls, directory).await?;
-        let (directory, account_url) = (parse_json(&found)?, account.url.clone());
+        let directory = parse_json(&found)?;
+        let account_url = account.url.clone();
         Ok(Self { runtime: runtime.clone(), tls, directory, key, random, account_url, nonce: None })
     }
 

@@ -140,7 +140,8 @@ impl FileCertificate {
                 last_warning = None;
                 continue;
             };
-            let (error, now) = (error.to_string(), Instant::now());
+            let error = error.to_string();
+            let now = Instant::now();
             let is_known = |(message, at): &(String, Instant)| {
                 *message == error && now < *at + WARNING_INTERVAL
             };
@@ -220,7 +221,8 @@ pub fn parse_certified_key(
     chain: &str,
     key: &str,
 ) -> Result<(Arc<CertifiedKey>, Validity), StartupError> {
-    let (files, paths) = ([chain.into(), key.into()], ["the chain", "the key"].map(Path::new));
+    let files = [chain.into(), key.into()];
+    let paths = ["the chain", "the key"].map(Path::new);
     parse_certificate(paths, files, &crypto_provider()).map(|loaded| (loaded.key, loaded.valid))
 }
 
@@ -339,7 +341,8 @@ mod tests {
     fn certificate_validity_dates_are_parsed() {
         // From 2050 on, the year has four digits.
         let [chain, key] = create_certificate(2050);
-        let (from, until) = (Timestamp(1_740_787_200_000), Timestamp(2_524_608_000_000));
+        let from = Timestamp(1_740_787_200_000);
+        let until = Timestamp(2_524_608_000_000);
         let (_, valid) = parse_certified_key(&chain, &key).expect("it is valid");
         assert_eq!(valid, Validity { from, until });
     }
@@ -365,7 +368,8 @@ mod tests {
             current: RwLock::new(current),
         };
         let until = || certificates.current.read().expect("not poisoned").valid.until;
-        let (now, before) = (Timestamp(1_800_000_000_000), until());
+        let now = Timestamp(1_800_000_000_000);
+        let before = until();
         for (files, error) in [
             ([&*expired[0], &*expired[1]], "the new certificate has expired"),
             ([&*last[0], &*first[1]], "it does not belong to the first certificate"),

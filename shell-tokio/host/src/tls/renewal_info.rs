@@ -44,7 +44,8 @@ pub fn find_certificate_id(chain: &str) -> Option<String> {
 /// `None` without a valid window.
 pub fn parse_renewal_info(document: &Value) -> Option<RenewalInfo> {
     let parse = |end| date::parse_iso8601(document["suggestedWindow"][end].as_str()?.as_bytes());
-    let (start, end) = (parse("start")?, parse("end")?);
+    let start = parse("start")?;
+    let end = parse("end")?;
     let explanation = document["explanationURL"].as_str().map(str::to_owned);
     (start < end).then_some(RenewalInfo { start, end, explanation, retry_after: None })
 }
@@ -78,7 +79,8 @@ mod tests {
             let info = json!({ "suggestedWindow": { "start": start, "end": end } });
             parse_renewal_info(&info).map(|info| (info.start.0, info.end.0))
         };
-        let (early, late) = ("1970-01-01T00:00:01Z", "1970-01-01T01:00:02.5+01:00");
+        let early = "1970-01-01T00:00:01Z";
+        let late = "1970-01-01T01:00:02.5+01:00";
         assert_eq!(parse(early, late), Some((1000, 2500)));
         assert_eq!([parse(late, early), parse(early, early), parse("soon", late)], [None; 3]);
     }

@@ -81,7 +81,8 @@ fn a_snapshot_under_load_restores_a_lost_database(binary: &Path) {
 /// The key of the node and its layout are lost, too.
 fn a_snapshot_restores_a_single_node_without_its_metadata_directory(binary: &Path) {
     let mut daemon = Daemon::start(binary);
-    let (dir, copies) = (daemon.shared_dir(), daemon.dir().join("copies"));
+    let dir = daemon.shared_dir();
+    let copies = daemon.dir().join("copies");
     let quickstart = crate::daemon::quickstart_args(dir.path());
     daemon.restart_with(
         &format!("metadata_snapshots_dir = {copies:?}"),
@@ -98,7 +99,8 @@ fn a_snapshot_restores_a_single_node_without_its_metadata_directory(binary: &Pat
     daemon.kill();
     fs::remove_dir_all(dir.path().join(plan::META_DIR)).expect("removed");
 
-    let (home, from) = (dir.path().display().to_string(), snapshot.display().to_string());
+    let home = dir.path().display().to_string();
+    let from = snapshot.display().to_string();
     let restored = run_to_exit(binary, &["restore", "--dir", &home, "--from", &from]);
     assert!(restored.status.success(), "{restored:?}");
     let text = expect_exit(binary, &quickstart.iter().map(String::as_str).collect::<Vec<_>>(), 1);

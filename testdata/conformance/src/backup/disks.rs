@@ -23,7 +23,8 @@ fn run_program(command: &mut Command) {
 impl MountedImage {
     fn create(mkfs: &str, kind: &str, mib: u64) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let (image, point) = (dir.path().join("image"), dir.path().join("disk"));
+        let image = dir.path().join("image");
+        let point = dir.path().join("disk");
         File::create(&image).and_then(|file| file.set_len(mib << 20)).expect("an image");
         fs::create_dir(&point).expect("a mount point");
         run_program(Command::new(mkfs).arg(&image));
@@ -52,7 +53,8 @@ fn random_store_is_restored_exactly_from_exfat() {
 #[test]
 #[ignore = "needs root"]
 fn secrets_are_not_stored_where_all_users_can_read_them() {
-    let (site, disk) = (Site::start(), MountedImage::create_exfat(16));
+    let site = Site::start();
+    let disk = MountedImage::create_exfat(16);
     site.expect(&["backup", disk.point.to_str().unwrap(), "--keys"], 1, "umask=077");
     assert!(!disk.point.join(".mews/runs/000001.keys.json").exists());
 }
@@ -61,7 +63,8 @@ fn secrets_are_not_stored_where_all_users_can_read_them() {
 #[ignore = "needs root"]
 fn full_disk_damages_no_earlier_run_and_a_shorter_keep_makes_room() {
     for disk in [MountedImage::create_exfat(32), MountedImage::create("mkfs.ext4", "ext4", 40)] {
-        let (site, backup) = (Site::start(), disk.point.to_str().unwrap());
+        let site = Site::start();
+        let backup = disk.point.to_str().unwrap();
         let write_objects = |byte| {
             (0..16).for_each(|at| site.bucket(BUCKET).put(&format!("{at}/file"), &[byte; 1 << 20]))
         };

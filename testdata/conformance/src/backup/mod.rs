@@ -111,8 +111,9 @@ fn write_photos(dir: &str) {
 
 fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(binary: &Path) {
     let site = Site::start_with(binary);
-    let (photos, backup, copy) =
-        (site.path("photos"), site.path("backup"), site.path("backup/photos"));
+    let copy = site.path("backup/photos");
+    let photos = site.path("photos");
+    let backup = site.path("backup");
     write_photos(&photos);
     site.expect(&["restore", &photos], 2, "add --yes");
     site.expect(&["restore", &photos, "--yes"], 0, "Copied 6 objects");
@@ -142,8 +143,10 @@ fn a_folder_of_photos_equals_its_backup_and_survives_the_deletion_of_everything(
 
 #[test]
 fn changed_tags_acls_and_locks_are_noticed_without_a_transfer() {
-    let (site, target) = (Site::start(), Site::start());
-    let (bucket, backup) = (site.create_bucket("locked"), site.path("backup"));
+    let site = Site::start();
+    let target = Site::start();
+    let bucket = site.create_bucket("locked");
+    let backup = site.path("backup");
     bucket.enable_object_lock();
     bucket.put("a", b"content");
     site.run_ok(&["backup", &backup]);
@@ -167,7 +170,8 @@ fn changed_tags_acls_and_locks_are_noticed_without_a_transfer() {
 #[test]
 fn restore_overwrites_nothing_newer_unless_told() {
     let site = Site::start();
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     ["docs/a", "docs/b", "other"].iter().for_each(|key| bucket.put(key, b"old"));
     site.run_ok(&["key", "create", "thief"]);
     site.run_ok(&["bucket", "allow", BUCKET, "--key", "thief", "--read"]);
@@ -197,8 +201,10 @@ fn restore_overwrites_nothing_newer_unless_told() {
 
 #[test]
 fn copy_of_a_multipart_object_gets_its_etag_back_which_no_client_can_choose() {
-    let (site, target) = (Site::start(), Site::start());
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let site = Site::start();
+    let target = Site::start();
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.upload_parts("parts", &[], &[vec![1; 20_000], vec![2; 5]]);
     bucket.send_ok("PUT", ("copy", ""), &[("x-amz-copy-source", &format!("{BUCKET}/parts"))], b"");
     bucket.send_ok(
@@ -217,7 +223,8 @@ fn copy_of_a_multipart_object_gets_its_etag_back_which_no_client_can_choose() {
 #[test]
 fn files_of_an_ordinary_folder_get_the_default_retention() {
     let site = Site::start();
-    let (bucket, photos) = (site.bucket(BUCKET), site.path("photos"));
+    let bucket = site.bucket(BUCKET);
+    let photos = site.path("photos");
     bucket.enable_object_lock();
     let rule =
         "<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
@@ -230,7 +237,8 @@ fn files_of_an_ordinary_folder_get_the_default_retention() {
 #[test]
 fn restore_undoes_delete_markers() {
     let site = Site::start();
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.set_versioning("Enabled");
     bucket.put("a", b"content");
     site.run_ok(&["backup", &backup]);
@@ -243,7 +251,8 @@ fn restore_undoes_delete_markers() {
 #[test]
 fn restore_reverts_no_later_decision() {
     let site = Site::start();
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     let tag = |value| {
         format!(
             "<Tagging><TagSet><Tag><Key>state</Key><Value>{value}</Value></Tag></TagSet></Tagging>"
@@ -266,7 +275,8 @@ fn restore_reverts_no_later_decision() {
 #[test]
 fn restore_into_an_emptied_bucket_does_not_publish_it_again() {
     let site = Site::start();
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.put("a", b"content");
     site.run_ok(&["bucket", "website", BUCKET, "--allow"]);
     site.run_ok(&["backup", &backup]);
@@ -280,7 +290,8 @@ fn restore_into_an_emptied_bucket_does_not_publish_it_again() {
 #[test]
 fn trial_restore_of_locked_objects_can_be_deleted() {
     let site = Site::start();
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.enable_object_lock();
     bucket.send_ok("PUT", ("a", ""), &[("x-amz-object-lock-legal-hold", "ON")], b"content");
     site.run_ok(&["backup", &backup]);
@@ -290,8 +301,10 @@ fn trial_restore_of_locked_objects_can_be_deleted() {
 
 #[test]
 fn damaged_older_version_does_not_keep_the_current_one_from_being_restored() {
-    let (site, target) = (Site::start(), Site::start());
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let site = Site::start();
+    let target = Site::start();
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.set_versioning("Enabled");
     ["old", "new"].iter().for_each(|content| bucket.put("a", content.as_bytes()));
     site.run_ok(&["backup", &backup]);
@@ -302,8 +315,10 @@ fn damaged_older_version_does_not_keep_the_current_one_from_being_restored() {
 
 #[test]
 fn token_that_only_reads_backs_up_despite_a_policy_and_keys_need_more() {
-    let (site, target) = (Site::start(), Site::start());
-    let (bucket, backup) = (site.create_bucket("closed"), site.path("backup"));
+    let site = Site::start();
+    let target = Site::start();
+    let bucket = site.create_bucket("closed");
+    let backup = site.path("backup");
     bucket.put("a", b"content");
     let deny = r#"{"Statement": {"Effect": "Deny", "Principal": "*", "Action": ["s3:GetObject", "s3:PutObject"], "Resource": "arn:aws:s3:::closed/*"}}"#;
     bucket.send_ok("PUT", ("", "policy="), &[], deny.as_bytes());
@@ -328,7 +343,8 @@ fn token_that_only_reads_backs_up_despite_a_policy_and_keys_need_more() {
 #[test]
 fn encrypted_objects_need_consent_once_and_those_with_a_client_key_are_named() {
     let site = Site::start();
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.send_ok("PUT", ("secret", ""), &[("x-amz-server-side-encryption", "AES256")], b"plain");
     site.expect(
         &["backup", &backup],
@@ -356,7 +372,8 @@ fn encrypted_objects_need_consent_once_and_those_with_a_client_key_are_named() {
 
 #[test]
 fn unmounted_foreign_and_busy_targets_are_refused() {
-    let (site, other) = (Site::start(), Site::start());
+    let site = Site::start();
+    let other = Site::start();
     let backup = site.path("backup");
     site.run_ok(&["backup", &backup]);
     other.expect(&["backup", &backup], 1, "another store");
@@ -376,8 +393,10 @@ fn unmounted_foreign_and_busy_targets_are_refused() {
 
 #[test]
 fn rot_is_found_without_the_cluster_and_never_restored() {
-    let (mut site, target) = (Site::start(), Site::start());
-    let (bucket, backup) = (site.bucket(BUCKET), site.path("backup"));
+    let mut site = Site::start();
+    let target = Site::start();
+    let bucket = site.bucket(BUCKET);
+    let backup = site.path("backup");
     bucket.put("whole", b"content");
     bucket.upload_parts("parts", &[], &[b"con".to_vec(), b"tent".to_vec()]);
     site.run_ok(&["backup", &backup]);
@@ -397,7 +416,8 @@ fn rot_is_found_without_the_cluster_and_never_restored() {
 #[test]
 fn repeated_backup_is_shown_and_missed_once_it_has_ended() {
     let site = Site::start();
-    let (backup, name) = (site.path("backup"), "nightly");
+    let backup = site.path("backup");
+    let name = "nightly";
     let wait_until = |is_done: &dyn Fn() -> bool| {
         let began = Instant::now();
         while !is_done() {
@@ -419,8 +439,8 @@ fn repeated_backup_is_shown_and_missed_once_it_has_ended() {
 #[test]
 fn backup_of_format_1_is_restored_and_continued() {
     let site = Site::start();
-    let (sample, backup) =
-        (concat!(env!("CARGO_MANIFEST_DIR"), "/../backup-format-1"), site.path("backup"));
+    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../backup-format-1");
+    let backup = site.path("backup");
     assert!(Command::new("cp").args(["-r", sample, &backup]).status().unwrap().success());
     site.expect(&["backup", "verify", &backup], 0, "Read 3 files");
     site.expect(&["restore", &backup, "--bucket", "photos", "--yes"], 0, "Copied 4 objects");

@@ -123,7 +123,8 @@ impl Dice {
 
 /// Makes one random change. `is_configured` tells whether the [`SETTINGS`] are in force.
 fn change_store(site: &Site, dice: &mut Dice, is_configured: bool) {
-    let (bucket, key) = (site.bucket(BUCKETS[dice.roll(BUCKETS.len())]), dice.draw_key());
+    let bucket = site.bucket(BUCKETS[dice.roll(BUCKETS.len())]);
+    let key = dice.draw_key();
     let mut headers: Vec<_> = OBJECT_HEADERS.into_iter().filter(|_| dice.roll(4) == 0).collect();
     headers
         .retain(|(name, _)| *name != "x-amz-acl" || bucket.name != "versioned" || !is_configured);
@@ -198,7 +199,8 @@ fn fill_store(site: &Site, dice: &mut Dice) {
 
 /// Restores into an empty store, once interrupted.
 fn assert_restores(backup: &str, options: &[&str], expected: &[String], dice: &mut Dice) {
-    let (target, restore) = (Site::start(), [&["restore", backup, "--yes"], options].concat());
+    let target = Site::start();
+    let restore = [&["restore", backup, "--yes"], options].concat();
     kill_after(target.command(&restore), dice.roll(1500));
     target.run_ok(&restore);
     let found = dump_store(&target, &BUCKETS);
@@ -224,13 +226,15 @@ pub fn check_seed(seed: u64, disk: &std::path::Path) {
     println!("seed {seed}");
     let [backup, export] =
         ["backup", "export"].map(|name| format!("{}/{name}-{seed}", disk.display()));
-    let (mut site, dice) = (Site::start(), &mut Dice(seed));
+    let mut site = Site::start();
+    let dice = &mut Dice(seed);
     let back_up = ["backup", &backup, "--yes"];
     fill_store(&site, dice);
     site.run_ok(&back_up);
     let first = dump_store(&site, &BUCKETS);
 
-    let (is_writing, mut writer_dice) = (AtomicBool::new(true), Dice(!seed));
+    let is_writing = AtomicBool::new(true);
+    let mut writer_dice = Dice(!seed);
     thread::scope(|scope| {
         scope.spawn(|| {
             for _ in (0..400).take_while(|_| is_writing.load(Ordering::Relaxed)) {

@@ -47,7 +47,8 @@ pub type ListedVersion = (String, String, bool);
 
 /// The text of each element with this name.
 pub fn find_elements<'a>(document: &'a str, name: &str) -> Vec<&'a str> {
-    let (start, end) = (format!("<{name}>"), format!("</{name}>"));
+    let start = format!("<{name}>");
+    let end = format!("</{name}>");
     document.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0)).collect()
 }
 
@@ -68,7 +69,9 @@ impl Bucket<'_> {
         signed.sort_unstable();
         let access = BucketAccess { bucket: self.name, ..DEFAULT_ACCESS };
         let target = access.presign(self.daemon, method, &format!("{key}?{query}"), &signed);
-        let (host, len, sum) = (self.daemon.s3(), body.len(), STANDARD.encode(digest::md5(body)));
+        let host = self.daemon.s3();
+        let len = body.len();
+        let sum = STANDARD.encode(digest::md5(body));
         let mut head =
             format!("{method} {target} HTTP/1.1\r\nhost: {host}\r\ncontent-length: {len}\r\n");
         head.extend((len > 0).then(|| format!("content-md5: {sum}\r\n")));
@@ -126,8 +129,8 @@ impl Bucket<'_> {
     /// The parts may be small, and their numbers have gaps.
     pub fn upload_parts(&self, key: &str, headers: &[(&str, &str)], parts: &[Vec<u8>]) {
         let created = self.send_ok("POST", (key, "uploads="), headers, b"");
-        let (upload, mut list) =
-            (format!("uploadId={}", find_elements(&created, "UploadId")[0]), String::new());
+        let upload = format!("uploadId={}", find_elements(&created, "UploadId")[0]);
+        let mut list = String::new();
         for (number, part) in (1..).step_by(2).zip(parts) {
             self.send_ok("PUT", (key, &format!("partNumber={number}&{upload}")), &[], part);
             let etag = hex::encode(digest::md5(part));
@@ -166,7 +169,9 @@ impl Bucket<'_> {
         object.headers.sort();
         let read =
             |attribute| self.send_ok("GET", (key, &format!("{attribute}=&{query}")), &[], b"");
-        let (tags, acl, sum) = (read("tagging"), read("acl"), digest::sha256_hex(&object.body));
+        let tags = read("tagging");
+        let acl = read("acl");
+        let sum = digest::sha256_hex(&object.body);
         format!(
             "{key:?}: {sum} {:?} {:?} {:?}",
             object.headers,

@@ -8,7 +8,8 @@ use crate::{lifecycle::expect_exit, programs};
 #[test]
 #[ignore = "runs a cluster"]
 fn nodes_are_replaced_and_added_under_load() {
-    let (tokio, smol) = (programs::mewsd, programs::mewsd_smol);
+    let tokio = programs::mewsd;
+    let smol = programs::mewsd_smol;
     let nodes = [(tokio(), "a"), (smol(), "b"), (tokio(), "c"), (smol(), "a"), (tokio(), "b")];
     let mut cluster = Cluster::start(&nodes);
     let mut written = WrittenObjects::default();

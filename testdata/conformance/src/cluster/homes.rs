@@ -15,7 +15,8 @@ const OBJECT_SIZE: usize = 2_000_000;
 #[test]
 #[ignore = "runs a cluster"]
 fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
-    let (tokio, smol) = (programs::mewsd, programs::mewsd_smol);
+    let tokio = programs::mewsd;
+    let smol = programs::mewsd_smol;
     let mut cluster = Cluster::start(&[(tokio(), "a"), (smol(), "b"), (tokio(), "c")]);
     let gateway = cluster.add_node(&smol());
     cluster.wait_for_peers(&[gateway]);
@@ -60,14 +61,16 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
 #[test]
 #[ignore = "runs a cluster"]
 fn botocore_gets_heartbeats_behind_a_slow_uplink() {
-    let (tokio, smol) = (programs::mewsd, programs::mewsd_smol);
+    let tokio = programs::mewsd;
+    let smol = programs::mewsd_smol;
     let cluster = Cluster::start(&[(tokio(), "a"), (smol(), "b"), (tokio(), "c")]);
     (0..3).for_each(|node| cluster.net.slow_down(node));
     let body: Vec<u8> =
         (0..OBJECT_SIZE / 1000).flat_map(|_| super::random_bytes::<1000>()).collect();
     for node in &cluster.nodes[..2] {
         assert_eq!(signed::put(node, "measures-the-line", &body).status, 200);
-        let (target, host) = (signed::presign_target(node, "PUT", "part", &[]), node.s3());
+        let target = signed::presign_target(node, "PUT", "part", &[]);
+        let host = node.s3();
         let mut stream = TcpStream::connect(host).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         let head = format!(

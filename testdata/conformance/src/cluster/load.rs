@@ -101,7 +101,8 @@ impl WrittenObjects {
 
     /// Writes and reads through each of these nodes while `meanwhile` runs: at least one object each.
     pub fn run_under_load(&mut self, by: &[&Daemon], name: &str, meanwhile: impl FnOnce()) {
-        let (over, all) = (AtomicBool::new(false), Mutex::new(Self::default()));
+        let over = AtomicBool::new(false);
+        let all = Mutex::new(Self::default());
         // Stops the threads after a panic, too. Otherwise the scope would wait for ever.
         struct StopLoadOnDrop<'a>(&'a AtomicBool);
         impl Drop for StopLoadOnDrop<'_> {
@@ -111,7 +112,8 @@ impl WrittenObjects {
         }
         thread::scope(|scope| {
             for (index, daemon) in by.iter().enumerate() {
-                let (over, all) = (&over, &all);
+                let over = &over;
+                let all = &all;
                 scope.spawn(move || {
                     let mut own = Self::default();
                     for round in 0.. {

@@ -85,7 +85,8 @@ impl ProxyNet {
         let net = self.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
-                let (client, net) = (client.expect("a connection"), net.clone());
+                let client = client.expect("a connection");
+                let net = net.clone();
                 thread::spawn(move || net.proxy_connection(&client, node, target));
             }
         });

@@ -54,7 +54,8 @@ pub(super) fn keep_clients_busy(cluster: &mut Cluster, meanwhile: impl FnOnce(&m
         for address in &addresses {
             let over = &over;
             scope.spawn(move || {
-                let (key, body) = (format!("restarted/{address}"), seeded_bytes(7, 100 << 10));
+                let key = format!("restarted/{address}");
+                let body = seeded_bytes(7, 100 << 10);
                 while !over.load(Ordering::Relaxed) {
                     send_with_retries(*address, "PUT", &key, &body);
                     assert!(

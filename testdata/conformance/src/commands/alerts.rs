@@ -27,7 +27,8 @@ fn start_receiver() -> (String, Receiver<(String, String)>) {
     thread::spawn(move || {
         for stream in listener.incoming() {
             let mut stream = BufReader::new(stream.expect("a connection"));
-            let (mut head, mut body) = (String::new(), String::new());
+            let mut head = String::new();
+            let mut body = String::new();
             while stream.read_line(&mut head).expect("a head") > 2 {}
             let len = head.lines().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
             (&mut stream).take(len.unwrap_or(0)).read_to_string(&mut body).expect("a body");
@@ -47,7 +48,8 @@ fn start_receiver() -> (String, Receiver<(String, String)>) {
 }
 
 fn each_service_gets_its_documented_format(binary: &Path) {
-    let (cli, (url, receiver)) = (&CliRunner::start(binary), start_receiver());
+    let cli = &CliRunner::start(binary);
+    let (url, receiver) = start_receiver();
     cli.expect_err(&["alert", "test"], 1, "mews alert add URL");
     for format in ["ntfy", "slack", "discord", "json", "heartbeat"] {
         cli.run_ok(&[
@@ -70,8 +72,8 @@ fn each_service_gets_its_documented_format(binary: &Path) {
         assert!(head.contains("content-type: application/json\r\n"), "{head}");
         serde_json::from_str::<Value>(body).expect("JSON")
     };
-    let (title, (head, text)) =
-        (format!("Mews test: from {}", cli.node_name()), find("POST /ntfy "));
+    let title = format!("Mews test: from {}", cli.node_name());
+    let (head, text) = find("POST /ntfy ");
     for header in [&format!("x-title: {title}"), "x-priority: 3", "authorization: Bearer tk"] {
         assert!(head.lines().any(|line| line == header), "{head}");
     }

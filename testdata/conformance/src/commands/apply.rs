@@ -121,7 +121,8 @@ fn apply_makes_only_the_missing_changes(binary: &Path) {
 fn apply_creates_the_first_layout(binary: &Path) {
     let dir = Arc::new(tempfile::tempdir().expect("a temporary directory"));
     let place = dir.path().display().to_string();
-    let (config, cluster) = (format!("{place}/mews.toml"), format!("{place}/cluster.toml"));
+    let config = format!("{place}/mews.toml");
+    let cluster = format!("{place}/cluster.toml");
     let text = format!(
         r#"
         metadata_dir = "{place}/meta"

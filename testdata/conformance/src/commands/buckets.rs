@@ -127,7 +127,8 @@ fn anonymous_status(cli: &CliRunner, method: &str, target: &str) -> u16 {
 
 fn public_buckets_allow_only_anonymous_reads(binary: &Path) {
     let cli = &CliRunner::start(binary);
-    let (object, other) = (format!("/{BUCKET}/img/cat"), format!("/{BUCKET}/cat"));
+    let object = format!("/{BUCKET}/img/cat");
+    let other = format!("/{BUCKET}/cat");
     assert_eq!(signed::put(&cli.daemon, "img/cat", b"miaow").status, 200);
     assert_eq!(signed::put(&cli.daemon, "cat", b"miaow").status, 200);
     assert_eq!(anonymous_status(cli, "GET", &object), 403);

@@ -23,7 +23,8 @@ fn the_log_and_the_history_name_who_did_what(binary: &Path) {
 
     let body = "<Delete><Object><Key>letter.txt</Key></Object></Delete>";
     let target = signed::presign_target(&cli.daemon, "POST", "?delete=", &[]);
-    let (host, len) = (cli.daemon.s3(), body.len());
+    let host = cli.daemon.s3();
+    let len = body.len();
     let fields = format!(
         "Host: {host}\r\nContent-Length: {len}\r\nContent-MD5: Z1M0pr1o0b5Xy2J3ArnG9Q==\r\nX-Forwarded-For: 192.0.2.7"
     );

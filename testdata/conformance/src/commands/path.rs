@@ -47,7 +47,8 @@ fn the_readme_creates_a_read_only_key(binary: &Path) {
         let line = text[0].lines().find_map(|line| line.strip_prefix(name));
         line.unwrap_or_else(|| panic!("no {name}:\n{}", text[0])).trim().to_owned()
     };
-    let (id, secret) = (field("access key"), field("secret key"));
+    let id = field("access key");
+    let secret = field("secret key");
     let reader = BucketAccess { id: &id, secret: &secret, bucket: "default" };
     assert_eq!(reader.send(&daemon, "GET", "", b"").status, 200, "it lists");
     assert_eq!(reader.send(&daemon, "GET", "none", b"").status, 404, "it reads");

@@ -59,7 +59,8 @@ fn packaged_node_stores_objects_after_one_command() {
     assert!(output.status.success(), "{output:?}");
     let text = String::from_utf8_lossy(&output.stdout);
     let find = |prefix| text.lines().find_map(|line| line.strip_prefix(prefix)).expect(prefix);
-    let (id, secret) = (find("export AWS_ACCESS_KEY_ID="), find("export AWS_SECRET_ACCESS_KEY="));
+    let id = find("export AWS_ACCESS_KEY_ID=");
+    let secret = find("export AWS_SECRET_ACCESS_KEY=");
     let owner = BucketAccess { id, secret, bucket: "default" };
     assert_eq!(owner.send(&daemon, "PUT", "first", b"object").status, 200);
 

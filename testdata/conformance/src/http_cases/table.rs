@@ -162,7 +162,8 @@ pub(super) fn expand_template(text: &str, named: &dyn Fn(&str) -> Option<String>
     let mut rest = text;
     while let Some(start) = rest.find('{') {
         let len = rest[start..].find('}').expect("braces are closed");
-        let (before, inside) = (&rest[..start], &rest[start + 1..start + len]);
+        let before = &rest[..start];
+        let inside = &rest[start + 1..start + len];
         out.extend(decode_escapes(before));
         if let Some((count, piece)) = parse_repeat(inside) {
             out.extend(decode_escapes(piece).repeat(count));

@@ -19,7 +19,9 @@ fn send_with(daemon: &Daemon, line: &str, fields: &[(&str, &str)], body: &str) -
     let target = signed::presign_target(daemon, method, key, fields);
     let fields: String =
         fields.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    let (host, len, md5) = (daemon.s3(), body.len(), STANDARD.encode(digest::md5(body.as_bytes())));
+    let host = daemon.s3();
+    let len = body.len();
+    let md5 = STANDARD.encode(digest::md5(body.as_bytes()));
     let mut connection = RawConnection::try_connect(host).expect("the daemon listens");
     let head = format!("Host: {host}\r\nContent-Length: {len}\r\nContent-MD5: {md5}\r\n{fields}");
     connection.send(format!("{method} {target} HTTP/1.1\r\n{head}\r\n{body}").as_bytes());

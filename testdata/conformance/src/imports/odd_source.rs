@@ -76,7 +76,8 @@ impl MockBucket {
         {
             let number = query.strip_prefix("partNumber=").and_then(|it| it.parse::<usize>().ok());
             let body = number.map_or(object.parts.concat(), |it| object.parts[it - 1].to_owned());
-            let (etag, date) = (object.etag(), "Wed, 01 Jan 2020 00:00:00 GMT");
+            let etag = object.etag();
+            let date = "Wed, 01 Jan 2020 00:00:00 GMT";
             let fields = format!("etag: \"{etag}\"\r\nlast-modified: {date}\r\n{}", object.fields);
             (object.refusal.max(200), fields, body)
         } else {
@@ -94,7 +95,8 @@ fn serve_connection(mut stream: TcpStream, bucket: &Mutex<MockBucket>) {
             return;
         }
         let (status, fields, body) = bucket.lock().expect("no panic").answer_request(&head);
-        let (len, body) = (body.len(), if head.starts_with("HEAD") { "" } else { &body });
+        let len = body.len();
+        let body = if head.starts_with("HEAD") { "" } else { &body };
         let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {len}\r\n{fields}\r\n{body}");
         if stream.write_all(answer.as_bytes()).is_err() {
             return;
@@ -111,7 +113,8 @@ struct MockImport {
 impl MockImport {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let (source, bucket) = (listener.local_addr().expect("an address"), Arc::default());
+        let source = listener.local_addr().expect("an address");
+        let bucket = Arc::default();
         let shared: Arc<Mutex<MockBucket>> = Arc::clone(&bucket);
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {

@@ -70,7 +70,9 @@ fn kill_under_load(binary: &Path, rounds: usize) {
         let kill_delay = Duration::from_millis(random.range(10, 500));
         thread::scope(|scope| {
             for keys in &mut writers {
-                let (daemon, counts, random) = (&daemon, &counts, XorShift::new(random.next()));
+                let daemon = &daemon;
+                let counts = &counts;
+                let random = XorShift::new(random.next());
                 scope.spawn(move || writer::write_until_killed(daemon, keys, random, counts));
             }
             thread::sleep(kill_delay);

@@ -61,7 +61,8 @@ fn put_object(
     keys: &[KeyModel],
     random: &mut XorShift,
 ) -> WriteOutcome {
-    let (at, blob) = (pick_key(keys, random), random_blob(random));
+    let at = pick_key(keys, random);
+    let blob = random_blob(random);
     let response = client.send("PUT", &keys[at].name, &[], &blob.bytes());
     (Some(blob), expect_status(response, 200).is_some(), at)
 }
@@ -82,7 +83,8 @@ fn copy_object(
     keys: &[KeyModel],
     random: &mut XorShift,
 ) -> WriteOutcome {
-    let (at, from) = (pick_key(keys, random), pick_key(keys, random));
+    let at = pick_key(keys, random);
+    let from = pick_key(keys, random);
     let known =
         keys[from].acknowledged.filter(|_| keys[from].unacknowledged.is_empty() && from != at);
     let Some(blob) = known else { return put_object(client, keys, random) };
@@ -97,7 +99,8 @@ fn upload_multipart(
     keys: &[KeyModel],
     random: &mut XorShift,
 ) -> WriteOutcome {
-    let (at, blob) = (pick_key(keys, random), random_blob(random));
+    let at = pick_key(keys, random);
+    let blob = random_blob(random);
     let name = &keys[at].name;
     // Nothing changes before the completion.
     let unchanged = (keys[at].acknowledged, false, at);

@@ -62,8 +62,9 @@ fn one_tenant_cannot_take_all_admin_connections(binary: &Path) {
         (0..ADMIN_CONNECTIONS_MAX).map(|_| hold_connection(daemon, &signed)).collect()
     };
     let health = "GET /health HTTP/1.1\r\nHost: admin\r\n\r\n";
-    let (_before, mut monitor, _after) =
-        (fill_port(), hold_connection(daemon, health), fill_port());
+    let _before = fill_port();
+    let mut monitor = hold_connection(daemon, health);
+    let _after = fill_port();
     monitor.send(health.as_bytes());
     assert_eq!(monitor.response(false, WAIT_TIMEOUT).expect("it has its share").status, 200);
     assert!(count_refused(daemon, "admin", "limit") >= 2.0);

@@ -124,7 +124,8 @@ impl BucketClient<'_> {
         } else {
             format!("Content-MD5: {}\r\n", STANDARD.encode(md5(body)))
         };
-        let (host, length) = (self.daemon.s3(), body.len());
+        let host = self.daemon.s3();
+        let length = body.len();
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}{digest}Content-Length: {length}\r\nConnection: close\r\n\r\n"
         );

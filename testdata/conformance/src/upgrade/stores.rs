@@ -36,7 +36,8 @@ test_both_daemons! {
 
 /// The files below a folder, relative to it.
 pub fn list_files(folder: &Path) -> Vec<PathBuf> {
-    let (mut files, mut folders) = (Vec::new(), vec![folder.to_owned()]);
+    let mut files = Vec::new();
+    let mut folders = vec![folder.to_owned()];
     while let Some(next) = folders.pop() {
         for entry in fs::read_dir(next).expect("a readable folder") {
             let path = entry.expect("a readable folder").path();
@@ -91,7 +92,8 @@ pub fn unpack_store(release: Release) -> Arc<TempDir> {
 
 /// Writes a configuration with these further options. Returns the arguments that start a daemon with it.
 fn write_config(dir: &Path, options: &str) -> Vec<String> {
-    let (home, config) = (dir.display(), dir.join("mews.toml"));
+    let home = dir.display();
+    let config = dir.join("mews.toml");
     let text = format!(
         r#"
         metadata_dir = "{home}/meta"

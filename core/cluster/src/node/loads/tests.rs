@@ -20,7 +20,8 @@ impl Reader {
     fn ask(&mut self, block: u8, asked: &[NodeId]) -> Option<NodeId> {
         let view = View::single(NodeId([9; 32]), 1, Config::default());
         let candidates = [FAST, THIN].into_iter().filter(|node| !asked.contains(node)).collect();
-        let (block, asked) = (Hash([block; 32]), asked.to_vec());
+        let block = Hash([block; 32]);
+        let asked = asked.to_vec();
         let query = SourceQuery { block, bytes: 1000, lane: Lane::Long, asked, candidates };
         let fast = Rate { bytes_per_second: 1000, at: self.now };
         let measured = |node| Some(if node == FAST { fast } else { self.thin });

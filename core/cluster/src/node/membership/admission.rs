@@ -55,7 +55,8 @@ impl Membership {
             log::info!("node {id} is up");
             self.needs_sync = true;
         } else if peer.is_admitted && !is_admitted {
-            (peer.last_seen, peer.down_since) = (now.wall, now.mono);
+            peer.last_seen = now.wall;
+            peer.down_since = now.mono;
         }
         peer.is_admitted = is_admitted;
     }
@@ -77,7 +78,8 @@ impl Membership {
     pub(in crate::node) fn explain_refusal(&self, id: NodeId) -> Option<String> {
         let peer = self.peers.get(&id).filter(|peer| self.is_below_level(peer))?;
         let name = format_node_name(id, peer.hostname.as_deref());
-        let (level, required) = (peer.level?, self.required_level);
+        let level = peer.level?;
+        let required = self.required_level;
         let advice = if level < Level::OLDEST_PEER {
             "which cannot share a cluster with later releases; stop all nodes, upgrade them, then start them".to_owned()
         } else {
@@ -95,7 +97,8 @@ impl Membership {
         self.peers.entry(id).and_modify(|peer| peer.backoff.retry_at = retry_at);
         for bootstrap in &mut self.bootstrap {
             if bootstrap.expected.or(bootstrap.last_peer) == Some(id) {
-                (bootstrap.backoff.retry_at, bootstrap.error) = (retry_at, Some(reason.clone()));
+                bootstrap.backoff.retry_at = retry_at;
+                bootstrap.error = Some(reason.clone());
             }
         }
     }

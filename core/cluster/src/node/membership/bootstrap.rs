@@ -45,7 +45,8 @@ impl Membership {
         match self.bootstrap.iter_mut().find(same) {
             Some(bootstrap) => {
                 // Earlier results do not answer the new request.
-                (bootstrap.backoff, bootstrap.error) = (DialBackoff::default(), None);
+                bootstrap.backoff = DialBackoff::default();
+                bootstrap.error = None;
                 bootstrap.last_peer = bootstrap.last_peer.filter(|met| *met != self.me);
             }
             None => self.bootstrap.push(Bootstrap { address, expected, ..Bootstrap::default() }),

@@ -65,12 +65,14 @@ impl Membership {
             }
             DialTarget::Bootstrap(index) => {
                 let bootstrap = &mut self.bootstrap[index];
-                (bootstrap.dialling, bootstrap.last_peer) = (false, Some(peer));
+                bootstrap.dialling = false;
+                bootstrap.last_peer = Some(peer);
                 bootstrap.error = None;
             }
             DialTarget::Relayed { relay, leg, .. } => {
                 let mut relayed = Link::new(peer, protocol, leg.is_dialer, address, now.mono);
-                (relayed.relay, relayed.segment_size) = (Some(relay), attempt.segment_size);
+                relayed.relay = Some(relay);
+                relayed.segment_size = attempt.segment_size;
                 return self.insert_link(link, relayed, now, effects);
             }
         }
@@ -92,7 +94,8 @@ impl Membership {
             DialTarget::Bootstrap(index) => {
                 log::debug!("{} is the address of this node itself", attempt.address);
                 let bootstrap = &mut self.bootstrap[index];
-                (bootstrap.dialling, bootstrap.last_peer) = (false, Some(self.me));
+                bootstrap.dialling = false;
+                bootstrap.last_peer = Some(self.me);
                 let backoff = &mut bootstrap.backoff;
                 backoff.record_failure_capped(SELF_DIAL_BACKOFF_MAX, now.mono, 1, &mut self.seed);
             }
@@ -117,7 +120,8 @@ impl Membership {
             }
             DialTarget::Bootstrap(index) => {
                 let bootstrap = &mut self.bootstrap[index];
-                (bootstrap.dialling, bootstrap.error) = (false, Some(reason.to_owned()));
+                bootstrap.dialling = false;
+                bootstrap.error = Some(reason.to_owned());
                 bootstrap.backoff.record_failure(now.mono, 1, &mut self.seed);
                 if bootstrap.backoff.failures == FAILURES_UNTIL_DOWN {
                     log::warn!("cannot reach a node at {}: {reason}; retrying", attempt.address);

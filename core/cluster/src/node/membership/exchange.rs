@@ -147,7 +147,8 @@ impl Membership {
     ) {
         let Some(id) = self.peer_of(link) else { return };
         let (gossip, payload) = self.build_gossip(id, now, summary);
-        let (reported_missed, progress) = (gossip.missed_write, gossip.info.progress);
+        let reported_missed = gossip.missed_write;
+        let progress = gossip.info.progress;
         let message = rpc::encode_request(&Request::Gossip(Box::new(gossip)), payload);
         let effect = effects.call(link, message, GOSSIP_TIMEOUT);
         let exchange =
@@ -186,7 +187,8 @@ impl Membership {
             info.disks.clear();
         }
         if level < Feature::Notices.level() {
-            (info.notices, info.network) = (Notices::default(), Network::default());
+            info.notices = Notices::default();
+            info.network = Network::default();
         }
         let names_machines = level >= Feature::MachineIdentity.level();
         let known = |id: NodeId| {
@@ -272,7 +274,8 @@ impl Membership {
             self.save_by(now.mono);
         }
         let level = Level::of_protocol(protocol).unwrap_or(gossip.info.level_of_protocol_1());
-        let (boot, is_recovering) = (gossip.info.boot, gossip.info.recovering);
+        let boot = gossip.info.boot;
+        let is_recovering = gossip.info.recovering;
         let is_comparing = gossip.info.network.is_comparing;
         let before = self.peers.get_mut(&peer)?.info.replace(gossip.info);
         // Syncs have skipped it while it was recovering, or during a restart that no connection has shown.
@@ -300,7 +303,8 @@ impl Membership {
         if entry.clock.is_none_or(|known| known.distance_to(theirs) >= CLOCK_JUMP_MIN) {
             entry.gossiped_at = None;
         }
-        (entry.foreign_cluster, entry.digest) = (None, Some(gossip.history_digest));
+        entry.foreign_cluster = None;
+        entry.digest = Some(gossip.history_digest);
         entry.layouts_hash = gossip.layouts_hash;
         entry.own_duplicates = gossip.duplicates.into_iter().take(MACHINES_MAX).collect();
         let has_lost_rows = self.progress.handle_peer_report(gossip.receiver_progress);
@@ -348,7 +352,9 @@ impl Membership {
             Err(error) => {
                 log::debug!("no answer of node {peer} to gossip: {error}");
                 // The message may not have arrived.
-                (entry.sent_digest, entry.has_peer_list, entry.gossiped_at) = (None, false, None);
+                entry.sent_digest = None;
+                entry.has_peer_list = false;
+                entry.gossiped_at = None;
                 return None;
             }
         };

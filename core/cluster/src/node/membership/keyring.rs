@@ -75,8 +75,8 @@ impl Membership {
             }
         }
         if self.keyring.file.keyring != before.keyring {
-            (self.keyring.digest, self.keyring.has_news) =
-                (self.keyring.file.keyring.digest(), true);
+            self.keyring.digest = self.keyring.file.keyring.digest();
+            self.keyring.has_news = true;
             self.urgent_peers.extend(self.links.list_peers());
         }
         self.keyring.is_dirty |= self.keyring.file != before;
@@ -97,8 +97,8 @@ impl Membership {
         };
         if let Err(reason) = result {
             log::error!("cannot save the keyring: {reason}; retrying");
-            (self.keyring.is_dirty, self.keyring.retry_at) =
-                (true, now.mono.after(SAVE_RETRY_DELAY));
+            self.keyring.is_dirty = true;
+            self.keyring.retry_at = now.mono.after(SAVE_RETRY_DELAY);
         } else {
             let me = self.me;
             self.change_keyring(now, effects, |file| file.keyring.record_saved(me, &saved));
@@ -121,7 +121,8 @@ impl Membership {
                 || self.change_keyring(now, effects, |file| file.keyring.merge(theirs)).is_err()
         });
         let Some(peer) = self.peers.get_mut(&id) else { return false };
-        (peer.keyring_digest, peer.has_rival_ban) = (gossip.keyring_digest, is_rival);
+        peer.keyring_digest = gossip.keyring_digest;
+        peer.has_rival_ban = is_rival;
         if is_rival {
             self.update_admission(id, now);
         }

@@ -339,14 +339,18 @@ impl Membership {
         log::debug!("connected to {peer} at {}", link.address);
         self.links.insert(id, link);
         let entry = self.peers.entry(peer).or_insert_with(|| PeerState::new(now));
-        (entry.address_index, entry.relays_asked, entry.gossiped_at) = (0, 0, None);
+        entry.address_index = 0;
+        entry.relays_asked = 0;
+        entry.gossiped_at = None;
         entry.dial_errors.clear();
         let expected =
             self.bootstrap.iter_mut().filter(|bootstrap| bootstrap.expected == Some(peer));
         expected.for_each(|bootstrap| bootstrap.error = None);
         if !was_up {
             // It may have restarted without its state.
-            (entry.digest, entry.sent_digest, entry.has_peer_list) = (None, None, false);
+            entry.digest = None;
+            entry.sent_digest = None;
+            entry.has_peer_list = false;
         }
         if let Some(level) = Level::of_protocol(protocol) {
             self.record_level(peer, level, now);
@@ -380,20 +384,27 @@ impl Membership {
         if !is_up {
             if std::mem::take(&mut entry.is_admitted) {
                 log::info!("node {peer} is down: {reason}");
-                (entry.last_seen, entry.down_since) = (now.wall, now.mono);
+                entry.last_seen = now.wall;
+                entry.down_since = now.mono;
                 // It may have ended before its last writes have reached this node.
                 self.needs_sync = true;
             }
-            (entry.rtt, entry.clock_skew, entry.clock, entry.pending_gossip) =
-                (None, None, None, None);
-            (entry.keyring_digest, entry.has_rival_ban) = (None, false);
-            (entry.side, entry.own_duplicates) = (PeerSide::Unknown, Vec::new());
+            entry.rtt = None;
+            entry.clock_skew = None;
+            entry.clock = None;
+            entry.pending_gossip = None;
+            entry.keyring_digest = None;
+            entry.has_rival_ban = false;
+            entry.side = PeerSide::Unknown;
+            entry.own_duplicates = Vec::new();
         }
         if !is_up && relay.is_some() {
             // The relay may have ended, and the direct path may have recovered since the last attempt.
-            (entry.backoff, entry.address_index) = (DialBackoff::default(), 0);
+            entry.backoff = DialBackoff::default();
+            entry.address_index = 0;
         } else if !is_up || (relay.is_none() && !self.links.is_direct(peer)) {
-            let (lifetime, seed) = (now.mono.since(since), &mut self.seed);
+            let lifetime = now.mono.since(since);
+            let seed = &mut self.seed;
             entry.backoff.record_disconnect(lifetime, now.mono, seed);
             for bootstrap in
                 self.bootstrap.iter_mut().filter(|bootstrap| bootstrap.last_peer == Some(peer))

@@ -66,8 +66,8 @@ impl Membership {
         self.describe_self(now);
         // An older reply of this node may arrive after the update. So repeat the update once all replies have timed
         // out.
-        let (changed, repeat_at) =
-            (self.announcement.changed_at, self.announcement.changed_at.after(GOSSIP_TIMEOUT));
+        let changed = self.announcement.changed_at;
+        let repeat_at = self.announcement.changed_at.after(GOSSIP_TIMEOUT);
         let wanted = if now.mono >= repeat_at { repeat_at } else { changed };
         let is_outdated = |peer: &PeerState| {
             if peer.is_on_other_side() {
@@ -93,7 +93,9 @@ fn round_figures(mut info: NodeInfo) -> NodeInfo {
         *space = Space { total: space.total / SPACE_GRANULARITY, available };
     }
     for disk in &mut info.disks {
-        (disk.total, disk.available, disk.verified_at) = (0, 0, None);
+        disk.total = 0;
+        disk.available = 0;
+        disk.verified_at = None;
     }
     for line in &mut info.network.lines {
         line.rtt_micros = line.rtt_micros.map(|_| 0);

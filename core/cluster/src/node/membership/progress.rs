@@ -44,7 +44,8 @@ pub(in crate::node) struct ProgressCounter {
 
 impl ProgressCounter {
     pub(super) fn restore_count(&mut self, count: u64) {
-        (self.count, self.at_start) = (count, count);
+        self.count = count;
+        self.at_start = count;
     }
 
     pub(super) fn count(&self) -> u64 {
@@ -95,7 +96,8 @@ impl Membership {
     /// Saves the file of peers.
     pub(super) fn save_peers(&mut self, effects: &mut Effects) {
         self.save_at = None;
-        let (file, bytes) = (StateFile::Peers, self.encode_peers());
+        let file = StateFile::Peers;
+        let bytes = self.encode_peers();
         let save = effects.push(NodeEffect::Save { file, bytes });
         self.progress.saving.insert(save, self.progress.count);
     }

@@ -105,7 +105,8 @@ impl Membership {
             };
             peer.relays_asked += 1;
             if peer.relays_asked >= relays.len() {
-                (peer.relays_asked, peer.relay_at) = (0, now.mono.after(DIAL_BACKOFF.max));
+                peer.relays_asked = 0;
+                peer.relay_at = now.mono.after(DIAL_BACKOFF.max);
             }
             self.ask_relay(*relay, id, effects);
         }

@@ -97,7 +97,8 @@ impl Membership {
             }
             let relay = others[peer.relays_asked % others.len()];
             peer.move_at = now.mono.after(MOVE_BACKOFF.delay(peer.moves));
-            (peer.moves, peer.relays_asked) = (peer.moves + 1, peer.relays_asked + 1);
+            peer.moves = peer.moves + 1;
+            peer.relays_asked = peer.relays_asked + 1;
             self.ask_relay(relay, id, effects);
         }
         self.probe_next_relay(now, effects);
@@ -181,7 +182,8 @@ impl Membership {
             return;
         };
         // The rates were those of the old path.
-        (peer.relay, peer.rates) = (link.relay, Rates::default());
+        peer.relay = link.relay;
+        peer.rates = Rates::default();
         match link.relay {
             Some(relay) => log::info!("node {id} is reached through node {relay}"),
             None => log::info!("node {id} is reached directly"),

@@ -196,7 +196,8 @@ proptest! {
         pace in proptest::sample::select(&Pace::ALL[..]),
         all in vec(arbitrary_event(), 0..200),
     ) {
-        let (mut machine, mut again) = (TestPacer::new(), TestPacer::new());
+        let mut machine = TestPacer::new();
+        let mut again = TestPacer::new();
         for (wait, what) in all {
             machine.advance_time(Duration::from_millis(wait));
             again.now = machine.now;
@@ -216,7 +217,8 @@ proptest! {
                         (_, WorkKind::Backlog | WorkKind::Recovery) => REST_BACKLOG_MAX,
                         (_, WorkKind::Maintenance) => REST_MAX,
                     };
-                    let (mut rested, mut asked) = (Duration::ZERO, 0);
+                    let mut rested = Duration::ZERO;
+                    let mut asked = 0;
                     loop {
                         let ask = RestQuery { work, took: Duration::from_millis(took), rested };
                         let turn = machine.pacer.compute_rest(machine.now, pace, requests, ask);

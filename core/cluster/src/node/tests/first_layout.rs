@@ -73,7 +73,8 @@ fn active_layout_overrides_the_configured_replication_factor() {
 #[test]
 fn staging_a_role_for_an_unknown_node_needs_force() {
     let mut node = create_node(3, true);
-    let (met, mistyped) = (NodeId([8; 32]), NodeId([9; 32]));
+    let met = NodeId([8; 32]);
+    let mistyped = NodeId([9; 32]);
     let stage = |id, force| {
         let roles = vec![(id, Some(layouts::default_role(1 << 40)))];
         Command::Stage { roles, parameters: None, force }

@@ -165,7 +165,8 @@ fn a_lost_node_that_returns_alone_adopts_the_recovery_and_is_not_drained() {
         net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 2, 3], version));
         let mut status = net.node(2).status(net.clock(2));
         for node in &mut status.nodes {
-            (node.handed_over, node.network.is_comparing) = (Some(version), false);
+            node.handed_over = Some(version);
+            node.network.is_comparing = false;
             node.missing.get_or_insert_default().version = version;
         }
         let returned = status.nodes.iter().find(|node| node.id == host_id(0)).unwrap();

@@ -48,7 +48,8 @@ fn two_machines_with_one_id_are_refused_and_named_until_one_stops() {
     // The copy has counted fewer starts than the original, as many, or more.
     for (restarts, copy_restarts) in [(1, 0), (0, 0), (0, 1)] {
         let mut net = start_with_spare();
-        (net.machines[3].id, net.machines[3].saved) = (host_id(2), net.machines[2].saved.clone());
+        net.machines[3].saved = net.machines[2].saved.clone();
+        net.machines[3].id = host_id(2);
         for (host, count) in [(2, restarts), (3, copy_restarts)] {
             for _ in 0..count {
                 net.stop(host);
@@ -88,7 +89,8 @@ fn a_node_that_restarts_or_moves_is_no_duplicate() {
     net.start(2);
     run_without_duplicates(&mut net);
     // A backup with fewer starts replaces it at another address, while its connections still look alive.
-    (net.machines[3].id, net.machines[3].saved) = (host_id(2), net.machines[2].saved.clone());
+    net.machines[3].saved = net.machines[2].saved.clone();
+    net.machines[3].id = host_id(2);
     net.lose_power(2);
     net.start(3);
     run_without_duplicates(&mut net);

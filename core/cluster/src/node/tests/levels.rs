@@ -215,7 +215,8 @@ fn removed_node_blocks_the_level_upgrade_until_drained() {
     // Every sync of this network fails, and so begins the catching up again.
     for host in [0, 1].repeat(100) {
         net.with_node(host, |node, _| {
-            (node.membership.needs_sync, node.catch_up) = (false, CatchUpState::CaughtUp);
+            node.membership.needs_sync = false;
+            node.catch_up = CatchUpState::CaughtUp;
         });
         net.run_for(SECOND / 20);
     }
@@ -292,7 +293,8 @@ fn a_node_of_the_first_release_is_refused_with_the_advice_to_stop_all() {
 
 #[test]
 fn only_gossip_passes_until_the_release_of_a_peer_is_known() {
-    let (mut node, now) = (crate::testing::create_single_node(Now::default()), Now::default());
+    let mut node = crate::testing::create_single_node(Now::default());
+    let now = Now::default();
     // As if its earlier process, of this release, had lost its power.
     node.accept_link(now, host_id(1), NEW_LEVEL.protocol(), "host:1".to_owned());
     assert!(node.link_to(host_id(1)).is_some());

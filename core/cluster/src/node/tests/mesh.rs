@@ -355,8 +355,8 @@ fn the_end_of_a_relayed_connection_causes_a_direct_attempt_at_once() {
     net.run_for(SECOND * 300);
     let relayed = net.with_node(1, |node, now| {
         let links = &mut node.membership.links;
-        let (id, mut link) =
-            (links.allocate_id(), Link::new(host_id(0), 1, true, "relay:1".to_owned(), now.mono));
+        let id = links.allocate_id();
+        let mut link = Link::new(host_id(0), 1, true, "relay:1".to_owned(), now.mono);
         link.relay = Some(host_id(2));
         links.insert(id, link);
         id

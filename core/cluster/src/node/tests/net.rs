@@ -170,7 +170,8 @@ impl Net {
         assert!(machine.node.is_none(), "it is running");
         machine.boot += 1;
         let mut key = [0; 32];
-        (key[0], key[1]) = (u8::try_from(host).unwrap(), u8::try_from(machine.boot).unwrap());
+        key[0] = u8::try_from(host).unwrap();
+        key[1] = u8::try_from(machine.boot).unwrap();
         let setup = Setup {
             id: machine.id,
             boot: machine.boot,
@@ -370,8 +371,8 @@ impl Net {
             machine.syncing = wanted;
             // Like the sync job: syncs the newest layout, and notes the version acknowledged at its start.
             let node = self.node(host);
-            let (version, acknowledged) =
-                (node.view().ring.version(), node.layouts.acknowledged_version());
+            let version = node.view().ring.version();
+            let acknowledged = node.layouts.acknowledged_version();
             self.schedule_event(
                 SYNC_DURATION,
                 host,
@@ -430,7 +431,8 @@ impl Net {
             return self
                 .with_node(from.0, |node, now| node.handle_link_down(now, from.1, "nobody there"));
         };
-        let (me, peer) = (self.machines[from.0].id, self.machines[host].id);
+        let me = self.machines[from.0].id;
+        let peer = self.machines[host].id;
         if self.node(host).keyring().locks_out(me) {
             return self
                 .with_node(from.0, |node, now| node.handle_link_down(now, from.1, "refused"));
@@ -462,7 +464,8 @@ impl Net {
             NetEvent::LegsJoined { ends: [one, other] } => {
                 self.wires.extend([(one, other), (other, one)]);
                 for ((host, link), peer) in [(one, other.0), (other, one.0)] {
-                    let (peer, protocol) = (self.machines[peer].id, Level::CURRENT.protocol());
+                    let peer = self.machines[peer].id;
+                    let protocol = Level::CURRENT.protocol();
                     self.with_node(host, |node, now| {
                         node.handle_link_up(now, link, peer, protocol, "relay:1".to_owned())
                     });

@@ -54,7 +54,8 @@ fn shortest_upload_goes_first_without_starving_the_others() {
 #[test]
 fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
     const TICKS_PER_BLOCK: u64 = 42;
-    let (mut uplink, mut line) = (Uplink::default(), std::collections::VecDeque::new());
+    let mut uplink = Uplink::default();
+    let mut line = std::collections::VecDeque::new();
     let mut parts = [(8, None); 10];
     for tick in 0..80 * TICKS_PER_BLOCK {
         let now = Instant(0).after(Duration::from_millis(100 * tick));
@@ -66,7 +67,8 @@ fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
             };
             assert!(now.since(at) < Duration::from_secs(25), "part {part} at {now:?}");
             if uplink.take_turn(now, turn(*left - 1)) == Admission::Now {
-                (*left, *moved_at) = (*left - 1, Some(now));
+                *left = *left - 1;
+                *moved_at = Some(now);
                 line.push_back(turn(*left));
             }
         }

@@ -184,7 +184,8 @@ impl Fork {
                 }
             }
             None => {
-                let (history, nodes) = (Arc::clone(history), BTreeSet::from([node]));
+                let history = Arc::clone(history);
+                let nodes = BTreeSet::from([node]);
                 self.sides.push(Side { history, nodes });
             }
         }

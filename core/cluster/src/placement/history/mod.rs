@@ -214,7 +214,8 @@ impl History {
     /// Forgets levels above that of this node, which has gone back to an earlier release. Only a single node can: in a
     /// cluster, the others refuse it.
     pub fn cap_levels(&mut self, own: Level) {
-        (self.required_level, self.level) = (self.required_level.min(own), self.level.min(own));
+        self.required_level = self.required_level.min(own);
+        self.level = self.level.min(own);
     }
 
     /// Versions in force with two different layouts. One of these won; the next version ends the conflict.
@@ -413,7 +414,8 @@ impl History {
 
     /// Merges the layouts. Returns the lowest version at which our layout lost, and the lowest at which it won.
     fn merge_layouts(&mut self, other: &Self) -> (Option<u64>, Option<u64>) {
-        let (mut lost, mut won) = (None::<u64>, None::<u64>);
+        let mut lost = None::<u64>;
+        let mut won = None::<u64>;
         for (version, theirs) in &other.layouts {
             let ours = self.layouts.entry(*version).or_insert_with(|| Arc::clone(theirs));
             if ours == theirs {

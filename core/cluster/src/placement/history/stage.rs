@@ -166,7 +166,8 @@ impl History {
             return Err(ApplyError::NothingStaged);
         }
         let (roles, parameters) = self.proposed();
-        let (base, version) = (self.current().cloned(), self.version() + 1);
+        let base = self.current().cloned();
+        let version = self.version() + 1;
         let layout = solve::compute_layout(base.as_deref(), version, roles, parameters)?;
         let plan = explain::compare_layouts(base.as_deref(), &layout);
         Ok(Draft { base, staged: self.staged.clone(), lost: Vec::new(), layout, plan })
@@ -238,7 +239,8 @@ impl History {
         self.cluster.get_or_insert(new_cluster);
         self.layouts.insert(version, Arc::new(layout));
         if self.oldest_active == 0 {
-            (self.oldest_active, self.oldest_kept) = (version, version);
+            self.oldest_active = version;
+            self.oldest_kept = version;
         }
         if !lost.is_empty() {
             self.forced_version = version;

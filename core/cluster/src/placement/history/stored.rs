@@ -270,7 +270,8 @@ mod tests {
         assert!(decode_error(&gap).contains("version 2 is missing"));
         let mut bits = build_history(&[1, 2]);
         let mut other = build_layout(2);
-        (other.parameters.bits, other.assignment) = (9, vec![0; 512]);
+        other.parameters.bits = 9;
+        other.assignment = vec![0; 512];
         bits.layouts.insert(2, Arc::new(other));
         assert!(decode_error(&bits).contains("partitions"));
         let mut twice = Vec::from([FORMAT]);

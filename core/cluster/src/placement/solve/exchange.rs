@@ -114,7 +114,8 @@ impl<'a> ExchangeGraph<'a> {
         assigned: &[Vec<usize>],
     ) -> Vec<(usize, Option<usize>, usize)> {
         let step = |pair: &[usize]| {
-            let (from, to) = (pair[0], pair[1]);
+            let from = pair[0];
+            let to = pair[1];
             let least = self.min_costs[from * self.nodes + to];
             let partition = (0..assigned.len()).find(|partition| {
                 let nodes = &assigned[*partition];

@@ -40,7 +40,8 @@ type Score = (std::cmp::Reverse<u64>, usize, u128);
 fn score_loads(problem: &AssignmentProblem, loads: &[usize], moved: usize) -> Score {
     // A common multiple of all capacities, so that the sums are exact.
     let common: u128 = problem.capacities.iter().fold(1, |all, c| {
-        let (mut a, mut b) = (all, u128::from(*c));
+        let mut a = all;
+        let mut b = u128::from(*c);
         while b > 0 {
             (a, b) = (b, a % b);
         }
@@ -78,7 +79,8 @@ fn brute_force_score(problem: &AssignmentProblem) -> Option<Score> {
         let mut next: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         for (loads, moved) in &reached {
             for set in &sets {
-                let (mut loads, mut moved) = (loads.clone(), *moved);
+                let mut loads = loads.clone();
+                let mut moved = *moved;
                 for node in set {
                     loads[*node] += 1;
                     moved += usize::from(!before.contains(node));

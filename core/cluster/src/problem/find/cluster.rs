@@ -68,8 +68,8 @@ fn find_unreachable_blocks(status: &Status, availability: Availability) -> Optio
     (availability.lacking_blocks > 0).then(|| {
         let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
         let down = list_down(status, holders.collect());
-        let (names, percent) =
-            (format_ids(&down), availability.to_percent(availability.lacking_blocks));
+        let names = format_ids(&down);
+        let percent = availability.to_percent(availability.lacking_blocks);
         let start = (!down.is_empty()).then(|| {
             format!(
                 "Start or reconnect {names}, and keep the disks: they may have the only copies. "
@@ -158,7 +158,8 @@ fn find_weak_consistency(status: &Status) -> Option<Problem> {
 
 fn find_job_problems(status: &Status) -> impl Iterator<Item = Problem> {
     let problems = status.jobs.iter().flat_map(|job| {
-        let (name, failures) = (job.job.name(), job.failures);
+        let name = job.job.name();
+        let failures = job.failures;
         let report = |code: crate::problem::Code, seen| {
             let advice = format!("See `mews worker info {name}`.");
             code.report(Subject::Job(name.to_owned()), seen, advice)

@@ -92,7 +92,8 @@ impl CheckedNode<'_> {
     }
 
     fn find_held_rows(&self) -> Option<Problem> {
-        let (name, rows) = (&self.name, self.node.unconfirmed_rows);
+        let name = &self.name;
+        let rows = self.node.unconfirmed_rows;
         (rows > 0).then(|| code::HELD_ROWS.report(
             Subject::Node,
             format!("{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since."),
@@ -179,7 +180,9 @@ impl CheckedNode<'_> {
 
     fn find_missing_blocks(&self) -> Option<Problem> {
         let missing = self.node.missing.filter(|it| it.queued > 0 && self.is_fetching())?;
-        let (name, blocks, size) = (&self.name, missing.blocks(), BinarySize(missing.bytes));
+        let name = &self.name;
+        let blocks = missing.blocks();
+        let size = BinarySize(missing.bytes);
         if let Some(obstacle) = self.find_fetch_obstacle() {
             let seen = format!("{name} lacks {blocks} blocks (about {size}), and {obstacle}.");
             let advice =
@@ -244,7 +247,8 @@ impl CheckedNode<'_> {
     }
 
     fn find_unwritable_disk(&self) -> Option<Problem> {
-        let (name, count) = (&self.name, self.node.condition.unwritable);
+        let name = &self.name;
+        let count = self.node.condition.unwritable;
         (self.node.up && self.node.disks.is_empty() && count > 0).then(|| code::DISK_UNWRITABLE.report(
             Subject::Disk(String::new()),
             format!("{count} directories of {name} are not writable: the disk is read-only or failing."),
@@ -253,7 +257,8 @@ impl CheckedNode<'_> {
     }
 
     fn find_failed_requests(&self) -> Option<Problem> {
-        let (name, count) = (&self.name, self.node.condition.failed);
+        let name = &self.name;
+        let count = self.node.condition.failed;
         (self.node.up && count > 0).then(|| {
             let requests = if count == 1 { "request" } else { "requests" };
             let seen = format!("{count} recent {requests} to {name} failed.");
@@ -263,7 +268,8 @@ impl CheckedNode<'_> {
 
     fn find_clock_skew(&self) -> Option<Problem> {
         let skew = self.node.clock_skew.filter(|it| it.unsigned_abs() > CLOCK_SKEW_MAX_MILLIS)?;
-        let (name, time) = (&self.name, format_duration(skew.unsigned_abs() / 1000));
+        let name = &self.name;
+        let time = format_duration(skew.unsigned_abs() / 1000);
         let side = if skew > 0 { "ahead of" } else { "behind" };
         Some(code::CLOCK_SKEW.report(
             Subject::Node,

@@ -96,7 +96,8 @@ impl QueueFeed<'_> {
         let run @ &FetchRun { cx, view, slice, .. } = self.run;
         let mut pager = Pager::local(cx, view, Table::Fetch, (from, None)).limit(PAGE_BLOCKS);
         while let Some(rows) = self.window.run_during(pager.next_page()).await? {
-            let (mut blocks, begun) = (Vec::new(), self.in_flight.clone());
+            let mut blocks = Vec::new();
+            let begun = self.in_flight.clone();
             for (row_key, value) in rows {
                 let block = parse_block(Table::Fetch, &row_key)?;
                 blocks.push(block);
@@ -146,7 +147,8 @@ impl QueueFeed<'_> {
             wanted = self.size_window(block);
         }
         // In small steps, so that it follows the usual block, and only while it is used.
-        let (least, most) = (self.window.max() - 1, self.window.len() + 4);
+        let least = self.window.max() - 1;
+        let most = self.window.len() + 4;
         self.window.resize(wanted.min(most).max(least).max(slice.blocks_in_flight()));
         if cx.now().mono.since(self.saved.1) >= SAVE_INTERVAL {
             self.refreshed = self.window.run_during(quorum::refresh_line_rates(cx, view)).await;

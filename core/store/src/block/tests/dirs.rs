@@ -149,7 +149,8 @@ fn listing_gives_every_block_once_in_order_of_hash() {
     let mut expected: Vec<Hash> = blocks.iter().map(Payload::hash).collect();
     expected.sort_unstable();
     for limit in [1, 7, 299, 300, 1000] {
-        let (mut found, mut after) = (Vec::new(), None);
+        let mut found = Vec::new();
+        let mut after = None;
         loop {
             let page = list_page(&files, after, limit);
             assert!(page.len() <= limit);
@@ -174,7 +175,8 @@ fn failed_block_write_falls_back_to_the_next_directory() {
         store_all(&files, &[tiny_block(number)]);
         assert_loads(&files, &tiny_block(number));
     }
-    let (in_a, in_b) = (files_in(&disk, "a"), files_in(&disk, "b"));
+    let in_a = files_in(&disk, "a");
+    let in_b = files_in(&disk, "b");
     assert!(in_a > 0 && in_b > 0 && in_a + in_b == 8, "{in_a} and {in_b}");
 }
 

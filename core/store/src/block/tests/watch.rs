@@ -93,7 +93,8 @@ fn block_on_a_disk_that_has_just_vanished_is_not_missing() {
 
 #[test]
 fn directory_that_the_start_left_out_is_never_touched() {
-    let (disk, dirs) = (open_two_dirs().0, vec![data_dir("a", 1), data_dir("b", 1)]);
+    let disk = open_two_dirs().0;
+    let dirs = vec![data_dir("a", 1), data_dir("b", 1)];
     let left_out = [("a".to_owned(), "it is not mounted".to_owned())].into();
     let files =
         BlockStore::open_without(disk.clone(), dirs, store_options(DataFsync::Batch), &left_out)

@@ -47,8 +47,8 @@ pub(crate) fn dial_peer<R: Runtime>(
     host.runtime.clone().spawn_connection(async move {
         let mut run = LinkLoop::new(&host, &link, RuntimeLinkEnd::dialled(id, address));
         if let Some(leg) = leg {
-            (run.output, run.prefix) =
-                (relay::encode_greeting(leg.ticket), LinkPrefix::RelayPreamble);
+            run.output = relay::encode_greeting(leg.ticket);
+            run.prefix = LinkPrefix::RelayPreamble;
         }
         match run.connect(segment_size).await {
             Ok(mut stream) => {
