@@ -14,10 +14,13 @@ use crate::{
 /// Manage a Mews cluster: buckets, access keys, nodes and their layout.
 #[derive(FromArgs, ArgsInfo, Debug)]
 #[argh(
-    example = "Show the cluster that `mewsd quickstart` started in this directory:\n  {command_name} status",
-    example = "Create a read-only key for the bucket `default`:\n  {command_name} key create reader\n  {command_name} bucket allow default --key reader --read",
+    example = "Show the cluster that `mewsd quickstart` started in this directory:\n  \
+               {command_name} status",
+    example = "Create a read-only key for the bucket `default`:\n  {command_name} key create \
+               reader\n  {command_name} bucket allow default --key reader --read",
     example = "Run a load test:\n  {command_name} bench put --size 1KiB --connections 64",
-    note = "The options --admin, --token, --dir, --config and --json are accepted in any position. `ls` stands for `list`, and `rm` for `delete` or `remove`.",
+    note = "The options --admin, --token, --dir, --config and --json are accepted in any position. \
+            `ls` stands for `list`, and `rm` for `delete` or `remove`.",
     error_code(0, "Success."),
     error_code(1, "Failure."),
     error_code(2, "Usage error, or a missing confirmation.")

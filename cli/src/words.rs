@@ -130,7 +130,8 @@ fn unknown_command_error(program: &str, path: &CommandPath<'_>, word: &str) -> S
     let line = format_command(program, path);
     if path.names.is_empty() && SYNONYMS.iter().any(|(synonym, _)| *synonym == word) {
         return format!(
-            "unknown command `{line} {word}`; did you mean `{line} bucket {word}`? For objects, use an S3 client"
+            "unknown command `{line} {word}`; did you mean `{line} bucket {word}`? For objects, \
+             use an S3 client"
         );
     }
     let names = path.command.commands.iter().map(|command| command.name);

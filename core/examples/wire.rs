@@ -107,7 +107,8 @@ fn measure_throughput(aes: bool) -> Result<(), WireError> {
     let cpu = read_cpu_time().saturating_sub(cpu);
     let bytes = (ROUNDS * BLOCK) as f64;
     println!(
-        "{}: {:.0} MB/s of messages, sealed and opened on one thread; {:.0} us of CPU per MiB, both ends",
+        "{}: {:.0} MB/s of messages, sealed and opened on one thread; {:.0} us of CPU per MiB, \
+         both ends",
         if aes { "AES-256-GCM" } else { "ChaCha20-Poly1305" },
         bytes / 1e6 / wall.as_secs_f64(),
         cpu.as_secs_f64() * 1e6 / ROUNDS as f64

@@ -75,7 +75,8 @@ pub fn run_alert(client: &Client, args: AlertArgs) -> Result<Output, Failure> {
                 .post(Call::AddAlertTarget, &api::AddAlertTargetRequest { url, format, auth })?;
             Output::parse(json, |api::AlertTargetResp { id, format, address }| {
                 Page::new().line(format!(
-                    "Added {address} with the format {format} and the ID {id}. Check it with `mews alert test`."
+                    "Added {address} with the format {format} and the ID {id}. Check it with `mews \
+                     alert test`."
                 ))
             })
         }

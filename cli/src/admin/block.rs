@@ -118,7 +118,8 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
 
 /// Prints the objects that a purge would delete, and returns its effect for the question.
 fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, Failure> {
-    let revival = "In a bucket with versioning, the previous version of such an object becomes the current one";
+    let revival = "In a bucket with versioning, the previous version of such an object becomes the \
+         current one";
     let json = match find::call_nodes(client, Call::PreviewPurgeBlocks, "self", body) {
         Ok(json) => json,
         Err(Failure::Failed(reason)) if reason.contains("Nothing was deleted") => {
@@ -188,7 +189,8 @@ fn show_purge_result(purged: api::LocalPurgeBlocksResponse) -> Page {
     ));
     if purged.refs_without_owner != 0 {
         page = page.warning(format!(
-            "{} references have no known owner. Run `mews repair block-refs`, then repeat this command.",
+            "{} references have no known owner. Run `mews repair block-refs`, then repeat this \
+             command.",
             purged.refs_without_owner
         ));
     }

@@ -197,9 +197,12 @@ impl Client {
             _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
             Ok(document) => Err(self.server_error(status, &parse_answer(&document)?)),
-Err(_) if status == 503 => Err(self.request_error("it has too many connections, or a proxy cannot reach it (503); try again")),
+            Err(_) if status == 503 => Err(self.request_error(
+                "it has too many connections, or a proxy cannot reach it (503); try again",
+            )),
             Err(_) => Err(self.request_error(format!(
-                "the response ({status}) is not JSON. Check that this is the Admin API, not the S3 API"
+                "the response ({status}) is not JSON. Check that this is the Admin API, not the S3 \
+                 API"
             ))),
         }
     }
@@ -212,7 +215,8 @@ Err(_) if status == 503 => Err(self.request_error("it has too many connections, 
             || ["unknown field", "unknown variant"].iter().any(|words| message.contains(words));
         let hint = match status {
             400 | 404 if is_unknown && !self.is_import_source => {
-                ". If the daemon is older than this `mews`, upgrade it; `mews status` shows its version"
+                ". If the daemon is older than this `mews`, upgrade it; `mews status` shows its \
+                 version"
             }
             401 | 403 if self.is_import_source => ". Check --token",
             401 | 403 => ". Check the admin token: --token, MEWS_ADMIN_TOKEN or --dir",

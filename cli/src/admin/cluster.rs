@@ -76,7 +76,8 @@ fn warn_of_disabled_fsync(
     let unsynced = infos.success.iter().filter(|(_, info)| info.metadata_fsync == Some(false));
     unsynced.filter(|(node, _)| !is_reported(node)).fold(Page::new(), |page, (node, _)| {
         page.warning(format!(
-            "{} runs with metadata_fsync = false: a power failure loses its newest metadata, which it then fetches from replicas.",
+            "{} runs with metadata_fsync = false: a power failure loses its newest metadata, which \
+             it then fetches from replicas.",
             shorten_id(node)
         ))
     })
@@ -206,7 +207,9 @@ pub(super) fn summarize_health(health: &GetClusterHealthResponse) -> Page {
 fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
     let count = |number: u64| or_dash(has_counts.then_some(number));
     let page = Page::new().line(format!(
-        "{}: {} of {} partitions have a quorum, {} have all their nodes; {} of {} storage nodes are up, {} of {} nodes connected; {} blocks lack a replica. {} storage nodes have a full disk, {} directories are not writable, {} recent requests failed.",
+        "{}: {} of {} partitions have a quorum, {} have all their nodes; {} of {} storage nodes \
+         are up, {} of {} nodes connected; {} blocks lack a replica. {} storage nodes have a full \
+         disk, {} directories are not writable, {} recent requests failed.",
         health.status.0,
         health.partitions_quorum,
         health.partitions,
@@ -223,7 +226,8 @@ fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
     match health.partitions_lacking_blocks {
         0 => page,
         lacking => page.warning(format!(
-            "In {lacking} partitions, no reachable node is known to have all blocks. `mews lost` lists the objects that cannot be read."
+            "In {lacking} partitions, no reachable node is known to have all blocks. `mews lost` \
+             lists the objects that cannot be read."
         )),
     }
 }

@@ -81,9 +81,17 @@ fn rotate_key(client: &Client, _: EncryptionRotate) -> Result<Output, Failure> {
     let json = client.send(Call::RotateEncryptionKey, &[], None)?;
     Output::parse(json, |it: api::RotateEncryptionKeyResponse| {
         Page::new()
-            .line(format!("The key {} now encrypts new objects. It is shown only once; keep a copy outside the cluster:", it.id))
+            .line(format!(
+                "The key {} now encrypts new objects. It is shown only once; keep a copy outside \
+                 the cluster:",
+                it.id
+            ))
             .text(format!("\n  {}\n\n", it.key))
-            .lines(it.pending.iter().map(|node| format!("{node} switches to it once it is connected.")))
+            .lines(
+                it.pending
+                    .iter()
+                    .map(|node| format!("{node} switches to it once it is connected.")),
+            )
             .line("Existing objects keep their key until you run `mews encryption rewrite`.")
     })
 }
@@ -194,7 +202,8 @@ fn rewrite_objects(client: &Client, _: EncryptionRewrite) -> Result<Output, Fail
     let left = json!(left);
     if count > 0 {
         let reason = format!(
-            "{count} older versions and open uploads still need an old key; see `mews encryption list`. Keep that key until they are deleted, then run this command again"
+            "{count} older versions and open uploads still need an old key; see `mews encryption \
+             list`. Keep that key until they are deleted, then run this command again"
         );
         return Ok(Output::with_page(left, Page::new()).with_failure(Some(reason)));
     }
@@ -202,7 +211,8 @@ fn rewrite_objects(client: &Client, _: EncryptionRewrite) -> Result<Output, Fail
     run_repair(client, "objects", RepairType::Objects)?;
     Ok(Output::with_page(
         left,
-        "No object needs an old key. Remove it from encryption_key once `mews encryption status` shows it as not in use. Snapshots of the metadata may still need it.\n",
+        "No object needs an old key. Remove it from encryption_key once `mews encryption status` \
+         shows it as not in use. Snapshots of the metadata may still need it.\n",
     ))
 }
 

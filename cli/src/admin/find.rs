@@ -81,7 +81,8 @@ pub fn by_full_name<'a>(
     }
     let name = found.names.first().map_or(found.id.as_str(), String::as_str);
     Err(Failure::Failed(format!(
-        "no {} has the exact name {wanted}. Destructive commands need the full name; did you mean {name}?",
+        "no {} has the exact name {wanted}. Destructive commands need the full name; did you mean \
+         {name}?",
         kind.singular
     )))
 }

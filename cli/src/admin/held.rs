@@ -70,7 +70,8 @@ pub fn list_held(client: &Client, args: &NodeHeld) -> Result<Output, Failure> {
         let others = rows.saturating_sub(objects.len() as u64);
         if others > 0 {
             notes = notes.line(format!(
-                "{node} holds back {others} rows without a name: blocks and parts of held objects, also of other nodes, and objects of deleted buckets."
+                "{node} holds back {others} rows without a name: blocks and parts of held objects, \
+                 also of other nodes, and objects of deleted buckets."
             ));
         }
         table.extend(objects.into_iter().map(|it| {
@@ -96,7 +97,8 @@ pub fn describe_deletion(client: &Client, nodes: &str) -> String {
         // Releases before 0.4.0 cannot list them.
         Err(reason) => {
             return format!(
-                "This deletes the objects and uploads that the node holds back, which may be the last copies. They cannot be listed: {reason}"
+                "This deletes the objects and uploads that the node holds back, which may be the \
+                 last copies. They cannot be listed: {reason}"
             );
         }
     };
@@ -118,10 +120,12 @@ pub fn describe_deletion(client: &Client, nodes: &str) -> String {
         .map(|node| format!("the rows of {}, which has not listed them", shorten_id(node)));
     let all: Vec<String> = known.chain(unknown).collect();
     if all.is_empty() {
-        return "This deletes the objects and uploads that the node holds back; at present, it has none".to_owned();
+        return "This deletes the objects and uploads that the node holds back; at present, it has \
+                none".to_owned();
     }
     let all = client.name_nodes(&all.join("; "));
     format!(
-        "This deletes {all}. They may be the last copies, also of blocks of objects that other nodes hold back; `mews node held` lists all"
+        "This deletes {all}. They may be the last copies, also of blocks of objects that other \
+         nodes hold back; `mews node held` lists all"
     )
 }

@@ -17,8 +17,10 @@ use crate::page::Page;
 #[argh(
     subcommand,
     name = "history",
-    example = "Find out who has deleted an object:\n  {command_name} --bucket photos --key 2026/cat.jpg --since 2d",
-    example = "Show where slow requests have spent their time:\n  {command_name} --kind slow --since 1h",
+    example = "Find out who has deleted an object:\n  {command_name} --bucket photos --key \
+               2026/cat.jpg --since 2d",
+    example = "Show where slow requests have spent their time:\n  {command_name} --kind slow \
+               --since 1h",
     note = "Merges the entries of all nodes. The exit code is 1 if a node is missing."
 )]
 pub struct HistoryArgs {

@@ -13,8 +13,12 @@ use crate::terminal;
 #[argh(
     subcommand,
     name = "json-api",
-    example = "  {command_name} GetClusterHealth\n  {command_name} GetKeyInfo '{{\"search\": \"backup\"}}'\n  {command_name} UpdateBucket '{{\"id\": \"8e1a...\", \"body\": {{\"quotas\": {{\"maxSize\": null, \"maxObjects\": 10}}}}}}'\n  {command_name} ApplyClusterLayout - < version.json",
-    note = "Query parameters and the request body share one JSON document. If a field could be either, use {{\"id\": ..., \"body\": {{...}}}}."
+    example = "  {command_name} GetClusterHealth\n  {command_name} GetKeyInfo '{{\"search\": \
+               \"backup\"}}'\n  {command_name} UpdateBucket '{{\"id\": \"8e1a...\", \"body\": \
+               {{\"quotas\": {{\"maxSize\": null, \"maxObjects\": 10}}}}}}'\n  {command_name} \
+               ApplyClusterLayout - < version.json",
+    note = "Query parameters and the request body share one JSON document. If a field could be \
+            either, use {{\"id\": ..., \"body\": {{...}}}}."
 )]
 pub struct JsonApiArgs {
     /// name of the call

@@ -213,7 +213,10 @@ fn restore_objects(
     let readable = format_count((wanted.len() - left.len()) as u64, "object", "objects");
     let failure = (!left.is_empty()).then(|| {
         let left = summarize_buckets(&left);
-        format!("did not restore {left}: no kept version is complete, or another zone has newer contents; see `mews kept list`")
+        format!(
+            "did not restore {left}: no kept version is complete, or another zone has newer \
+             contents; see `mews kept list`"
+        )
     });
     Ok(Output::with_page(json!(left), format!("{readable} can be read now.\n"))
         .with_failure(failure))
@@ -228,7 +231,8 @@ fn discard_objects(
     let named =
         if objects.is_empty() { "no object".to_owned() } else { summarize_buckets(&objects) };
     let effect = format!(
-        "this deletes all kept data for good, with the earlier contents of {named}; `mews kept list` names them"
+        "this deletes all kept data for good, with the earlier contents of {named}; `mews kept \
+         list` names them"
     );
     require_confirmation(args.yes, &effect)?;
     for node in nodes {

@@ -30,7 +30,8 @@ use crate::{page::Page, terminal};
 #[argh(
     subcommand,
     name = "key",
-    example = "  {command_name} create backup --expires-in 90d\n  {command_name} info backup --show-secret"
+    example = "  {command_name} create backup --expires-in 90d\n  {command_name} info backup \
+               --show-secret"
 )]
 pub struct KeyArgs {
     #[argh(subcommand)]
@@ -141,7 +142,8 @@ struct KeySet {
     subcommand,
     name = "rotate",
     example = "  {command_name} backup --overlap 7d",
-    note = "Console sessions and presigned links end with the secret that has signed them. After a theft, use no overlap."
+    note = "Console sessions and presigned links end with the secret that has signed them. After a \
+            theft, use no overlap."
 )]
 struct KeyRotate {
     /// key ID, a unique prefix of it, or the full name
@@ -329,7 +331,8 @@ fn set_create_bucket(
 ) -> Result<Output, Failure> {
     if !create_bucket {
         return Err(Failure::Usage(
-            "missing permission: --create-bucket. For permissions on a bucket, see `mews bucket allow`"
+            "missing permission: --create-bucket. For permissions on a bucket, see `mews bucket \
+             allow`"
                 .to_owned(),
         ));
     }

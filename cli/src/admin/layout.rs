@@ -27,7 +27,8 @@ use crate::{page::Page, terminal};
 #[argh(
     subcommand,
     name = "layout",
-    example = "  {command_name} assign 1f3a --zone attic --capacity 2T\n  {command_name} plan\n  {command_name} apply --version 2 --wait"
+    example = "  {command_name} assign 1f3a --zone attic --capacity 2T\n  {command_name} plan\n  \
+               {command_name} apply --version 2 --wait"
 )]
 pub struct LayoutArgs {
     #[argh(subcommand)]
@@ -271,7 +272,8 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
     require_confirmation(
         args.yes,
         &format!(
-            "this stops waiting for {}{loss}. If one of these nodes returns, its unfinished writes may be lost. Keep their disks until `mews lost` finds nothing",
+            "this stops waiting for {}{loss}. If one of these nodes returns, its unfinished writes \
+             may be lost. Keep their disks until `mews lost` finds nothing",
             client.name_nodes(&down.join(", "))
         ),
     )?;
@@ -300,13 +302,16 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
         parse_answer(&client.post(Call::RecoverClusterLayout, &body)?)?;
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
     terminal::print_to_stderr(&Page::new().lines(plan.message));
-    let warning = "this removes the given nodes and loses all data that only they have. Make sure that they are shut down: if they are only cut off, the cluster forks, and both sides serve different data";
+    let warning = "this removes the given nodes and loses all data that only they have. Make sure \
+         that they are shut down: if they are only cut off, the cluster forks, and both sides \
+         serve different data";
     require_confirmation(args.yes, warning)?;
     body.version = Some(plan.version);
     let json = client.post(Call::RecoverClusterLayout, &body)?;
     Output::parse(json, |recovered: api::RecoverClusterLayoutResponse| {
         Page::new().line(format!(
-            "Layout version {} applied. To restore the replication factor, assign new nodes, then run `mews layout config --replication-factor`.",
+            "Layout version {} applied. To restore the replication factor, assign new nodes, then \
+             run `mews layout config --replication-factor`.",
             recovered.version
         ))
     })
@@ -327,7 +332,8 @@ fn continue_layout(client: &Client, args: &LayoutContinue) -> Result<Output, Fai
     let json = client.post(Call::ContinueClusterLayout, &body)?;
     Output::parse(json, |ended: api::ContinueClusterLayoutResponse| {
         Page::new().line(format!(
-            "Layout version {} applied. Keep {yielding} running: `mews status` shows the hand-over, and says when to assign roles again.",
+            "Layout version {} applied. Keep {yielding} running: `mews status` shows the \
+             hand-over, and says when to assign roles again.",
             ended.version
         ))
     })
@@ -472,7 +478,8 @@ pub(super) fn show_history(history: api::GetClusterLayoutHistoryResponse) -> Pag
         page.table(["node", "acknowledged", "synced", "reads by"], rows).blank_line().lines(lines);
     history.conflicts.iter().fold(page, |page, version| {
         page.warning(format!(
-            "Conflict: two different layouts were applied as version {version}. One is active; apply a new version to resolve the conflict."
+            "Conflict: two different layouts were applied as version {version}. One is active; \
+             apply a new version to resolve the conflict."
         ))
     })
 }

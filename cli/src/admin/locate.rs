@@ -145,7 +145,8 @@ fn read_saved_url(metadata_dir: &Path) -> Result<Sourced<String>, Failure> {
     match read_text(&path) {
         Ok(text) => Ok(Sourced::from_file(&text, &path)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Failure::Failed(format!(
-            "cannot find a node: {} does not exist. Start the daemon with its Admin API, or set --dir, --config or --admin",
+            "cannot find a node: {} does not exist. Start the daemon with its Admin API, or set \
+             --dir, --config or --admin",
             path.display()
         ))),
         Err(error) => Err(Failure::Failed(format!(
@@ -158,7 +159,8 @@ fn read_saved_url(metadata_dir: &Path) -> Result<Sourced<String>, Failure> {
 fn read_token(path: &Path) -> Result<Sourced<String>, Failure> {
     let text = read_text(path).map_err(|error| {
         Failure::Failed(format!(
-            "cannot read the admin token from {}: {error}. Set --dir, --config, --token or MEWS_ADMIN_TOKEN",
+            "cannot read the admin token from {}: {error}. Set --dir, --config, --token or \
+             MEWS_ADMIN_TOKEN",
             path.display()
         ))
     })?;

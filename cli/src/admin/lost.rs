@@ -20,7 +20,9 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(3600);
 #[argh(
     subcommand,
     name = "lost",
-    note = "Checks every object of the cluster, and changes nothing. Prints bucket, key and version, separated by tabs. The exit code is 0 only if no object is lost and all could be checked."
+    note = "Checks every object of the cluster, and changes nothing. Prints bucket, key and \
+            version, separated by tabs. The exit code is 0 only if no object is lost and all could \
+            be checked."
 )]
 pub struct LostArgs {}
 

@@ -146,7 +146,8 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
             });
             if local {
                 terminal::print_warning(
-                    "other machines cannot reach this address; set rpc_bind_addr and rpc_public_addr",
+                    "other machines cannot reach this address; set rpc_bind_addr and \
+                     rpc_public_addr",
                 );
             }
             Ok(Output::with_page(json!({ "id": id, "addr": address }), text))
@@ -185,7 +186,8 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
             let json = client.post(Call::ForgetNode, &NodeRequest { node })?;
             Ok(Output::with_page(
                 json,
-                "Node forgotten. It reappears if it still runs, unless you lock it out with `mews node ban`.\n",
+                "Node forgotten. It reappears if it still runs, unless you lock it out with `mews \
+                 node ban`.\n",
             ))
         }
     }

@@ -340,11 +340,13 @@ fn health_summary_describes_each_cluster_state() {
     for (said, expected) in [
         (
             health("healthy", 256, 256),
-            "All data can be read and written, and all replicas are available: 2 of 3 storage nodes are up.\n",
+            "All data can be read and written, and all replicas are available: 2 of 3 storage \
+             nodes are up.\n",
         ),
         (
             health("degraded", 256, 200),
-            "All data can be read and written, but copies are missing: 2 of 3 storage nodes are up.\n",
+            "All data can be read and written, but copies are missing: 2 of 3 storage nodes are \
+             up.\n",
         ),
         (
             health("unavailable", 250, 200),
@@ -356,7 +358,8 @@ fn health_summary_describes_each_cluster_state() {
     let mut full = json!({
         "status": "degraded", "storageNodes": 3, "storageNodesFull": 1, "partitions": 256, "partitionsWritable": 256,
     });
-    let told = "but 1 of 3 storage nodes reject writes: their disks are full. Free space or add capacity.\n";
+    let told = "but 1 of 3 storage nodes reject writes: their disks are full. Free space or add \
+                capacity.\n";
     let writable = format!("All data can be read and written, {told}");
     assert_eq!(render_plain(cluster::summarize_health(&sample(&full))), writable);
     full["unwritableDirectories"] = json!(1);

@@ -139,7 +139,8 @@ fn replace_keys(client: &Client) -> Result<Output, Failure> {
     }
     if !answer.refusals.is_empty() {
         return Err(Failure::failed(
-            "all keys are new, but the old ones above may still work; ask the authority to revoke them",
+            "all keys are new, but the old ones above may still work; ask the authority to revoke \
+             them",
         ));
     }
     Ok(Output::with_page(json, page.line("The old account and its certificates are revoked.")))

@@ -19,7 +19,8 @@ use crate::{page::Page, terminal};
 #[argh(
     subcommand,
     name = "token",
-    example = "  {command_name} create monitoring --scope GetClusterHealth,Metrics\n  {command_name} list"
+    example = "  {command_name} create monitoring --scope GetClusterHealth,Metrics\n  \
+               {command_name} list"
 )]
 pub struct TokenArgs {
     #[argh(subcommand)]

@@ -76,11 +76,20 @@ pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Fa
             let nodes = format_count(nodes.into(), "node", "nodes");
             let until = format_time(&expiration);
             Page::new()
-            .line(format!("This token admits {nodes} until {until}. On each new machine, run:"))
-            .text(format!("\n  mewsd join {}\n\n", it.token))
-            .line("With a package, run `sudo mews-setup --join TOKEN`. In a container, set MEWS_JOIN.")
-            .line(format!("They connect to {}. Behind a router, forward that TCP port to this machine.", it.address))
-            .line(format!("Keep the token secret: each node can read and delete all data. `mews node revoke {id}` ends it."))
+                .line(format!("This token admits {nodes} until {until}. On each new machine, run:"))
+                .text(format!("\n  mewsd join {}\n\n", it.token))
+                .line(
+                    "With a package, run `sudo mews-setup --join TOKEN`. In a container, set \
+                     MEWS_JOIN.",
+                )
+                .line(format!(
+                    "They connect to {}. Behind a router, forward that TCP port to this machine.",
+                    it.address
+                ))
+                .line(format!(
+                    "Keep the token secret: each node can read and delete all data. `mews node \
+                     revoke {id}` ends it."
+                ))
         },
     )
 }
@@ -171,7 +180,8 @@ pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
         .lines(message)
         .blank_line()
         .append(list_exposed_secrets(client));
-    let failure = "this node enforces the ban, but no majority has stored it yet. It spreads by itself; see `mews status`";
+    let failure = "this node enforces the ban, but no majority has stored it yet. It spreads by \
+         itself; see `mews status`";
     Ok(Output::with_page(json, page).with_failure((!holds).then(|| failure.to_owned())))
 }
 
@@ -187,14 +197,29 @@ fn list_exposed_secrets(client: &Client) -> Page {
         Err(error) => vec![format!("  {command} ID  # cannot list them now: {error}")],
     };
     Page::new()
-        .line("The thief can read the objects on the stolen disks, and knows these secrets. Replace them now.")
-        .line("Admin tokens. Change admin_token and metrics_token wherever the stolen node had the same. Replace stored ones:")
+        .line(
+            "The thief can read the objects on the stolen disks, and knows these secrets. Replace \
+             them now.",
+        )
+        .line(
+            "Admin tokens. Change admin_token and metrics_token wherever the stolen node had the \
+             same. Replace stored ones:",
+        )
         .line("  mews token list")
         .lines(list_commands("mews token delete", find::list_tokens(client)))
-        .line("If the thief can reach an Admin API, repeat the ban after that: an admin token can invite nodes.")
-        .line("Access keys. Delete those that you do not know, and give your applications the new secrets:")
+        .line(
+            "If the thief can reach an Admin API, repeat the ban after that: an admin token can \
+             invite nodes.",
+        )
+        .line(
+            "Access keys. Delete those that you do not know, and give your applications the new \
+             secrets:",
+        )
         .lines(list_commands("mews key rotate", find::list_keys(client)))
-        .line("Keys of TLS certificates. Replace files that the stolen node had. With Let's Encrypt:")
+        .line(
+            "Keys of TLS certificates. Replace files that the stolen node had. With Let's \
+             Encrypt:",
+        )
         .line("  mews tls renew --new-keys")
         .line("The encryption key:")
         .line("  mews encryption rotate")

@@ -139,7 +139,11 @@ fn find_leftovers(workers: &[WorkerInfoResp], repair: &str) -> Option<String> {
         Some(format!("{unfetched} blocks could not be fetched; see `mews block list-errors`"))
     } else if repair == "rebalance" && !reports_leftovers(workers) {
         // The next step would be to remove a disk.
-        Some("its release does not tell whether all blocks have moved; upgrade it before you remove a disk".to_owned())
+        Some(
+            "its release does not tell whether all blocks have moved; upgrade it before you remove \
+             a disk"
+                .to_owned(),
+        )
     } else {
         workers.iter().find_map(|worker| worker.unrepaired.as_ref()?.as_ref()?.get(repair)).cloned()
     }

@@ -21,7 +21,8 @@ use crate::page::Page;
 #[argh(
     subcommand,
     name = "worker",
-    example = "  {command_name} list --node '*'\n  {command_name} get\n  {command_name} set pace idle"
+    example = "  {command_name} list --node '*'\n  {command_name} get\n  {command_name} set pace \
+               idle"
 )]
 pub struct WorkerArgs {
     #[argh(subcommand)]

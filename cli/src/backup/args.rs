@@ -11,9 +11,13 @@ use crate::admin::value::parse_duration;
 #[argh(
     subcommand,
     name = "backup",
-    example = "Back up all buckets and access keys to a USB disk:\n  {command_name} /mnt/usb/mews --keys",
-    example = "Back up each day from another machine, with a token that can only read:\n  mews token create backup --scope Backup\n  MEWS_ADMIN_TOKEN=... {command_name} /srv/backup --admin https://home.example.org:3903 --every 24h",
-    note = "Objects with SSE-S3 arrive decrypted. Objects with SSE-C are left out. Lines that begin with ! name what the backup lacks. `mews restore` brings it back.",
+    example = "Back up all buckets and access keys to a USB disk:\n  {command_name} /mnt/usb/mews \
+               --keys",
+    example = "Back up each day from another machine, with a token that can only read:\n  mews \
+               token create backup --scope Backup\n  MEWS_ADMIN_TOKEN=... {command_name} \
+               /srv/backup --admin https://home.example.org:3903 --every 24h",
+    note = "Objects with SSE-S3 arrive decrypted. Objects with SSE-C are left out. Lines that \
+            begin with ! name what the backup lacks. `mews restore` brings it back.",
     error_code(0, "Everything is in the backup."),
     error_code(1, "Failure, or something is missing."),
     error_code(2, "Usage error.")

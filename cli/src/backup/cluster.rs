@@ -297,7 +297,8 @@ impl ClusterSource<'_> {
             return ReadError::Failed(reason);
         }
         ReadError::Unreachable(format!(
-            "gave up after {FAILURES_IN_A_ROW_MAX} unreadable objects in a row ({reason}). See `mews status` and `mews lost`"
+            "gave up after {FAILURES_IN_A_ROW_MAX} unreadable objects in a row ({reason}). See \
+             `mews status` and `mews lost`"
         ))
     }
 }

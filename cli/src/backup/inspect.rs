@@ -44,7 +44,8 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
                 .to_owned(),
         ),
         _ => Some(format!(
-            "the backup is damaged. Check its disk. To copy the versions again that the store still has, run: mews backup {} --repair",
+            "the backup is damaged. Check its disk. To copy the versions again that the store \
+             still has, run: mews backup {} --repair",
             mews_base::shell::quote(&dir.to_string_lossy())
         )),
     };

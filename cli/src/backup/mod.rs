@@ -142,7 +142,12 @@ impl Backup<'_> {
             // The report after the run fails likewise, with a warning.
             Err(_) if may_begin || Folder::is_backup(self.dir) => Ok(Vec::new()),
             result => result.map_err(|failure| {
-                failure.map_reason(|reason| format!("cannot ask whether this folder had a backup: {reason}. If its disk is mounted, add --new"))
+                failure.map_reason(|reason| {
+                    format!(
+                        "cannot ask whether this folder had a backup: {reason}. If its disk is \
+                         mounted, add --new"
+                    )
+                })
             }),
         }
     }
@@ -186,7 +191,8 @@ impl Backup<'_> {
             terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
         } else if earlier.is_none() && overdue_after.is_none() {
             terminal::print_message(
-                "note: for a warning in `mews status` when this backup is overdue, add --overdue-after 2d",
+                "note: for a warning in `mews status` when this backup is overdue, add \
+                 --overdue-after 2d",
             );
         }
         result
@@ -202,7 +208,8 @@ impl Backup<'_> {
         let Self { client, args, dir, .. } = self;
         if must_exist && !Folder::is_backup(dir) {
             return Err(Failure::Failed(format!(
-                "{} had a backup, and has none now. Check that its disk is mounted. To begin a new backup there, add --new",
+                "{} had a backup, and has none now. Check that its disk is mounted. To begin a new \
+                 backup there, add --new",
                 dir.display()
             )));
         }
@@ -274,7 +281,8 @@ impl Operator for TerminalOperator<'_> {
     fn confirm_decryption(&self) -> bool {
         terminal::clear_status_line();
         let effect = format!(
-            "Some objects are encrypted (SSE-S3). They are stored decrypted in {}, where anybody with that disk can read them",
+            "Some objects are encrypted (SSE-S3). They are stored decrypted in {}, where anybody \
+             with that disk can read them",
             self.dir.display()
         );
         require_confirmation(false, &effect).is_ok()

@@ -188,7 +188,8 @@ impl Fixture {
             .map(|index| format!("<Object><Key>{}</Key></Object>", KeySeries::key(series, index)))
             .collect();
         let body = format!(
-            "<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Quiet>true</Quiet>{objects}</Delete>"
+            "<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Quiet>true</\
+             Quiet>{objects}</Delete>"
         );
         let request = S3Request::bucket("POST").query("delete=").body_with_md5(body.as_bytes());
         let response = self.send_request(request)?;

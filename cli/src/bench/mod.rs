@@ -31,10 +31,15 @@ const THREADS_MAX: usize = 256;
 #[argh(
     subcommand,
     name = "bench",
-    example = "Upload objects of 1 KiB over 64 connections for 10 seconds:\n  {command_name} put --size 1KiB --connections 64 --duration 10s",
-    example = "Run the benchmark suite, with CPU and memory of the server:\n  {command_name} --suite --pid $(pidof mewsd)",
-    example = "Compare two endpoints:\n  {command_name} --suite --compare http://127.0.0.1:9000 --compare-dir ./other-data",
-    example = "Benchmark another endpoint, with credentials from the environment:\n  AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} get --endpoint http://10.0.0.2:9000 --json"
+    example = "Upload objects of 1 KiB over 64 connections for 10 seconds:\n  {command_name} put \
+               --size 1KiB --connections 64 --duration 10s",
+    example = "Run the benchmark suite, with CPU and memory of the server:\n  {command_name} \
+               --suite --pid $(pidof mewsd)",
+    example = "Compare two endpoints:\n  {command_name} --suite --compare http://127.0.0.1:9000 \
+               --compare-dir ./other-data",
+    example = "Benchmark another endpoint, with credentials from the environment:\n  \
+               AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} get \
+               --endpoint http://10.0.0.2:9000 --json"
 )]
 pub struct BenchArgs {
     /// operation: put, get, head, list, delete or mixed
@@ -198,7 +203,8 @@ fn plan_workloads(args: &BenchArgs) -> Result<Vec<Workload>, Failure> {
             threads == args.connections && threads <= THREADS_MAX && !args.suite;
         if !(1..=SHARED_THREADS_MAX).contains(&threads) && !is_per_connection {
             return usage(
-                "--threads must be 1 or 2; without --suite, it may also equal --connections, up to 256",
+                "--threads must be 1 or 2; without --suite, it may also equal --connections, up to \
+                 256",
             );
         }
     }

@@ -195,7 +195,8 @@ impl<'a> BenchReport<'a> {
             None => self.endpoint.clone(),
         };
         format!(
-            "{endpoints}\n{:<20} {:>5} {:>9} {:>8} {:>8} {:>8} {:>8} {:>8} {:>8} {:>9}{server}  errors\n",
+            "{endpoints}\n{:<20} {:>5} {:>9} {:>8} {:>8} {:>8} {:>8} {:>8} {:>8} {:>9}{server}  \
+             errors\n",
             "work",
             "conns",
             "ops/s",
@@ -225,7 +226,8 @@ impl<'a> BenchReport<'a> {
             }
         };
         format!(
-            "{:<20} {:>5} {:>9.0} {:>8.1} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>8.1} {:>9}{server}  {errors}\n",
+            "{:<20} {:>5} {:>9.0} {:>8.1} {:>8.2} {:>8.2} {:>8.2} {:>8.2} {:>8.1} {:>9}{server}  \
+             {errors}\n",
             format!("{mark}{}", row.work),
             row.connections,
             row.operations_per_second,

@@ -97,7 +97,8 @@ fn find_credentials(args: &BucketOptions<'_>) -> Result<AccessKey, Failure> {
         return read_credentials(default_file);
     }
     Err(Failure::failed(
-        "missing access key. Set --access-key and --secret-key, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or --dir",
+        "missing access key. Set --access-key and --secret-key, AWS_ACCESS_KEY_ID and \
+         AWS_SECRET_ACCESS_KEY, or --dir",
     ))
 }
 

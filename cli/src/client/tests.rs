@@ -74,7 +74,9 @@ fn send_get(client: &mut HttpClient) -> std::io::Result<HttpResponse> {
 fn client_reads_every_body_framing_on_one_connection() {
     let (addr, thread) = start_server(vec![vec![
         "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello",
-        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n1;x=y\r\n!\r\n0\r\nA: b\r\n\r\n",
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\
+         \r\n5\r\nhello\r\n1;x=y\r\n!\r\n\
+         0\r\nA: b\r\n\r\n",
         "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n",
         "HTTP/1.1 204 No Content\r\n\r\n",
         "HTTP/1.1 404 Not Found\r\nContent-Length: 3\r\nConnection: close\r\n\r\nxyz",

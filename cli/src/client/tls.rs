@@ -26,7 +26,10 @@ pub async fn connect_tls(
     let config = CONFIG.get_or_init(build_client_config).clone()?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
     TlsConnector::from(config).connect(name, stream).await.map_err(|error| {
-        format!("{error}. For a self-signed certificate, set SSL_CERT_FILE to a copy of tls-certificate.pem")
+        format!(
+            "{error}. For a self-signed certificate, set SSL_CERT_FILE to a copy of \
+             tls-certificate.pem"
+        )
     })
 }
 

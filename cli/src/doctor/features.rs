@@ -170,17 +170,22 @@ fn probe_legal_hold(session: &mut Session) -> ProbeResult {
 
 fn probe_versioning(session: &mut Session) -> ProbeResult {
     // Suspended, so that a DELETE removes everything.
-    let body = "<VersioningConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Status>Suspended</Status></VersioningConfiguration>";
+    let body = "<VersioningConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
+                <Status>Suspended</Status></VersioningConfiguration>";
     probe_document(session, None, "versioning=", body, "<Status>Suspended</Status>")
 }
 
 fn probe_lifecycle(session: &mut Session) -> ProbeResult {
-    let body = "<LifecycleConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Rule><ID>doctor</ID><Filter><Prefix>none/</Prefix></Filter><Status>Disabled</Status><Expiration><Days>900</Days></Expiration></Rule></LifecycleConfiguration>";
+    let body = "<LifecycleConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Rule>\
+                <ID>doctor</ID><Filter><Prefix>none/</Prefix></Filter><Status>Disabled</Status>\
+                <Expiration><Days>900</Days></Expiration></Rule></LifecycleConfiguration>";
     probe_bucket_rules(session, "lifecycle=", body, "doctor")
 }
 
 fn probe_cors(session: &mut Session) -> ProbeResult {
-    let body = "<CORSConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>https://doctor.example</AllowedOrigin></CORSRule></CORSConfiguration>";
+    let body = "<CORSConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><CORSRule>\
+                <AllowedMethod>GET</AllowedMethod><AllowedOrigin>https://doctor.example</\
+                AllowedOrigin></CORSRule></CORSConfiguration>";
     probe_bucket_rules(session, "cors=", body, "https://doctor.example")
 }
 
@@ -191,7 +196,9 @@ fn probe_policy(session: &mut Session) -> ProbeResult {
 }
 
 fn bucket_encryption(session: &mut Session) -> ProbeResult {
-    let body = "<ServerSideEncryptionConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+    let body = "<ServerSideEncryptionConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\
+                \"><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></\
+                ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
     probe_document(session, None, "encryption=", body, "AES256")
 }
 

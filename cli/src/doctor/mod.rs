@@ -41,8 +41,11 @@ enum DoctorCommand {
     subcommand,
     name = "s3",
     example = "Test the store that `mewsd quickstart` started in this directory:\n  {command_name}",
-    example = "Test another endpoint, with credentials from the environment:\n  AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} --endpoint http://10.0.0.2:9000 --json",
-    example = "Use an existing bucket, for a key that cannot create buckets:\n  {command_name} --bucket photos"
+    example = "Test another endpoint, with credentials from the environment:\n  \
+               AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} --endpoint \
+               http://10.0.0.2:9000 --json",
+    example = "Use an existing bucket, for a key that cannot create buckets:\n  {command_name} \
+               --bucket photos"
 )]
 pub struct DoctorS3Args {
     /// S3 endpoint (default: that of --dir, or http://127.0.0.1:3900)

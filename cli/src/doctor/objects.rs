@@ -221,7 +221,8 @@ fn probe_multipart(session: &mut Session) -> ProbeResult {
     }
     let complete = |session: &mut Session, list: &str| {
         let body = format!(
-            "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{list}</CompleteMultipartUpload>"
+            "<CompleteMultipartUpload \
+             xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{list}</CompleteMultipartUpload>"
         );
         let query = format!("uploadId={}", uri_encode(&upload, false));
         session.send(S3Request::object("POST", &key).query(query).body(body.as_bytes()))

@@ -127,7 +127,8 @@ impl DoctorReport {
         .map(|verdict| self.count(verdict));
         if !self.json {
             return print_text(&format!(
-                "{honoured} honoured, {refused} refused, {ignored} silently ignored, {wrong} wrong\n"
+                "{honoured} honoured, {refused} refused, {ignored} silently ignored, {wrong} \
+                 wrong\n"
             ));
         }
         let version = env!("CARGO_PKG_VERSION");

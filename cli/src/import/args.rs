@@ -10,12 +10,15 @@ use crate::failure::Failure;
 #[argh(
     subcommand,
     name = "import",
-    example = "Show what an import from Garage would do:\n  {command_name} garage http://10.0.0.2:3903 --token TOKEN --diff",
-    note = "The source is only read, and no object of the cluster is deleted. Lines that begin with ! name what stays different from the source.",
+    example = "Show what an import from Garage would do:\n  {command_name} garage \
+               http://10.0.0.2:3903 --token TOKEN --diff",
+    note = "The source is only read, and no object of the cluster is deleted. Lines that begin \
+            with ! name what stays different from the source.",
     error_code(0, "Objects and access are as at the source."),
     error_code(
         1,
-        "Failure, or something stays different. With --diff or --verify: also if there is something to import."
+        "Failure, or something stays different. With --diff or --verify: also if there is \
+         something to import."
     ),
     error_code(2, "Usage error, or a missing confirmation.")
 )]
@@ -150,8 +153,10 @@ source! {
     #[argh(
         subcommand,
         name = "garage",
-        example = "  GARAGE_ADMIN_TOKEN=... {command_name} http://10.0.0.2:3903 --diff\n  GARAGE_ADMIN_TOKEN=... {command_name} http://10.0.0.2:3903",
-        note = "--token is the token of Garage. For the token of the cluster, use MEWS_ADMIN_TOKEN or --dir."
+        example = "  GARAGE_ADMIN_TOKEN=... {command_name} http://10.0.0.2:3903 --diff\n  \
+                   GARAGE_ADMIN_TOKEN=... {command_name} http://10.0.0.2:3903",
+        note = "--token is the token of Garage. For the token of the cluster, use MEWS_ADMIN_TOKEN \
+                or --dir."
     )]
     Garage {
         /// URL of Garage's Admin API
@@ -171,7 +176,8 @@ source! {
     #[argh(
         subcommand,
         name = "minio",
-        example = "  AWS_ACCESS_KEY_ID=minioadmin AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} http://10.0.0.2:9000 --import-key --diff"
+        example = "  AWS_ACCESS_KEY_ID=minioadmin AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} \
+                   http://10.0.0.2:9000 --import-key --diff"
     )]
     Minio {
         /// URL of MinIO
@@ -194,7 +200,8 @@ source! {
     #[argh(
         subcommand,
         name = "s3",
-        example = "  AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} https://s3.eu-central-1.amazonaws.com --region eu-central-1 --bucket photos"
+        example = "  AWS_ACCESS_KEY_ID=... AWS_SECRET_ACCESS_KEY=... \\\n    {command_name} \
+                   https://s3.eu-central-1.amazonaws.com --region eu-central-1 --bucket photos"
     )]
     S3 {
         /// S3 endpoint

@@ -206,7 +206,8 @@ mod tests {
         let parse_grants = |grants: &[(&str, &str)]| {
             let format = |(grantee, permission): &(&str, &str)| {
                 format!(
-                    "<Grant><Grantee>{grantee}</Grantee><Permission>{permission}</Permission></Grant>"
+                    "<Grant><Grantee>{grantee}</Grantee><Permission>{permission}</Permission></\
+                     Grant>"
                 )
             };
             let list: String = grants.iter().map(format).collect();

@@ -230,7 +230,8 @@ impl InventoryBucket {
         if shows_objects && !statements.iter().any(publishes_all) {
             self.replace_setting(WEBSITE, None);
             self.notes.omit(format!(
-                "website: not imported, because it would publish all objects, and the policy does not. To publish them: mews bucket website {} --allow",
+                "website: not imported, because it would publish all objects, and the policy does \
+                 not. To publish them: mews bucket website {} --allow",
                 self.name()
             ));
         }

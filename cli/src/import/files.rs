@@ -91,7 +91,9 @@ fn list_backup<'a>(
             return Ok(Some((key, entries.into_iter().map(to_listed).collect())));
         }
         if reader.damaged_lines > 0 || recorded.is_some_and(|recorded| count < recorded) {
-            return Err("its catalog in the backup is damaged, so objects may be missing or outdated. See `mews backup verify`".to_owned());
+            return Err("its catalog in the backup is damaged, so objects may be missing or \
+                        outdated. See `mews backup verify`"
+                .to_owned());
         }
         Ok(None)
     };

@@ -111,7 +111,8 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
         let has_routes = !as_list(&info["websiteConfig"]["routingRules"]).is_empty();
         if !(is_garage && is_unset("corsRules") && is_unset("lifecycleRules")) || has_routes {
             bucket.notes.omit(
-                "cannot read its settings, such as lifecycle rules. Allow a key to read and own it, and repeat the command",
+                "cannot read its settings, such as lifecycle rules. Allow a key to read and own \
+                 it, and repeat the command",
             );
         }
     }

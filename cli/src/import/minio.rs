@@ -74,7 +74,11 @@ fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
     let info = answer.and_then(|it| serde_json::from_slice(&it).map_err(|error| error.to_string()));
     let info = info.unwrap_or_else(|reason| {
         if reason.starts_with("403") {
-            notes.hint("the key lacks admin:ServerInfo, so the import assumes that MINIO_KMS_AUTO_ENCRYPTION is off, and leaves out the origins in MINIO_API_CORS_ALLOW_ORIGIN");
+            notes.hint(
+                "the key lacks admin:ServerInfo, so the import assumes that \
+                 MINIO_KMS_AUTO_ENCRYPTION is off, and leaves out the origins in \
+                 MINIO_API_CORS_ALLOW_ORIGIN",
+            );
         } else {
             notes.omit(format!("cannot read whether MinIO encrypts all uploads: {reason}"));
         }
@@ -189,7 +193,8 @@ impl IamExport {
         let mut statements = inventory.buckets.iter().flat_map(|bucket| &bucket.statements);
         if statements.any(|it| it.key.is_some()) {
             inventory.notes.hint(
-                "a key with less than s3:* for a bucket does not see it in ListBuckets, and needs s3:PutObjectTagging for uploads with tags",
+                "a key with less than s3:* for a bucket does not see it in ListBuckets, and needs \
+                 s3:PutObjectTagging for uploads with tags",
             );
         }
         if !inventory.keys.is_empty() {
@@ -257,7 +262,8 @@ impl IamExport {
             SourcePolicy::parse(&self.list_policies(&parent), sender, &mut key.notes)
         } else {
             key.notes.omit(format!(
-                "no access, because the policies of {parent} are unknown. If that is the root user, import with its key"
+                "no access, because the policies of {parent} are unknown. If that is the root \
+                 user, import with its key"
             ));
             SourcePolicy::parse(&[], sender, &mut key.notes)
         }];

@@ -14,7 +14,9 @@ use crate::client::{S3Bucket, S3Connection, S3Request};
 const ALL_ORIGINS: &str = "https://*,http://*,*";
 
 /// MinIO exposes all header fields, but a rule must name each.
-const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,Content-Disposition,x-amz-request-id,x-amz-version-id,x-amz-delete-marker,x-amz-server-side-encryption,x-amz-checksum-crc32";
+const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,\
+     Content-Disposition,x-amz-request-id,x-amz-version-id,x-amz-delete-marker,\
+     x-amz-server-side-encryption,x-amz-checksum-crc32";
 
 /// Turns them into settings of a bucket. `info` is the answer to `mc admin info`, or null.
 pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Value) {
@@ -32,7 +34,9 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Va
         bucket.default_settings.push((CORS, notes));
     }
     if lacks_encryption && variables["MINIO_KMS_AUTO_ENCRYPTION"] == "on" {
-        let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+        let document = "<ServerSideEncryptionConfiguration><Rule>\
+             <ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></\
+             ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
         bucket.replace_setting(ENCRYPTION, Some(document.to_owned()));
         let mut notes = Notes::default();
         notes.omit("with the key of the cluster instead of KMS");

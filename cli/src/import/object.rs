@@ -74,7 +74,8 @@ impl CopyError {
         if version.is_backed_up() {
             return Self::damaged_backup();
         }
-        let reason = "its content does not match its ETag. If the ETags of this store are no MD5 sums, add --ignore-etags";
+        let reason = "its content does not match its ETag. If the ETags of this store are no MD5 \
+             sums, add --ignore-etags";
         Self::Permanent(reason.to_owned())
     }
 

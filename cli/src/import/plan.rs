@@ -143,7 +143,8 @@ impl ImportPlan {
         let existing = target.keys.iter().find(|existing| existing.id == key.id);
         if existing.is_some_and(|existing| existing.secret != key.secret) {
             self.notes.omit(format!(
-                "{subject}: the cluster has a key with this ID and another secret, which stays as it is"
+                "{subject}: the cluster has a key with this ID and another secret, which stays as \
+                 it is"
             ));
             return false;
         }
@@ -257,7 +258,8 @@ impl ImportPlan {
                 let bucket = source.name();
                 let key = &grant.key;
                 self.notes.hint(format!(
-                    "bucket {bucket}: key {key} has more access than in the backup. See `mews bucket deny`"
+                    "bucket {bucket}: key {key} has more access than in the backup. See `mews \
+                     bucket deny`"
                 ));
             }
         }
@@ -283,7 +285,8 @@ impl ImportPlan {
                 if !subtract_grant(grant, None).is_empty() && !source.unreadable_keys.contains(key)
                 {
                     self.notes.omit(format!(
-                        "bucket {bucket}: key {key} has access, but is no key of the source. See `mews bucket deny`"
+                        "bucket {bucket}: key {key} has access, but is no key of the source. See \
+                         `mews bucket deny`"
                     ));
                 }
                 continue;

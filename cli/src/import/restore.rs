@@ -38,10 +38,13 @@ use crate::{
     subcommand,
     name = "restore",
     example = "Restore everything, also the access keys:\n  {command_name} /mnt/usb/mews --keys",
-    example = "Bring a folder back as it was two days ago:\n  {command_name} /mnt/usb/mews --bucket photos --prefix 2026/ --at 2d",
-    example = "Try a restore, into a new private bucket:\n  {command_name} /mnt/usb/mews --bucket photos --to photos-test",
+    example = "Bring a folder back as it was two days ago:\n  {command_name} /mnt/usb/mews \
+               --bucket photos --prefix 2026/ --at 2d",
+    example = "Try a restore, into a new private bucket:\n  {command_name} /mnt/usb/mews --bucket \
+               photos --to photos-test",
     example = "Upload an ordinary folder:\n  {command_name} ~/Pictures --to photos",
-    note = "No object of the cluster is deleted. Lines that begin with ! name what stays different from the backup.",
+    note = "No object of the cluster is deleted. Lines that begin with ! name what stays different \
+            from the backup.",
     error_code(0, "Objects and settings are as in the backup."),
     error_code(
         1,
@@ -126,13 +129,15 @@ fn read_plain_folder(args: &RestoreArgs) -> Result<Inventory, Failure> {
     if let Some(backup) = dir.ancestors().find(|above| Folder::is_backup(above)) {
         let backup = mews_base::shell::quote(&backup.to_string_lossy());
         return Err(Failure::Failed(format!(
-            "{shown} is inside a backup, which also has the metadata. Use: mews restore {backup} --bucket BUCKET --prefix PREFIX"
+            "{shown} is inside a backup, which also has the metadata. Use: mews restore {backup} \
+             --bucket BUCKET --prefix PREFIX"
         )));
     } else if is_empty {
         return Err(Failure::Failed(format!("{shown} is empty. Check that its disk is mounted")));
     } else if args.at.is_some() || args.keys || args.bucket.len() + args.to.iter().len() > 1 {
         return Err(Failure::Failed(format!(
-            "{shown} is no backup: it lacks the folder .mews. To upload it, name only its bucket, with --to"
+            "{shown} is no backup: it lacks the folder .mews. To upload it, name only its bucket, \
+             with --to"
         )));
     }
     let own_name = || dir.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
@@ -315,7 +320,8 @@ fn read_keys(folder: &Folder, run: u64) -> Result<Vec<InventoryKey>, Failure> {
     let numbers = folder.list_runs().map_err(Failure::Failed)?;
     let mut earlier = numbers.into_iter().rev().filter(|number| *number <= run);
     let found = earlier.find_map(|number| folder.read_keys(number).transpose());
-    let missing = "the backup has no access keys, because it was made without --keys. Restore without --keys, and create new ones";
+    let missing = "the backup has no access keys, because it was made without --keys. Restore \
+         without --keys, and create new ones";
     let keys = found.ok_or_else(|| Failure::failed(missing))?.map_err(Failure::Failed)?;
     let has_passed = |time: &String| date::parse_iso8601(time.as_bytes()) < Some(wall_clock());
     let convert = |key: KeyRecord| InventoryKey {

@@ -32,14 +32,16 @@ impl Credentials {
         session_token: Option<String>,
         is_imported: bool,
     ) -> Result<Self, Failure> {
-        let missing = "missing access key of the source. Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or --access-key and --secret-key";
+        let missing = "missing access key of the source. Set AWS_ACCESS_KEY_ID and \
+             AWS_SECRET_ACCESS_KEY, or --access-key and --secret-key";
         let given = key_from_args(id.as_deref(), secret.as_deref())?;
         // The token in the environment belongs to the key in the environment.
         let session_token =
             session_token.or_else(|| read_env("AWS_SESSION_TOKEN").filter(|_| given.is_none()));
         let (id, secret) = given.or_else(key_from_env).ok_or_else(|| Failure::usage(missing))?;
         if session_token.is_some() && is_imported {
-            let reason = "--import-key would make temporary credentials permanent. Create a key with `mews key create` instead";
+            let reason = "--import-key would make temporary credentials permanent. Create a key \
+                 with `mews key create` instead";
             return Err(Failure::usage(reason));
         }
         Ok(Self { id, secret, session_token })

@@ -196,7 +196,8 @@ impl InventoryBucket {
 
     /// For a source that accepts the ACL of an upload, and ignores it.
     pub fn ignore_public_acls(&mut self) {
-        let document = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>";
+        let document = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></\
+             PublicAccessBlockConfiguration>";
         self.replace_setting(ACCESS_BLOCK, normalize_setting(ACCESS_BLOCK.1, document).ok());
     }
 }
@@ -296,8 +297,9 @@ mod tests {
         let expires = "<Status>Enabled</Status><Expiration><Days>30</Days></Expiration>";
         let moves = "<Transition><Days>9</Days><StorageClass>GLACIER</StorageClass></Transition>";
         let document = format!(
-            "<LifecycleConfiguration><Rule>{expires}</Rule><Rule><ID>cold</ID><Filter/>{expires}{moves}</Rule>\
-             <Rule><ID>odd</ID><Filter><Colour>red</Colour></Filter>{expires}</Rule></LifecycleConfiguration>"
+            "<LifecycleConfiguration><Rule>{expires}</Rule><Rule><ID>cold</ID>\
+             <Filter/>{expires}{moves}</Rule><Rule><ID>odd</ID><Filter><Colour>red</Colour></\
+             Filter>{expires}</Rule></LifecycleConfiguration>"
         );
         let (converted, omissions) = convert_document(LIFECYCLE, &document);
         assert_eq!(converted.matches("<Days>30</Days>").count(), 2, "{converted}");
@@ -309,16 +311,19 @@ mod tests {
 
     #[test]
     fn default_encryption_with_kms_stays_encrypted_and_is_named() {
-        let document = "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm>\
-            <KMSMasterKeyID>k</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>";
+        let document = "<ServerSideEncryptionConfiguration><Rule>\
+             <ApplyServerSideEncryptionByDefault><SSEAlgorithm>aws:kms</SSEAlgorithm>\
+             <KMSMasterKeyID>k</KMSMasterKeyID></ApplyServerSideEncryptionByDefault></Rule></\
+             ServerSideEncryptionConfiguration>";
         let (converted, omissions) = convert_document(ENCRYPTION, document);
         assert!(converted.contains("AES256") && omissions.len() == 1, "{converted}");
     }
 
     #[test]
     fn versioning_is_imported_without_the_extensions_of_minio() {
-        let document = "<VersioningConfiguration><Status>Enabled</Status><MfaDelete>Disabled</MfaDelete>\
-            <ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes></VersioningConfiguration>";
+        let document = "<VersioningConfiguration><Status>Enabled</Status><MfaDelete>Disabled</\
+             MfaDelete><ExcludedPrefixes><Prefix>tmp/</Prefix></ExcludedPrefixes></\
+             VersioningConfiguration>";
         let (converted, omissions) = convert_document(VERSIONING, document);
         assert!(converted.contains("<Status>Enabled</Status>"), "{converted}");
         assert_eq!(omissions, ["versioning: ExcludedPrefixes is not imported"]);

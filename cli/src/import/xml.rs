@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn elements_keep_their_order_and_white_space() {
-        let text = "<?xml version=\"1.0\"?>\n<s:A xmlns:s=\"x\">\n<!--<Z>1</Z>--><B> a&amp;b </B><C/><B><![CDATA[<]]></B></s:A>";
+        let text = "<?xml version=\"1.0\"?>\n<s:A xmlns:s=\"x\">\n\
+                    <!--<Z>1</Z>--><B> a&amp;b </B><C/><B><![CDATA[<]]></B></s:A>";
         let root = Element::parse(text, "A").expect("well-formed");
         assert_eq!(root.to_xml(), "<A><B> a&amp;b </B><C></C><B>&lt;</B></A>");
         assert!(Element::parse("<A><!--<B>1</B>--><C/></A>", "A").expect("XML").is_blank());

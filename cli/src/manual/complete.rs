@@ -187,9 +187,9 @@ mod tests {
     #[test]
     fn completion_prints_one_line_per_candidate() {
         let asked = ["layout", "s"].map(str::to_owned);
-        let expected = "words\n\
-            show\tShow the current layout and staged changes\n\
-            skip-dead-nodes\tStop waiting for permanently lost nodes (default: all nodes that are down for a minute)\n";
+        let expected = "words\nshow\tShow the current layout and staged changes\n\
+             skip-dead-nodes\tStop waiting for permanently lost nodes (default: all nodes that are \
+             down for a minute)\n";
         assert_eq!(complete_line(&asked), expected);
         assert_eq!(complete_line(&["--dir".to_owned(), String::new()]), "files\n");
         assert_eq!(complete_line(&[]), "words\n");

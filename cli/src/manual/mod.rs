@@ -20,7 +20,9 @@ use crate::command::TopLevel;
 #[argh(
     subcommand,
     name = "completions",
-    example = "  {command_name} bash > ~/.local/share/bash-completion/completions/mews\n  {command_name} zsh > ~/.zfunc/_mews        # a folder in $fpath\n  {command_name} fish > ~/.config/fish/completions/mews.fish"
+    example = "  {command_name} bash > ~/.local/share/bash-completion/completions/mews\n  \
+               {command_name} zsh > ~/.zfunc/_mews        # a folder in $fpath\n  {command_name} \
+               fish > ~/.config/fish/completions/mews.fish"
 )]
 pub struct CompletionsArgs {
     /// shell: bash, zsh or fish
@@ -33,7 +35,8 @@ pub struct CompletionsArgs {
 #[argh(
     subcommand,
     name = "man",
-    example = "  {command_name} layout assign | man -l -\n  {command_name} --write /usr/local/share/man/man1"
+    example = "  {command_name} layout assign | man -l -\n  {command_name} --write \
+               /usr/local/share/man/man1"
 )]
 pub struct ManArgs {
     /// command (default: the page of mews)

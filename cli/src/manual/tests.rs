@@ -67,11 +67,9 @@ fn man_write_creates_a_file_for_each_page() {
 fn bash_script_passes_its_words_and_offers_the_candidates() {
     let script = completion_script(&CompletionsArgs { shell: Shell::Bash });
     let test = format!(
-        "{script}\n\
-         fake() {{ printf '%s\\n' words 'one\tthe first' 'two words\tthe second' \"$#:$1:$2:$3:$4\"; }}\n\
-         COMP_WORDS=(fake bucket info ''); COMP_CWORD=3\n\
-         _mews fake '' info\n\
-         printf '%s\\n' \"${{COMPREPLY[@]}}\"\n"
+        "{script}\nfake() {{ printf '%s\\n' words 'one\tthe first' 'two words\tthe second' \
+         \"$#:$1:$2:$3:$4\"; }}\nCOMP_WORDS=(fake bucket info ''); COMP_CWORD=3\n\
+         _mews fake '' info\nprintf '%s\\n' \"${{COMPREPLY[@]}}\"\n"
     );
     let child = Command::new("bash")
         .args(["--norc", "-c", &test])

@@ -8,7 +8,8 @@ use mews_base::metrics::family;
 #[argh(
     subcommand,
     name = "metrics",
-    example = "Install the alert rules for Prometheus:\n  {command_name} alerts > /etc/prometheus/mews.yml",
+    example = "Install the alert rules for Prometheus:\n  {command_name} alerts > \
+               /etc/prometheus/mews.yml",
     example = "Save the dashboard, to import it in Grafana:\n  {command_name} dashboard > mews.json"
 )]
 pub struct MetricsArgs {

@@ -90,7 +90,8 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
             warning(format!("Some objects cannot be read; {nodes}."))
         }
         "degraded" if health.partitions_lacking_blocks > 0 => warning(format!(
-            "Some objects may be unreadable, because no reachable node is known to have all their blocks: {nodes}."
+            "Some objects may be unreadable, because no reachable node is known to have all their \
+             blocks: {nodes}."
         )),
         "degraded" if outage.has_stalled_reads => warning(format!(
             "Some data cannot be written, and recent objects may be unreadable: {nodes}."
@@ -117,11 +118,13 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
             }
         )),
         "degraded" if health.unwritable_directories > 0 => warning(format!(
-            "{} directories of storage nodes are not writable: their disks are read-only or failing.",
+            "{} directories of storage nodes are not writable: their disks are read-only or \
+             failing.",
             health.unwritable_directories
         )),
         "degraded" if complete == all && health.blocks_failed > 0 => warning(format!(
-            "{} copies of blocks could not be fetched from any node, so their objects may be unreadable. See `mews lost`.",
+            "{} copies of blocks could not be fetched from any node, so their objects may be \
+             unreadable. See `mews lost`.",
             health.blocks_failed
         )),
         "degraded" if complete == all && health.nodes_with_problems > 0 => warning(format!(
@@ -132,13 +135,15 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
             if complete == all && health.blocks_missing == 0 && health.nodes_catching_up > 0 =>
         {
             note(format!(
-                "All data can be read and written, and a check for missed writes is under way at {} of the nodes: {nodes}.",
+                "All data can be read and written, and a check for missed writes is under way at \
+                 {} of the nodes: {nodes}.",
                 health.nodes_catching_up
             ))
         }
         "degraded" if complete == all && health.blocks_missing == 0 => warning(intact),
         "degraded" if complete == all => warning(format!(
-            "All data can be read and written, but {} blocks (about {}) lack a replica and are being fetched.",
+            "All data can be read and written, but {} blocks (about {}) lack a replica and are \
+             being fetched.",
             health.blocks_missing,
             BinarySize(health.bytes_missing)
         )),
@@ -219,7 +224,8 @@ pub fn describe_copying(copying: &CopyingResp) -> Vec<String> {
     }
     if copying.failed > 0 {
         lines.push(format!(
-            "{} of them failed on all nodes and will be retried. See `mews block list-errors --node '*'`.",
+            "{} of them failed on all nodes and will be retried. See `mews block list-errors \
+             --node '*'`.",
             copying.failed
         ));
     }

@@ -41,7 +41,9 @@ pub(super) fn document() -> Value {
         "openapi": "3.1.0",
         "info": {
             "title": "Mews Admin API",
-            "description": "Manage the nodes, layout, access keys, buckets and tokens of a Mews cluster. With the header `Prefer: return=minimal`, calls that change a bucket, its aliases or its permissions answer only its `id`.",
+            "description": "Manage the nodes, layout, access keys, buckets and tokens of a Mews \
+                 cluster. With the header `Prefer: return=minimal`, calls that change a bucket, \
+                 its aliases or its permissions answer only its `id`.",
             "version": env!("CARGO_PKG_VERSION"),
         },
         "servers": [{ "url": "http://localhost:3903" }],
@@ -116,7 +118,8 @@ fn describe_operation(
         "parameters": parameters.collect::<Vec<_>>(),
         "responses": {
             "200": { "description": "Success.", "content": json_content(answer) },
-            "4XX": error_response("Client error: invalid request, missing permission or unknown resource."),
+            "4XX": error_response("Client error: invalid request, missing permission or unknown \
+                 resource."),
             "5XX": error_response("Server error: this node or the cluster is unavailable."),
         },
     });

@@ -63,7 +63,8 @@ fn check_request(request: &ReportBackupRequest) -> Result<(), AdminError> {
     let is_forbidden = |c: char| c.is_control() || c == '`';
     if !(1..=name_max).contains(&request.name.len()) || request.name.contains(is_forbidden) {
         return Err(AdminError::invalid(format!(
-            "the name of a backup must have 1 to {name_max} bytes, and neither control characters nor backticks"
+            "the name of a backup must have 1 to {name_max} bytes, and neither control characters \
+             nor backticks"
         )));
     }
     if request.failure.as_ref().is_some_and(|failure| failure.len() > failure_max) {
@@ -83,7 +84,8 @@ pub(super) async fn report(
     let known = reports.iter().find(|(name, _)| *name == request.name).map(|(_, report)| report);
     if known.is_none() && reports.len() >= BACKUPS_MAX {
         return Err(AdminError::invalid(format!(
-            "the cluster has reports of {BACKUPS_MAX} backups, the maximum; remove one with `mews backup forget NAME`"
+            "the cluster has reports of {BACKUPS_MAX} backups, the maximum; remove one with `mews \
+             backup forget NAME`"
         )));
     }
     let token = choose_token(cx, view, principal, &request.name, known).await?;
@@ -133,7 +135,8 @@ async fn choose_token(
 
 fn name_taken(name: &str) -> AdminError {
     AdminError::denied(format!(
-        "another token reports the backup {0}; choose another --name, or let an administrator run `mews backup forget {0}`",
+        "another token reports the backup {0}; choose another --name, or let an administrator run \
+         `mews backup forget {0}`",
         quote_argument(name)
     ))
 }
@@ -224,7 +227,8 @@ fn find_overdue(name: &str, report: &BackupReport, now: Timestamp) -> Option<Pro
     });
     let seen = format!("The backup {name} is overdue: {success}.{}", failure.unwrap_or_default());
     let advice = format!(
-        "Check its schedule and its target, and run it again. If it is no longer wanted, run `mews backup forget {}`.",
+        "Check its schedule and its target, and run it again. If it is no longer wanted, run `mews \
+         backup forget {}`.",
         quote_argument(name)
     );
     Some(code::BACKUP_OVERDUE.report(Subject::Backup(name.to_owned()), seen, advice).since(since))

@@ -121,15 +121,18 @@ async fn check_lost(
         let message = match purge::find_survival(cx, view, *block).await {
             None => continue,
             Some(Survival::Sound(node)) => format!(
-                "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To fetch it, run `mews block retry-now --all --node '*'`",
+                "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To \
+                 fetch it, run `mews block retry-now --all --node '*'`",
                 node.to_string()
             ),
             Some(Survival::Unknown(node, PeerError::Disk(reason))) => format!(
-                "node {:.16} may have block {block} on a disk that it cannot read: {reason}. Nothing was deleted. Reconnect that disk, or replace it if it is gone for good",
+                "node {:.16} may have block {block} on a disk that it cannot read: {reason}. \
+                 Nothing was deleted. Reconnect that disk, or replace it if it is gone for good",
                 node.to_string()
             ),
             Some(Survival::Unknown(node, error)) => format!(
-                "node {:.16} may have block {block}, and cannot be asked: {error}. Nothing was deleted. Start that node, or replace it if it is gone for good",
+                "node {:.16} may have block {block}, and cannot be asked: {error}. Nothing was \
+                 deleted. Start that node, or replace it if it is gone for good",
                 node.to_string()
             ),
         };

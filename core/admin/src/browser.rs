@@ -32,7 +32,8 @@ pub(super) fn check_origin(head: &RequestHead) -> Result<(), AdminError> {
     }
     if !is_ip_or_localhost(authority) && head.get("authorization").is_none() {
         return Err(AdminError::denied(
-            "browsers need a token or the IP address of the node here, as protection against DNS rebinding",
+            "browsers need a token or the IP address of the node here, as protection against DNS \
+             rebinding",
         ));
     }
     Ok(())

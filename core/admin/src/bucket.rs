@@ -262,7 +262,8 @@ pub(super) async fn update(
     let public = update.public_read.map(parse_public_read).transpose()?;
     if matches!(public, Some(Some(_))) && !view.config.allow_public_access {
         return Err(AdminError::invalid(
-            "the configuration of this node has allow_public_access = false, so no bucket can be public",
+            "the configuration of this node has allow_public_access = false, so no bucket can be \
+             public",
         ));
     }
     let closes = update.close_public_access == Some(true);
@@ -324,7 +325,8 @@ pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing
         DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
         DeleteOutcome::HasHeldObjects => Err(AdminError::conflict(
             "BucketNotEmpty",
-            "a node holds objects of this bucket back; publish or discard them first, see `mews node held`",
+            "a node holds objects of this bucket back; publish or discard them first, see `mews \
+             node held`",
         )),
         DeleteOutcome::NotEmpty => {
             let counted = quorum::read_usage(cx, view, bucket, &stored.all_shards()).await?.objects;

@@ -85,13 +85,15 @@ pub(super) async fn renew(
     let state = state.filter(|state| state.certificate.is_some() || inventory.is_configured(&name));
     let Some(state) = state else {
         let message = format!(
-            "`{name}` has no certificate; see `mews tls list`. A website gets its first one when a client connects"
+            "`{name}` has no certificate; see `mews tls list`. A website gets its first one when a \
+             client connects"
         );
         return Err(AdminError::not_found("NoSuchCertificate", message));
     };
     if !is_served(cx, view, &inventory, &name).await? {
         return Err(AdminError::invalid(format!(
-            "no website and no public bucket has the domain `{name}`; add it to domains in [tls.acme]"
+            "no website and no public bucket has the domain `{name}`; add it to domains in \
+             [tls.acme]"
         )));
     }
     let wait =

@@ -46,7 +46,8 @@ pub(super) async fn check_same_key(cx: Cx, view: &View) -> Result<(), AdminError
     match members.find(|node| !node.up || node.encryption_keys.first() != Some(&ours)) {
         None => Ok(()),
         Some(node) => Err(AdminError::invalid(format!(
-            "node {:.16} is down, or has another first key than {ours:016x}; start all nodes with the same encryption_key",
+            "node {:.16} is down, or has another first key than {ours:016x}; start all nodes with \
+             the same encryption_key",
             node.id.to_string()
         ))),
     }

@@ -78,32 +78,44 @@ impl From<domain::Error> for AdminError {
                 "InvalidRequest",
                 format!("`{text}` is ambiguous: {a} and {b} match; use the full ID"),
             ),
-            E::KeyExists(id) => (
-                409,
-                "KeyAlreadyExists",
-                format!("the access key ID `{id}` is in use"),
-            ),
+            E::KeyExists(id) => {
+                (409, "KeyAlreadyExists", format!("the access key ID `{id}` is in use"))
+            }
             E::KeyDeleted(id) => (409, "KeyAlreadyExists", domain::key::describe_deleted(&id)),
             E::NoLongerKey(id) => (404, "NoSuchAccessKey", domain::key::describe_deleted(&id)),
-            E::NameTaken(name) => {
-                (409, "BucketAlreadyExists", format!("another bucket already has the alias `{name}`"))
-            }
+            E::NameTaken(name) => (
+                409,
+                "BucketAlreadyExists",
+                format!("another bucket already has the alias `{name}`"),
+            ),
             E::NoSuchAlias(name) => {
                 (400, "InvalidRequest", format!("this bucket has no alias `{name}`"))
             }
             E::LastAlias => (
                 400,
                 "InvalidRequest",
-                "cannot remove the last alias of a bucket; add another alias first, or delete the bucket"
+                "cannot remove the last alias of a bucket; add another alias first, or delete the \
+                 bucket"
                     .to_owned(),
             ),
             E::BroaderGrant(prefix, kept) => {
                 let names = [(kept.read, "read"), (kept.write, "write"), (kept.owner, "owner")];
-                let kept: Vec<_> = names.into_iter().filter_map(|(has, name)| has.then_some(name)).collect();
+                let kept: Vec<_> =
+                    names.into_iter().filter_map(|(has, name)| has.then_some(name)).collect();
                 let kept = kept.join(" and ");
-                let scope = prefix.map_or("the whole bucket".to_owned(), |prefix| format!("the prefix `{prefix}`"));
-                let remedy = "deny it there and allow single prefixes, or add a Deny to the bucket's policy";
-                (400, "InvalidRequest", format!("removed for this prefix, but the key still has {kept} permission for {scope}; {remedy}"))
+                let scope = prefix.map_or("the whole bucket".to_owned(), |prefix| {
+                    format!("the prefix `{prefix}`")
+                });
+                let remedy = "deny it there and allow single prefixes, or add a Deny to the \
+                     bucket's policy";
+                (
+                    400,
+                    "InvalidRequest",
+                    format!(
+                        "removed for this prefix, but the key still has {kept} permission for \
+                         {scope}; {remedy}"
+                    ),
+                )
             }
             E::Limit(message) => (400, "InvalidRequest", message),
             E::Contended(id) => (

@@ -19,7 +19,8 @@ use crate::{
 /// The first level whose nodes give up their own layouts.
 const YIELDING_LEVEL: Level = Level(4);
 
-const NO_FORK_MESSAGE: &str = "this node sees no fork. If `mews status` shows nodes of the other side as down, start them first";
+const NO_FORK_MESSAGE: &str = "this node sees no fork. If `mews status` shows nodes of the other \
+     side as down, start them first";
 
 pub(super) async fn continue_layout(
     cx: Cx,
@@ -33,7 +34,8 @@ pub(super) async fn continue_layout(
     let version = resolution.history.version();
     if request.version.is_some_and(|wanted| wanted != version) {
         return Err(AdminError::invalid(format!(
-            "a layout has changed, and the next version is {version}; run `mews layout continue` again"
+            "a layout has changed, and the next version is {version}; run `mews layout continue` \
+             again"
         )));
     }
     let answer = api::ContinueClusterLayoutResponse {
@@ -81,13 +83,20 @@ fn describe_resolution(status: &Status, fork: &Fork, resolution: &Resolution) ->
             history.version()
         ),
         format!(
-            "Nodes that lose their roles: {}. They stop serving clients, and hand over their writes. Until that is done, these writes are not readable.",
+            "Nodes that lose their roles: {}. They stop serving clients, and hand over their \
+             writes. Until that is done, these writes are not readable.",
             join(yielding.iter().collect())
         ),
-        "If both sides have written the same key, the later write wins. Objects older than a day that only one side has may need your decision; `mews status` shows them.".to_owned(),
+        "If both sides have written the same key, the later write wins. Objects older than a day \
+         that only one side has may need your decision; `mews status` shows them."
+            .to_owned(),
     ];
     if yielding.iter().any(|node| history.lacks_copies_without(*node)) {
-        lines.push("The nodes without a role erase nothing until the replication factor is as high as before.".to_owned());
+        lines.push(
+            "The nodes without a role erase nothing until the replication factor is as high as \
+             before."
+                .to_owned(),
+        );
     }
     let is_down = |node: &&NodeId| fork.sides.iter().all(|side| !side.nodes.contains(node));
     let down: Vec<&NodeId> = members.iter().filter(is_down).collect();

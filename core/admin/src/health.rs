@@ -128,7 +128,9 @@ fn find_outage(status: &Status) -> Outage {
 pub(super) fn health_line(status: &Status) -> (bool, String) {
     let health = compute_health(status);
     let text = format!(
-        "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are full, {} directories are not writable, {} blocks lack a replica, {} recent requests failed.\n",
+        "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are \
+         full, {} directories are not writable, {} blocks lack a replica, {} recent requests \
+         failed.\n",
         health.status.0,
         health.partitions_quorum,
         health.partitions,

@@ -45,13 +45,15 @@ pub(super) async fn create(
     let seconds = expires_in_secs.unwrap_or(DAY_SECS);
     if !(1..=NODES_MAX).contains(&nodes_max) || !(1..=DAYS_MAX * DAY_SECS).contains(&seconds) {
         return Err(AdminError::invalid(format!(
-            "an invitation admits 1 to {NODES_MAX} nodes, and lasts from a second to {DAYS_MAX} days"
+            "an invitation admits 1 to {NODES_MAX} nodes, and lasts from a second to {DAYS_MAX} \
+             days"
         )));
     }
     let own = status.nodes.iter().find(|it| it.id == status.node).and_then(|it| it.address.clone());
     let own = own.filter(|it| !it.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback()));
     let address = address.or(own).ok_or_else(|| AdminError::invalid(
-        "this node does not know its address; give the name or IP address at which the new nodes reach it, with --address",
+        "this node does not know its address; give the name or IP address at which the new nodes \
+         reach it, with --address",
     ))?;
     let port = control_trust(cx, TrustCommand::Read).await?.port.unwrap_or_default();
     let address = complete_address(address.trim(), port).ok_or_else(|| {
@@ -154,7 +156,8 @@ pub(super) async fn assign_role(
     }
     if is_guessed || matches!(growth, Growth::Applied(_)) {
         lines.extend([String::new(), format!(
-            "Zones without --zone are guessed from the names. Machines at one place belong in one zone: `mews layout assign {} --zone ZONE`.",
+            "Zones without --zone are guessed from the names. Machines at one place belong in one \
+             zone: `mews layout assign {} --zone ZONE`.",
             shell::quote(&name)
         )]);
     }
@@ -164,24 +167,39 @@ pub(super) async fn assign_role(
 fn describe_growth(growth: &Growth, status: &Status, stored_bytes: Option<u64>) -> Vec<String> {
     let set_copies = |count: u8| {
         format!(
-            "run `mews layout config --replication-factor {count}`, `mews layout plan` and `mews layout apply`"
+            "run `mews layout config --replication-factor {count}`, `mews layout plan` and `mews \
+             layout apply`"
         )
     };
     let with_plan = |text: &str, plan: &LayoutPlan| {
         // The new node has not tried to reach the others yet.
-        let caveat = "If only one zone accepts connections, the others also depend on it as their relay. `mews status` shows what works without each zone.";
+        let caveat = "If only one zone accepts connections, the others also depend on it as their \
+             relay. `mews status` shows what works without each zone.";
         [vec![text.to_owned()], describe_plan(plan, status), vec![caveat.to_owned()]].concat()
     };
     match growth {
-        Growth::Applied(plan) => with_plan("The store now makes three copies of each object:", plan),
+        Growth::Applied(plan) => {
+            with_plan("The store now makes three copies of each object:", plan)
+        }
         Growth::NeedsThirdNode => vec![
-            "The store still has one copy. It gets three when a third node joins; until then, this one serves no objects.".to_owned(),
+            "The store still has one copy. It gets three when a third node joins; until then, this \
+             one serves no objects.".to_owned(),
             format!("For two copies on two nodes, where each write needs both, {}.", set_copies(2)),
         ],
-        Growth::NodeDown => vec![format!("The store still has one copy, because a node is down. Start it, then {}.", set_copies(3))],
-        Growth::MayNotFit => vec![format!("The store still has one copy, because its data may not fit on each node. Add space, then {}.", set_copies(3))],
+        Growth::NodeDown => vec![format!(
+            "The store still has one copy, because a node is down. Start it, then {}.",
+            set_copies(3)
+        )],
+        Growth::MayNotFit => vec![format!(
+            "The store still has one copy, because its data may not fit on each node. Add space, \
+             then {}.",
+            set_copies(3)
+        )],
         Growth::NotDefault => match status.history.draft() {
-            Ok(draft) => with_plan("Its role is staged. `mews layout apply` puts this plan into force:", &LayoutPlan { stored_bytes, ..draft.plan }),
+            Ok(draft) => with_plan(
+                "Its role is staged. `mews layout apply` puts this plan into force:",
+                &LayoutPlan { stored_bytes, ..draft.plan },
+            ),
             Err(error) => vec![format!("Its role is staged, but there is no plan yet: {error}.")],
         },
     }

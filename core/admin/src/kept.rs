@@ -102,7 +102,8 @@ async fn submit_request(
 ) -> Result<api::Nothing, AdminError> {
     match keep::submit_request(cx, view, request).await {
         Err(PeerError::Busy) => Err(AdminError::invalid(
-            "the node has not finished the last request about its kept objects; see `mews worker info keep`",
+            "the node has not finished the last request about its kept objects; see `mews worker \
+             info keep`",
         )),
         submitted => Ok(submitted.map(|()| api::Nothing)?),
     }
@@ -132,7 +133,8 @@ pub async fn describe_kept(
                 overwritten = overwritten + kept.overwritten;
                 deleted = deleted + kept.deleted;
                 lines.push(format!(
-                    "{name} has kept the earlier contents of {} overwritten and {} deleted objects, up to {}.",
+                    "{name} has kept the earlier contents of {} overwritten and {} deleted \
+                     objects, up to {}.",
                     kept.overwritten,
                     kept.deleted,
                     BinarySize(kept.bytes)
@@ -143,10 +145,20 @@ pub async fn describe_kept(
         }
     }
     if overwritten > 0 {
-        lines.push("Overwritten objects whose newest contents have not arrived in full get their last complete contents back. If the lost nodes return, their newer contents take over again. This runs in the background; `mews kept list` names the objects that are left.".to_owned());
+        lines.push(
+            "Overwritten objects whose newest contents have not arrived in full get their last \
+             complete contents back. If the lost nodes return, their newer contents take over \
+             again. This runs in the background; `mews kept list` names the objects that are left."
+                .to_owned(),
+        );
     }
     if deleted > 0 {
-        lines.push("Deleted objects stay deleted. A backup program may need them, if the data that replaced them is lost: `mews kept list` names them, and `mews kept restore` undeletes them after the recovery.".to_owned());
+        lines.push(
+            "Deleted objects stay deleted. A backup program may need them, if the data that \
+             replaced them is lost: `mews kept list` names them, and `mews kept restore` undeletes \
+             them after the recovery."
+                .to_owned(),
+        );
     }
     lines
 }
@@ -174,7 +186,8 @@ pub(super) fn check_offers_stay(status: &Status, layout: &Layout) -> Result<(), 
     match nodes.find(|node| status.is_up(*node) && !layout.storage.contains(node)) {
         None => Ok(()),
         Some(node) => Err(AdminError::invalid(format!(
-            "node {node} keeps the last copies of deleted objects, which would go with its role; see `mews kept list`, then run `mews kept restore` or `mews kept discard` first"
+            "node {node} keeps the last copies of deleted objects, which would go with its role; \
+             see `mews kept list`, then run `mews kept restore` or `mews kept discard` first"
         ))),
     }
 }

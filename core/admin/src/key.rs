@@ -197,7 +197,8 @@ pub(super) async fn rotate(
         && key::get(cx, view, id).await?.previous_secret(cx.now().wall).is_some()
     {
         return Err(AdminError::invalid(
-            "the last overlap has not ended; `mews key info --show-secret` shows the new secret. A rotation without an overlap ends both at once",
+            "the last overlap has not ended; `mews key info --show-secret` shows the new secret. A \
+             rotation without an overlap ends both at once",
         ));
     }
     let secret = KeyPair::from_random(cx.random()).secret;

@@ -115,7 +115,10 @@ fn describe_risks(
     for node in &mut after.nodes {
         let id = node.id;
         if members.contains(&id) && !node.up {
-            lines.push(format!("{id} is down, and gets the new secret when it returns. Ban it too if you do not know where it is."));
+            lines.push(format!(
+                "{id} is down, and gets the new secret when it returns. Ban it too if you do not \
+                 know where it is."
+            ));
         } else if !members.contains(&id) && !banned.contains(&id) {
             let reason = if status.is_locked_out(id) {
                 "stays locked out"
@@ -129,7 +132,11 @@ fn describe_risks(
     let before = status.assess();
     let after = after.assess();
     if after.with_quorum < before.with_quorum || after.readable < before.readable {
-        lines.push("Some data becomes unavailable, because the running nodes that stay lack a quorum or its copies. If there is time, first start all nodes, or run `mews backup`.".to_owned());
+        lines.push(
+            "Some data becomes unavailable, because the running nodes that stay lack a quorum or \
+             its copies. If there is time, first start all nodes, or run `mews backup`."
+                .to_owned(),
+        );
     }
     lines
 }
@@ -154,7 +161,8 @@ pub(super) async fn rotate_encryption_key(
     };
     if !wait_until(cx, is_safe).await? {
         return Err(AdminError::unavailable(
-            "not all nodes have saved the new key, so the old one stays in use; see `mews status`, and try again",
+            "not all nodes have saved the new key, so the old one stays in use; see `mews status`, \
+             and try again",
         ));
     }
     // No timeout may fail the call from here on: the operator needs the key, which is saved already.

@@ -199,7 +199,9 @@ fn describe_proposal(layout: &Layout) -> Option<String> {
         RoundSize(layout.partition_size().saturating_mul(layout.partitions() as u64))
     };
     Some(format!(
-        "If the line between the two zones is cut, neither works. With `mews layout config --primary-zone {}`, that zone would work alone, and the usable capacity would be {} instead of {}.",
+        "If the line between the two zones is cut, neither works. With `mews layout config \
+         --primary-zone {}`, that zone would work alone, and the usable capacity would be {} \
+         instead of {}.",
         mews_base::shell::quote(proposed.parameters.primary_zone.as_deref()?),
         usable(&proposed),
         usable(layout),
@@ -217,14 +219,17 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
         let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
         let state = if has_connected { "is down" } else { "has never connected" };
         format!(
-            "Node {id} {state}, and the layout change waits for it. If you know it to be destroyed, run `mews layout skip-dead-nodes` after `mews layout apply`."
+            "Node {id} {state}, and the layout change waits for it. If you know it to be \
+             destroyed, run `mews layout skip-dead-nodes` after `mews layout apply`."
         )
     });
     let idle = plan.nodes.iter().filter_map(|node| explain_idle_node(plan, node));
     let is_complete = status.assess().complete_copies.0 >= plan.replication.into();
     let is_pending = plan.version > 1 && (plan.copies_moved() > 0 || !is_complete);
     let pending = is_pending.then(|| {
-        "The layout survives these failures only once all copies are complete. Until `mews status` says so, keep all nodes and their disks.".to_owned()
+        "The layout survives these failures only once all copies are complete. Until `mews status` \
+         says so, keep all nodes and their disks."
+            .to_owned()
     });
     let notes: Vec<String> =
         relayed.into_iter().chain(pending).chain(idle).chain(missing).collect();
@@ -241,13 +246,15 @@ fn explain_idle_node(plan: &LayoutPlan, node: &NodePlan) -> Option<String> {
     let size = plan.partition_size.1;
     let reason = match &list_limiting_zones(plan).join(" and zone ")[..] {
         _ if capacity < size => format!(
-            "its capacity of {} is below the size of one partition, {}. Raise its capacity, or make it a gateway",
+            "its capacity of {} is below the size of one partition, {}. Raise its capacity, or \
+             make it a gateway",
             RoundSize(capacity),
             BinarySize(size)
         ),
         "" => "moving data to it would not raise the usable capacity".to_owned(),
         zones => format!(
-            "the usable capacity is limited by zone {zones}, so moving data gains nothing. Add capacity there"
+            "the usable capacity is limited by zone {zones}, so moving data gains nothing. Add \
+             capacity there"
         ),
     };
     Some(format!("{} gets no data: {reason}.", node.node))

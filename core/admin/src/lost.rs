@@ -18,7 +18,8 @@ pub(super) async fn list_objects(
     let from = row::parse_after(request.unwrap_or_default().after)?;
     if !view.has_role() || view.recovering {
         return Err(AdminError::invalid(
-            "this node has no role or is catching up, so it may not know all buckets; retry later, or use --admin with another node",
+            "this node has no role or is catching up, so it may not know all buckets; retry later, \
+             or use --admin with another node",
         ));
     }
     let page = lost::list_lost(cx, view, from).await?;

@@ -450,7 +450,8 @@ mod tests {
             "api_admin_request_duration_bucket{api_endpoint=\"Example\",le=\"0.005\"} 1",
             "table_size{table_name=\"object\"} 3",
             "cluster_available 1",
-            "mews_missing_blocks{id=\"0707070707070707070707070707070707070707070707070707070707070707\"} 3",
+            "mews_missing_blocks\
+             {id=\"0707070707070707070707070707070707070707070707070707070707070707\"} 3",
             "garage_local_disk_avail{volume=\"metadata\"} 1",
         ] {
             assert!(text.lines().any(|other| other == line), "{line} is not in\n{text}");

@@ -94,7 +94,8 @@ pub(super) fn describe_recovery(
     if survivors.lost_partitions() > 0 {
         let percent = (survivors.lost_partitions() * 100).div_ceil(partitions);
         lines.push(format!(
-            "About {percent} % of all objects are lost, and large objects with blocks in these partitions."
+            "About {percent} % of all objects are lost, and large objects with blocks in these \
+             partitions."
         ));
     }
     if survivors.stale > 0 {
@@ -106,14 +107,17 @@ pub(super) fn describe_recovery(
     let lacking = status.count_partitions_lacking_blocks();
     if lacking > 0 {
         lines.push(format!(
-            "In {lacking} partitions, no remaining node is known to have all blocks. The lost nodes may have the only copies, so keep their disks."
+            "In {lacking} partitions, no remaining node is known to have all blocks. The lost \
+             nodes may have the only copies, so keep their disks."
         ));
     }
     let is_proven = survivors.lost_partitions() + survivors.stale == 0
         && status.assess().readable == partitions;
     lines.push(match is_proven {
         true => "No acknowledged write is lost.".to_owned(),
-        false => "Acknowledged writes may be lost. `mews lost` lists the objects that the remaining nodes cannot serve.".to_owned(),
+        false => "Acknowledged writes may be lost. `mews lost` lists the objects that the \
+                  remaining nodes cannot serve."
+            .to_owned(),
     });
     let members = layout.roles.keys();
     let members: Vec<&NodeStatus> =

@@ -66,7 +66,10 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
         Ok(result) => result,
         Err(mut error) => {
             if error.status == 503 && view.ring.version() == 0 {
-                error.message = "no node has a role yet; assign roles with `mews layout assign` or on the console's page Layout, then apply them".to_owned();
+                error.message =
+                    "no node has a role yet; assign roles with `mews layout assign` or on the \
+                     console's page Layout, then apply them"
+                        .to_owned();
             }
             if error.status >= 500 && error.status != 501 {
                 log::warn!("{} {path}: {error}", head.method);

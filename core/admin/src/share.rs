@@ -33,7 +33,8 @@ pub(super) async fn create_link(
     };
     if !key.permissions(id).read && !key.prefix_permissions(id).iter().any(covers) {
         return Err(AdminError::invalid(format!(
-            "the access key {} may not read this object; choose another one, or grant it the permission",
+            "the access key {} may not read this object; choose another one, or grant it the \
+             permission",
             request.access_key_id
         )));
     }

@@ -58,7 +58,8 @@ pub(super) fn describe_free_space(status: &Status) -> api::GetClusterStatisticsR
     let data_avail = fits.unwrap_or(0);
     let usable_capacity = layout.map_or(0, |layout| layout.partition_size() * partitions);
     let mut freeform = format!(
-        "Usable capacity of the layout: {}\nFree disk space: {} of {}, enough for {} of new data with all copies\n",
+        "Usable capacity of the layout: {}\n\
+         Free disk space: {} of {}, enough for {} of new data with all copies\n",
         BinarySize(usable_capacity),
         BinarySize(all.available),
         BinarySize(all.total),
@@ -106,7 +107,9 @@ fn format_usage(usage: &api::SpaceUsage) -> String {
         _ => format!("up to {}", BinarySize(bytes)),
     };
     format!(
-        "Used by one copy, before compression{}:\n  current objects: {}\n  old versions: {}\n  open uploads: {}\n  deleted, held by snapshots: {}\n  deleted, free in some minutes: {}\n",
+        "Used by one copy, before compression{}:\n  current objects: {}\n  old versions: {}\n  \
+         open uploads: {}\n  deleted, held by snapshots: {}\n  deleted, free in some minutes: \
+         {}\n",
         if usage.is_estimate { " (estimate)" } else { "" },
         BinarySize(usage.current_objects),
         BinarySize(usage.old_versions),

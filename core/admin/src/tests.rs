@@ -171,7 +171,8 @@ fn single_node_status_has_the_expected_json() {
         "problems": [],
         "advice": [
             { "isWarning": false, "text": "Layout version 1." },
-            { "isWarning": false, "text": "The missing blocks of 1111111111111111 are not known yet." },
+            { "isWarning": false, "text": "The missing blocks of 1111111111111111 are not known \
+                 yet." },
             { "isWarning": false, "text": "Each object has 1 copy, so a failed disk loses data." },
         ],
     });
@@ -183,7 +184,8 @@ fn single_node_health_and_history_have_the_expected_json() {
     let (_, status) = single_node();
     let health = json!({
         "status": "healthy",
-        "message": "All data can be read and written, and all replicas are available: 1 of 1 storage nodes are up.",
+        "message": "All data can be read and written, and all replicas are available: 1 of 1 \
+                    storage nodes are up.",
         "knownNodes": 1, "connectedNodes": 1, "storageNodes": 1,
         "storageNodesUp": 1, "storageNodesOk": 1, "storageNodesFull": 0, "unwritableDirectories": 0,
         "failedRequests": 0, "partitions": 256, "partitionsWritable": 256,

@@ -23,7 +23,8 @@ pub(super) async fn confirm_warning(
         // The operator has not seen the rows that are yet to be held back.
         Warning::Deletion if view.recovering || offload::has_unjudged_rows(cx, view).await? => {
             return Err(AdminError::invalid(
-                "this node is still comparing its rows, and may hold back more; retry when all nodes are up and the number in `mews status` stays the same",
+                "this node is still comparing its rows, and may hold back more; retry when all \
+                 nodes are up and the number in `mews status` stays the same",
             ));
         }
         Warning::Deletion => format!(

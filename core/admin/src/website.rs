@@ -48,7 +48,8 @@ pub(super) fn parse_access(access: WebsiteAccess) -> Result<WebsiteChange, Admin
         (true, Some(_)) => Err(WebsiteError::RedirectAllNotAlone.into()),
         (false, None) if is_bare => Ok(WebsiteChange::Off),
         (false, _) => Err(AdminError::invalid(
-            "`indexDocument`, `errorDocument`, `routingRules` and `redirectAllRequestsTo` require `enabled: true`",
+            "`indexDocument`, `errorDocument`, `routingRules` and `redirectAllRequestsTo` require \
+             `enabled: true`",
         )),
     }
 }
@@ -65,7 +66,8 @@ impl WebsiteChange {
             Self::Redirect(all) => {
                 if stored.is_some_and(|site| !site.rules.is_empty()) {
                     return Err(AdminError::invalid(
-                        "a redirect of all requests would delete the routing rules of this website; set `enabled: false` first",
+                        "a redirect of all requests would delete the routing rules of this \
+                         website; set `enabled: false` first",
                     ));
                 }
                 Website { redirect_all: Some(all.clone()), ..Website::default() }
@@ -73,7 +75,8 @@ impl WebsiteChange {
             Self::On { index, error, rules } => {
                 if let Some(all) = stored.and_then(|site| site.redirect_all.as_ref()) {
                     return Err(AdminError::invalid(format!(
-                        "documents or rules would delete the redirect of all requests to {}; set `enabled: false` first",
+                        "documents or rules would delete the redirect of all requests to {}; set \
+                         `enabled: false` first",
                         all.host
                     )));
                 }

@@ -134,13 +134,29 @@ fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) ->
     let name = repair.name();
     let names = names.join(", ");
     match (repair, count) {
-        (Repair::Rebalance, 0) => "the last rebalance did not finish. Keep all disks in data_dir, and run `mews repair rebalance` again".to_owned(),
-        (Repair::Rebalance, _) => format!("blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or see the log of the node; then run `mews repair rebalance` again"),
-        (Repair::Tables, 0) => "the last repair of tables was cancelled, or a damaged row was found since; in that case, it begins by itself".to_owned(),
-        (Repair::Tables, _) => format!("damaged rows that no other node could replace: {count}. The log of the node names them; upload these objects again, or restore a snapshot"),
+        (Repair::Rebalance, 0) => "the last rebalance did not finish. Keep all disks in data_dir, \
+             and run `mews repair rebalance` again"
+            .to_owned(),
+        (Repair::Rebalance, _) => format!(
+            "blocks that could not be moved: {count}. Keep all disks in data_dir. Add space, or \
+             see the log of the node; then run `mews repair rebalance` again"
+        ),
+        (Repair::Tables, 0) => "the last repair of tables was cancelled, or a damaged row was \
+             found since; in that case, it begins by itself"
+            .to_owned(),
+        (Repair::Tables, _) => format!(
+            "damaged rows that no other node could replace: {count}. The log of the node names \
+             them; upload these objects again, or restore a snapshot"
+        ),
         (_, 0) => format!("the last repair {name} was cancelled; run `mews repair {name}` again"),
-        (Repair::Objects, _) => format!("objects or versions that cannot be read: {count}. The log of the node names all: {names}"),
-        (_, _) => format!("objects that the repair {name} has left: {count}. The log of the node names all, and says why: {names}"),
+        (Repair::Objects, _) => format!(
+            "objects or versions that cannot be read: {count}. The log of the node names all: \
+             {names}"
+        ),
+        (_, _) => format!(
+            "objects that the repair {name} has left: {count}. The log of the node names all, and \
+             says why: {names}"
+        ),
     }
 }
 
@@ -305,7 +321,8 @@ pub(super) async fn take_snapshot(
     view: &View,
 ) -> Result<api::LocalCreateMetadataSnapshotResponse, AdminError> {
     if view.config.tuning.snapshots_kept == 0 {
-        let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; increase it first";
+        let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; \
+             increase it first";
         return Err(AdminError::invalid(message));
     }
     match snapshot::take(cx, view, false).await {

@@ -80,7 +80,9 @@ pub(super) fn limit_tolerance(plan: &mut LayoutPlan, status: &Status) -> Option<
             let [one, other] = pair.map(format_id);
             let relays = format_ids(&relays);
             reason = Some(format!(
-                "{one} and {other} reach each other only through {relays}, so the cluster survives fewer failures than its copies allow. Forward the port for other nodes, usually 3901, in one more zone."
+                "{one} and {other} reach each other only through {relays}, so the cluster survives \
+                 fewer failures than its copies allow. Forward the port for other nodes, usually \
+                 3901, in one more zone."
             ));
         }
     }
@@ -320,7 +322,8 @@ mod tests {
                 advise_on("aabb", Some("a"), lose_one),
                 vec![
                     "zone a, nothing can be read",
-                    "zone b, objects can be read and written, but buckets and keys cannot be changed",
+                    "zone b, objects can be read and written, but buckets and keys cannot be \
+                     changed",
                     "0303030303030303 has missed about 5.0 MiB",
                     "5.0 MiB of recent writes exist only in zone a",
                 ],

@@ -84,8 +84,11 @@ pub const EXIT_USAGE: u8 = 2;
 #[derive(FromArgs, Debug)]
 #[argh(
     example = "Start a store in ./mews-data:\n  {command_name} quickstart",
-    example = "Check a configuration file, then start the node:\n  {command_name} check --config mews.toml\n  {command_name} serve --config mews.toml",
-    example = "Set the directory, address, bucket and key:\n  {command_name} quickstart --dir /srv/mews --s3-addr 0.0.0.0:3900 \\\n    --bucket photos --access-key me --secret-key ...",
+    example = "Check a configuration file, then start the node:\n  {command_name} check --config \
+               mews.toml\n  {command_name} serve --config mews.toml",
+    example = "Set the directory, address, bucket and key:\n  {command_name} quickstart --dir \
+               /srv/mews --s3-addr 0.0.0.0:3900 \\\n    --bucket photos --access-key me \
+               --secret-key ...",
     error_code(0, "Success."),
     error_code(1, "Failure."),
     error_code(2, "Usage error.")
@@ -223,7 +226,9 @@ pub struct Quickstart {
     pub adopt_data: bool,
 }
 
-const MINIO_COMMAND: &str = "`server` is a command of MinIO; use `serve` or `quickstart`. In a container, remove the command, and mount a new volume at /var/lib/mews. `mews import minio` copies the data";
+const MINIO_COMMAND: &str = "`server` is a command of MinIO; use `serve` or `quickstart`. In a \
+     container, remove the command, and mount a new volume at /var/lib/mews. `mews import minio` \
+     copies the data";
 
 /// `program` is the first word of the command line, `args` the rest. `environment` returns the value of a variable.
 pub fn parse(

@@ -123,7 +123,8 @@ mod tests {
             (
                 "[::1]:9000 127.0.0.1:5",
                 2000,
-                "no TCP connection to 127.0.0.1:5: connection refused, nor to [::1]:9000: timed out",
+                "no TCP connection to 127.0.0.1:5: connection refused, nor to [::1]:9000: timed \
+                 out",
             ),
             ("", 0, "the host name has no address"),
         ] {

@@ -47,7 +47,8 @@ impl LogConfig {
             let (part, level) = rule.split_once('=').unwrap_or(("", rule));
             let level = level.trim().parse().map_err(|_| {
                 format!(
-                    "MEWS_LOG={rules:?}: unknown level {:?}; use off, error, warn, info, debug or trace",
+                    "MEWS_LOG={rules:?}: unknown level {:?}; use off, error, warn, info, debug or \
+                     trace",
                     level.trim()
                 )
             })?;

@@ -114,7 +114,8 @@ pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
         text += &format!("  admin       {scheme}://{address}\n");
         if setup.config.console {
             text += &format!(
-                "  console     {scheme}://{address}/console/ (sign in with the link of `mews console`)\n"
+                "  console     {scheme}://{address}/console/ (sign in with the link of `mews \
+                 console`)\n"
             );
         }
     }
@@ -127,7 +128,8 @@ pub fn format_banner(ready: &StartupInfo<'_>, private: bool) -> String {
                 &format_examples(dir, &endpoint_url(s3), &setup.config.region, bucket.as_deref());
         }
         (_, Some(QuickstartOutcome { key: None, .. }), _) => {
-            text += "\nThe access key of quickstart was deleted. To create a new one, start with --access-key and --secret-key.\n";
+            text += "\nThe access key of quickstart was deleted. To create a new one, start with \
+                     --access-key and --secret-key.\n";
         }
         (_, Some(QuickstartOutcome { key: Some(_), .. }) | None, _) => {}
     }
@@ -164,7 +166,9 @@ fn credentials_file(dir: &str) -> String {
 /// The file [`plan::CREDENTIALS`], in the format of AWS's shared credentials file.
 pub fn format_credentials(key: &KeyPair) -> String {
     format!(
-        "# Created by mewsd quickstart. Keep this file secret.\n[default]\naws_access_key_id = {}\naws_secret_access_key = {}\n",
+        "# Created by mewsd quickstart. Keep this file secret.\n\
+         [default]\naws_access_key_id = {}\n\
+         aws_secret_access_key = {}\n",
         key.id, key.secret
     )
 }
@@ -205,51 +209,63 @@ pub const NEEDS_TLS: Reject =
 pub const INTERNAL_ERROR: Reject = Reject::new(500, "Internal error. See the server log.");
 
 /// The advice that ends the log line when the writer of the database has panicked.
-pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: check the disk, then run `mewsd salvage` with the same --dir or --config";
+pub const DAMAGED_DATABASE: &str = ". If this repeats after a restart, the database is damaged: \
+     check the disk, then run `mewsd salvage` with the same --dir or --config";
 
 /// Logged at a start with a database older than the files beside it. `alone`: no other node has any data.
 pub fn older_database(alone: bool) -> &'static str {
     if alone {
-        "the database was restored from a backup. Later writes are lost, because no other node has replicas"
+        "the database was restored from a backup. Later writes are lost, because no other node has \
+         replicas"
     } else {
-        "the database was restored from a backup. This node serves no rows until it has fetched later writes and deletions from other nodes"
+        "the database was restored from a backup. This node serves no rows until it has fetched \
+         later writes and deletions from other nodes"
     }
 }
 
 /// Logged at a start with an empty database, if the node had another one before. `alone`: no other node has any data.
 pub fn new_database(alone: bool) -> &'static str {
     if alone {
-        "the database is new and empty. Earlier objects are lost, because no other node has replicas"
+        "the database is new and empty. Earlier objects are lost, because no other node has \
+         replicas"
     } else {
-        "the database is new and empty. This node serves no rows until it has fetched them from other nodes"
+        "the database is new and empty. This node serves no rows until it has fetched them from \
+         other nodes"
     }
 }
 
 /// Logged at a start after the machine stopped with unsynced changes. `alone`: no other node has any data.
 pub fn unsynced_lost(alone: bool) -> &'static str {
     if alone {
-        "the machine went down with metadata_fsync = false. Writes acknowledged in the last second before that may be lost"
+        "the machine went down with metadata_fsync = false. Writes acknowledged in the last second \
+         before that may be lost"
     } else {
-        "the machine went down with metadata_fsync = false. This node serves no rows until it has fetched the last second of writes from other nodes"
+        "the machine went down with metadata_fsync = false. This node serves no rows until it has \
+         fetched the last second of writes from other nodes"
     }
 }
 
 /// Logged at a start whose journal is missing or damaged. `alone`: no other node has any data.
 pub fn journal_lost(alone: bool) -> &'static str {
     if alone {
-        "the metadata database may lack its latest changes. Then these writes are lost, because no other node has replicas"
+        "the metadata database may lack its latest changes. Then these writes are lost, because no \
+         other node has replicas"
     } else {
-        "the metadata database may lack its latest changes. This node serves no rows until it has fetched them from other nodes"
+        "the metadata database may lack its latest changes. This node serves no rows until it has \
+         fetched them from other nodes"
     }
 }
 
 /// Logged when quickstart founds a cluster with a database that it has not created.
-pub const CLUSTER_FROM_RESTORED_DATABASE: &str = "the database was restored without its cluster layout, so this node is now a cluster of its own. It serves the objects in that database. Later writes are lost";
+pub const CLUSTER_FROM_RESTORED_DATABASE: &str = "the database was restored without its cluster \
+     layout, so this node is now a cluster of its own. It serves the objects in that database. \
+     Later writes are lost";
 
 /// The cause of a loss of metadata, with its consequence for blocks.
 pub fn loss_with_orphans(cause: &str) -> String {
     format!(
-        "{cause}. The blocks of the lost objects are kept until you confirm this loss, so you can still restore a later database"
+        "{cause}. The blocks of the lost objects are kept until you confirm this loss, so you can \
+         still restore a later database"
     )
 }
 
@@ -275,7 +291,8 @@ fn suggest_restore(snapshots: &[String]) -> String {
 /// Logged at a start with `--adopt-data` that has blocks, but no database.
 pub fn blocks_adopted(snapshots: &[String]) -> String {
     format!(
-        "starting with an empty database, although there are blocks. {UNKNOWN_BLOCKS}. Unless other nodes have the metadata, stop this node before then, and {}",
+        "starting with an empty database, although there are blocks. {UNKNOWN_BLOCKS}. Unless \
+         other nodes have the metadata, stop this node before then, and {}",
         suggest_restore(snapshots)
     )
 }
@@ -288,14 +305,17 @@ pub fn searching_blocks(paths: &str) -> String {
 /// The refusal of a start without these data directories.
 pub fn data_dir_missing(paths: &str) -> String {
     format!(
-        "data_dir no longer lists {paths}, and blocks are missing of which there is no other copy. List it again with read_only = true, and empty it with `mews repair rebalance --wait`. If the disk is dead, start once with --adopt-data: its objects are lost"
+        "data_dir no longer lists {paths}, and blocks are missing of which there is no other copy. \
+         List it again with read_only = true, and empty it with `mews repair rebalance --wait`. If \
+         the disk is dead, start once with --adopt-data: its objects are lost"
     )
 }
 
 /// The loss after a start without these data directories.
 pub fn data_dir_given_up(paths: &str) -> String {
     format!(
-        "{paths} was removed from data_dir with the only copies of some blocks. `mews lost` lists their objects"
+        "{paths} was removed from data_dir with the only copies of some blocks. `mews lost` lists \
+         their objects"
     )
 }
 
@@ -305,14 +325,16 @@ pub fn no_dir_to_initialize(dir: &str) -> String {
 
 pub fn dir_on_system_disk(dir: &str) -> String {
     format!(
-        "{dir} is on the system disk, so its own disk may not be mounted. Nothing was changed. To store blocks on the system disk, add --force"
+        "{dir} is on the system disk, so its own disk may not be mounted. Nothing was changed. To \
+         store blocks on the system disk, add --force"
     )
 }
 
 /// The output of `init-disk`, for a file system of `total` bytes.
 pub fn disk_initialized(dir: &str, total: u64) -> String {
     format!(
-        "{dir} is ready, on a file system of {}. A node that has started without it now restarts by itself. Otherwise, start or restart the daemon.\n",
+        "{dir} is ready, on a file system of {}. A node that has started without it now restarts \
+         by itself. Otherwise, start or restart the daemon.\n",
         BinarySize(total)
     )
 }
@@ -320,7 +342,8 @@ pub fn disk_initialized(dir: &str, total: u64) -> String {
 /// Logged at a start without the keys with these IDs.
 pub fn encryption_keys_missing(ids: &str) -> String {
     format!(
-        "stored objects need the encryption key {ids}, which this node lacks. Add it to encryption_key, or restore the file encryption_key in the metadata directory"
+        "stored objects need the encryption key {ids}, which this node lacks. Add it to \
+         encryption_key, or restore the file encryption_key in the metadata directory"
     )
 }
 
@@ -331,7 +354,10 @@ pub fn slow_connection(address: &str, rtt: Duration, buffer: u64) -> Option<Stri
     let speed = u128::from(buffer / 2) / rtt.as_micros().max(1);
     (speed < GIGABIT_MB_PER_SEC).then(|| {
         format!(
-            "{address} is {} ms away. The TCP buffers of this machine limit the connection to about {speed} MB/s. To raise them, set the third value of the sysctls net.ipv4.tcp_wmem and net.ipv4.tcp_rmem to 33554432 or more on each node, and restart it",
+            "{address} is {} ms away. The TCP buffers of this machine limit the connection to \
+             about {speed} MB/s. To raise them, set the third value of the sysctls \
+             net.ipv4.tcp_wmem and net.ipv4.tcp_rmem to 33554432 or more on each node, and restart \
+             it",
             rtt.as_millis()
         )
     })
@@ -342,14 +368,18 @@ const GIGABIT_MB_PER_SEC: u128 = 100;
 /// Why a start could not apply its journal.
 pub fn unusable_journal(path: &str, reason: &str) -> String {
     format!(
-        "cannot apply {path}, which has the latest changes of the metadata database: {reason}. If the disk is full, free some space. If another version of Mews has written it, start that version once more. If you restore a snapshot instead, these changes are lost"
+        "cannot apply {path}, which has the latest changes of the metadata database: {reason}. If \
+         the disk is full, free some space. If another version of Mews has written it, start that \
+         version once more. If you restore a snapshot instead, these changes are lost"
     )
 }
 
 /// Why a start could not write the blocks in the journal to their files.
 pub fn unwritable_journaled_blocks(reason: &str) -> String {
     format!(
-        "cannot write the latest blocks from the journal to a data directory: {reason}. The journal keeps them. Free 16 MiB on a data disk, repair it, or add a writable directory to data_dir"
+        "cannot write the latest blocks from the journal to a data directory: {reason}. The \
+         journal keeps them. Free 16 MiB on a data disk, repair it, or add a writable directory to \
+         data_dir"
     )
 }
 
@@ -361,7 +391,8 @@ pub fn unwritable_database(path: &str, reason: &str) -> String {
 /// The log line before a migration of the database.
 pub fn migration_begins(from: Format, snapshot: &str) -> String {
     format!(
-        "converting the metadata database from format {from} to {}. To go back, run `mewsd restore --from {snapshot}` with the earlier release",
+        "converting the metadata database from format {from} to {}. To go back, run `mewsd restore \
+         --from {snapshot}` with the earlier release",
         Format::CURRENT
     )
 }
@@ -374,7 +405,9 @@ pub fn migration_interrupted(reason: &str) -> String {
 /// Why a start has not migrated its database.
 pub fn no_upgrade_snapshot(reason: &str) -> String {
     format!(
-        "cannot take the snapshot that precedes an upgrade: {reason}. Free space, or set metadata_snapshots_dir to another disk. The database has its earlier format, so the earlier release still starts"
+        "cannot take the snapshot that precedes an upgrade: {reason}. Free space, or set \
+         metadata_snapshots_dir to another disk. The database has its earlier format, so the \
+         earlier release still starts"
     )
 }
 
@@ -386,7 +419,10 @@ pub fn restored_message(from: &str, aside: Option<&str>) -> String {
         )
     });
     format!(
-        "Restored the metadata database from {from}.\n{}Start the daemon now. A node of a cluster fetches later changes from the other nodes. On a single node, they are lost.\n{}",
+        "Restored the metadata database from {from}.\n\
+         {}Start the daemon now. A node of a cluster fetches later changes from the other nodes. \
+         On a single node, they are lost.\n\
+         {}",
         kept.unwrap_or_default(),
         crate::snapshots::describe_limits(from)
     )

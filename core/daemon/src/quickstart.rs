@@ -87,7 +87,8 @@ pub enum QuickstartError {
     Peer(#[from] PeerError),
     /// `--access-key` names a key with another secret.
     #[error(
-        "the access key {0} exists with another secret. Use that secret, another --access-key, or omit both options"
+        "the access key {0} exists with another secret. Use that secret, another --access-key, or \
+         omit both options"
     )]
     OtherSecret(String),
     /// `--access-key` names a deleted key. Deleted IDs are never reused.
@@ -158,7 +159,8 @@ pub async fn prepare_store(
         }
         (Some(Ok(minio)), FoundKey::Live(key, _)) if minio == *key => {}
         (Some(_), _) => log::warn!(
-            "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have no effect, because they only set the first key of a new store; to change its keys, see `mews key --help`"
+            "MINIO_ROOT_USER and MINIO_ROOT_PASSWORD have no effect, because they only set the \
+             first key of a new store; to change its keys, see `mews key --help`"
         ),
         (None, _) => {}
     }
@@ -254,7 +256,8 @@ async fn find_key(
         let current = KeyPair { id: key.id.clone(), secret: row.current_secret().to_owned() };
         if current.secret != key.secret {
             log::warn!(
-                "the access key {0} was rotated, so the given secret is outdated; see `mews key info {0} --show-secret`",
+                "the access key {0} was rotated, so the given secret is outdated; see `mews key \
+                 info {0} --show-secret`",
                 key.id
             );
         }

@@ -13,7 +13,8 @@ use crate::{
 pub enum StartupError {
     /// The directory contains foreign files.
     #[error(
-        "{dir} is not a Mews data directory: it contains {foreign_file:?}. Choose an empty or new directory with --dir."
+        "{dir} is not a Mews data directory: it contains {foreign_file:?}. Choose an empty or new \
+         directory with --dir."
     )]
     NotMewsDir {
         dir: String,
@@ -31,11 +32,13 @@ pub enum StartupError {
         pid: Option<u32>,
     },
     #[error(
-        "no permission to read and write {path}. Start the daemon as its owner, or change the owner (chown -R)."
+        "no permission to read and write {path}. Start the daemon as its owner, or change the \
+         owner (chown -R)."
     )]
     PermissionDenied { path: String },
     #[error(
-        "{path} is on a read-only file system. Check the kernel log (`dmesg`) for disk errors, and replace a failing disk. Otherwise, remount the file system writable (see `findmnt`)."
+        "{path} is on a read-only file system. Check the kernel log (`dmesg`) for disk errors, and \
+         replace a failing disk. Otherwise, remount the file system writable (see `findmnt`)."
     )]
     ReadOnly { path: String },
     /// Any other error of a file.
@@ -70,12 +73,18 @@ pub enum StartupError {
     },
     /// The database does not open.
     #[error(
-        "cannot open the database {path}: {reason}. Nothing in {DATA_DIR} was changed. Check the disk. Then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config, or restore the {META_DIR} directory from a backup. If other nodes have replicas of all data, you can instead move the database away and start once with --adopt-data: this node then fetches its rows from them."
+        "cannot open the database {path}: {reason}. Nothing in {DATA_DIR} was changed. Check the \
+         disk. Then restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or \
+         --config, or restore the {META_DIR} directory from a backup. If other nodes have replicas \
+         of all data, you can instead move the database away and start once with --adopt-data: \
+         this node then fetches its rows from them."
     )]
     Database { path: String, reason: String },
     /// The start has met damage in the database.
     #[error(
-        "cannot open the metadata database: it is damaged ({reason}). Nothing in {DATA_DIR} was changed. Check the disk. Then keep all that is readable with `mewsd salvage`, or restore a snapshot with `mewsd restore --from SNAPSHOT`, each with the same --dir or --config."
+        "cannot open the metadata database: it is damaged ({reason}). Nothing in {DATA_DIR} was \
+         changed. Check the disk. Then keep all that is readable with `mewsd salvage`, or restore \
+         a snapshot with `mewsd restore --from SNAPSHOT`, each with the same --dir or --config."
     )]
     DamagedDatabase { reason: String },
     /// The restore was given no valid snapshot.
@@ -87,23 +96,29 @@ pub enum StartupError {
     },
     /// The node's key file is invalid.
     #[error(
-        "{path} is not a node key (64 hexadecimal digits). Restore this file from a backup: it is the identity of the node."
+        "{path} is not a node key (64 hexadecimal digits). Restore this file from a backup: it is \
+         the identity of the node."
     )]
     NodeKey { path: String },
     /// The file of the cluster's secret is invalid.
     #[error(
-        "{path} is not a cluster secret (64 hexadecimal digits). Copy it from another node of the cluster."
+        "{path} is not a cluster secret (64 hexadecimal digits). Copy it from another node of the \
+         cluster."
     )]
     RpcSecret { path: String },
     /// The file of the layouts is damaged, or has another version.
     #[error(
-        "cannot read the cluster layout {path}: {}. If there are other nodes, move the file away: this node fetches the layout from them. Otherwise, restore it from a backup.",
+        "cannot read the cluster layout {path}: {}. If there are other nodes, move the file away: \
+         this node fetches the layout from them. Otherwise, restore it from a backup.",
         reason.trim_end_matches('.')
     )]
     InvalidLayout { path: String, reason: String },
     /// The node was in a cluster, but the file of its layouts is missing.
     #[error(
-        "{path} is missing, but this node belongs to a cluster, and quickstart would create a new one. Restore the file from a backup. Or start with `serve` and a configuration with these directories and another node in bootstrap_peers: this node then fetches the layout from it."
+        "{path} is missing, but this node belongs to a cluster, and quickstart would create a new \
+         one. Restore the file from a backup. Or start with `serve` and a configuration with these \
+         directories and another node in bootstrap_peers: this node then fetches the layout from \
+         it."
     )]
     NoLayout {
         /// The expected path.
@@ -111,7 +126,8 @@ pub enum StartupError {
     },
     /// The database was restored, and the file of its layouts is missing.
     #[error(
-        "the database was restored, but {path} is missing. If this was a single node, start once with --adopt-data: it then serves the objects in that database. {JOIN_INSTEAD}."
+        "the database was restored, but {path} is missing. If this was a single node, start once \
+         with --adopt-data: it then serves the objects in that database. {JOIN_INSTEAD}."
     )]
     RestoredWithoutLayout {
         /// The expected path.
@@ -119,12 +135,18 @@ pub enum StartupError {
     },
     /// A data directory belongs to this database, but the node has another key now.
     #[error(
-        "data directory {dir} belongs to node {former_owner}, whose key this node lacks. If you have a backup of the file {NODE_KEY}, restore it. Otherwise, start once with --adopt-data: this creates a new node with this database and these blocks. {UNKNOWN_BLOCKS}. {JOIN_INSTEAD}, and replace the old node: `mews node replace {former_owner} NEW`, then `mews layout apply`."
+        "data directory {dir} belongs to node {former_owner}, whose key this node lacks. If you \
+         have a backup of the file {NODE_KEY}, restore it. Otherwise, start once with \
+         --adopt-data: this creates a new node with this database and these blocks. \
+         {UNKNOWN_BLOCKS}. {JOIN_INSTEAD}, and replace the old node: `mews node replace \
+         {former_owner} NEW`, then `mews layout apply`."
     )]
     OtherKey { dir: String, former_owner: NodeId },
     /// A data directory belongs to another node or database.
     #[error(
-        "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, metadata_dir and their mounts. To adopt the directory, such as a copy that is to fill this node, start once with --adopt-data. {UNKNOWN_BLOCKS}."
+        "data directory {dir} belongs to {owner}. Nothing was changed. Check data_dir, \
+         metadata_dir and their mounts. To adopt the directory, such as a copy that is to fill \
+         this node, start once with --adopt-data. {UNKNOWN_BLOCKS}."
     )]
     ForeignDataDir {
         dir: String,
@@ -155,7 +177,8 @@ pub enum StartupError {
     },
     /// The database failed while the daemon was running.
     #[error(
-        "stopped, because the database rejects writes: {}. Check the disk and its free space, then start again. No acknowledged data is lost.",
+        "stopped, because the database rejects writes: {}. Check the disk and its free space, then \
+         start again. No acknowledged data is lost.",
         reason.trim_end_matches('.')
     )]
     DatabaseFailed {
@@ -214,15 +237,27 @@ impl StartupError {
 }
 
 /// Quickstart would separate a node from its cluster.
-const JOIN_INSTEAD: &str = "If its cluster has other nodes, do not use quickstart: start with `serve` and one of them in bootstrap_peers";
+const JOIN_INSTEAD: &str = "If its cluster has other nodes, do not use quickstart: start with \
+     `serve` and one of them in bootstrap_peers";
 
 fn describe_no_database(meta: &str, data: &str, former_owner: Option<NodeId>) -> String {
     match former_owner {
         None => format!(
-            "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is mounted. If the database is lost, restore a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start with an empty database instead, start once with --adopt-data: a node of a cluster fetches its rows from the others, but a single node loses all its objects."
+            "{meta} has no database, but {data} has blocks. Check that the disk of {meta} is \
+             mounted. If the database is lost, restore a snapshot with `mewsd restore --from \
+             SNAPSHOT` and the same --dir or --config. To start with an empty database instead, \
+             start once with --adopt-data: a node of a cluster fetches its rows from the others, \
+             but a single node loses all its objects."
         ),
         Some(node) => format!(
-            "{meta} has no metadata, but {data} has blocks of node {node}. If you have copied them to fill a new node, join or start once with --adopt-data: it then fetches only the blocks that it lacks. Otherwise, check that the disk of {meta} is mounted. If the metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty database instead, start once with --adopt-data. In a cluster, then replace the old node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses all its objects."
+            "{meta} has no metadata, but {data} has blocks of node {node}. If you have copied them \
+             to fill a new node, join or start once with --adopt-data: it then fetches only the \
+             blocks that it lacks. Otherwise, check that the disk of {meta} is mounted. If the \
+             metadata is lost, restore {meta} from a backup, or a snapshot with `mewsd restore \
+             --from SNAPSHOT` and the same --dir or --config. To start as a new node with an empty \
+             database instead, start once with --adopt-data. In a cluster, then replace the old \
+             node: `mews node replace {node} NEW`, then `mews layout apply`. A single node loses \
+             all its objects."
         ),
     }
 }

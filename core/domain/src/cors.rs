@@ -197,7 +197,8 @@ impl fmt::Display for CorsRuleError {
         match self {
             Self::ExposedWildcard(name) => write!(
                 f,
-                "ExposeHeader {name:?} has a wildcard, which browsers ignore; list each header field"
+                "ExposeHeader {name:?} has a wildcard, which browsers ignore; list each header \
+                 field"
             ),
             Self::Header(element, name) => {
                 write!(f, "{element} {name:?} is not a valid header name")
@@ -212,13 +213,15 @@ impl fmt::Display for CorsRuleError {
             ),
             Self::TooMuchText(size) => write!(
                 f,
-                "the rules have {size} bytes of text, but the maximum is {TEXT_MAX}; use wildcards instead of long lists"
+                "the rules have {size} bytes of text, but the maximum is {TEXT_MAX}; use wildcards \
+                 instead of long lists"
             ),
             Self::NoMethod => f.write_str("a rule needs at least one AllowedMethod"),
             Self::NoOrigin => f.write_str("a rule needs at least one AllowedOrigin"),
             Self::Origin(origin) => write!(
                 f,
-                "AllowedOrigin {origin:?} is not a valid origin; use an origin such as https://www.example.org, or *"
+                "AllowedOrigin {origin:?} is not a valid origin; use an origin such as \
+                 https://www.example.org, or *"
             ),
             Self::TooManyRules(count) => {
                 write!(f, "{count} rules exceed the maximum of {RULES_MAX}")

@@ -229,7 +229,8 @@ mod tests {
         assert_eq!(hexadecimal(Algorithm::Md5), "25f9e794323b453885f5181f1b624d0b");
         assert_eq!(
             hexadecimal(Algorithm::Sha512),
-            "d9e6762dd1c8eaf6d61b3c6192fc408d4d6d5f1176d0c29169bc24e71c3f274ad27fcd5811b313d681f7e55ec02d73d499c95455b6b5bb503acf574fba8ffe85"
+            "d9e6762dd1c8eaf6d61b3c6192fc408d4d6d5f1176d0c29169bc24e71c3f274a\
+             d27fcd5811b313d681f7e55ec02d73d499c95455b6b5bb503acf574fba8ffe85"
         );
         assert_eq!(hexadecimal(Algorithm::XxHash64), "8cb841db40e6ae83");
         assert_eq!(hexadecimal(Algorithm::XxHash3), "72dcb18b67a17dff");

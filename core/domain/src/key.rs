@@ -222,7 +222,8 @@ pub async fn check_bucket_limit(
         return Ok(());
     }
     Err(Error::Limit(format!(
-        "an access key can have at most {BUCKETS_PER_KEY_MAX} buckets; delete some, or use another key"
+        "an access key can have at most {BUCKETS_PER_KEY_MAX} buckets; delete some, or use another \
+         key"
     )))
 }
 
@@ -246,7 +247,8 @@ pub async fn grant_permissions(
             }
             Some(_) => {
                 return Err(Error::Limit(format!(
-                    "an access key can have at most {GRANTED_PREFIXES_MAX} prefixes in a bucket; use a shorter prefix that covers several"
+                    "an access key can have at most {GRANTED_PREFIXES_MAX} prefixes in a bucket; \
+                     use a shorter prefix that covers several"
                 )));
             }
         };

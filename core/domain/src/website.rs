@@ -263,7 +263,8 @@ pub enum WebsiteError {
     #[error("RedirectAllRequestsTo excludes IndexDocument, ErrorDocument and RoutingRules")]
     RedirectAllNotAlone,
     #[error(
-        "a Condition needs KeyPrefixEquals, HttpErrorCodeReturnedEquals or both; for all requests, omit the Condition"
+        "a Condition needs KeyPrefixEquals, HttpErrorCodeReturnedEquals or both; for all requests, \
+         omit the Condition"
     )]
     EmptyCondition,
     /// An error document without a key.
@@ -271,14 +272,16 @@ pub enum WebsiteError {
     EmptyErrorDocument,
     /// A redirect to the requested URL itself.
     #[error(
-        "a Redirect needs at least one of HostName, HttpRedirectCode, Protocol, ReplaceKeyPrefixWith and ReplaceKeyWith"
+        "a Redirect needs at least one of HostName, HttpRedirectCode, Protocol, \
+         ReplaceKeyPrefixWith and ReplaceKeyWith"
     )]
     EmptyRedirect,
     /// A condition on a status outside 400 to 499.
     #[error("HttpErrorCodeReturnedEquals is {0}; only client errors, 400 to 499, are supported")]
     ErrorCode(i64),
     #[error(
-        "the HostName `{0}` must be HOST or HOST:PORT; write non-ASCII names as xn--..., and paths in ReplaceKeyPrefixWith"
+        "the HostName `{0}` must be HOST or HOST:PORT; write non-ASCII names as xn--..., and paths \
+         in ReplaceKeyPrefixWith"
     )]
     Host(String),
     /// An index document that is empty or has a slash.
@@ -294,13 +297,15 @@ pub enum WebsiteError {
     Protocol(String),
     /// A status that is neither a redirect nor a rewrite.
     #[error(
-        "HttpRedirectCode is {0}; use one of {codes} for a redirect, or 200 or 404 to serve another object",
+        "HttpRedirectCode is {0}; use one of {codes} for a redirect, or 200 or 404 to serve \
+         another object",
         codes = REDIRECT_CODES.iter().map(u16::to_string).collect::<Vec<_>>().join(", ")
     )]
     RedirectCode(i64),
     /// A rewrite with this status also names a host or protocol.
     #[error(
-        "HttpRedirectCode {0} serves another object of the same bucket, so HostName and Protocol are not allowed"
+        "HttpRedirectCode {0} serves another object of the same bucket, so HostName and Protocol \
+         are not allowed"
     )]
     RewriteToOtherHost(u16),
     #[error("{0} routing rules exceed the maximum of {RULES_MAX}")]

@@ -30,7 +30,8 @@ impl Reject {
             _ => "InvalidRequest",
         };
         let body = format!(
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>{code}</Code><Message>{}</Message></Error>",
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+             <Error><Code>{code}</Code><Message>{}</Message></Error>",
             self.reason
         );
         let head = ResponseHead::new(self.status, body.len() as u64)

@@ -120,7 +120,8 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
 
 /// Why a job makes no progress.
 const NO_PROGRESS: &str = "each run begins with the same step again; see the log";
-const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the storage nodes is up and its clock is confirmed";
+const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the storage nodes is \
+     up and its clock is confirmed";
 
 /// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
 /// fails: the job then reports that itself.

@@ -61,11 +61,14 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 }
 
 fn describe_failure(view: &View, is_daily: bool, error: &PeerError) -> Problem {
-    let mut advice = "Check the disk and its free space, or set metadata_snapshots_dir to another disk. The node retries within ten minutes.".to_owned();
+    let mut advice = "Check the disk and its free space, or set metadata_snapshots_dir to another \
+         disk. The node retries within ten minutes."
+        .to_owned();
     if is_daily {
         let node = problem::format_id(view.node);
         advice += &format!(
-            " To do without it, and remove the last one: `mews worker set metadata-daily-snapshot off --node {node}`."
+            " To do without it, and remove the last one: `mews worker set metadata-daily-snapshot \
+             off --node {node}`."
         );
     }
     let kind = if is_daily { "daily" } else { "configured" };

@@ -118,7 +118,8 @@ impl Variable {
         };
         let hours = |unset: &str| {
             let wrong = format!(
-                "{name} must be {unset}, a time such as 01:00-07:00, which is in UTC, or one such as \"01:00-07:00 UTC+02:00\""
+                "{name} must be {unset}, a time such as 01:00-07:00, which is in UTC, or one such \
+                 as \"01:00-07:00 UTC+02:00\""
             );
             (value != unset).then(|| DailyHours::parse(value).ok_or(wrong)).transpose()
         };

@@ -128,11 +128,13 @@ async fn read_requested_acl(cx: Cx, call: &S3Call) -> Result<Acl, S3Error> {
     match header_acl {
         None if document.is_empty() => Err(S3Error::new(
             Code::MissingSecurityHeader,
-            "Your request was missing a required header: send x-amz-acl, or an AccessControlPolicy as the body.",
+            "Your request was missing a required header: send x-amz-acl, or an AccessControlPolicy \
+             as the body.",
         )),
         None => parse_document(&document, &OwnerXml::of(call)),
         Some(_) if !document.is_empty() => Err(S3Error::invalid_request(
-            "This request does not support content: send either x-amz-acl or an AccessControlPolicy.",
+            "This request does not support content: send either x-amz-acl or an \
+             AccessControlPolicy.",
         )),
         Some(acl) => Ok(acl),
     }
@@ -182,8 +184,12 @@ fn parse_document(document: &[u8], owner: &OwnerXml) -> Result<Acl, S3Error> {
         if error.code == Code::NotImplemented {
             return error;
         }
-        S3Error::new(Code::MalformedACLError, "The XML you provided was not well-formed or did not validate against our published schema.")
-            .with_cause(error)
+        S3Error::new(
+            Code::MalformedACLError,
+            "The XML you provided was not well-formed or did not validate against our published \
+             schema.",
+        )
+        .with_cause(error)
     })?;
     if policy.owner.id != owner.id {
         return Err(access_denied("the Owner of the ACL must be the one that a GET of it shows."));
@@ -275,8 +281,9 @@ mod tests {
     fn acl_document_with_non_canned_grants_is_refused() {
         let with = |grantee: &str, permission: &str| {
             let document = format!(
-                "<AccessControlPolicy><Owner><ID>MK1</ID></Owner><AccessControlList><Grant><Grantee>{grantee}</Grantee>\
-                 <Permission>{permission}</Permission></Grant></AccessControlList></AccessControlPolicy>"
+                "<AccessControlPolicy><Owner><ID>MK1</ID></Owner><AccessControlList><Grant>\
+                 <Grantee>{grantee}</Grantee><Permission>{permission}</Permission></Grant></\
+                 AccessControlList></AccessControlPolicy>"
             );
             parse_document(document.as_bytes(), &sample_owner()).map_err(|error| error.code)
         };

@@ -199,7 +199,8 @@ impl S3Error {
 
     /// The 409 for a request that lost to concurrent ones too often.
     pub fn aborted() -> Self {
-        let message = "A conflicting conditional operation is currently in progress against this resource. Please try again.";
+        let message = "A conflicting conditional operation is currently in progress against this \
+             resource. Please try again.";
         Self::new(Code::OperationAborted, message)
     }
 
@@ -300,7 +301,8 @@ impl From<ObjectError> for S3Error {
             ),
             ObjectError::UplinkFull => (
                 Code::SlowDown,
-                "The uplink of this node is too slow for so many uploads at once. Send fewer at a time.",
+                "The uplink of this node is too slow for so many uploads at once. Send fewer at a \
+                 time.",
             ),
         };
         Self::new(code, message)
@@ -329,20 +331,24 @@ impl From<PeerError> for S3Error {
             ),
             PeerError::Full => Self::new(
                 Code::ServiceUnavailable,
-                "The data directories are full, except for a reserve for deletions. Delete objects, or ask the operator to add capacity.",
+                "The data directories are full, except for a reserve for deletions. Delete \
+                 objects, or ask the operator to add capacity.",
             ),
             PeerError::MetadataFull => Self::new(
                 Code::ServiceUnavailable,
-                "The metadata disk is full, except for a reserve for deletions. Delete objects, or ask the operator to add capacity.",
+                "The metadata disk is full, except for a reserve for deletions. Delete objects, or \
+                 ask the operator to add capacity.",
             ),
             PeerError::Store(error) => return error.into(),
             PeerError::Missing => Self::new(
                 Code::InternalError,
-                "A block of this object is missing on all its nodes. See the server log for the block.",
+                "A block of this object is missing on all its nodes. See the server log for the \
+                 block.",
             ),
             PeerError::Corrupt => Self::new(
                 Code::InternalError,
-                "A block of this object is damaged, and no intact replica was found. See the server log for the block.",
+                "A block of this object is damaged, and no intact replica was found. See the \
+                 server log for the block.",
             ),
             // A disk error that other replicas made up for never gets here. So a retry, or another node, may succeed.
             PeerError::Disk(_) => Self::new(
@@ -364,7 +370,8 @@ impl From<StoreError> for S3Error {
             ),
             StoreError::Engine(_) => Self::new(
                 Code::ServiceUnavailable,
-                "The metadata database failed. Please try again. See the server log for the reason.",
+                "The metadata database failed. Please try again. See the server log for the \
+                 reason.",
             ),
             StoreError::Damaged { .. } => Self::new(
                 Code::InternalError,
@@ -392,7 +399,8 @@ impl From<BodyError> for S3Error {
             ),
             BodyError::OverQuota => (
                 Code::QuotaExceeded,
-                "The body exceeds the quota of this bucket or of its owner. Delete objects, or ask the operator for a higher quota.",
+                "The body exceeds the quota of this bucket or of its owner. Delete objects, or ask \
+                 the operator for a higher quota.",
             ),
             BodyError::OverLimit => {
                 (Code::EntityTooLarge, "Your proposed upload exceeds the maximum allowed size")
@@ -410,8 +418,9 @@ impl From<BodyError> for S3Error {
             }
             BodyError::BadSignature => (
                 Code::SignatureDoesNotMatch,
-                "The signature of a chunk or trailer of the body is not the one we calculated. Check the secret key and \
-                 that nothing between client and server changes the body.",
+                "The signature of a chunk or trailer of the body is not the one we calculated. \
+                 Check the secret key and that nothing between client and server changes the \
+                 body.",
             ),
             BodyError::Sha256Mismatch => (
                 Code::XAmzContentSHA256Mismatch,
@@ -419,12 +428,13 @@ impl From<BodyError> for S3Error {
             ),
             BodyError::BadDigest => (
                 Code::BadDigest,
-                "The Content-MD5 you specified did not match what we received. Please send it again.",
+                "The Content-MD5 you specified did not match what we received. Please send it \
+                 again.",
             ),
             BodyError::BadChecksum => (
                 Code::BadDigest,
-                "The checksum you specified did not match the one calculated from what we received. Please send it \
-                 again.",
+                "The checksum you specified did not match the one calculated from what we \
+                 received. Please send it again.",
             ),
             BodyError::LengthMismatch => (
                 Code::IncompleteBody,

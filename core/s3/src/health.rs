@@ -50,7 +50,8 @@ pub(super) fn refuse_minio_admin(head: &RequestHead) -> Result<(), S3Error> {
     if head.path_and_query().0.starts_with(b"/minio/admin/")
         && head.get("authorization").is_some_and(lacks_region)
     {
-        let message = "This server is Mews, which does not have the admin API of MinIO. Instead of `mc admin`, use `mews status`, `mews key` and `mews bucket`.";
+        let message = "This server is Mews, which does not have the admin API of MinIO. Instead of \
+             `mc admin`, use `mews status`, `mews key` and `mews bucket`.";
         return Err(S3Error::new(Code::AuthorizationHeaderMalformed, message));
     }
     Ok(())

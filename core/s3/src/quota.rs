@@ -98,7 +98,8 @@ impl Quota {
 
     fn exceeded_error(&self, call: &S3Call, reason: &str) -> S3Error {
         let message = format!(
-            "The request exceeds the quota of {}: {reason}. Delete objects and their versions, abort incomplete uploads, or ask the operator for a higher quota.",
+            "The request exceeds the quota of {}: {reason}. Delete objects and their versions, \
+             abort incomplete uploads, or ask the operator for a higher quota.",
             describe_holder(&self.holder)
         );
         S3Error::new(Code::QuotaExceeded, message).detail("BucketName", call.bucket().name.clone())
@@ -238,7 +239,9 @@ impl<'a> QuotaCheck<'a> {
             report.map_err(|error| S3Error::new(Code::InternalError, error.to_string()))?;
         let Report::UsedUp(Allowance { holder, bytes, period }) = report else { return Ok(()) };
         let message = format!(
-            "Writes are too fast for the quota of {}: replaced and deleted data keeps its space for {}, and at most {bytes} bytes may be added in that time. Try again later, or ask the operator for a higher quota.",
+            "Writes are too fast for the quota of {}: replaced and deleted data keeps its space \
+             for {}, and at most {bytes} bytes may be added in that time. Try again later, or ask \
+             the operator for a higher quota.",
             describe_holder(&holder),
             span::format_duration(period)
         );
@@ -275,7 +278,8 @@ pub(crate) async fn admit_bucket(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
     let Some(quota) = Quota::of_key(&signer.id, &signer.key) else { return Ok(()) };
     if list_owned(cx, &call.view, &signer.key).await?.len() >= BUCKETS_PER_QUOTA_MAX {
         let message = format!(
-            "An access key with a quota can own at most {BUCKETS_PER_QUOTA_MAX} buckets. Delete some, or use another key."
+            "An access key with a quota can own at most {BUCKETS_PER_QUOTA_MAX} buckets. Delete \
+             some, or use another key."
         );
         return Err(S3Error::new(Code::TooManyBuckets, message));
     }
@@ -311,7 +315,8 @@ fn find_room(
     }
     let after = kept.saturating_add(added.size());
     Err(format!(
-        "it has {used} bytes ({parts} of them in incomplete uploads), would have {after}, and the quota is {max}"
+        "it has {used} bytes ({parts} of them in incomplete uploads), would have {after}, and the \
+         quota is {max}"
     ))
 }
 
@@ -323,7 +328,8 @@ fn check_metadata(max_size: u64, usage: BucketUsage) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "its {objects} objects, {versions} versions and delete markers, and {uploads} incomplete uploads have {metadata} bytes of metadata, and the quota allows {max}"
+        "its {objects} objects, {versions} versions and delete markers, and {uploads} incomplete \
+         uploads have {metadata} bytes of metadata, and the quota allows {max}"
     ))
 }
 

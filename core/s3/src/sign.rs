@@ -155,8 +155,8 @@ impl RequestSigner {
         );
         let separator = if target.contains('?') { '&' } else { '?' };
         let target = format!(
-            "{target}{separator}X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}&X-Amz-Date={stamp}\
-             &X-Amz-Expires={}&X-Amz-SignedHeaders=host",
+            "{target}{separator}X-Amz-Algorithm={ALGORITHM}&X-Amz-Credential={credential}&\
+             X-Amz-Date={stamp}&X-Amz-Expires={}&X-Amz-SignedHeaders=host",
             expires.as_secs()
         );
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));

@@ -58,7 +58,8 @@ pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, 
             if call.bucket().row.encryption_options.value.blocks_customer_keys == Some(true) =>
         {
             Err(access_denied(
-                "the bucket blocks SSE-C. Upload without a key of your own, or set BlockedEncryptionTypes to NONE.",
+                "the bucket blocks SSE-C. Upload without a key of your own, or set \
+                 BlockedEncryptionTypes to NONE.",
             ))
         }
         Some(RequestedSse::Customer(secret)) => Ok(Some(Encryptor::for_customer(cx, secret))),
@@ -104,7 +105,8 @@ pub(super) fn check_repeated_method(
         return Ok(());
     }
     Err(S3Error::invalid_request(format!(
-        "The multipart upload was created without this encryption. Send {SSE_HEADER} with CreateMultipartUpload."
+        "The multipart upload was created without this encryption. Send {SSE_HEADER} with \
+         CreateMultipartUpload."
     )))
 }
 
@@ -145,8 +147,8 @@ pub(super) fn decryptor_if_encrypted(
             "The provided encryption key is not the one of this object.",
         )),
         (Some((SseKey::Customer(_), _)), None) => Err(S3Error::invalid_request(
-            "The object was stored using a form of Server Side Encryption. The correct parameters must be provided to retrieve \
-             the object.",
+            "The object was stored using a form of Server Side Encryption. The correct parameters \
+             must be provided to retrieve the object.",
         )),
         (Some((SseKey::Cluster(_), _)) | None, Some(_)) => Err(S3Error::invalid_request(
             "The encryption parameters are not applicable to this object.",

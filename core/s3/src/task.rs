@@ -61,7 +61,8 @@ fn refusal_error(reason: RefusalReason) -> S3Error {
     match reason {
         RefusalReason::Busy => S3Error::new(Code::SlowDown, "Please reduce your request rate."),
         RefusalReason::NoCluster => unavailable(
-            "This node belongs to no cluster. Assign it a role with `mews layout assign`, then run `mews layout apply`.",
+            "This node belongs to no cluster. Assign it a role with `mews layout assign`, then run \
+             `mews layout apply`.",
         ),
         RefusalReason::NoRole => unavailable("This node has no role in the cluster layout."),
     }

@@ -163,7 +163,8 @@ pub fn malformed_error(what: &str) -> S3Error {
     S3Error::new(
         Code::MalformedXML,
         format!(
-            "The XML you provided was not well-formed or did not validate against our published schema: {what}."
+            "The XML you provided was not well-formed or did not validate against our published \
+             schema: {what}."
         ),
     )
 }
@@ -305,8 +306,9 @@ mod tests {
         let text = to_xml("Delete", &sample_delete(&["a<&>\r\nb"])).unwrap();
         assert_eq!(
             std::str::from_utf8(&text).unwrap(),
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
-             <Object><Key>a&lt;&amp;&gt;&#13;\nb</Key></Object><Quiet>true</Quiet></Delete>"
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+             <Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Object><Key>a&lt;&amp;&\
+             gt;&#13;\nb</Key></Object><Quiet>true</Quiet></Delete>"
         );
         #[derive(Serialize)]
         struct Empty {}
@@ -330,9 +332,10 @@ mod tests {
             S3Error::new(Code::NoSuchKey, "The <key> does not exist.").detail("Key", "a\u{0}&b");
         assert_eq!(
             std::str::from_utf8(&error.to_xml("/b/a", "1", "2")).unwrap(),
-            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>NoSuchKey</Code><Message>The &lt;key&gt; does not \
-             exist.</Message><Key>a\u{FFFD}&amp;b</Key><Resource>/b/a</Resource><RequestId>1</RequestId>\
-             <HostId>2</HostId></Error>"
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n\
+             <Error><Code>NoSuchKey</Code><Message>The &lt;key&gt; does not exist.</Message>\
+             <Key>a\u{FFFD}&amp;b</Key><Resource>/b/a</Resource><RequestId>1</RequestId><HostId>2</\
+             HostId></Error>"
         );
     }
 
@@ -344,11 +347,14 @@ mod tests {
             })
         };
         for text in [
-            "<Delete><Object><Key>a</Key></Object><Quiet>true</Quiet><Object><Key>b</Key></Object></Delete>",
-            "\u{FEFF}<?xml version=\"1.0\"?>\n<Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\n  <Object>\n<Key>a</Key>\
-             <VersionId>null</VersionId></Object><!-- c --><Object><Key>b</Key></Object></Delete>\n",
-            "<s3:Delete xmlns:s3=\"http://s3.amazonaws.com/doc/2006-03-01/\"><s3:Object><s3:Key>a</s3:Key></s3:Object>\
-             <s3:Object><s3:Key>&#x62;</s3:Key></s3:Object></s3:Delete>",
+            "<Delete><Object><Key>a</Key></Object><Quiet>true</Quiet><Object><Key>b</Key></Object>\
+             </Delete>",
+            "\u{FEFF}<?xml version=\"1.0\"?>\n\
+             <Delete xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\n  <Object>\n\
+             <Key>a</Key><VersionId>null</VersionId></Object><!-- c \
+             --><Object><Key>b</Key></Object></Delete>\n",
+            "<s3:Delete xmlns:s3=\"http://s3.amazonaws.com/doc/2006-03-01/\"><s3:Object><s3:Key>a</\
+             s3:Key></s3:Object><s3:Object><s3:Key>&#x62;</s3:Key></s3:Object></s3:Delete>",
         ] {
             assert_eq!(keys(text).unwrap(), ["a", "b"], "{text}");
         }

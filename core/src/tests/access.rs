@@ -13,8 +13,8 @@ use crate::{
     },
 };
 
-const PUBLIC_ACCESS_BLOCK: &str = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets>\
-                     </PublicAccessBlockConfiguration>";
+const PUBLIC_ACCESS_BLOCK: &str = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</\
+     RestrictPublicBuckets></PublicAccessBlockConfiguration>";
 
 /// A bucket policy about reads by everybody.
 fn put_policy(effect: &str) -> Req {

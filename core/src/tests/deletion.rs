@@ -49,7 +49,8 @@ impl WriteKind {
                 );
                 let etag = cluster.send(at, part).header("etag").expect("an etag").to_owned();
                 let list = format!(
-                    "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+                    "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></\
+                     Part></CompleteMultipartUpload>"
                 );
                 let complete = Req::new("POST", &format!("/bucket/k?uploadId={upload}"));
                 (cluster.begin(at, complete.body(list)), test_bytes(1500))

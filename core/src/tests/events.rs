@@ -25,7 +25,9 @@ fn configure_webhook(cluster: &mut Cluster) {
     for host in &mut cluster.hosts {
         host.view_mut().config.webhooks = vec!["w".to_owned()];
     }
-    let rule = "<NotificationConfiguration><QueueConfiguration><Queue>arn:mews:webhook:::w</Queue><Event>s3:ObjectCreated:*</Event><Event>s3:ObjectRemoved:*</Event></QueueConfiguration></NotificationConfiguration>";
+    let rule = "<NotificationConfiguration><QueueConfiguration><Queue>arn:mews:webhook:::w</Queue>\
+                <Event>s3:ObjectCreated:*</Event><Event>s3:ObjectRemoved:*</Event></\
+                QueueConfiguration></NotificationConfiguration>";
     let ask = Req::put("/bucket?notification", rule);
     let ask = ask.header("x-amz-skip-destination-validation", "true");
     assert_eq!(cluster.send(0, ask).outcome(), "200");

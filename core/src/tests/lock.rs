@@ -20,7 +20,8 @@ fn enable_object_lock(cluster: &mut Cluster) {
 }
 
 fn lock_rules() -> Req {
-    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+                ObjectLockConfiguration>";
     Req::put("/bucket?object-lock", lock).with_md5()
 }
 
@@ -131,7 +132,9 @@ fn a_node_that_was_away_applies_a_default_retention_set_by_a_slow_clock() {
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     assert_eq!(cluster.send(0, Req::put("/bucket?versioning", versioning)).outcome(), "200");
     cluster.set_down(&[2]);
-    let retention = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
+    let retention = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+         <DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule></\
+         ObjectLockConfiguration>";
     let set = Req::put("/bucket?object-lock", retention).with_md5();
     assert_eq!(cluster.send(1, set).outcome(), "200");
     cluster.set_down(&[]);

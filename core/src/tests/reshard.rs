@@ -113,7 +113,8 @@ fn prepare_upload(cluster: &mut Cluster, key: &str) -> (String, Req) {
     let part =
         cluster.send(0, Req::put(&format!("{target}&partNumber=1"), test_bytes(1500)).with_md5());
     let document = format!(
-        "<CompleteMultipartUpload><Part><ETag>{}</ETag><PartNumber>1</PartNumber></Part></CompleteMultipartUpload>",
+        "<CompleteMultipartUpload><Part><ETag>{}</ETag><PartNumber>1</PartNumber></Part></\
+         CompleteMultipartUpload>",
         part.header("etag").unwrap()
     );
     (target.clone(), Req::new("POST", &target).body(document))
@@ -123,7 +124,8 @@ fn prepare_upload(cluster: &mut Cluster, key: &str) -> (String, Req) {
 fn reshard_keeps_versions_locks_tags_uploads_and_deletes_old_rows() {
     let mut cluster = filled_cluster();
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+                ObjectLockConfiguration>";
     expect_success(&mut cluster, Req::put("/bucket?versioning", versioning));
     expect_success(&mut cluster, Req::put("/bucket?object-lock", lock).with_md5());
     expect_success(&mut cluster, Req::new("DELETE", "/bucket/c"));
@@ -371,7 +373,8 @@ fn incomplete_object_stalls_reshard_without_freezing_keys_for_good() {
 fn lifecycle_rules_expire_objects_in_the_new_shards() {
     let mut cluster = filled_cluster();
     finish_move(&mut cluster);
-    let rule = "<Rule><Prefix>b/</Prefix><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>";
+    let rule = "<Rule><Prefix>b/</Prefix><Status>Enabled</Status><Expiration><Days>1</Days></\
+                Expiration></Rule>";
     expect_success(&mut cluster, Req::put_lifecycle(rule));
     cluster.elapse(72 * HOUR);
     for at in 0..GATEWAY {

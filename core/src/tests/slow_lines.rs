@@ -84,7 +84,8 @@ fn slow_lines_send_all_copies_at_old_cluster_level() {
 #[test]
 fn only_websites_are_served_without_a_quorum_and_only_if_configured() {
     let mut cluster = Cluster::replicated(3);
-    let website = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>";
+    let website = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>\
+         </WebsiteConfiguration>";
     assert_eq!(cluster.send(0, Req::put("/bucket?website", website).with_md5()).status, 200);
     put_object(&mut cluster, 0, "index.html", test_bytes(OBJECT_SIZE));
     for (down, serve_stale, status, mark) in

@@ -486,7 +486,8 @@ impl<'a> BatchApplier<'a> {
             changed.ok_or_else(|| StoreError::Damaged {
                 table: Table::Counter,
                 reason: format!(
-                    "bucket {bucket}: {before:?} cannot change by {objects} objects, {bytes} bytes, {uploads} uploads"
+                    "bucket {bucket}: {before:?} cannot change by {objects} objects, {bytes} \
+                     bytes, {uploads} uploads"
                 ),
             })
         })

@@ -26,7 +26,8 @@ pub enum WireError {
     Secret,
     /// The peer closed the connection at the check of the secret, which probably differs.
     #[error(
-        "the peer closed the connection during the handshake; check that both nodes have the same rpc_secret, and that no ban has locked this node out"
+        "the peer closed the connection during the handshake; check that both nodes have the same \
+         rpc_secret, and that no ban has locked this node out"
     )]
     Refused,
     /// Another node answered than the one that was dialled.

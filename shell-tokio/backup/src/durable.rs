@@ -42,7 +42,8 @@ impl Root {
         if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
             let path = self.path.display();
             return format!(
-                "{path} is full. Earlier runs are intact. Make room, or shorten --keep; the next run continues"
+                "{path} is full. Earlier runs are intact. Make room, or shorten --keep; the next \
+                 run continues"
             );
         }
         format!("cannot {action} {}: {error}", path.display())
@@ -156,7 +157,8 @@ impl Root {
             let mut file =
                 options.write(true).create_new(true).mode(mode).open(self.join(&temporary))?;
             if access == Access::Private && file.metadata()?.permissions().mode() & 0o077 != 0 {
-                let reason = "its file system lets other users read it. Mount that with umask=077, or leave out --keys";
+                let reason = "its file system lets other users read it. Mount that with umask=077, \
+                     or leave out --keys";
                 return Err(io::Error::other(reason));
             }
             file.write_all(bytes)?;

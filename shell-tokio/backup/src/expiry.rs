@@ -85,7 +85,8 @@ fn expire_segment(
             saved.sync_all()
         })?;
         findings.add(format!(
-            "{}: check its disk. Versions that the store still has are copied again. The damaged lines are in {DAMAGED_LINES_FILE}",
+            "{}: check its disk. Versions that the store still has are copied again. The damaged \
+             lines are in {DAMAGED_LINES_FILE}",
             folder.describe_damage(file)
         ));
     }

@@ -87,7 +87,8 @@ impl Folder {
             }
             Some(_) => {
                 return Err(format!(
-                    "{dir} is the backup of another store. Choose another folder. If this store was restored from it, continue it with `mews backup --adopt`"
+                    "{dir} is the backup of another store. Choose another folder. If this store \
+                     was restored from it, continue it with `mews backup --adopt`"
                 ));
             }
             None if is_new || adopts => {
@@ -96,7 +97,8 @@ impl Folder {
             }
             None => {
                 return Err(format!(
-                    "{dir}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run `mews backup` with --adopt and your --keep"
+                    "{dir}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run \
+                     `mews backup` with --adopt and your --keep"
                 ));
             }
         };
@@ -158,7 +160,8 @@ impl Folder {
 
     /// Its access keys pass to the next run, unless that has its own.
     pub(crate) fn remove_run(&self, number: u64, next: u64) -> Result<(), String> {
-        let (keys, next_keys) = (run_file(number, "keys.json"), run_file(next, "keys.json"));
+        let keys = run_file(number, "keys.json");
+        let next_keys = run_file(next, "keys.json");
         if self.root.examine(&next_keys)?.is_none() {
             let rename = |path: &Path| std::fs::rename(path, self.root.join(&next_keys));
             self.root.attempt_if_present("move", &keys, rename)?;
@@ -195,7 +198,8 @@ fn read_identity(root: &Root) -> Result<Option<Identity>, String> {
     let document = format::parse_line::<serde_json::Value>(&line).unwrap_or_default();
     match document["format"].as_u64() {
         Some(format) if format > FORMAT.into() => Err(format!(
-            "{} has format {format}, which a later release has written. Upgrade Mews on this machine",
+            "{} has format {format}, which a later release has written. Upgrade Mews on this \
+             machine",
             root.path.display()
         )),
         _ => Ok(serde_json::from_value(document).ok()),
@@ -233,7 +237,8 @@ fn create_folder(dir: &Path) -> Result<(), String> {
     match Root::open(dir)?.list_names("")?.into_iter().find(is_foreign) {
         None => Ok(()),
         Some(name) => Err(format!(
-            "{shown} is no backup, and contains other files, such as {name}. Choose a new or empty folder"
+            "{shown} is no backup, and contains other files, such as {name}. Choose a new or empty \
+             folder"
         )),
     }
 }

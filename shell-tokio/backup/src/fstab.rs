@@ -28,7 +28,9 @@ mod tests {
 
     #[test]
     fn only_a_listed_disk_above_the_path_can_be_missing() {
-        let fstab = "# /dev/sdz /mnt ext4\n/dev/sda / ext4\nLABEL=a /mnt/usb\\040disk/ exfat nofail\n/dev/sdb /srv xfs\n/swap none swap";
+        let fstab = "# /dev/sdz /mnt ext4\n/dev/sda / ext4\n\
+                     LABEL=a /mnt/usb\\040disk/ exfat nofail\n\
+                     /dev/sdb /srv xfs\n/swap none swap";
         let find = |path| find_in_tables(Path::new(path), fstab, "/dev/sdb /srv xfs rw 0 0");
         assert_eq!(find("/mnt/usb disk/mews").as_deref(), Some("/mnt/usb disk/"));
         assert_eq!(["/mnt/usb disk2", "/srv/mews", "/mnt"].map(find), [None, None, None]);

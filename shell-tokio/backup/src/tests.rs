@@ -227,7 +227,8 @@ fn odd_keys_stay_inside_their_bucket() {
     let long = "é".repeat(300);
     let deep = "/".repeat(1000);
     let words = format!(
-        "../../out=1 ../.mews/lock=2 /abs=3 a=4 a/b=5 a//b=6 .=7 dir/=8 nul\0=9 {long}=10 {deep}x=11 {deep}="
+        "../../out=1 ../.mews/lock=2 /abs=3 a=4 a/b=5 a//b=6 .=7 dir/=8 nul\0=9 {long}=10 \
+         {deep}x=11 {deep}="
     );
     bench.back_up(&words);
     assert_eq!(bench.read_state(1), parse_objects(&words));

@@ -154,7 +154,8 @@ impl MemoryPool {
             if !wakers.is_empty() {
                 drop(state);
                 log::info!(
-                    "freed the memory of {} slow clients: uploads are closed, downloads pause up to their limit",
+                    "freed the memory of {} slow clients: uploads are closed, downloads pause up \
+                     to their limit",
                     wakers.len()
                 );
                 wakers.into_iter().for_each(Waker::wake);

@@ -155,7 +155,8 @@ fn sync_renamed(paths: &[PathBuf]) -> io::Result<()> {
 pub fn warn_of_fuse(dir: &Path) {
     match system::is_on_fuse(dir) {
         Ok(true) => log::warn!(
-            "{} is on a FUSE file system, which may lose acknowledged writes in a power cut. If it is a pool, use its disks directly",
+            "{} is on a FUSE file system, which may lose acknowledged writes in a power cut. If it \
+             is a pool, use its disks directly",
             dir.display()
         ),
         Ok(false) => {}

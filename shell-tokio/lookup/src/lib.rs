@@ -21,7 +21,8 @@ pub fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     };
     match found {
         Err(error) if is_multicast_name(address) => Err(io::Error::other(format!(
-            "{error}; a .local name needs mDNS on both machines (Avahi, with libnss-mdns), which containers lack. Use a DNS name or an IP address instead"
+            "{error}; a .local name needs mDNS on both machines (Avahi, with libnss-mdns), which \
+             containers lack. Use a DNS name or an IP address instead"
         ))),
         found => found,
     }

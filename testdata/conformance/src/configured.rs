@@ -119,7 +119,10 @@ fn check_reports_unusable_directories(binary: &Path) {
     let named = config.display().to_string();
     let file = file.display().to_string();
     let text = format!(
-        "metadata_dir = \"{file}\"\ndata_dir = [\n{{ path = \"{file}/below\", capacity = 1 }},\n{{ path = \"{named}.d\", read_only = true }},\n]\n"
+        "metadata_dir = \"{file}\"\ndata_dir = [\n\
+         {{ path = \"{file}/below\", capacity = 1 }},\n\
+         {{ path = \"{named}.d\", read_only = true }},\n\
+         ]\n"
     );
     write_with_mode(&config, &text, 0o600);
     let message = expect_exit(binary, &["check", "--config", &named], 1);

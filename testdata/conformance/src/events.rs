@@ -71,7 +71,9 @@ fn webhooks_over_http_and_https_get_events_after_retries(binary: &Path) {
     let rule = |name: &str, prefix: &str| {
         let filter = format!("<FilterRule><Name>prefix</Name><Value>{prefix}</Value></FilterRule>");
         format!(
-            "<QueueConfiguration><Queue>arn:mews:webhook:::{name}</Queue><Event>s3:ObjectCreated:*</Event><Filter><S3Key>{filter}</S3Key></Filter></QueueConfiguration>"
+            "<QueueConfiguration><Queue>arn:mews:webhook:::{name}</Queue>\
+             <Event>s3:ObjectCreated:*</Event><Filter><S3Key>{filter}</S3Key></Filter></\
+             QueueConfiguration>"
         )
     };
     let rules = [rule("plain", "a"), rule("secure", "b")].concat();

@@ -118,7 +118,9 @@ impl BucketAccess<'_> {
         let target = self.presign_at(address, method, key, &[]);
         let length = body.len();
         let head = format!(
-            "{method} {target} HTTP/1.1\r\nHost: {address}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
+            "{method} {target} HTTP/1.1\r\n\
+             Host: {address}\r\nContent-Length: {length}\r\n\
+             Connection: close\r\n\r\n"
         );
         let mut conn = RawConnection::try_connect(address).ok_or("nobody listens")?;
         conn.send(&[head.as_bytes(), body].concat());

@@ -53,7 +53,8 @@ fn start_with_tls(binary: &Path) -> (Daemon, SocketAddr) {
 
 fn websites_and_the_s3_api_have_a_shared_port(binary: &Path) {
     let mut daemon = Daemon::start(binary);
-    let site = "<WebsiteConfiguration><IndexDocument><Suffix>kept</Suffix></IndexDocument></WebsiteConfiguration>";
+    let site = "<WebsiteConfiguration><IndexDocument><Suffix>kept</Suffix></IndexDocument></\
+                WebsiteConfiguration>";
     assert_eq!(signed::put(&daemon, "?website=", site.as_bytes()).status, 200);
     assert_eq!(signed::put(&daemon, "kept", b"over plain HTTP").status, 200);
     // Port 0 cannot be shared. This listener keeps other tests from its number.
@@ -74,7 +75,8 @@ fn websites_and_the_s3_api_have_a_shared_port(binary: &Path) {
 #[test]
 fn files_with_a_byte_order_mark_and_a_trailing_space_keep_their_meaning() {
     let (mut daemon, _) = start_with_tls(&programs::mewsd());
-    let rule = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>";
+    let rule = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></\
+                ApplyServerSideEncryptionByDefault>";
     let rule = format!(
         "<ServerSideEncryptionConfiguration><Rule>{rule}</Rule></ServerSideEncryptionConfiguration>"
     );

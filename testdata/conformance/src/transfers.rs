@@ -117,7 +117,9 @@ fn chunked_bodies_of_many_blocks_are_joined(binary: &Path) {
         &[("x-amz-decoded-content-length", &length)],
     );
     let mut sent = format!(
-        "PUT {target} HTTP/1.1\r\nHost: {}\r\nTransfer-Encoding: chunked\r\nX-Amz-Decoded-Content-Length: {length}\r\n\r\n",
+        "PUT {target} HTTP/1.1\r\nHost: {}\r\n\
+         Transfer-Encoding: chunked\r\nX-Amz-Decoded-Content-Length: {length}\r\n\
+         \r\n",
         daemon.s3()
     )
     .into_bytes();

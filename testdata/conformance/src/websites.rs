@@ -191,10 +191,14 @@ fn root_domain_and_index_follow_the_configuration(binary: &Path) {
     let dir = daemon.dir().display().to_string();
     let config = daemon.dir().join("web.toml");
     let text = format!(
-        "metadata_dir = \"{dir}/meta\"\ndata_dir = \"{dir}/data\"\nrpc_bind_addr = \"127.0.0.1:0\"\n\
+        "metadata_dir = \"{dir}/meta\"\n\
+         data_dir = \"{dir}/data\"\nrpc_bind_addr = \"127.0.0.1:0\"\n\
          [s3_api]\napi_bind_addr = \"127.0.0.1:0\"\n\
-         [admin]\napi_bind_addr = \"127.0.0.1:0\"\nadmin_token_file = \"{dir}/admin.token\"\n\
-         [s3_web]\nbind_addr = \"127.0.0.1:0\"\nroot_domain = \".sites.example.org\"\nindex = \"start.html\"\n"
+         [admin]\napi_bind_addr = \"127.0.0.1:0\"\n\
+         admin_token_file = \"{dir}/admin.token\"\n\
+         [s3_web]\nbind_addr = \"127.0.0.1:0\"\n\
+         root_domain = \".sites.example.org\"\n\
+         index = \"start.html\"\n"
     );
     fs::write(&config, text).expect("a file");
     daemon.restart_as_configured(&config);
@@ -216,7 +220,8 @@ fn a_node_without_s3_web_serves_no_websites(binary: &Path) {
     let dir = daemon.dir().display().to_string();
     let config = daemon.dir().join("bare.toml");
     let text = format!(
-        "metadata_dir = \"{dir}/meta\"\ndata_dir = \"{dir}/data\"\nrpc_bind_addr = \"127.0.0.1:0\"\n\
+        "metadata_dir = \"{dir}/meta\"\n\
+         data_dir = \"{dir}/data\"\nrpc_bind_addr = \"127.0.0.1:0\"\n\
          [s3_api]\napi_bind_addr = \"127.0.0.1:0\"\n"
     );
     fs::write(&config, text).expect("a file");

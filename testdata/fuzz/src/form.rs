@@ -30,8 +30,10 @@ pub fn check_input(input: &[u8]) {
 
 pub fn list_samples() -> Vec<Vec<u8>> {
     let form = "multipart/form-data; boundary=\"X\"\n\
-        --X\r\nContent-Disposition: form-data; name=\"key\"\r\n\r\na/${filename}\r\n\
-        --X\r\nContent-Disposition: form-data; name=file; filename=\"C:\\\\a\\\"b\"\r\nContent-Type: text/plain\r\n\r\nsome\r\n--bytes\r\n--X--\r\n";
+                --X\r\nContent-Disposition: form-data; name=\"key\"\r\n\
+                \r\na/${filename}\r\n--X\r\nContent-Disposition: form-data; name=file; \
+                filename=\"C:\\\\a\\\"b\"\r\nContent-Type: text/plain\r\n\
+                \r\nsome\r\n--bytes\r\n--X--\r\n";
     let policy = r#"a/k
         {"expiration": "2030-01-01T00:00:00.000Z", "conditions": [{"bucket": "b"}, ["starts-with", "$key", "a/"], ["eq", "$acl", ""], ["content-length-range", 1, "10"]]}"#;
     vec![form.into(), policy.into()]

@@ -47,11 +47,15 @@ pub(crate) fn read_head(input: &[u8]) -> RequestHead {
 pub fn list_samples() -> Vec<Vec<u8>> {
     let heads = [
         "GET /b?list-type=2&prefix=a%2F&max-keys=3\nhost h",
-        "PUT /k%20?partNumber=1&uploadId=00\nhost b.s3.example.org:3900\nx-amz-copy-source /b/k?versionId=null",
+        "PUT /k%20?partNumber=1&uploadId=00\n\
+         host b.s3.example.org:3900\nx-amz-copy-source /b/k?versionId=null",
         "PUT /b/k\nhost h\ncontent-md5 1B2M2Y8AsgTpgAmY7PhCfg==\nx-amz-checksum-crc32 AAAAAA==",
         "POST http://h/b?delete\nhost h\nx-amz-expected-bucket-owner 1",
         "GET /b/k?AWSAccessKeyId=MK1&Expires=1790000100&Signature=AAAA&x-amz-meta-a=b\nhost h",
-        "GET /b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential=MK1%2F20260921%2Fr%2Fs3%2Faws4_request&X-Amz-Date=20260921T141320Z&X-Amz-Expires=60&X-Amz-SignedHeaders=host&X-Amz-Signature=00\nhost h",
+        "GET /b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&\
+         X-Amz-Credential=MK1%2F20260921%2Fr%2Fs3%2Faws4_request&X-Amz-Date=20260921T141320Z&\
+         X-Amz-Expires=60&X-Amz-SignedHeaders=host&X-Amz-Signature=00\n\
+         host h",
     ];
     let add_signature = |text: &str| {
         let mut head = read_head(text.as_bytes());

@@ -285,7 +285,9 @@ mod tests {
             assert!(found.contains(mistake), "{text}: {found}");
         }
         let valid = format!(
-            "[layout.nodes.attic]\n{role}\n[buckets.site]\naliases = ['site', 'mine']\npublic = true"
+            "[layout.nodes.attic]\n{role}\n\
+             [buckets.site]\naliases = ['site', 'mine']\n\
+             public = true"
         );
         assert_eq!(find_mistakes(&valid, |_| ()), "");
         let found = find_mistakes(&valid, |state| state.refuses_public_access = true);

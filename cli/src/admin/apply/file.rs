@@ -453,8 +453,11 @@ mod tests {
     #[test]
     fn all_file_errors_are_reported_with_line_numbers() {
         let problems = parse_state(
-            "[bucket.photos]\n[buckets.music]\nmax_size = \"much\"\nmax_object = 1\n\
-             allow = { phone = [\"reed\"] }\nwebsite = 3\n[layout.nodes.attic]\ncapacity = \"1T\"\ngateway = true\n\
+            "[bucket.photos]\n[buckets.music]\n\
+             max_size = \"much\"\nmax_object = 1\n\
+             allow = { phone = [\"reed\"] }\n\
+             website = 3\n[layout.nodes.attic]\n\
+             capacity = \"1T\"\ngateway = true\n\
              [keys.k]\nid = \"A\"\ncreate_bucket = \"yes\"\n",
         );
         let expected = [

@@ -32,8 +32,24 @@ use crate::{page::Page, terminal};
 #[argh(
     subcommand,
     name = "apply",
-    example = "  {command_name} -f cluster.toml --diff && echo nothing to do\n  {command_name} -f cluster.toml",
-    note = "The file:\n\n  [layout]\n  replication_factor = 3\n  zone_redundancy = \"maximum\"          # or a number\n  primary_zone = \"home\"                # or \"none\"\n  [layout.nodes.attic]                 # host name or ID prefix\n  zone = \"home\"\n  capacity = \"2T\"                      # or gateway = true\n  tags = [\"ssd\"]\n\n  [keys.phone]\n  create_bucket = true\n  max_size = \"500G\"                    # of all buckets that it owns; also max_objects\n  expires = 2030-01-31                 # or a time, or \"never\"\n  [keys.old]                           # imported from another store\n  id = \"AKIAIOSFODNN7EXAMPLE\"\n  secret_file = \"old.secret\"           # beside this file\n\n  [buckets.photos]                     # with dots: [buckets.\"www.example.org\"]\n  aliases = [\"pictures\"]\n  local_aliases = {{ phone = [\"mine\"] }}  # aliases for single keys\n  max_size = \"200G\"                    # or \"none\"\n  max_objects = 1000000\n  website = {{ index = \"index.html\", error = \"404.html\" }}   # or true, or false\n  public = {{ prefixes = [\"shared/\"] }}                      # public read access; or true, or false\n  allow = {{ phone = [\"read\", \"write\"], old = [] }}         # read, write, owner; exactly these",
+    example = "  {command_name} -f cluster.toml --diff && echo nothing to do\n  {command_name} -f \
+               cluster.toml",
+    note = "The file:\n\n  [layout]\n  replication_factor = 3\n  zone_redundancy = \
+            \"maximum\"          # or a number\n  primary_zone = \"home\"                # or \
+            \"none\"\n  [layout.nodes.attic]                 # host name or ID prefix\n  zone = \
+            \"home\"\n  capacity = \"2T\"                      # or gateway = true\n  tags = \
+            [\"ssd\"]\n\n  [keys.phone]\n  create_bucket = true\n  max_size = \
+            \"500G\"                    # of all buckets that it owns; also max_objects\n  expires \
+            = 2030-01-31                 # or a time, or \"never\"\n  \
+            [keys.old]                           # imported from another store\n  id = \
+            \"AKIAIOSFODNN7EXAMPLE\"\n  secret_file = \"old.secret\"           # beside this \
+            file\n\n  [buckets.photos]                     # with dots: \
+            [buckets.\"www.example.org\"]\n  aliases = [\"pictures\"]\n  local_aliases = {{ phone \
+            = [\"mine\"] }}  # aliases for single keys\n  max_size = \"200G\"                    # \
+            or \"none\"\n  max_objects = 1000000\n  website = {{ index = \"index.html\", error = \
+            \"404.html\" }}   # or true, or false\n  public = {{ prefixes = [\"shared/\"] \
+            }}                      # public read access; or true, or false\n  allow = {{ phone = \
+            [\"read\", \"write\"], old = [] }}         # read, write, owner; exactly these",
     error_code(0, "Applied, or nothing to change."),
     error_code(1, "Failure. With --diff: there are changes to apply."),
     error_code(2, "Usage error, or an invalid file.")
@@ -66,7 +82,10 @@ pub fn run_apply(client: &Client, args: &ApplyArgs) -> Result<Output, Failure> {
         CurrentState { replaces_lost: args.replace_lost, ..fetch_current_state(client, &wanted)? };
     for name in wanted.nodes.keys().filter(|_| !args.replace_lost) {
         if namesakes::resolve_name(&current, name).is_ok_and(|it| it.successor.is_some()) {
-            terminal::print_to_stderr(&Page::new().warning(format!("{name} is down, and a new node has its name. If its metadata is lost for good, repeat this command with --replace-lost")));
+            terminal::print_to_stderr(&Page::new().warning(format!(
+                "{name} is down, and a new node has its name. If its metadata is lost for good, \
+                 repeat this command with --replace-lost"
+            )));
         }
     }
     let changes = plan::plan_changes(&wanted, &current)
@@ -176,7 +195,8 @@ fn read_keys(
             }
             several => {
                 return Err(Failure::Failed(format!(
-                    "{} access keys have the name {name}; rename all but one with `mews key rename`",
+                    "{} access keys have the name {name}; rename all but one with `mews key \
+                     rename`",
                     several.len()
                 )));
             }

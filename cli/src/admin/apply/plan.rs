@@ -130,7 +130,8 @@ fn plan_bucket(
     if let Some(wanted) = website.filter(|wanted| *wanted != site) {
         if let (Some(_), Some(host)) = (&wanted, site::find_redirect_all(current)) {
             return Err(Failure::Failed(format!(
-                "the website {name} redirects all requests to {host}. Remove the redirect first: mews bucket website {name} --deny"
+                "the website {name} redirects all requests to {host}. Remove the redirect first: \
+                 mews bucket website {name} --deny"
             )));
         }
         let rules = site::list_rules(current).len();
@@ -232,7 +233,8 @@ fn check_staged_changes(
         return Ok(());
     }
     Err(Failure::Failed(
-        "the layout has other staged changes. See `mews layout show`, then apply them, or discard them with `mews layout revert`"
+        "the layout has other staged changes. See `mews layout show`, then apply them, or discard \
+         them with `mews layout revert`"
             .to_owned(),
     ))
 }

@@ -11,7 +11,8 @@ use crate::admin::value::parse_duration;
 #[argh(
     subcommand,
     name = "bucket",
-    example = "  {command_name} create photos\n  {command_name} allow photos --key phone --read --write\n  {command_name} set-quotas photos --max-size 200G"
+    example = "  {command_name} create photos\n  {command_name} allow photos --key phone --read \
+               --write\n  {command_name} set-quotas photos --max-size 200G"
 )]
 pub struct BucketArgs {
     #[argh(subcommand)]

@@ -199,7 +199,8 @@ fn send_request(
     let response = client.send_to_bucket(method, bucket_id, query, body)?;
     if response.status == 404 && response.code().is_empty() {
         return Err(Failure::failed(
-            "this node has `console = false` in [admin], or runs 0.1.0. Use another node, or delete the objects with an S3 client",
+            "this node has `console = false` in [admin], or runs 0.1.0. Use another node, or \
+             delete the objects with an S3 client",
         ));
     }
     response.require_success().map_err(Failure::Failed)

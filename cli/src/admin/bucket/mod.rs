@@ -156,7 +156,8 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         if !bucket.names.contains(&args.bucket) && args.bucket.len() < shorten_id(&bucket.id).len()
         {
             return Err(Failure::Failed(format!(
-                "no bucket is named {}; --force needs the full name, or the ID as `mews bucket list` shows it",
+                "no bucket is named {}; --force needs the full name, or the ID as `mews bucket \
+                 list` shows it",
                 args.bucket
             )));
         }
@@ -285,7 +286,8 @@ fn set_website(client: &Client, args: &BucketWebsite) -> Result<Output, Failure>
     let before = fetch_bucket(client, &id)?;
     if let Some(host) = site::find_redirect_all(&before).filter(|_| args.allow) {
         return Err(Failure::Failed(format!(
-            "the website redirects all requests to {host}. Remove the redirect first: mews bucket website {} --deny",
+            "the website redirects all requests to {host}. Remove the redirect first: mews bucket \
+             website {} --deny",
             shell::quote(&args.bucket)
         )));
     }

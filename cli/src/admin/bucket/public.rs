@@ -46,7 +46,8 @@ fn describe_change(bucket: &GetBucketInfoResponse, is_off: bool) -> Page {
             page.line(format!("Still, {OBJECT_ACL_NOTE}; --all ends that, too."))
         }
         (false, Some(false)) => page.warning(
-            "This has no effect while the public access block of the bucket has RestrictPublicBuckets.",
+            "This has no effect while the public access block of the bucket has \
+             RestrictPublicBuckets.",
         ),
         (true | false, _) => page,
     }
@@ -64,7 +65,8 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     let page = Page::new().lines(closed);
     let name = show::display_name(&parse_answer(&json)?);
     let page = page.line(format!("Bucket {name} is private.")).line(
-        "Public ACLs are ignored from now on. To undo that, delete the public access block of the bucket with an S3 client.",
+        "Public ACLs are ignored from now on. To undo that, delete the public access block of the \
+         bucket with an S3 client.",
     );
     Ok(Output::with_page(json, page))
 }

@@ -319,7 +319,8 @@ tmp (key GK1f)  1234              -        -        2026-11-30T01:02:03Z  -     
             .collect::<Vec<_>>()
             .join(" ");
         for line in [
-            "cors GET, PUT from https://a.example, https://b.example; request headers content-type; exposed headers ETag; max age 10 min",
+            "cors GET, PUT from https://a.example, https://b.example; request headers \
+             content-type; exposed headers ETag; max age 10 min",
             "cors GET from any origin",
         ] {
             assert!(text.contains(line), "{text}");

@@ -41,7 +41,8 @@ fn describe_copies(copies: u64, complete: u64) -> String {
         _ => format!("only {complete} are"),
     };
     format!(
-        "The layout asks for {copies} copies of each object, but {known} known to be complete and reachable."
+        "The layout asks for {copies} copies of each object, but {known} known to be complete and \
+         reachable."
     )
 }
 

@@ -231,7 +231,8 @@ impl NewPublicRead {
         }
         if prefixes.len() > PREFIXES_MAX || !prefixes.iter().all(fits) {
             return Err(format!(
-                "`prefixes` must be at most {PREFIXES_MAX} key prefixes of 1 to {KEY_MAX} bytes; if empty, all objects are public"
+                "`prefixes` must be at most {PREFIXES_MAX} key prefixes of 1 to {KEY_MAX} bytes; \
+                 if empty, all objects are public"
             ));
         }
         Ok(())

@@ -134,7 +134,8 @@ fn parse_request(cx: Cx, request: api::AddAlertTargetRequest) -> Result<AlertTar
     let api::AddAlertTargetRequest { url, format, auth } = request;
     let parsed = url.parse::<Url>().ok().filter(|_| url.len() <= TEXT_MAX).ok_or_else(|| {
         AdminError::invalid(format!(
-            "invalid URL: expected one such as https://ntfy.sh/TOPIC, of at most {TEXT_MAX} bytes, without spaces and without USER:PASSWORD@"
+            "invalid URL: expected one such as https://ntfy.sh/TOPIC, of at most {TEXT_MAX} bytes, \
+             without spaces and without USER:PASSWORD@"
         ))
     })?;
     let format = match format {
@@ -196,7 +197,8 @@ pub(super) async fn remove(
         targets.retain(|target| target.id != id);
     };
     edit_targets(cx, view, principal, change).await?;
-    let message = "no URL has this ID; see `mews alert list`. To remove a command, edit the configuration file";
+    let message = "no URL has this ID; see `mews alert list`. To remove a command, edit the \
+         configuration file";
     is_known
         .then_some(api::Nothing)
         .ok_or_else(|| AdminError::not_found("NoSuchAlertTarget", message))
@@ -217,7 +219,8 @@ async fn edit_targets(
         change(&mut targets);
         if targets.len() > TARGETS_MAX {
             return Err(AdminError::invalid(format!(
-                "alerts have {TARGETS_MAX} targets, the maximum; remove one with `mews alert remove ID`"
+                "alerts have {TARGETS_MAX} targets, the maximum; remove one with `mews alert \
+                 remove ID`"
             )));
         }
         row.document.set(to_json(&targets), cx.now().wall);

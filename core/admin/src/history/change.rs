@@ -20,9 +20,10 @@ use crate::{
 };
 
 /// Fields and parameters whose texts are no secret in any call.
-const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes domain errorDocument expiration format globalAlias id indexDocument \
-    localAlias lostNodes members name node nodes path prefix prefixes primaryZone repairType scope scrub tags versionId versioning \
-    warning zone zoneRedundancy";
+const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes domain errorDocument expiration format \
+     globalAlias id indexDocument localAlias lostNodes members name node nodes path prefix \
+     prefixes primaryZone repairType scope scrub tags versionId versioning warning zone \
+     zoneRedundancy";
 
 /// Calls without any secret in their body.
 const SHOWN_CALLS: [Call; 4] =

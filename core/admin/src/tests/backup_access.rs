@@ -118,7 +118,8 @@ fn full_token_restores_despite_the_policy_but_not_despite_other_rules() {
         format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
     });
     let parts = format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat());
-    let block = "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></PublicAccessBlockConfiguration>";
+    let block = "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></\
+                 PublicAccessBlockConfiguration>";
     for (line, body, header, outcome) in [
         (&*format!("POST {upload}"), &*parts, Some(("x-mews-import", "x")), "200"),
         ("PUT key=b", "x", None, "200"),

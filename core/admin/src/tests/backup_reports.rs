@@ -129,7 +129,8 @@ fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
     assert_eq!(problem["since"], date::to_iso8601(success.after(Duration::from_secs(2 * DAY))));
     assert_eq!(
         problem["seen"],
-        "The backup usb is overdue: its last success was 3 d ago. Its last run failed 2 d ago: the disk is full."
+        "The backup usb is overdue: its last success was 3 d ago. Its last run failed 2 d ago: the \
+         disk is full."
     );
     assert!(problem["advice"].as_str().unwrap().ends_with("run `mews backup forget usb`."));
     let health = host.admin("GetClusterHealth", &Value::Null).ok();

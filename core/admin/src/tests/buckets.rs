@@ -248,7 +248,8 @@ fn versioning_can_be_set_but_not_suspended_with_object_lock() {
     assert_eq!(set(&mut host, "Suspended").ok()["versioning"], "Suspended");
     assert_eq!(set(&mut host, "on").error(), "400 InvalidRequest");
     assert_eq!(set(&mut host, "Enabled").ok()["versioning"], "Enabled");
-    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+                ObjectLockConfiguration>";
     assert_eq!(host.send(Req::put("/bucket?object-lock", lock).with_md5()).outcome(), "200");
     assert_eq!(set(&mut host, "Suspended").error(), "409 InvalidBucketState");
     assert_eq!(set(&mut host, "Enabled").ok()["objectLock"], true);
@@ -260,9 +261,9 @@ fn lifecycle_rules_are_shown_as_in_aws_cli() {
     let id = get_bucket_id(&mut host, "bucket");
     let tag = |key: &str| format!("<Tag><Key>{key}</Key><Value>1</Value></Tag>");
     let rules = format!(
-        "<Rule><ID>old</ID><Status>Enabled</Status><Filter><And><Prefix>log/</Prefix>{}</And></Filter>\
-         <Expiration><Days>3</Days></Expiration></Rule>\
-         <Rule><ID>tagged</ID><Status>Disabled</Status><Filter>{}</Filter><NoncurrentVersionExpiration>\
+        "<Rule><ID>old</ID><Status>Enabled</Status><Filter><And><Prefix>log/</Prefix>{}</And></\
+         Filter><Expiration><Days>3</Days></Expiration></Rule><Rule><ID>tagged</ID>\
+         <Status>Disabled</Status><Filter>{}</Filter><NoncurrentVersionExpiration>\
          <NoncurrentDays>5</NoncurrentDays></NoncurrentVersionExpiration></Rule>",
         tag("a"),
         tag("b"),

@@ -67,7 +67,8 @@ fn closing_a_bucket_ends_every_public_access_and_keeps_denials() {
 #[test]
 fn settings_without_an_effect_do_not_make_a_bucket_public() {
     let mut host = fully_public_host();
-    let block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</RestrictPublicBuckets></PublicAccessBlockConfiguration>";
+    let block = "<PublicAccessBlockConfiguration><RestrictPublicBuckets>true</\
+                 RestrictPublicBuckets></PublicAccessBlockConfiguration>";
     assert_eq!(host.send(Req::put("/bucket?publicAccessBlock", block)).status, 200);
     assert_eq!(list_public_settings(&mut host), ["acl"]);
     host.view_mut().config.allow_public_access = false;

@@ -17,7 +17,8 @@ use serde_json::{Value, from_value, json};
 
 use crate::record::{describe_object, order_versions};
 
-const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+const LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+     ObjectLockConfiguration>";
 
 fn send_ok(host: &mut Host, req: Req) -> Reply {
     let reply = host.send(req.with_md5());
@@ -74,19 +75,24 @@ fn bucket_record_has_each_setting_as_s3_returns_it() {
         ("tagging", &tags),
         (
             "cors",
-            "<CORSConfiguration><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</AllowedOrigin></CORSRule></CORSConfiguration>",
+            "<CORSConfiguration><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</\
+             AllowedOrigin></CORSRule></CORSConfiguration>",
         ),
         (
             "lifecycle",
-            "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>9</Days></Expiration></Rule></LifecycleConfiguration>",
+            "<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><Expiration><Days>9</\
+             Days></Expiration></Rule></LifecycleConfiguration>",
         ),
         (
             "encryption",
-            "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>",
+            "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
+             <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></\
+             ServerSideEncryptionConfiguration>",
         ),
         (
             "ownershipControls",
-            "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></OwnershipControls>",
+            "<OwnershipControls><Rule><ObjectOwnership>ObjectWriter</ObjectOwnership></Rule></\
+             OwnershipControls>",
         ),
         (
             "policy",
@@ -94,15 +100,18 @@ fn bucket_record_has_each_setting_as_s3_returns_it() {
         ),
         (
             "publicAccessBlock",
-            "<PublicAccessBlockConfiguration><BlockPublicPolicy>true</BlockPublicPolicy></PublicAccessBlockConfiguration>",
+            "<PublicAccessBlockConfiguration><BlockPublicPolicy>true</BlockPublicPolicy></\
+             PublicAccessBlockConfiguration>",
         ),
         (
             "website",
-            "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>",
+            "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></\
+             WebsiteConfiguration>",
         ),
         (
             "notification",
-            "<NotificationConfiguration><QueueConfiguration><Queue>arn:mews:webhook:::hook</Queue><Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>",
+            "<NotificationConfiguration><QueueConfiguration><Queue>arn:mews:webhook:::hook</Queue>\
+             <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>",
         ),
     ];
     for (name, document) in documents {
@@ -187,7 +196,8 @@ fn object_record_has_headers_tags_acl_and_encryption() {
     assert_eq!((b.encryption.as_deref(), b.checksum.is_some()), (Some("SSE-S3"), true));
     assert_eq!((c.encryption.as_deref(), c.checksum.is_some()), (Some("SSE-C"), false));
 
-    let block = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></PublicAccessBlockConfiguration>";
+    let block = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></\
+                 PublicAccessBlockConfiguration>";
     send_ok(&mut host, Req::put("/bucket?publicAccessBlock", block));
     assert_eq!(list_objects(&mut host)[0].acl, None);
 }
@@ -269,7 +279,8 @@ fn records_have_the_present_tags_and_lock_of_each_version() {
     let changes = [("/bucket/a?", "OFF"), (&old, "ON"), ("/bucket/null?", "ON")];
     for (year, (target, hold)) in (2040..).zip(changes) {
         let retention = format!(
-            "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{year}-01-01T00:00:00Z</RetainUntilDate></Retention>"
+            "<Retention><Mode>GOVERNANCE</Mode><RetainUntilDate>{year}-01-01T00:00:00Z</\
+             RetainUntilDate></Retention>"
         );
         let hold = format!("<LegalHold><Status>{hold}</Status></LegalHold>");
         let tags = format_tags(&year.to_string());

@@ -77,7 +77,8 @@ fn returning_node_honours_a_rotation_and_a_deletion_of_a_key() {
 
 #[test]
 fn returning_node_serves_no_bucket_that_was_made_private() {
-    let website = "<WebsiteConfiguration><IndexDocument><Suffix>k</Suffix></IndexDocument></WebsiteConfiguration>";
+    let website = "<WebsiteConfiguration><IndexDocument><Suffix>k</Suffix></IndexDocument></\
+         WebsiteConfiguration>";
     let policy = r#"{"Statement": {"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::bucket/*"}}"#;
     for (target, document, refusal) in
         [("/bucket?website", website, 404), ("/bucket?policy", policy, 403)]

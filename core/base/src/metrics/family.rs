@@ -53,11 +53,15 @@ families! {
     MEWS_BUILD_INFO = "mews_build_info" Gauge ["version"] "Version of the program. Always 1.";
     UPTIME = "mews_uptime_seconds" Gauge [] "Uptime of the process.";
     REPLICATION_FACTOR = "garage_replication_factor" Gauge [] "Replication factor of the current layout.";
-    LOCAL_DISK_AVAIL = "garage_local_disk_avail" Gauge ["volume"] "Free bytes on the file systems of the data directories (data) and the metadata directory (metadata), updated every ten seconds.";
-    LOCAL_DISK_TOTAL = "garage_local_disk_total" Gauge ["volume"] "Size of the file systems of the data directories (data) and the metadata directory (metadata).";
+    LOCAL_DISK_AVAIL = "garage_local_disk_avail" Gauge ["volume"] "Free bytes on the file systems \
+         of the data directories (data) and the metadata directory (metadata), updated every ten \
+         seconds.";
+    LOCAL_DISK_TOTAL = "garage_local_disk_total" Gauge ["volume"] "Size of the file systems of the \
+         data directories (data) and the metadata directory (metadata).";
     REQUESTS_IN_FLIGHT = "mews_requests_in_flight" Gauge [] "Client requests in progress.";
     PEER_REQUESTS_IN_FLIGHT = "mews_peer_requests_in_flight" Gauge [] "Requests from other nodes in progress.";
-    PANICS = "mews_panics_total" Counter [] "Panics, each of which ended one request or background job.";
+    PANICS = "mews_panics_total" Counter [] "Panics, each of which ended one request or background \
+         job.";
 
     CLUSTER_HEALTHY = "cluster_healthy" Gauge [] "1 if all storage nodes are connected.";
     CLUSTER_AVAILABLE = "cluster_available" Gauge [] "1 if all partitions have a quorum.";
@@ -68,74 +72,116 @@ families! {
     CLUSTER_PARTITIONS = "cluster_partitions" Gauge [] "Partitions of the current layout.";
     CLUSTER_PARTITIONS_QUORUM = "cluster_partitions_quorum" Gauge [] "Partitions with a quorum.";
     CLUSTER_PARTITIONS_ALL_OK = "cluster_partitions_all_ok" Gauge [] "Partitions with all nodes connected.";
-    CLUSTER_WRITABLE = "mews_cluster_writable" Gauge [] "1 if all partitions have a write quorum of storage nodes with free disk space.";
-    NODES_WITH_PROBLEMS = "mews_nodes_with_problems" Gauge [] "Nodes that need their operator: known loss, unreadable objects, a missing encryption key, rows that are held back, a jump of the clock, no free inodes.";
-    PROBLEMS = "mews_problems" Gauge ["code", "severity"] "Problems of the cluster that this node knows of, as in `mews status`.";
-    BACKUP_LAST_SUCCESS = "mews_backup_last_success_timestamp_seconds" Gauge ["name"] "When a backup has last reported a success. 0 if it never has.";
-    UNWRITABLE_DIRECTORIES = "mews_unwritable_directories" Gauge [] "Directories of this node on a disk that is read-only, failing, hung or missing.";
-    DISK_STATE = "mews_disk_state" Gauge ["volume", "path", "state"] "1 for the state of each directory of this node: `ok`, `full`, `failing`, `hung` or `missing`.";
-    DISK_ERRORS = "mews_disk_errors" Gauge ["volume", "path", "kind"] "`read`, `write` and `checksum` errors of a directory since the last `mews disk clear`.";
-    DISK_AVAILABLE = "mews_disk_available_bytes" Gauge ["volume", "path"] "Free space in the file system of a directory. Absent while it is failing, hung or missing.";
-    DISK_SIZE = "mews_disk_size_bytes" Gauge ["volume", "path"] "Size of the file system of a directory. Absent while it is failing, hung or missing.";
-    DISK_VERIFIED = "mews_disk_verified_timestamp_seconds" Gauge ["volume", "path"] "When IO has last found the disk of a directory in place. An idle disk is not checked.";
-    CERTIFICATE_EXPIRY = "mews_certificate_expiry_seconds" Gauge [] "Time until the first TLS certificate of this node expires. 0 if it has expired. Absent without TLS.";
-    CERTIFICATE_EXPIRES_SOON = "mews_certificate_expires_soon" Gauge [] "1 if a TLS certificate of this node expires within 14 days, or within the last 7 % of its life if that is shorter, or if it is missing.";
+    CLUSTER_WRITABLE = "mews_cluster_writable" Gauge [] "1 if all partitions have a write quorum \
+         of storage nodes with free disk space.";
+    NODES_WITH_PROBLEMS = "mews_nodes_with_problems" Gauge [] "Nodes that need their operator: \
+         known loss, unreadable objects, a missing encryption key, rows that are held back, a jump \
+         of the clock, no free inodes.";
+    PROBLEMS = "mews_problems" Gauge ["code", "severity"] "Problems of the cluster that this node \
+         knows of, as in `mews status`.";
+    BACKUP_LAST_SUCCESS = "mews_backup_last_success_timestamp_seconds" Gauge ["name"] "When a \
+         backup has last reported a success. 0 if it never has.";
+    UNWRITABLE_DIRECTORIES = "mews_unwritable_directories" Gauge [] "Directories of this node on a \
+         disk that is read-only, failing, hung or missing.";
+    DISK_STATE = "mews_disk_state" Gauge ["volume", "path", "state"] "1 for the state of each \
+         directory of this node: `ok`, `full`, `failing`, `hung` or `missing`.";
+    DISK_ERRORS = "mews_disk_errors" Gauge ["volume", "path", "kind"] "`read`, `write` and \
+         `checksum` errors of a directory since the last `mews disk clear`.";
+    DISK_AVAILABLE = "mews_disk_available_bytes" Gauge ["volume", "path"] "Free space in the file \
+         system of a directory. Absent while it is failing, hung or missing.";
+    DISK_SIZE = "mews_disk_size_bytes" Gauge ["volume", "path"] "Size of the file system of a \
+         directory. Absent while it is failing, hung or missing.";
+    DISK_VERIFIED = "mews_disk_verified_timestamp_seconds" Gauge ["volume", "path"] "When IO has \
+         last found the disk of a directory in place. An idle disk is not checked.";
+    CERTIFICATE_EXPIRY = "mews_certificate_expiry_seconds" Gauge [] "Time until the first TLS \
+         certificate of this node expires. 0 if it has expired. Absent without TLS.";
+    CERTIFICATE_EXPIRES_SOON = "mews_certificate_expires_soon" Gauge [] "1 if a TLS certificate of \
+         this node expires within 14 days, or within the last 7 % of its life if that is shorter, \
+         or if it is missing.";
     CLUSTER_NODE_CONNECTED = "cluster_layout_node_connected" Gauge ["id", "role_zone", "role_capacity", "role_gateway"] "1 if this node of the layout is connected.";
-    CLUSTER_NODE_DISCONNECTED_TIME = "cluster_layout_node_disconnected_time" Gauge ["id", "role_zone", "role_capacity", "role_gateway"] "Seconds since this node of the layout was last connected. Absent if it never was.";
-    PEER_ROUND_TRIP = "mews_peer_round_trip_seconds" Gauge ["id"] "Smoothed round-trip time to a connected node. 0 for the node itself.";
-    PEER_CLOCK_SKEW = "mews_peer_clock_skew_seconds" Gauge ["id"] "Clock offset of a connected node. Positive if its clock is ahead of this node.";
-    MISSING_BLOCKS = "mews_missing_blocks" Gauge ["id"] "Blocks that a storage node may lack: queued for fetching, or unavailable on all nodes.";
-    LAG_BYTES = "mews_lag_bytes" Gauge ["id"] "Estimate of the bytes that a storage node lacks, also while it is down.";
-    CATCH_UP = "mews_catch_up_seconds" Gauge ["id"] "Estimate of the time in which a connected storage node fetches its missing blocks. 0 without an estimate.";
+    CLUSTER_NODE_DISCONNECTED_TIME = "cluster_layout_node_disconnected_time" Gauge ["id", "role_zone", "role_capacity", "role_gateway"] "Seconds \
+         since this node of the layout was last connected. Absent if it never was.";
+    PEER_ROUND_TRIP = "mews_peer_round_trip_seconds" Gauge ["id"] "Smoothed round-trip time to a \
+         connected node. 0 for the node itself.";
+    PEER_CLOCK_SKEW = "mews_peer_clock_skew_seconds" Gauge ["id"] "Clock offset of a connected \
+         node. Positive if its clock is ahead of this node.";
+    MISSING_BLOCKS = "mews_missing_blocks" Gauge ["id"] "Blocks that a storage node may lack: \
+         queued for fetching, or unavailable on all nodes.";
+    LAG_BYTES = "mews_lag_bytes" Gauge ["id"] "Estimate of the bytes that a storage node lacks, \
+         also while it is down.";
+    CATCH_UP = "mews_catch_up_seconds" Gauge ["id"] "Estimate of the time in which a connected \
+         storage node fetches its missing blocks. 0 without an estimate.";
     COPIES = "mews_copies" Gauge [] "Copies of each object in the newest layout.";
-    COMPLETE_COPIES = "mews_complete_copies" Gauge [] "Copies of each object that are known to be complete and reachable.";
+    COMPLETE_COPIES = "mews_complete_copies" Gauge [] "Copies of each object that are known to be \
+         complete and reachable.";
     RELAYED_PAIRS = "mews_relayed_pairs" Gauge [] "Pairs of nodes that talk through a relay.";
     LINE_ROUND_TRIP = "mews_line_round_trip_seconds" Gauge ["from_zone", "to_zone"] "Smoothed round-trip time between two zones.";
-    LINE_RATE = "mews_line_bytes_per_second" Gauge ["from_zone", "to_zone"] "Rate at which blocks have last moved from one zone to another. Absent before any have.";
+    LINE_RATE = "mews_line_bytes_per_second" Gauge ["from_zone", "to_zone"] "Rate at which blocks \
+         have last moved from one zone to another. Absent before any have.";
     LAYOUT_VERSION = "mews_layout_version" Gauge [] "Newest known layout version.";
-    LAYOUT_VERSIONS_IN_FORCE = "mews_layout_versions_in_force" Gauge [] "Active layout versions. More than 1 during a layout change.";
+    LAYOUT_VERSIONS_IN_FORCE = "mews_layout_versions_in_force" Gauge [] "Active layout versions. \
+         More than 1 during a layout change.";
     LAYOUT_WAITING = "mews_layout_waiting_nodes" Gauge [] "Nodes that block a layout change.";
-    RECOVERING = "mews_recovering" Gauge [] "1 while this node fetches rows that its database lost.";
+    RECOVERING = "mews_recovering" Gauge [] "1 while this node fetches rows that its database \
+         lost.";
 
     API_S3_REQUESTS = "api_s3_request_counter" Counter ["api_endpoint"] "Requests to the S3 API.";
     API_S3_ERRORS = "api_s3_error_counter" Counter ["api_endpoint", "status_code"] "Failed requests to the S3 API.";
-    API_S3_DURATION = "api_s3_request_duration" Histogram ["api_endpoint"] "Request duration, from the request head to the last byte of the response.";
-    S3_RECEIVED = "mews_s3_received_bytes_total" Counter [] "Bytes received in request bodies of the S3 API.";
+    API_S3_DURATION = "api_s3_request_duration" Histogram ["api_endpoint"] "Request duration, from \
+         the request head to the last byte of the response.";
+    S3_RECEIVED = "mews_s3_received_bytes_total" Counter [] "Bytes received in request bodies of \
+         the S3 API.";
     S3_SENT = "mews_s3_sent_bytes_total" Counter [] "Bytes sent in response bodies of the S3 API.";
     WEB_REQUESTS = "web_request_counter" Counter ["method"] "Requests to websites.";
     WEB_ERRORS = "web_error_counter" Counter ["method", "status_code"] "Failed requests to websites.";
-    WEB_DURATION = "web_request_duration" Histogram ["method"] "Request duration, from the request head to the last byte of the response.";
+    WEB_DURATION = "web_request_duration" Histogram ["method"] "Request duration, from the request \
+         head to the last byte of the response.";
     WEB_SENT = "mews_web_sent_bytes_total" Counter [] "Bytes sent in response bodies of websites.";
     API_ADMIN_REQUESTS = "api_admin_request_counter" Counter ["api_endpoint"] "Requests to the Admin API.";
     API_ADMIN_ERRORS = "api_admin_error_counter" Counter ["api_endpoint", "status_code"] "Failed requests to the Admin API.";
-    API_ADMIN_DURATION = "api_admin_request_duration" Histogram ["api_endpoint"] "Request duration, from the request head to the response.";
+    API_ADMIN_DURATION = "api_admin_request_duration" Histogram ["api_endpoint"] "Request \
+         duration, from the request head to the response.";
 
-    BLOCK_COMPRESSION_LEVEL = "block_compression_level" Gauge [] "Compression level of new blocks. 0 if compression is disabled.";
+    BLOCK_COMPRESSION_LEVEL = "block_compression_level" Gauge [] "Compression level of new blocks. \
+         0 if compression is disabled.";
     BLOCK_RC_SIZE = "block_rc_size" Gauge [] "Blocks with a reference counter on this node.";
-    BLOCK_BUFFER_FREE = "block_ram_buffer_free_kb" Gauge [] "Free KiB of the buffer for uploaded blocks. Clients wait while it is 0.";
+    BLOCK_BUFFER_FREE = "block_ram_buffer_free_kb" Gauge [] "Free KiB of the buffer for uploaded \
+         blocks. Clients wait while it is 0.";
     BLOCK_BYTES_READ = "block_bytes_read" Counter [] "Bytes read from block files, as stored.";
-    BLOCK_READ_DURATION = "block_read_duration" Histogram [] "Duration of reading and verifying a block file.";
+    BLOCK_READ_DURATION = "block_read_duration" Histogram [] "Duration of reading and verifying a \
+         block file.";
     BLOCK_BYTES_WRITTEN = "block_bytes_written" Counter [] "Bytes written to block files, as stored.";
-    BLOCK_WRITE_DURATION = "block_write_duration" Histogram [] "Duration of writing and syncing a group of blocks.";
+    BLOCK_WRITE_DURATION = "block_write_duration" Histogram [] "Duration of writing and syncing a \
+         group of blocks.";
     BLOCK_WRITE_GROUP = "mews_block_write_group_size" Histogram [] "Blocks per synced group.";
     BLOCK_DELETES = "block_delete_counter" Counter [] "Deleted block files.";
     BLOCK_CORRUPTIONS = "block_corruption_counter" Counter [] "Damaged block files that were set aside.";
-    BLOCK_ORPHANS = "mews_block_orphans" Gauge [] "Orphaned blocks found by the last daily check. They are deleted after one week.";
-    BLOCK_RESYNC_QUEUE = "block_resync_queue_length" Gauge [] "Blocks queued for a check, and for fetching if they are missing.";
-    BLOCK_RESYNC_ERRORED = "block_resync_errored_blocks" Gauge [] "Blocks that failed on all nodes and will be retried.";
+    BLOCK_ORPHANS = "mews_block_orphans" Gauge [] "Orphaned blocks found by the last daily check. \
+         They are deleted after one week.";
+    BLOCK_RESYNC_QUEUE = "block_resync_queue_length" Gauge [] "Blocks queued for a check, and for \
+         fetching if they are missing.";
+    BLOCK_RESYNC_ERRORED = "block_resync_errored_blocks" Gauge [] "Blocks that failed on all nodes \
+         and will be retried.";
     BLOCK_RESYNCS = "block_resync_counter" Counter [] "Checked blocks.";
-    BLOCK_RESYNC_ERRORS = "block_resync_error_counter" Counter [] "Block checks after which the block was still missing.";
-    BLOCK_RESYNC_DURATION = "block_resync_duration" Histogram [] "Duration of checking a block, and of fetching it if it was missing.";
+    BLOCK_RESYNC_ERRORS = "block_resync_error_counter" Counter [] "Block checks after which the \
+         block was still missing.";
+    BLOCK_RESYNC_DURATION = "block_resync_duration" Histogram [] "Duration of checking a block, \
+         and of fetching it if it was missing.";
     BLOCK_RESYNC_RECEIVED = "block_resync_recv_counter" Counter [] "Blocks fetched from other nodes.";
 
-    BLOCK_RESYNC_SENT = "block_resync_send_counter" Counter ["to"] "Blocks sent to another node for storage. 0 for the node itself.";
+    BLOCK_RESYNC_SENT = "block_resync_send_counter" Counter ["to"] "Blocks sent to another node \
+         for storage. 0 for the node itself.";
 
-    CONNECTIONS_REFUSED = "mews_connections_refused_total" Counter ["api", "reason"] "Rejected connections: too many connections (limit), or a failed handshake with another node (handshake).";
+    CONNECTIONS_REFUSED = "mews_connections_refused_total" Counter ["api", "reason"] "Rejected \
+         connections: too many connections (limit), or a failed handshake with another node \
+         (handshake).";
 
     RPC_REQUESTS = "rpc_request_counter" Counter ["rpc_endpoint"] "Requests to other nodes.";
     RPC_TIMEOUTS = "rpc_timeout_counter" Counter ["rpc_endpoint"] "Requests to other nodes that timed out.";
-    RPC_UNREACHABLE = "rpc_netapp_error_counter" Counter ["rpc_endpoint"] "Requests to nodes that were unreachable or overloaded.";
-    RPC_FAILURES = "rpc_garage_error_counter" Counter ["rpc_endpoint"] "Requests to other nodes that failed with an error.";
+    RPC_UNREACHABLE = "rpc_netapp_error_counter" Counter ["rpc_endpoint"] "Requests to nodes that \
+         were unreachable or overloaded.";
+    RPC_FAILURES = "rpc_garage_error_counter" Counter ["rpc_endpoint"] "Requests to other nodes \
+         that failed with an error.";
     RPC_DURATION = "rpc_duration" Histogram ["rpc_endpoint"] "Response time of other nodes.";
 
     TABLE_SIZE = "table_size" Gauge ["table_name"] "Rows per table on this node.";
@@ -143,33 +189,53 @@ families! {
     TABLE_PUTS = "table_put_request_counter" Counter ["table_name"] "Rows received for merging, per table.";
     TABLE_UPDATES = "table_internal_update_counter" Counter ["table_name"] "Written rows per table.";
     TABLE_DELETES = "table_internal_delete_counter" Counter ["table_name"] "Deleted rows per table.";
-    TABLE_DAMAGED = "mews_table_damaged_reads_total" Counter ["table_name"] "Reads of damaged rows per table. They are repaired from other replicas, if there are any.";
-    TABLE_RECEIVED = "table_sync_items_received" Counter ["table_name"] "Rows fetched from other replicas by anti-entropy.";
-    TABLE_SENT = "table_sync_items_sent" Counter ["table_name"] "Rows sent to other replicas by anti-entropy.";
+    TABLE_DAMAGED = "mews_table_damaged_reads_total" Counter ["table_name"] "Reads of damaged rows \
+         per table. They are repaired from other replicas, if there are any.";
+    TABLE_RECEIVED = "table_sync_items_received" Counter ["table_name"] "Rows fetched from other \
+         replicas by anti-entropy.";
+    TABLE_SENT = "table_sync_items_sent" Counter ["table_name"] "Rows sent to other replicas by \
+         anti-entropy.";
     QUEUE_LENGTH = "mews_queue_length" Gauge [] "Queued tasks, such as deleting data and blocks.";
 
-    EVENTS_WAITING = "mews_events_waiting" Gauge ["webhook"] "Events on this node that wait for their delivery to a webhook.";
-    EVENTS_DELIVERED = "mews_events_delivered_total" Counter [] "Events that this node has delivered to webhooks.";
-    EVENTS_FAILED = "mews_event_failures_total" Counter [] "Deliveries of events that failed and are repeated.";
-    EVENTS_DROPPED = "mews_events_dropped_total" Counter ["webhook"] "Events that this node has dropped: the queue of the webhook was full, or they were three days old.";
+    EVENTS_WAITING = "mews_events_waiting" Gauge ["webhook"] "Events on this node that wait for \
+         their delivery to a webhook.";
+    EVENTS_DELIVERED = "mews_events_delivered_total" Counter [] "Events that this node has \
+         delivered to webhooks.";
+    EVENTS_FAILED = "mews_event_failures_total" Counter [] "Deliveries of events that failed and \
+         are repeated.";
+    EVENTS_DROPPED = "mews_events_dropped_total" Counter ["webhook"] "Events that this node has \
+         dropped: the queue of the webhook was full, or they were three days old.";
 
-    STORAGE_DURATION = "mews_storage_duration_seconds" Histogram ["operation"] "Time that a request or job waited for the local database or disk, including the queue.";
+    STORAGE_DURATION = "mews_storage_duration_seconds" Histogram ["operation"] "Time that a \
+         request or job waited for the local database or disk, including the queue.";
     COMMIT_DURATION = "mews_commit_duration_seconds" Histogram [] "Duration of a durable database transaction.";
     COMMIT_BATCHES = "mews_commit_batches" Histogram [] "Batches per transaction.";
 
     JOB_RUNNING = "mews_job_running" Gauge ["worker"] "1 while the background job is running.";
-    JOB_FAILURES = "mews_job_failures" Gauge ["worker"] "Consecutive failures of a background job, including incomplete runs.";
-    JOB_ERRORS = "mews_job_errors_total" Counter ["worker"] "Failures of a background job, including incomplete runs.";
+    JOB_FAILURES = "mews_job_failures" Gauge ["worker"] "Consecutive failures of a background job, \
+         including incomplete runs.";
+    JOB_ERRORS = "mews_job_errors_total" Counter ["worker"] "Failures of a background job, \
+         including incomplete runs.";
 
-    PACE_FACTOR = "mews_pace_rest_factor" Gauge [] "Pause after each step of background work, as a multiple of the duration of the step, at the pace normal. 1, or more while requests are slower than usual.";
-    PACE_REST = "mews_pace_rest_seconds" Gauge [] "Current pause of the background job that paused last.";
-    PACE_RECENT = "mews_pace_wait_recent_seconds" Gauge ["operation"] "Smoothed recent time that requests waited for the database, the disk or another node (Remote). 0 before the first request.";
-    PACE_USUAL = "mews_pace_wait_usual_seconds" Gauge ["operation"] "Usual time that requests wait. Background work slows down while the recent time is more than twice as long.";
+    PACE_FACTOR = "mews_pace_rest_factor" Gauge [] "Pause after each step of background work, as a \
+         multiple of the duration of the step, at the pace normal. 1, or more while requests are \
+         slower than usual.";
+    PACE_REST = "mews_pace_rest_seconds" Gauge [] "Current pause of the background job that paused \
+         last.";
+    PACE_RECENT = "mews_pace_wait_recent_seconds" Gauge ["operation"] "Smoothed recent time that \
+         requests waited for the database, the disk or another node (Remote). 0 before the first \
+         request.";
+    PACE_USUAL = "mews_pace_wait_usual_seconds" Gauge ["operation"] "Usual time that requests \
+         wait. Background work slows down while the recent time is more than twice as long.";
 
-    BUCKET_BYTES = "mews_bucket_bytes" Gauge ["id", "name"] "Bytes of a bucket's objects and old versions, as far as this node has their metadata.";
-    BUCKET_OBJECTS = "mews_bucket_objects" Gauge ["id", "name"] "Objects of a bucket whose metadata this node has.";
-    BUCKET_REQUESTS = "mews_bucket_requests_total" Counter ["id", "name"] "Requests to a bucket: by the S3 API, its website, the console and backups.";
-    BUCKET_RECEIVED = "mews_bucket_received_bytes_total" Counter ["id", "name"] "Bytes received in request bodies for a bucket.";
+    BUCKET_BYTES = "mews_bucket_bytes" Gauge ["id", "name"] "Bytes of a bucket's objects and old \
+         versions, as far as this node has their metadata.";
+    BUCKET_OBJECTS = "mews_bucket_objects" Gauge ["id", "name"] "Objects of a bucket whose \
+         metadata this node has.";
+    BUCKET_REQUESTS = "mews_bucket_requests_total" Counter ["id", "name"] "Requests to a bucket: \
+         by the S3 API, its website, the console and backups.";
+    BUCKET_RECEIVED = "mews_bucket_received_bytes_total" Counter ["id", "name"] "Bytes received in \
+         request bodies for a bucket.";
     BUCKET_SENT = "mews_bucket_sent_bytes_total" Counter ["id", "name"] "Bytes sent in response bodies for a bucket.";
 }
 

@@ -133,7 +133,8 @@ mod tests {
         let text = page.finish();
         assert!(text.contains("block_read_duration_bucket{le=\"0.025\"} 0\n"), "{text}");
         assert!(text.contains("block_read_duration_bucket{le=\"0.05\"} 1\n"), "{text}");
-        let end = "block_read_duration_bucket{le=\"+Inf\"} 1\nblock_read_duration_sum 0.03\nblock_read_duration_count 1\n";
+        let end = "block_read_duration_bucket{le=\"+Inf\"} 1\n\
+                   block_read_duration_sum 0.03\nblock_read_duration_count 1\n";
         assert!(text.ends_with(end), "{text}");
     }
 }

@@ -187,7 +187,8 @@ pub enum CommandError {
     Myself,
     /// This node has never heard of that one. The id may be mistyped.
     #[error(
-        "node {0} has never connected, and layout changes would wait for it; connect it first, or use --force"
+        "node {0} has never connected, and layout changes would wait for it; connect it first, or \
+         use --force"
     )]
     Unknown(NodeId),
     /// A node below the level of the cluster is to get a role, or would not understand the change. The text says what
@@ -202,14 +203,16 @@ pub enum CommandError {
     NoMember(NodeId),
     /// These nodes are not dead: this node is connected to them, or was until recently.
     #[error(
-        "nodes that are up or down for less than {seconds} seconds: {ids}. Wait, or name the permanently lost nodes",
+        "nodes that are up or down for less than {seconds} seconds: {ids}. Wait, or name the \
+         permanently lost nodes",
         seconds = DEAD_AFTER.as_secs(),
         ids = .0.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
     )]
     Alive(Vec<NodeId>),
     /// This node may be the one that is partitioned from the others.
     #[error(
-        "this node reaches only {reached} of {members} nodes, so it may be partitioned itself; use another node, or name the permanently lost nodes"
+        "this node reaches only {reached} of {members} nodes, so it may be partitioned itself; use \
+         another node, or name the permanently lost nodes"
     )]
     Minority {
         /// The number of reachable nodes with a role, including this one.

@@ -79,7 +79,8 @@ impl Node {
     fn adopt_chosen(&mut self, chosen: &History, from: NodeId) -> Result<(), ClusterMismatch> {
         if chosen.is_left_out(self.view.node) {
             log::warn!(
-                "the other side of the fork continues, with layout version {}. This node has no role there, and hands over its writes",
+                "the other side of the fork continues, with layout version {}. This node has no \
+                 role there, and hands over its writes",
                 chosen.version()
             );
         }

@@ -319,7 +319,9 @@ impl Layouts {
         }
         if let Some(version) = merged.conflict {
             log::error!(
-                "conflict: during a network partition, two different layouts were applied as version {version}. All nodes now use the same one. Check it with `mews layout show`, then apply a new version"
+                "conflict: during a network partition, two different layouts were applied as \
+                 version {version}. All nodes now use the same one. Check it with `mews layout \
+                 show`, then apply a new version"
             );
             self.handle_conflict(version);
         }
@@ -342,7 +344,8 @@ impl Layouts {
     fn handle_forgotten_claim(&mut self, claimed: u64) {
         let version = claimed.min(self.working.read_version());
         log::warn!(
-            "this node lost its data, but has a role since layout version {claimed}; fetching the data again"
+            "this node lost its data, but has a role since layout version {claimed}; fetching the \
+             data again"
         );
         self.dirty |= self.working.record_step(Step::Sync, self.me, version);
     }
@@ -483,7 +486,8 @@ impl Layouts {
             }
             Err(reason) => {
                 log::error!(
-                    "cannot save the layout: {reason}. This node blocks layout changes until this succeeds"
+                    "cannot save the layout: {reason}. This node blocks layout changes until this \
+                     succeeds"
                 );
                 self.dirty = true;
                 self.save_at = now.mono.after(SAVE_RETRY_DELAY);

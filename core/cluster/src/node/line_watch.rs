@@ -108,11 +108,20 @@ impl Node {
         let zone = |id| self.history().role(id).map(|role| &role.zone);
         let mut peers = self.list_peers_with(|line| line.relayed_looks >= LOOKS_MIN);
         peers.retain(|peer| own < *peer && zone(own) != zone(*peer));
-        (!peers.is_empty()).then(|| code::LINE_CUT.report(
-            Subject::Node,
-            format!("It has lost its direct connection to {}, and depends on a relay.", format_ids(&peers)),
-            format!("Check port forwarding, firewalls and dynamic DNS at both ends. If the change is intended, restart {}.", format_id(own)),
-        ))
+        (!peers.is_empty()).then(|| {
+            code::LINE_CUT.report(
+                Subject::Node,
+                format!(
+                    "It has lost its direct connection to {}, and depends on a relay.",
+                    format_ids(&peers)
+                ),
+                format!(
+                    "Check port forwarding, firewalls and dynamic DNS at both ends. If the change \
+                     is intended, restart {}.",
+                    format_id(own)
+                ),
+            )
+        })
     }
 
     /// The fault is at the node of which most local lines are slow. Of only two nodes, the lesser one reports it.
@@ -120,13 +129,18 @@ impl Node {
         let local = self.list_peers_with(|line| line.was_local);
         let slow = self.list_peers_with(|line| line.slow_looks >= LOOKS_MIN);
         let is_own = 2 * slow.len() > local.len() && (slow.len() > 1 || self.view.node < slow[0]);
-        is_own.then(|| code::LINE_SLOW.report(
-            Subject::Node,
-            format!(
-                "Its local network is slow or loses packets: round trips to {} have risen from under {} ms to over {} ms.",
-                format_ids(&slow), LOCAL_RTT.as_millis(), SLOW_LOCAL_RTT.as_millis()
-            ),
-            "Check cables, Wi-Fi and the load of the machines. `ping` shows delay and loss.",
-        ))
+        is_own.then(|| {
+            code::LINE_SLOW.report(
+                Subject::Node,
+                format!(
+                    "Its local network is slow or loses packets: round trips to {} have risen from \
+                     under {} ms to over {} ms.",
+                    format_ids(&slow),
+                    LOCAL_RTT.as_millis(),
+                    SLOW_LOCAL_RTT.as_millis()
+                ),
+                "Check cables, Wi-Fi and the load of the machines. `ping` shows delay and loss.",
+            )
+        })
     }
 }

@@ -313,7 +313,9 @@ impl Node {
         }
         if received.has_lost_rows {
             log::warn!(
-                "according to node {}, all directories of this node were restored from an older backup. This node serves no rows until it has fetched later writes and deletions from other nodes",
+                "according to node {}, all directories of this node were restored from an older \
+                 backup. This node serves no rows until it has fetched later writes and deletions \
+                 from other nodes",
                 received.peer
             );
             self.layouts.mark_rows_lost();

@@ -43,11 +43,14 @@ impl Node {
 
     /// Reports the risky settings that other nodes cannot see.
     pub(super) fn report_settings(&mut self, now: Now) {
-        let unsynced = (!self.view.config.metadata_fsync).then(|| code::NO_FSYNC.report(
+        let unsynced = (!self.view.config.metadata_fsync).then(|| {
+            code::NO_FSYNC.report(
             Subject::Node,
-            "With metadata_fsync = false, a power failure loses its newest metadata, which it then fetches from replicas.",
+            "With metadata_fsync = false, a power failure loses its newest metadata, which it then \
+             fetches from replicas.",
             "Remove the setting unless you accept that.",
-        ));
+        )
+        });
         self.set_problems(now, code::NO_FSYNC, unsynced);
     }
 

@@ -35,8 +35,11 @@ impl Status {
             let [one, other, relay] = [first, second, relay].map(format_id);
             Some(code::RELAYED_IN_ZONE.report(
                 Subject::Node,
-                format!("{one} and {other} are both in zone {zone}, but talk through {relay}, and lose each other without it."),
-                format!("On {one}, run `mews node connect HOST:PORT` with the local address of {other}. For a container, that is the address of its machine and the published port."),
+                format!("{one} and {other} are both in zone {zone}, but talk through {relay}, and \
+                         lose each other without it."),
+                format!("On {one}, run `mews node connect HOST:PORT` with the local address of \
+                         {other}. For a container, that is the address of its machine and the \
+                         published port."),
             ).on(first))
         });
         let mut problems: Vec<Problem> = found.collect();

@@ -49,11 +49,15 @@ impl Node {
     pub fn record_database(&mut self, now: Now, report: &DatabaseReport) -> bool {
         self.report_panics(now, report);
         let dir = &report.dir;
-        let rebuilt = report.kept_file.as_ref().map(|file| code::DATABASE_REBUILT.report(
+        let rebuilt = report.kept_file.as_ref().map(|file| {
+            code::DATABASE_REBUILT.report(
             Subject::Disk(dir.clone()),
-            format!("Its metadata database was damaged, and was replaced. The damaged file is {dir}/{file}."),
-            "Check that disk. Delete the file once the node has recovered and `mews lost` lists nothing.",
-        ));
+            format!("Its metadata database was damaged, and was replaced. The damaged file is \
+                     {dir}/{file}."),
+            "Check that disk. Delete the file once the node has recovered and `mews lost` lists \
+             nothing.",
+        )
+        });
         self.set_problems(now, code::DATABASE_REBUILT, rebuilt);
         if !report.is_damaged {
             self.may_salvage_since = None;
@@ -80,7 +84,8 @@ impl Node {
             0 => report.has_aborted.then(|| "A panic has ended its previous run.".to_owned()),
             count => Some(format!("Panics (internal errors) since its start: {count}.")),
         };
-        let advice = "Please report the lines with \"panic\" in its log. A restart of the node clears this problem.";
+        let advice = "Please report the lines with \"panic\" in its log. A restart of the node \
+             clears this problem.";
         let problem = seen.map(|seen| code::PANIC.report(Subject::Node, seen, advice));
         self.set_problems(now, code::PANIC, problem);
     }
@@ -154,17 +159,35 @@ fn has_problem(node: &NodeStatus, code: Code) -> bool {
 fn describe_remedy(obstacle: Option<Obstacle>, report: &DatabaseReport) -> String {
     const THEN: &str = "It then salvages the database by itself.";
     match (obstacle, &report.salvage_failure) {
-        (Some(Obstacle::OnlyCopy), _) => "Check the disk. Then stop the node, run `mewsd salvage` with its --dir or --config, and start it again. That keeps all that is readable.".to_owned(),
+        (Some(Obstacle::OnlyCopy), _) => "Check the disk. Then stop the node, run `mewsd salvage` \
+             with its --dir or --config, and start it again. That keeps all that is readable."
+            .to_owned(),
         (Some(Obstacle::FaultyDisk), _) => format!("Repair that disk. {THEN}"),
-        (Some(Obstacle::NoRoom), _) => format!("Free as much space on that disk as the database has. {THEN}"),
+        (Some(Obstacle::NoRoom), _) => {
+            format!("Free as much space on that disk as the database has. {THEN}")
+        }
         (Some(Obstacle::NodeDown(id)), _) => {
-            format!("Start {}, or remove it if it is gone for good: this node cannot pause without it. {THEN}", format_id(id))
+            format!(
+                "Start {}, or remove it if it is gone for good: this node cannot pause without it. \
+                 {THEN}",
+                format_id(id)
+            )
         }
         (Some(Obstacle::NodeSalvaging(id)), _) => {
-            format!("It waits for {}, which has a damaged database, too. If that node stays down for long, read its log. {THEN}", format_id(id))
+            format!(
+                "It waits for {}, which has a damaged database, too. If that node stays down for \
+                 long, read its log. {THEN}",
+                format_id(id)
+            )
         }
-        (None, Some(reason)) => format!("Its salvage has failed: {}. The node tries again in ten minutes.", reason.trim_end_matches('.')),
-        (None, None) => "It is about to restart, after any other node that recovers. It then salvages all that is readable, and fetches the rest from the other nodes. Keep them running, and check the disk.".to_owned(),
+        (None, Some(reason)) => format!(
+            "Its salvage has failed: {}. The node tries again in ten minutes.",
+            reason.trim_end_matches('.')
+        ),
+        (None, None) => "It is about to restart, after any other node that recovers. It then \
+             salvages all that is readable, and fetches the rest from the other nodes. Keep them \
+             running, and check the disk."
+            .to_owned(),
     }
 }
 

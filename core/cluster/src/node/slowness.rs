@@ -133,7 +133,10 @@ impl Slowness {
         };
         Some(code::SLOW_REQUESTS.report(
             subject,
-            format!("{count} of {all} requests in the last 5 min were slow, and mostly waited for {culprit}."),
+            format!(
+                "{count} of {all} requests in the last 5 min were slow, and mostly waited for \
+                 {culprit}."
+            ),
             format!("{advice} `mews history --kind slow` lists the requests."),
         ))
     }

@@ -165,7 +165,8 @@ impl Node {
         let reason = match self.keyring().is_banned(node) {
             true => "it is banned",
             false => {
-                "a ban has replaced its rpc_secret. If the node is yours, add it with `mews node invite`"
+                "a ban has replaced its rpc_secret. If the node is yours, add it with `mews node \
+                 invite`"
             }
         };
         let name = self.name_peer(node);
@@ -239,10 +240,16 @@ impl Node {
             invitation.check_open(now.wall, clock)?;
         }
         if self.keyring().is_banned(node) {
-            return Err("this node is banned for good. To use the machine again, join with empty directories".to_owned());
+            return Err("this node is banned for good. To use the machine again, join with empty \
+                        directories"
+                .to_owned());
         }
         if cluster.is_some() && cluster != self.history().cluster() {
-            return Err("this node has a store of its own, and stores cannot be merged. Join with an empty directory; `mews import s3` can copy its objects later".to_owned());
+            return Err(
+                "this node has a store of its own, and stores cannot be merged. Join with an empty \
+                 directory; `mews import s3` can copy its objects later"
+                    .to_owned(),
+            );
         }
         check_node_name(&name)?;
         let peers = self.membership.peers.iter();
@@ -311,7 +318,8 @@ impl Node {
         if let Some(option) = self.trust.loopback_option.filter(|_| !is_local) {
             let port = self.membership.info.port.unwrap_or_default();
             return Err(format!(
-                "this node listens for other nodes only on this machine; set {option} to \"[::]:{port}\", and restart it"
+                "this node listens for other nodes only on this machine; set {option} to \
+                 \"[::]:{port}\", and restart it"
             ));
         }
         // A further member would keep this ban from merging with the same one at another node.
@@ -324,7 +332,10 @@ impl Node {
                 file.invitations.retain(|it| it.is_open(now.wall));
             }
             if file.invitations.len() >= INVITATIONS_MAX {
-                return Err(format!("this node has {INVITATIONS_MAX} open invitations; end one with `mews node revoke`"));
+                return Err(format!(
+                    "this node has {INVITATIONS_MAX} open invitations; end one with `mews node \
+                     revoke`"
+                ));
             }
             file.invitations.push(invitation);
             if !is_local {

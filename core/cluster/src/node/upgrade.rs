@@ -66,7 +66,8 @@ impl Upgrade {
                 |level: Level| obstacle(&format!("runs {}; upgrade it first", level.release()));
             match node.level.filter(|level| *level < self.own_level) {
                 _ if !node.up && !members.contains(&node.id) => down.push(obstacle(&format!(
-                    "was removed, and may have data to hand over; start it, or if it is gone for good, run `mews node forget {id}`"
+                    "was removed, and may have data to hand over; start it, or if it is gone for \
+                     good, run `mews node forget {id}`"
                 ))),
                 Some(level) if level <= status.history.level() => oldest.push(outdated(level)),
                 _ if !node.up => down.push(obstacle("is down; start it first")),

@@ -151,13 +151,15 @@ impl std::fmt::Display for LayoutPlan {
         if self.has_fewer_copies {
             writeln!(
                 f,
-                "The surplus copies are deleted once the remaining ones are verified. Releases before 0.5.0 skip that, so with them, first run: mews repair scrub --node '*'"
+                "The surplus copies are deleted once the remaining ones are verified. Releases \
+                 before 0.5.0 skip that, so with them, first run: mews repair scrub --node '*'"
             )?;
         }
         if let Some(zone) = &self.primary_zone {
             writeln!(
                 f,
-                "The primary zone {zone} works alone, and the other zones follow it. If it is lost, so are the writes that they still lack."
+                "The primary zone {zone} works alone, and the other zones follow it. If it is \
+                 lost, so are the writes that they still lack."
             )?;
         }
         writeln!(f)?;

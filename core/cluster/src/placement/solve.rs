@@ -29,7 +29,8 @@ pub use primary::{PrimaryZoneError, propose_primary_zone};
 pub enum SolveError {
     /// Fewer storage nodes than copies.
     #[error(
-        "the replication factor {replication} needs {replication} storage nodes, but there are {nodes}; add nodes, or lower the replication factor"
+        "the replication factor {replication} needs {replication} storage nodes, but there are \
+         {nodes}; add nodes, or lower the replication factor"
     )]
     TooFewNodes {
         /// Existing storage nodes.
@@ -39,7 +40,8 @@ pub enum SolveError {
     },
     /// Fewer zones with storage nodes than the redundancy requires.
     #[error(
-        "the zone redundancy {redundancy} needs storage nodes in {redundancy} zones, but there are {zones}; add nodes in other zones, or lower the redundancy"
+        "the zone redundancy {redundancy} needs storage nodes in {redundancy} zones, but there are \
+         {zones}; add nodes in other zones, or lower the redundancy"
     )]
     TooFewZones {
         /// Existing zones with storage nodes.

@@ -19,7 +19,8 @@ fn describe_banned_role(status: &Status, node: NodeId) -> Problem {
         Some(_) => (
             format!("{name} is locked out by a ban, and still has a role."),
             format!(
-                "Add another node with `mews node invite`. Then run `mews layout remove {name}`, `mews layout apply` and {skip}."
+                "Add another node with `mews node invite`. Then run `mews layout remove {name}`, \
+                 `mews layout apply` and {skip}."
             ),
         ),
         None => (
@@ -37,7 +38,8 @@ fn find_pending_ban(status: &Status, ban: &Ban) -> Option<Problem> {
     (!lacking.is_empty()).then(|| code::BAN_PENDING.report(
         Subject::Cluster,
         format!("The ban {state} is not stored on {}, where a banned node can still connect.", format_ids(&lacking)),
-        "Each node gets the ban as soon as it reaches another member. If one is running and stays away, run the same `mews node ban` there.",
+        "Each node gets the ban as soon as it reaches another member. If one is running and stays \
+         away, run the same `mews node ban` there.",
     ))
 }
 
@@ -47,6 +49,8 @@ fn find_rival_ban(status: &Status) -> Option<Problem> {
     (!rivals.is_empty()).then(|| code::RIVAL_BAN.report(
         Subject::Cluster,
         format!("Another ban is in force on {}, so no data passes between there and here.", format_ids(&rivals)),
-        "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` takes back a node that was banned wrongly. Or let the nodes of the wrong side join again, with `mews node invite` on the right one.",
+        "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` \
+         takes back a node that was banned wrongly. Or let the nodes of the wrong side join again, \
+         with `mews node invite` on the right one.",
     ))
 }

@@ -16,15 +16,22 @@ pub(crate) fn describe_state(node: &str, disk: &DiskStatus) -> Option<Problem> {
         DiskState::Full => (code::DISK_FULL, "Free space or add capacity.".to_owned()),
         DiskState::Failing => (
             code::DISK_UNWRITABLE,
-            format!("Check `findmnt -T {path}` for a read-only mount, and `dmesg` for disk errors. If you replace the disk, keep the old one until `mews lost` lists nothing."),
+            format!(
+                "Check `findmnt -T {path}` for a read-only mount, and `dmesg` for disk errors. If \
+                 you replace the disk, keep the old one until `mews lost` lists nothing."
+            ),
         ),
         DiskState::Hung => (
             code::DISK_HUNG,
-            "Check its cable and power, `dmesg` for disk errors, and its load with `iostat -x 1`. The node uses it again once it answers.".to_owned(),
+            "Check its cable and power, `dmesg` for disk errors, and its load with `iostat -x 1`. \
+             The node uses it again once it answers."
+                .to_owned(),
         ),
         DiskState::Missing => (
             code::DISK_MISSING,
-            "Mount it, or follow the advice in the node's log. Prepare a new disk with `mewsd init-disk`, and keep the old one until `mews lost` lists nothing.".to_owned(),
+            "Mount it, or follow the advice in the node's log. Prepare a new disk with `mewsd \
+             init-disk`, and keep the old one until `mews lost` lists nothing."
+                .to_owned(),
         ),
     };
     let detail = match &disk.seen {
@@ -42,10 +49,15 @@ pub(crate) fn describe_errors(node: &str, disk: &DiskStatus) -> Option<Problem> 
     Some(code::DISK_ERRORS.report(
         Subject::Disk(disk.path.clone()),
         format!(
-            "The {} may be damaged: it has had {read} read, {write} write and {checksum} checksum errors.{}",
+            "The {} may be damaged: it has had {read} read, {write} write and {checksum} checksum \
+             errors.{}",
             format_disk(node, disk),
             last.map(|error| format!(" Last error: {error}.")).unwrap_or_default()
         ),
-        format!("Check it with `smartctl`, and plan its replacement if the counts grow. `mews disk clear {} --node {node}` resets them.", disk.path),
+        format!(
+            "Check it with `smartctl`, and plan its replacement if the counts grow. `mews disk \
+             clear {} --node {node}` resets them.",
+            disk.path
+        ),
     ))
 }

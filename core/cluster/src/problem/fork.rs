@@ -28,17 +28,22 @@ fn find_fork(status: &Status) -> Option<Problem> {
     };
     let wait = match sides.iter().any(is_lone_return) {
         true => {
-            "A lost node that is back alone usually rejoins within two minutes. Otherwise, start all nodes"
+            "A lost node that is back alone usually rejoins within two minutes. Otherwise, start \
+             all nodes"
         }
         false => "Start all nodes",
     };
     Some(code::FORK.report(
         Subject::Cluster,
         format!(
-            "`mews layout recover` has removed nodes that are running. The sides of this fork exchange no data: {}.",
+            "`mews layout recover` has removed nodes that are running. The sides of this fork \
+             exchange no data: {}.",
             described.join("; ")
         ),
-        format!("{wait} that still exist, and run `mews layout continue NODE` with a node of the side that continues, usually the larger one. The other side then hands over its writes."),
+        format!(
+            "{wait} that still exist, and run `mews layout continue NODE` with a node of the side \
+             that continues, usually the larger one. The other side then hands over its writes."
+        ),
     ))
 }
 
@@ -52,15 +57,24 @@ fn find_duplicate(node: &NodeStatus) -> Option<Problem> {
         Subject::Node,
         // In parentheses, the ID is not replaced by a host name.
         format!("These machines run with the same node ID ({}), so all are refused: {}.", format_id(node.id), machines.join(", ")),
-        "Stop the copy, such as a cloned machine or a restored backup. The original then rejoins by itself.",
+        "Stop the copy, such as a cloned machine or a restored backup. The original then rejoins \
+         by itself.",
     ))
 }
 
 fn find_spare_copies(status: &Status, node: &NodeStatus) -> Option<Problem> {
     let name = format_id(node.id);
-    status.keeps_spare_copies(node).then(|| code::SPARE_COPIES.report(
-        Subject::Node,
-        format!("{name} was removed as lost, and has handed over its writes. It erases nothing, because objects have fewer copies than before."),
-        format!("Give it a role with `mews layout assign {name}`, raise the number of copies with `mews layout config --replication-factor`, then run `mews layout apply`."),
-    ))
+    status.keeps_spare_copies(node).then(|| {
+        code::SPARE_COPIES.report(
+            Subject::Node,
+            format!(
+                "{name} was removed as lost, and has handed over its writes. It erases nothing, \
+                 because objects have fewer copies than before."
+            ),
+            format!(
+                "Give it a role with `mews layout assign {name}`, raise the number of copies with \
+                 `mews layout config --replication-factor`, then run `mews layout apply`."
+            ),
+        )
+    })
 }

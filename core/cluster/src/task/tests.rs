@@ -173,7 +173,8 @@ fn a_slow_request_blames_only_the_waits_that_held_it_up() {
         own.await.expect("rows");
         cx.sleep(Duration::from_secs(1), Reason("a hedge")).await;
         either(second, third).await;
-        let expected = "2000 ms: node 0202020202020202 1690 ms, client 200 ms, queue 100 ms, metadata disk 10 ms";
+        let expected = "2000 ms: node 0202020202020202 1690 ms, client 200 ms, queue 100 ms, \
+             metadata disk 10 ms";
         assert_eq!(cx.report_slowness(Duration::from_secs(2)), expected);
     });
     let mut task = task.with_request_id().with_metrics(NODE, Arc::default());

@@ -77,9 +77,12 @@ pub fn check_node_name(name: &str) -> Result<(), String> {
     let is_valid = name.len() <= NAME_LEN_MAX
         && name.starts_with(char::is_alphanumeric)
         && name.chars().all(|c| c.is_alphanumeric() || "-_.".contains(c));
-    is_valid.then_some(()).ok_or_else(|| format!(
-        "{name:?} cannot name a node; choose up to {NAME_LEN_MAX} letters, digits, dots and hyphens with --name"
-    ))
+    is_valid.then_some(()).ok_or_else(|| {
+        format!(
+            "{name:?} cannot name a node; choose up to {NAME_LEN_MAX} letters, digits, dots and \
+             hyphens with --name"
+        )
+    })
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,7 +120,9 @@ impl Invitation {
         } else if now < self.created || now.max(theirs) > now.min(theirs).after(CLOCK_TOLERANCE) {
             let [now, theirs] = [now, theirs].map(format_time);
             Err(format!(
-                "the token is not valid by the clock of the inviting node, which shows {now}; this machine shows {theirs}. Correct the wrong clock, for example with NTP. {REMEDY} if this error remains"
+                "the token is not valid by the clock of the inviting node, which shows {now}; this \
+                 machine shows {theirs}. Correct the wrong clock, for example with NTP. {REMEDY} \
+                 if this error remains"
             ))
         } else {
             Err(format!("the token expired at {}. {REMEDY}", format_time(self.expires)))

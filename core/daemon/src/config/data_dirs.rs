@@ -13,7 +13,10 @@ pub(super) fn read_data_dirs(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) 
     let before = reader.errors.len();
     let Some(Located { line, value }) = reader.text_or_tables(top, &DATA_DIR) else {
         if reader.errors.len() == before {
-            reader.error("data_dir is missing; set the directory of the data blocks, or a list of directories");
+            reader.error(
+                "data_dir is missing; set the directory of the data blocks, or a list of \
+                 directories",
+            );
         }
         return Vec::new();
     };
@@ -71,7 +74,13 @@ fn read_data_dir(
             );
         }
         None if several && !read_only => {
-            reader.error_at(line, format!("{path} needs a capacity or read_only = true, because data_dir lists several directories"));
+            reader.error_at(
+                line,
+                format!(
+                    "{path} needs a capacity or read_only = true, because data_dir lists several \
+                     directories"
+                ),
+            );
         }
         Some(_) | None => {}
     }

@@ -93,7 +93,9 @@ pub fn apply_environment(
     let unknown = list_unknown_variables(variables);
     if !unknown.is_empty() {
         errors.push(format!(
-            "quickstart does not support {}; unset it. It reads {}, and these, also with _FILE: {}. For other settings, see `quickstart --help`, or use `serve` with a configuration file",
+            "quickstart does not support {}; unset it. It reads {}, and these, also with _FILE: \
+             {}. For other settings, see `quickstart --help`, or use `serve` with a configuration \
+             file",
             unknown.join(", "),
             PLAIN_VARIABLES.join(", "),
             SECRET_KEYS.map(to_variable).join(", "),
@@ -203,7 +205,8 @@ mod tests {
         for (variable, expected) in [("", 1 << 30), ("8GiB", 8 << 30)] {
             let source = ConfigSource {
                 path: "mews.toml",
-                text: "metadata_dir = '/m'\ndata_dir = '/d'\nreplication_factor = 1\nmemory_limit = '1GiB'",
+                text: "metadata_dir = '/m'\ndata_dir = '/d'\n\
+                       replication_factor = 1\nmemory_limit = '1GiB'",
                 mode: 0,
                 read_env: &|name| (name == MEMORY_VARIABLE).then(|| variable.to_owned()),
                 read_file: &|_| Err(String::new()),

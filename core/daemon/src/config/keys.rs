@@ -102,42 +102,53 @@ pub(super) const TOP_LEVEL: Section = Section {
             "metadata_dir",
             Required,
             "\"/var/lib/mews/meta\"",
-            "Directory of the metadata database, the node key and the cluster state. Created if missing. An SSD is recommended.",
+            "Directory of the metadata database, the node key and the cluster state. Created if \
+             missing. An SSD is recommended.",
         ),
         key(
             "data_dir",
             Required,
             "\"/var/lib/mews/data\"",
-            "Directory of the data blocks, or a list of tables with the options of `data_dir` below.",
+            "Directory of the data blocks, or a list of tables with the options of `data_dir` \
+             below.",
         ),
         key(
             "replication_factor",
             Value("3"),
             "1",
-            "Number of replicas in the first layout, from 1 to 16. To change it later, use `mews layout config --replication-factor N`.",
+            "Number of replicas in the first layout, from 1 to 16. To change it later, use `mews \
+             layout config --replication-factor N`.",
         ),
         key(
             "consistency_mode",
             Value("\"consistent\""),
             "\"consistent\"",
-            "`\"consistent\"`: reads return all acknowledged writes. `\"degraded\"`: reads ask one replica and may return stale data. `\"dangerous\"`: writes also need only one replica and may be lost with it.",
+            "`\"consistent\"`: reads return all acknowledged writes. `\"degraded\"`: reads ask one \
+             replica and may return stale data. `\"dangerous\"`: writes also need only one replica \
+             and may be lost with it.",
         ),
         key(
             "metadata_fsync",
             Value("true"),
             "true",
-            "Sync metadata to disk before acknowledging a write. If `false`, metadata is synced every second: a crash of the daemon loses nothing, but a crash of the machine can lose the last second of writes.",
+            "Sync metadata to disk before acknowledging a write. If `false`, metadata is synced \
+             every second: a crash of the daemon loses nothing, but a crash of the machine can \
+             lose the last second of writes.",
         ),
         key(
             "metadata_auto_snapshot_interval",
             Described("only the daily snapshot, and `mews meta snapshot`"),
             "\"6h\"",
-            "Interval of automatic snapshots of the metadata database that keep their blocks for three days, from 10s to 366d. Together with `metadata_snapshots_dir`, they replace the daily snapshot. The newest two are kept; to change that, use `mews worker set metadata-snapshots-kept N`.",
+            "Interval of automatic snapshots of the metadata database that keep their blocks for \
+             three days, from 10s to 366d. Together with `metadata_snapshots_dir`, they replace \
+             the daily snapshot. The newest two are kept; to change that, use `mews worker set \
+             metadata-snapshots-kept N`.",
         ),
         key(
             "metadata_snapshots_dir",
             Described(
-                "`snapshots` in `metadata_dir`; for the daily one, `metadata-snapshots` in a data directory",
+                "`snapshots` in `metadata_dir`; for the daily one, `metadata-snapshots` in a data \
+                 directory",
             ),
             "\"/mnt/other-disk/mews-snapshots\"",
             "Directory of all snapshots. Each is as large as the database. Created if missing.",
@@ -146,13 +157,18 @@ pub(super) const TOP_LEVEL: Section = Section {
             "adopt_data_of",
             Described("none"),
             "\"563e1ac825ee3323aa441e72c26d1030d6d4414aeb3dd25287c531e7fc2bc95d\"",
-            "ID of a node that has lost its metadata directory. A new node with its data directories starts as with `--adopt-data`; all others ignore this option. For Kubernetes, where all pods have the same command line.",
+            "ID of a node that has lost its metadata directory. A new node with its data \
+             directories starts as with `--adopt-data`; all others ignore this option. For \
+             Kubernetes, where all pods have the same command line.",
         ),
         key(
             "data_fsync",
             Value("\"batch\""),
             "\"batch\"",
-            "Sync data blocks to disk before acknowledging a write: `\"batch\"` syncs concurrent writes together, and blocks of up to 64 KiB with the metadata. `\"each\"` syncs every file separately. `\"off\"` disables syncing: a power failure can lose acknowledged data on this node.",
+            "Sync data blocks to disk before acknowledging a write: `\"batch\"` syncs concurrent \
+             writes together, and blocks of up to 64 KiB with the metadata. `\"each\"` syncs every \
+             file separately. `\"off\"` disables syncing: a power failure can lose acknowledged \
+             data on this node.",
         ),
         key(
             "block_size",
@@ -164,7 +180,8 @@ pub(super) const TOP_LEVEL: Section = Section {
             "block_cache_size",
             Value("\"256MiB\""),
             "\"1GiB\"",
-            "Disk space for blocks that clients have read from other nodes over slow lines. `0` disables the cache.",
+            "Disk space for blocks that clients have read from other nodes over slow lines. `0` \
+             disables the cache.",
         ),
         ConfigKey {
             name: "memory_limit",
@@ -172,50 +189,64 @@ pub(super) const TOP_LEVEL: Section = Section {
                 "the memory of the machine, or the limit of the container or service",
             ),
             example: "\"512MiB\"",
-            description: "Size the buffers and caches for a machine with this much memory, at least 64MiB. It is not a hard limit.",
+            description: "Size the buffers and caches for a machine with this much memory, at \
+                 least 64MiB. It is not a hard limit.",
             source: ExtraSource::Environment("MEWS_MEMORY_LIMIT"),
         },
         key(
             "compression_level",
             Value("1"),
             "\"none\"",
-            "Compression level of zstd for data blocks, from -99 to 22, or `\"none\"`. Incompressible blocks are stored uncompressed.",
+            "Compression level of zstd for data blocks, from -99 to 22, or `\"none\"`. \
+             Incompressible blocks are stored uncompressed.",
         ),
         key(
             "abort_idle_uploads_after",
             Value("\"7d\""),
             "\"30d\"",
-            "Abort unfinished multipart uploads after this time without a new part, from 1h to 366d, or `\"never\"`. Lifecycle rules can abort them earlier. In a cluster, the shortest time of all nodes applies.",
+            "Abort unfinished multipart uploads after this time without a new part, from 1h to \
+             366d, or `\"never\"`. Lifecycle rules can abort them earlier. In a cluster, the \
+             shortest time of all nodes applies.",
         ),
         key(
             "max_retention_days",
             Described("no limit"),
             "365",
-            "Longest retention of object lock that a client may set, from 0 to 36500 days. Existing locks stay. Use the same value on all nodes.",
+            "Longest retention of object lock that a client may set, from 0 to 36500 days. \
+             Existing locks stay. Use the same value on all nodes.",
         ),
         key(
             "allow_public_access",
             Value("true"),
             "false",
-            "Allow requests without a signature where a bucket allows them: by ACL, policy or `mews bucket public`. If `false`, `[s3_web]` is an error. Use the same value on all nodes.",
+            "Allow requests without a signature where a bucket allows them: by ACL, policy or \
+             `mews bucket public`. If `false`, `[s3_web]` is an error. Use the same value on all \
+             nodes.",
         ),
         key(
             "trusted_proxies",
             Described("bucket policies cannot use `aws:SourceIp` and `aws:SecureTransport`"),
             "[\"127.0.0.1\", \"10.0.0.0/8\"]",
-            "Addresses and networks of the proxies in front of this node. Only their `X-Forwarded-For` and `X-Forwarded-Proto` count. `[]` means that there are none.",
+            "Addresses and networks of the proxies in front of this node. Only their \
+             `X-Forwarded-For` and `X-Forwarded-Proto` count. `[]` means that there are none.",
         ),
         secret_key(
             "rpc_secret",
             "the secret in `metadata_dir`, created at the first start",
             "\"00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff\"",
-            "Shared secret of all nodes of the cluster: 64 hexadecimal digits. Create one with `openssl rand -hex 32`. A node of `mewsd join` needs none. `mews node ban` replaces it; new nodes then need an invitation.",
+            "Shared secret of all nodes of the cluster: 64 hexadecimal digits. Create one with \
+             `openssl rand -hex 32`. A node of `mewsd join` needs none. `mews node ban` replaces \
+             it; new nodes then need an invitation.",
         ),
         secret_key(
             "encryption_key",
-            "the key in `metadata_dir`, if `quickstart`, a join or `mews encryption rotate` has put one there; otherwise, such uploads are refused",
+            "the key in `metadata_dir`, if `quickstart`, a join or `mews encryption rotate` has \
+             put one there; otherwise, such uploads are refused",
             "\"ffeeddccbbaa99887766554433221100ffeeddccbbaa99887766554433221100\"",
-            "Key for objects that are uploaded with `x-amz-server-side-encryption: AES256`: 64 hexadecimal digits, the same on all nodes. Create one with `openssl rand -hex 32`, and keep a copy: without it, these objects are lost. Further keys, after spaces, only decrypt. After `mews encryption rotate`, all of them only decrypt.",
+            "Key for objects that are uploaded with `x-amz-server-side-encryption: AES256`: 64 \
+             hexadecimal digits, the same on all nodes. Create one with `openssl rand -hex 32`, \
+             and keep a copy: without it, these objects are lost. Further keys, after spaces, only \
+             decrypt. After `mews encryption rotate`, all of them only decrypt.",
         ),
         key(
             "rpc_bind_addr",
@@ -233,7 +264,8 @@ pub(super) const TOP_LEVEL: Section = Section {
             "bootstrap_peers",
             Value("[]"),
             "[\"node2.example.org:3901\"]",
-            "Nodes to connect to at start: HOST:PORT, or ID@HOST:PORT to verify the node ID. One reachable node is enough to discover the others.",
+            "Nodes to connect to at start: HOST:PORT, or ID@HOST:PORT to verify the node ID. One \
+             reachable node is enough to discover the others.",
         ),
         ConfigKey {
             name: "allow_world_readable_secrets",
@@ -251,7 +283,8 @@ pub(super) const TOP_LEVEL: Section = Section {
             "alert_command",
             Described("no command"),
             "[\"/etc/mews/send-mail\", \"me@example.org\"]",
-            "Program and arguments that get each [alert](docs/alerts.md#mail) on standard input, and its title in `MEWS_ALERT_TITLE`. Use the same on all nodes.",
+            "Program and arguments that get each [alert](docs/alerts.md#mail) on standard input, \
+             and its title in `MEWS_ALERT_TITLE`. Use the same on all nodes.",
         ),
     ],
 };
@@ -278,26 +311,31 @@ pub(super) const S3_API: Section = Section {
             "s3_signature_v2",
             Value("true"),
             "false",
-            "Accept Signature Version 2 in the `Authorization` header, in presigned URLs and in forms. Some clients still use it by default, for example boto3 for URLs, and backup programs of NAS devices.",
+            "Accept Signature Version 2 in the `Authorization` header, in presigned URLs and in \
+             forms. Some clients still use it by default, for example boto3 for URLs, and backup \
+             programs of NAS devices.",
         ),
         key(
             "root_domain",
             Described("path-style requests only"),
             "\"s3.example.org\"",
-            "Domain for virtual-hosted-style requests: BUCKET.s3.example.org. A leading dot is ignored.",
+            "Domain for virtual-hosted-style requests: BUCKET.s3.example.org. A leading dot is \
+             ignored.",
         ),
         key(
             "public_url",
             Described("the host of the console and the port of the S3 API"),
             "\"https://s3.example.org\"",
-            "URL of the S3 API for clients, without a path. The web console uses it in links and settings.",
+            "URL of the S3 API for clients, without a path. The web console uses it in links and \
+             settings.",
         ),
     ],
 };
 
 pub(super) const S3_WEB: Section = Section {
     name: "s3_web",
-    introduction: "Website hosting for buckets. Enable a website with `mews bucket website`. With the addresses of `[s3_api]`, both [share a port](docs/ports.md#one-public-port).",
+    introduction: "Website hosting for buckets. Enable a website with `mews bucket website`. With \
+         the addresses of `[s3_api]`, both [share a port](docs/ports.md#one-public-port).",
     keys: &[
         key(
             "bind_addr",
@@ -310,7 +348,8 @@ pub(super) const S3_WEB: Section = Section {
             "root_domain",
             Described("the host name of a website is the name of its bucket"),
             "\"web.example.org\"",
-            "Domain of the websites: BUCKET.web.example.org. A leading dot is ignored. For any other host, such as `www.example.com`, the bucket of that name is served.",
+            "Domain of the websites: BUCKET.web.example.org. A leading dot is ignored. For any \
+             other host, such as `www.example.com`, the bucket of that name is served.",
         ),
         key(
             "index",
@@ -322,13 +361,15 @@ pub(super) const S3_WEB: Section = Section {
             "redirect_to_https",
             Value("false"),
             "true",
-            "Redirect visitors from plain HTTP to HTTPS. It needs `tls_bind_addr`, or a proxy that sets `X-Forwarded-Proto`.",
+            "Redirect visitors from plain HTTP to HTTPS. It needs `tls_bind_addr`, or a proxy that \
+             sets `X-Forwarded-Proto`.",
         ),
         key(
             "serve_stale",
             Value("false"),
             "true",
-            "Without a quorum, serve websites from the copies within reach. Such pages may be outdated or deleted, and have the header `x-mews-stale: true`.",
+            "Without a quorum, serve websites from the copies within reach. Such pages may be \
+             outdated or deleted, and have the header `x-mews-stale: true`.",
         ),
     ],
 };
@@ -348,7 +389,8 @@ pub(super) const ADMIN: Section = Section {
             "admin_token",
             "none",
             "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
-            "Admin token with full access, except for metrics: at least 16 visible ASCII characters.",
+            "Admin token with full access, except for metrics: at least 16 visible ASCII \
+             characters.",
         ),
         secret_key(
             "metrics_token",
@@ -368,7 +410,8 @@ pub(super) const ADMIN: Section = Section {
 
 pub(super) const DATA_DIR: Section = Section {
     name: "data_dir",
-    introduction: "Options of each data directory: `data_dir = [{ path = \"/mnt/disk1\", capacity = \"4T\" }, ...]`.",
+    introduction: "Options of each data directory: `data_dir = [{ path = \"/mnt/disk1\", capacity \
+         = \"4T\" }, ...]`.",
     keys: &[
         key(
             "path",
@@ -380,7 +423,8 @@ pub(super) const DATA_DIR: Section = Section {
             "capacity",
             Described("required for each writable directory if there are several"),
             "\"4T\"",
-            "Capacity, which sets the share of data relative to the other directories: bytes, or a size such as `\"4T\"` or `\"500GiB\"`.",
+            "Capacity, which sets the share of data relative to the other directories: bytes, or a \
+             size such as `\"4T\"` or `\"500GiB\"`.",
         ),
         key(
             "read_only",
@@ -393,13 +437,15 @@ pub(super) const DATA_DIR: Section = Section {
 
 pub(super) const TLS: Section = Section {
     name: "tls",
-    introduction: "Certificate for all `tls_bind_addr`: two files, `self_signed = true`, or `[tls.acme]`.",
+    introduction: "Certificate for all `tls_bind_addr`: two files, `self_signed = true`, or \
+         `[tls.acme]`.",
     keys: &[
         key(
             "certificate_file",
             Described("none"),
             "\"/etc/mews/tls/fullchain.pem\"",
-            "PEM file with the certificate and its chain. It is read again within 10 seconds after it changes.",
+            "PEM file with the certificate and its chain. It is read again within 10 seconds after \
+             it changes.",
         ),
         key(
             "key_file",
@@ -411,7 +457,8 @@ pub(super) const TLS: Section = Section {
             "self_signed",
             Value("false"),
             "true",
-            "Use a certificate that the first start creates in `metadata_dir`. The log shows its fingerprint, for clients that can check it.",
+            "Use a certificate that the first start creates in `metadata_dir`. The log shows its \
+             fingerprint, for clients that can check it.",
         ),
         table_key("acme"),
     ],
@@ -419,26 +466,33 @@ pub(super) const TLS: Section = Section {
 
 pub(super) const ACME: Section = Section {
     name: "tls.acme",
-    introduction: "Get and renew certificates from Let's Encrypt, or from another authority with ACME. With this section, you accept its terms of service. All nodes share the certificates, so use the same options on all of them. Port 443 or port 80 of each domain must lead to `tls_bind_addr` or to a port without TLS of `[s3_api]` or `[s3_web]`.",
+    introduction: "Get and renew certificates from Let's Encrypt, or from another authority with \
+         ACME. With this section, you accept its terms of service. All nodes share the \
+         certificates, so use the same options on all of them. Port 443 or port 80 of each domain \
+         must lead to `tls_bind_addr` or to a port without TLS of `[s3_api]` or `[s3_web]`.",
     keys: &[
         key(
             "domains",
             Value("[]"),
             "[\"s3.example.org\"]",
-            "Domains that always need a certificate. The first one is also used for clients that name no domain. Websites and public buckets get certificates for their domains with the first visit.",
+            "Domains that always need a certificate. The first one is also used for clients that \
+             name no domain. Websites and public buckets get certificates for their domains with \
+             the first visit.",
         ),
         key("email", Described("none"), "\"me@example.org\"", "Contact address for the authority."),
         key(
             "directory",
             Value("\"https://acme-v02.api.letsencrypt.org/directory\""),
             "\"https://acme-staging-v02.api.letsencrypt.org/directory\"",
-            "URL of the directory of the authority. The system must trust the certificate of this URL; for a private authority, set the environment variable `SSL_CERT_FILE`.",
+            "URL of the directory of the authority. The system must trust the certificate of this \
+             URL; for a private authority, set the environment variable `SSL_CERT_FILE`.",
         ),
         key(
             "external_account_id",
             Described("none"),
             "\"kid-1\"",
-            "ID of your account at the authority, if it needs one (external account binding). It also needs `external_account_key`.",
+            "ID of your account at the authority, if it needs one (external account binding). It \
+             also needs `external_account_key`.",
         ),
         secret_key(
             "external_account_key",
@@ -451,25 +505,29 @@ pub(super) const ACME: Section = Section {
 
 pub(super) const WEBHOOK: Section = Section {
     name: "webhook",
-    introduction: "Webhooks for event notifications. Buckets can send their events only to these. Use the same on all nodes.",
+    introduction: "Webhooks for event notifications. Buckets can send their events only to these. \
+         Use the same on all nodes.",
     keys: &[
         key(
             "name",
             Required,
             "\"photos\"",
-            "Name in the ARN for buckets, `arn:mews:webhook:::photos`: letters, digits, `-` and `_`. MinIO's form works, too: `arn:minio:sqs::photos:webhook`.",
+            "Name in the ARN for buckets, `arn:mews:webhook:::photos`: letters, digits, `-` and \
+             `_`. MinIO's form works, too: `arn:minio:sqs::photos:webhook`.",
         ),
         key(
             "url",
             Required,
             "\"https://hooks.example.org/mews\"",
-            "Address for POST requests with an event each. The certificate of `https://` must be one that the system trusts. Redirects are not followed.",
+            "Address for POST requests with an event each. The certificate of `https://` must be \
+             one that the system trusts. Redirects are not followed.",
         ),
         ConfigKey {
             name: "token",
             default: KeyDefault::Described("no `Authorization` header"),
             example: "\"6f8a1c0e5b7d93244ac15e08b2f7d960\"",
-            description: "Token for the header `Authorization: Bearer TOKEN`. A value with a space is the whole header, such as `\"Basic YTpi\"`.",
+            description: "Token for the header `Authorization: Bearer TOKEN`. A value with a space \
+                 is the whole header, such as `\"Basic YTpi\"`.",
             source: ExtraSource::File,
         },
     ],

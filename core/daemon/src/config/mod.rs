@@ -272,7 +272,8 @@ fn read_node_secrets(
         let keys = identity::parse_encryption_keys(&text);
         if keys.is_none() {
             reader.error(
-                "encryption_key must be 64 hexadecimal digits, or several such keys separated by spaces; create one with `openssl rand -hex 32`",
+                "encryption_key must be 64 hexadecimal digits, or several such keys separated by \
+                 spaces; create one with `openssl rand -hex 32`",
             );
         }
         keys
@@ -281,7 +282,10 @@ fn read_node_secrets(
     let admin_token = read_token(reader, secrets, admin, "admin_token");
     let metrics_token = read_token(reader, secrets, admin, "metrics_token");
     if metrics_token.is_some() && metrics_token == admin_token {
-        reader.error("admin_token and metrics_token are equal, which gives metrics readers full access; use different tokens");
+        reader.error(
+            "admin_token and metrics_token are equal, which gives metrics readers full access; use \
+             different tokens",
+        );
     }
     NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token }
 }
@@ -442,7 +446,10 @@ fn read_token(
     // The token must fit into an `Authorization` header, and must be hard to guess.
     let is_valid = token.len() >= 16 && token.bytes().all(|b| b.is_ascii_graphic());
     if !is_valid && !placeholders::is_placeholder(&token) {
-        reader.error(format!("{key} must be at least 16 visible ASCII characters; create one with `openssl rand -hex 32`"));
+        reader.error(format!(
+            "{key} must be at least 16 visible ASCII characters; create one with `openssl rand \
+             -hex 32`"
+        ));
     }
     Some(token)
 }
@@ -457,7 +464,8 @@ fn disable_placeholder(
         return token;
     }
     let text = format!(
-        "{key} looks like a variable, which is not expanded, so this token is disabled; remove it and set the environment variable MEWS_{}, or write the token itself",
+        "{key} looks like a variable, which is not expanded, so this token is disabled; remove it \
+         and set the environment variable MEWS_{}, or write the token itself",
         key.to_ascii_uppercase()
     );
     reader.mistakes.push(ConfigError { line: None, text });
@@ -525,16 +533,19 @@ fn read_trusted_proxies(reader: &mut ConfigReader<'_>, top: Table<'_, '_>) -> Op
     Some(found)
 }
 
-pub const NO_FSYNC_WARNING: &str = "metadata_fsync = false: a power failure can lose the last second of acknowledged writes on this node";
+pub const NO_FSYNC_WARNING: &str = "metadata_fsync = false: a power failure can lose the last \
+     second of acknowledged writes on this node";
 
 /// Warnings about valid but risky settings.
 fn collect_warnings(setup: &Setup) -> Vec<String> {
     let mut notes = Vec::new();
     match setup.config.consistency {
         Consistency::Consistent => {}
-        Consistency::Degraded => notes.push("consistency_mode = \"degraded\": reads may return stale data".to_owned()),
+        Consistency::Degraded => notes.push("consistency_mode = \"degraded\": reads may return \
+             stale data".to_owned()),
         Consistency::Dangerous => notes.push(
-            "consistency_mode = \"dangerous\": reads may return stale data, and the failure of one node can lose acknowledged writes".to_owned(),
+            "consistency_mode = \"dangerous\": reads may return stale data, and the failure of one \
+             node can lose acknowledged writes".to_owned(),
         ),
     }
     if !setup.config.metadata_fsync {
@@ -553,7 +564,11 @@ fn collect_warnings(setup: &Setup) -> Vec<String> {
         notes.push("no [s3_api] api_bind_addr: the S3 API is disabled".to_owned());
     }
     if !setup.has_api(Api::Admin) {
-        notes.push("no [admin] api_bind_addr: the Admin API is disabled, so `mews` cannot manage this node".to_owned());
+        notes.push(
+            "no [admin] api_bind_addr: the Admin API is disabled, so `mews` cannot manage this \
+             node"
+                .to_owned(),
+        );
     } else if setup.admin_token.is_none() {
         notes.push(
             "no admin_token: the first start creates one, the file admin.token in metadata_dir"
@@ -562,13 +577,25 @@ fn collect_warnings(setup: &Setup) -> Vec<String> {
     }
     let closed = setup.metrics_token.is_some() || setup.metrics_require_token;
     if setup.admin.is_some_and(|listen| !closed && !listen.address.ip().is_loopback()) {
-        notes.push("no metrics_token: metrics are readable for everyone who can reach [admin] api_bind_addr".to_owned());
+        notes.push(
+            "no metrics_token: metrics are readable for everyone who can reach [admin] \
+             api_bind_addr"
+                .to_owned(),
+        );
     }
     if setup.config.acme.is_some() && setup.has_api(Api::Admin) && setup.admin.is_none() {
-        notes.push("no [admin] api_bind_addr: with [tls.acme], the Admin API is not reachable before the first certificate, which needs a layout. Set it to \"127.0.0.1:3903\"".to_owned());
+        notes.push(
+            "no [admin] api_bind_addr: with [tls.acme], the Admin API is not reachable before the \
+             first certificate, which needs a layout. Set it to \"127.0.0.1:3903\""
+                .to_owned(),
+        );
     }
     if setup.rpc_secret.is_none() {
-        notes.push("no rpc_secret: using the secret in metadata_dir, which is created if missing. All nodes of a cluster need the same secret".to_owned());
+        notes.push(
+            "no rpc_secret: using the secret in metadata_dir, which is created if missing. All \
+             nodes of a cluster need the same secret"
+                .to_owned(),
+        );
     }
     notes
 }

@@ -27,7 +27,10 @@ const ENVIRONMENT: [(&str, &str, &str); 2] = [
     (
         "MINIO_ROOT_USER",
         "a random key",
-        "With `MINIO_ROOT_PASSWORD`, both also with `_FILE`: the first access key of a new `quickstart` store, unless `MEWS_ACCESS_KEY` or `--access-key` sets one. An existing store keeps its keys, and logs a warning if these variables differ. `serve` does not read them.",
+        "With `MINIO_ROOT_PASSWORD`, both also with `_FILE`: the first access key of a new \
+         `quickstart` store, unless `MEWS_ACCESS_KEY` or `--access-key` sets one. An existing \
+         store keeps its keys, and logs a warning if these variables differ. `serve` does not read \
+         them.",
     ),
 ];
 
@@ -110,7 +113,8 @@ mod tests {
                     _ => "",
                 };
                 format!(
-                    "{meta}{data}[s3_api]\ntls_bind_addr = \"[::]:443\"\n[{}]\n{assignment}\n{other}",
+                    "{meta}{data}[s3_api]\ntls_bind_addr = \"[::]:443\"\n\
+                     [{}]\n{assignment}\n{other}",
                     section.name
                 )
             }

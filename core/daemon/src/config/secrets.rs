@@ -86,7 +86,8 @@ impl SecretReader<'_> {
                     let path = self.source.path;
                     let mode = self.source.mode & 0o777;
                     reader.error_at(line, format!(
-                        "{path} contains {name} and is world-readable (mode {mode:04o}); run chmod 600 {path}, or use {key}_file"
+                        "{path} contains {name} and is world-readable (mode {mode:04o}); run chmod \
+                         600 {path}, or use {key}_file"
                     ));
                 }
                 Some(value)

@@ -328,7 +328,8 @@ fn world_readable_secrets_are_refused_unless_allowed() {
 #[test]
 fn two_listeners_may_not_share_an_address() {
     let text = format!(
-        "{MINIMAL}rpc_bind_addr = \"127.0.0.1:3900\"\n[s3_api]\napi_bind_addr = \"127.0.0.1:3900\"\n"
+        "{MINIMAL}rpc_bind_addr = \"127.0.0.1:3900\"\n\
+         [s3_api]\napi_bind_addr = \"127.0.0.1:3900\"\n"
     );
     let text = expect_errors(&text);
     assert_eq!(text, "mews.toml: [s3_api] api_bind_addr and rpc_bind_addr are both 127.0.0.1:3900");
@@ -346,7 +347,8 @@ fn tls_needs_a_certificate_and_an_address() {
     assert_eq!(certificate(&with("self_signed = true\n")), Certificate::SelfSigned);
     assert!(parse_setup(&with(files)).has_api(Api::S3), "it needs no plain HTTP");
 
-    let choice = "[tls] needs one of: certificate_file and key_file, self_signed = true, or the section [tls.acme]";
+    let choice = "[tls] needs one of: certificate_file and key_file, self_signed = true, or the \
+         section [tls.acme]";
     let both = format!("{files}self_signed = true\n");
     for tls in ["", "self_signed = false\n", "key_file = \"/tls/key.pem\"\n", &both] {
         assert_eq!(expect_errors(&with(tls)), format!("mews.toml: {choice}"), "{tls}");
@@ -435,7 +437,9 @@ fn webhooks_need_a_unique_name_and_a_valid_url() {
 fn shared_port_needs_distinct_host_names_and_one_protocol() {
     let build = |s3: &str, web: &str| {
         format!(
-            "{MINIMAL}[tls]\nself_signed = true\n[s3_api]\ntls_bind_addr = ':443'\n{s3}\n[s3_web]\n{web}"
+            "{MINIMAL}[tls]\nself_signed = true\n\
+             [s3_api]\ntls_bind_addr = ':443'\n\
+             {s3}\n[s3_web]\n{web}"
         )
     };
     let root = "root_domain = 'example.org'";

@@ -44,7 +44,8 @@ pub(super) fn read_tls(
         _ => {
             if reader.errors.len() == before {
                 reader.error(
-                    "[tls] needs one of: certificate_file and key_file, self_signed = true, or the section [tls.acme]",
+                    "[tls] needs one of: certificate_file and key_file, self_signed = true, or the \
+                     section [tls.acme]",
                 );
             }
             return (None, None);
@@ -126,7 +127,9 @@ fn find_domain_error(domain: &str) -> Option<&'static str> {
     let is_label = |label: &str| !label.is_empty() && label.len() < 64 && label.bytes().all(letter);
     if domain.starts_with("*.") {
         Some(
-            "is a wildcard, which needs access to your DNS server. Remove it: public buckets and websites get certificates of their own. For private buckets, use certificate_file, or path-style requests",
+            "is a wildcard, which needs access to your DNS server. Remove it: public buckets and \
+             websites get certificates of their own. For private buckets, use certificate_file, or \
+             path-style requests",
         )
     } else if domain.parse::<IpAddr>().is_ok() {
         Some("is an address; use a domain, or self_signed = true")

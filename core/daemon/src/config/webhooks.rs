@@ -43,7 +43,8 @@ pub(super) fn read_webhooks(
         }
         if token.as_deref().is_some_and(placeholders::is_placeholder) {
             let text = format!(
-                "the token of the webhook {name} looks like a variable, which is not expanded; use token_file"
+                "the token of the webhook {name} looks like a variable, which is not expanded; use \
+                 token_file"
             );
             reader.mistakes.push(ConfigError { line: Some(line), text });
         }

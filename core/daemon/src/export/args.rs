@@ -7,9 +7,13 @@ use argh::FromArgs;
 #[argh(
     subcommand,
     name = "export",
-    example = "Export a stopped node:\n  {command_name} /mnt/usb/rescue --config /etc/mews/mews.toml",
-    example = "Combine the disks of two nodes:\n  {command_name} /mnt/usb/rescue --dir /mnt/a/mews --dir /mnt/b/mews",
-    example = "Export one bucket as of a snapshot:\n  {command_name} /mnt/usb/rescue --bucket photos --data /mnt/disk1/mews \\\n    --metadata /mnt/disk1/mews/metadata-snapshots/2026-03-01T12-00-00.000Z-daily",
+    example = "Export a stopped node:\n  {command_name} /mnt/usb/rescue --config \
+               /etc/mews/mews.toml",
+    example = "Combine the disks of two nodes:\n  {command_name} /mnt/usb/rescue --dir /mnt/a/mews \
+               --dir /mnt/b/mews",
+    example = "Export one bucket as of a snapshot:\n  {command_name} /mnt/usb/rescue --bucket \
+               photos --data /mnt/disk1/mews \\\n    --metadata \
+               /mnt/disk1/mews/metadata-snapshots/2026-03-01T12-00-00.000Z-daily",
     error_code(0, "The export is complete."),
     error_code(1, "The export failed, or is not proven to be complete."),
     error_code(2, "Usage error.")

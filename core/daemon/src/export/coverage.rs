@@ -78,7 +78,10 @@ impl SourceFacts {
     pub fn list_warnings(&self) -> Vec<String> {
         let snapshot = self.snapshot_time.map(|at| {
             let at = date::to_iso8601(at);
-            format!("this is a snapshot of {at}. It lacks later writes, and has objects that were deleted since")
+            format!(
+                "this is a snapshot of {at}. It lacks later writes, and has objects that were \
+                 deleted since"
+            )
         });
         let held = self.has_held_rows.then(|| {
             "the node holds back objects that may have been deleted. They are not exported"
@@ -110,7 +113,9 @@ pub fn prove_complete(sources: &[SourceFacts], consistency: Consistency) -> Resu
     // Writes go to all layouts in force, so the quorums of any of them suffice.
     let gaps = history.active().map(|layout| find_gap(sources, &history, layout, consistency));
     let Some(gap) = gaps.min_by_key(|gap| (gap.without_quorum, gap.without_copy)) else {
-        return Err("the layout of the cluster is unknown. If it had other nodes, objects may be missing or outdated; add their directories".to_owned());
+        return Err("the layout of the cluster is unknown. If it had other nodes, objects may be \
+                    missing or outdated; add their directories"
+            .to_owned());
     };
     let Gap { partitions, without_copy, without_quorum, helpful_nodes } = gap;
     let problem = match (without_copy, without_quorum) {

@@ -119,7 +119,11 @@ pub(crate) fn join_in_dir(
     options: Box<JoinOptions>,
 ) -> Result<Invocation, String> {
     if args.access_key.is_some() || !args.bucket.is_empty() {
-        return Err("a joining node gets keys and buckets from its cluster; remove MEWS_ACCESS_KEY, MEWS_SECRET_KEY, MEWS_BUCKETS and their options".to_owned());
+        return Err(
+            "a joining node gets keys and buckets from its cluster; remove MEWS_ACCESS_KEY, \
+             MEWS_SECRET_KEY, MEWS_BUCKETS and their options"
+                .to_owned(),
+        );
     }
     args.rpc_addr =
         args.rpc_addr.or(Some((Ipv6Addr::UNSPECIFIED, args.rpc_address().port()).into()));

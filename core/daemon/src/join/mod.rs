@@ -49,12 +49,28 @@ impl JoinError {
             "its router forwards TCP port {port} to its port for other nodes, usually 3901"
         );
         let reason = match self {
-            Self::Lookup(error) => format!("the name {host} does not resolve ({error}). Check this machine's DNS, or get a token with another `mews node invite --address`"),
-            Self::Connect(error) => format!("port {port} of {host} is not reachable ({error}). Check that the inviting node runs, that no firewall blocks it, and that {forward}"),
-            Self::Wire(WireError::Refused) => "the inviting node does not know this token: it was revoked, has ended with a ban, or expired long ago. Get a new one with `mews node invite`".to_owned(),
-            Self::Wire(WireError::Myself) => "this node has made the token; run the command on the new machine".to_owned(),
-            Self::Wire(WireError::WrongPeer { .. }) => format!("another node than the inviting one answers at {address}. Check the address, and that {forward}"),
-            Self::Wire(error) => format!("{address} does not answer like the inviting node ({error}). Check that {forward}"),
+            Self::Lookup(error) => format!(
+                "the name {host} does not resolve ({error}). Check this machine's DNS, or get a \
+                 token with another `mews node invite --address`"
+            ),
+            Self::Connect(error) => format!(
+                "port {port} of {host} is not reachable ({error}). Check that the inviting node \
+                 runs, that no firewall blocks it, and that {forward}"
+            ),
+            Self::Wire(WireError::Refused) => "the inviting node does not know this token: it was \
+                 revoked, has ended with a ban, or expired long ago. Get a new one with `mews node \
+                 invite`"
+                .to_owned(),
+            Self::Wire(WireError::Myself) => {
+                "this node has made the token; run the command on the new machine".to_owned()
+            }
+            Self::Wire(WireError::WrongPeer { .. }) => format!(
+                "another node than the inviting one answers at {address}. Check the address, and \
+                 that {forward}"
+            ),
+            Self::Wire(error) => format!(
+                "{address} does not answer like the inviting node ({error}). Check that {forward}"
+            ),
             Self::Refused(reason) => reason.clone(),
         };
         format!("cannot join: {reason}")
@@ -83,7 +99,8 @@ pub fn create_role_task(
         let text = match request_role(cx, inviter, call).await {
             Ok(lines) => Ok(format!("This node has joined the cluster.\n{}\n\n", lines.join("\n"))),
             Err(reason) => Err(format!(
-                "the inviting node has not confirmed a role for this one: {reason}. Run the same command again"
+                "the inviting node has not confirmed a role for this one: {reason}. Run the same \
+                 command again"
             )),
         };
         slot.set(text).expect("the flow ends once");

@@ -129,16 +129,19 @@ impl DirProblem {
                 "Check that its disk is mounted. For a new disk, run `mewsd init-disk {word}`"
             ),
             Self::Restricted => &format!(
-                "Under systemd, create it, and add ReadWritePaths=-{path} with `systemctl edit mewsd`. In a container, mount a writable volume there"
+                "Under systemd, create it, and add ReadWritePaths=-{path} with `systemctl edit \
+                 mewsd`. In a container, mount a writable volume there"
             ),
             Self::Hidden => &format!(
                 "Add ProtectHome=read-only and ReadWritePaths=-{path} with `systemctl edit mewsd`"
             ),
             Self::ReadOnly => {
-                "Check the kernel log (`dmesg`) for disk errors, and replace a failing disk. Otherwise, remount it writable"
+                "Check the kernel log (`dmesg`) for disk errors, and replace a failing disk. \
+                 Otherwise, remount it writable"
             }
             Self::Denied => {
-                "If its disk is mounted, make that user its owner (chown -R), with access to the folders above it"
+                "If its disk is mounted, make that user its owner (chown -R), with access to the \
+                 folders above it"
             }
             Self::NotDirectory => "Correct the path",
             Self::Full => "Free some space",

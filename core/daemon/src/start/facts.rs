@@ -243,7 +243,9 @@ pub fn explain_journal_error(path: &str, error: &std::io::Error) -> StartupError
     let error = StartupError::from_file_error(path, error);
     let StartupError::File { reason, .. } = &error else { return error };
     StartupError::explained(format!(
-        "cannot read {path}, which has the latest changes of the metadata database: {reason}. Check the disk. If the file stays unreadable, move it away: these changes are then fetched from other nodes, or lost"
+        "cannot read {path}, which has the latest changes of the metadata database: {reason}. \
+         Check the disk. If the file stays unreadable, move it away: these changes are then \
+         fetched from other nodes, or lost"
     ))
 }
 

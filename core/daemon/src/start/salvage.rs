@@ -54,7 +54,10 @@ impl Planner<'_> {
         self.steps.push(Step::WriteRow { key: SALVAGED_KEY, value: table::encode(row) });
         self.steps.push(Step::RemoveRow { key: WITNESS_KEY });
         if loss == SalvageLoss::HeldRows {
-            self.record_loss("the unreadable part of the database may have had objects that this node held back, and that no other node has");
+            self.record_loss(
+                "the unreadable part of the database may have had objects that this node held \
+                 back, and that no other node has",
+            );
         }
     }
 
@@ -84,10 +87,14 @@ pub fn describe_salvage(report: &SalvageReport, kept: &str) -> String {
     let outlook = if report.damaged_tables.is_empty() {
         ""
     } else {
-        "It fetches the unreadable records from other nodes, if they have copies. Otherwise they are lost.\nIf too much is missing then, you can still restore a snapshot with `mewsd restore`.\n"
+        "It fetches the unreadable records from other nodes, if they have copies. Otherwise they \
+         are lost.\nIf too much is missing then, you can still restore a snapshot with `mewsd \
+         restore`.\n"
     };
     format!(
-        "Salvaged the metadata database: {}.\nThe damaged file is kept as {kept}.\nStart the daemon now.\n{outlook}",
+        "Salvaged the metadata database: {}.\n\
+         The damaged file is kept as {kept}.\n\
+         Start the daemon now.\n{outlook}",
         summarize_salvage(report)
     )
 }
@@ -95,8 +102,10 @@ pub fn describe_salvage(report: &SalvageReport, kept: &str) -> String {
 /// Logged at the first start after a salvage that has lost rows. `is_alone`: no other node has any data.
 pub(super) fn describe_lost_rows(is_alone: bool) -> &'static str {
     if is_alone {
-        "a part of the database was unreadable. Its records are lost, because no other node has replicas"
+        "a part of the database was unreadable. Its records are lost, because no other node has \
+         replicas"
     } else {
-        "a part of the database was unreadable. This node serves no rows until it has compared them with other nodes"
+        "a part of the database was unreadable. This node serves no rows until it has compared \
+         them with other nodes"
     }
 }

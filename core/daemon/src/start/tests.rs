@@ -192,34 +192,53 @@ fn starts_take_their_steps_in_a_crash_safe_order() {
     #[rustfmt::skip]
     let table: [(&str, &[Change], &str); _] = [
         ("clean", &[], "open end compact blocks owner=8"),
-        ("first quickstart", &[NO_META, NO_DATABASE, EMPTY_DATA], "key open id=5 end compact new-blocks data_dirs owner=1 witness synced layout"),
-        ("first serve", &[NO_META, NO_DATABASE, EMPTY_DATA, SERVE], "key open id=5 end compact new-blocks data_dirs owner=1"),
+        ("first quickstart", &[NO_META, NO_DATABASE, EMPTY_DATA], "key open id=5 end compact \
+             new-blocks data_dirs owner=1 witness synced layout"),
+        ("first serve", &[NO_META, NO_DATABASE, EMPTY_DATA, SERVE], "key open id=5 end compact \
+             new-blocks data_dirs owner=1"),
         ("killed", &[KILLED], "open end compact blocks owner=8"),
         ("blocks in the journal", &[JOURNALED_BLOCKS], "open blocks rewrite end compact owner=8"),
         ("lost journal", &[LOST_JOURNAL], "open loss advance end compact blocks owner=8"),
-        ("damaged journal", &[KILLED, LOST_JOURNAL, IN_CLUSTER], "open recover end aside compact blocks owner=8"),
-        ("unsynced journal", &[KILLED, |it| it.db.journal = JournalState::Unsynced], "open loss advance end compact blocks owner=8"),
+        ("damaged journal", &[KILLED, LOST_JOURNAL, IN_CLUSTER], "open recover end aside compact \
+             blocks owner=8"),
+        ("unsynced journal", &[KILLED, |it| it.db.journal = JournalState::Unsynced], "open loss \
+             advance end compact blocks owner=8"),
         ("older database", &[OLDER], "open block-check loss advance end compact blocks owner=8"),
-        ("older metadata directory", &[OLDER, IN_CLUSTER, |it| it.facts.meta_owner = None], "open block-check recover end compact blocks owner=8"),
-        ("snapshot", &[SNAPSHOT, IN_CLUSTER], "open block-check recover end compact blocks owner=8"),
-        ("snapshot beside the journal of another database", &[SNAPSHOT, |it| it.facts.has_journal = true], "open block-check aside loss advance end compact blocks owner=8"),
-        ("downgrade", &[OLDER, NEWER_JOURNAL], "open block-check loss advance end aside compact blocks owner=8"),
-        ("salvage", &[SALVAGED, KILLED, IN_CLUSTER], "salvage open block-check salvaged no-witness recover end compact blocks owner=8"),
-        ("salvage without held rows", &[SALVAGED, IN_CLUSTER, |it| it.db.rows.salvage = Some((SalvageLoss::HeldRows, Default::default()))], "salvage open block-check salvaged no-witness loss recover end compact blocks owner=8"),
-        ("salvage of the only copy", &[SALVAGED], "salvage open block-check salvaged no-witness loss advance end compact blocks owner=8"),
+        ("older metadata directory", &[OLDER, IN_CLUSTER, |it| it.facts.meta_owner = None], "open \
+             block-check recover end compact blocks owner=8"),
+        ("snapshot", &[SNAPSHOT, IN_CLUSTER], "open block-check recover end compact blocks \
+             owner=8"),
+        ("snapshot beside the journal of another database", &[SNAPSHOT, |it| it.facts.has_journal = true], "open \
+             block-check aside loss advance end compact blocks owner=8"),
+        ("downgrade", &[OLDER, NEWER_JOURNAL], "open block-check loss advance end aside compact \
+             blocks owner=8"),
+        ("salvage", &[SALVAGED, KILLED, IN_CLUSTER], "salvage open block-check salvaged no-witness \
+             recover end compact blocks owner=8"),
+        ("salvage without held rows", &[SALVAGED, IN_CLUSTER, |it| it.db.rows.salvage = Some((SalvageLoss::HeldRows, Default::default()))], "salvage \
+             open block-check salvaged no-witness loss recover end compact blocks owner=8"),
+        ("salvage of the only copy", &[SALVAGED], "salvage open block-check salvaged no-witness \
+             loss advance end compact blocks owner=8"),
         ("salvage without a loss", &[|it| it.facts.is_salvage_due = true], "salvage open end compact blocks owner=8"),
         ("upgrade", &[FORMAT_3, KILLED], "open end compact snapshot migrate blocks owner=8"),
-        ("upgrade from format 1", &[|it| (it.db.format, it.db.rows.id) = (Format(1), None)], "open id=3 end compact snapshot migrate blocks owner=8"),
+        ("upgrade from format 1", &[|it| (it.db.format, it.db.rows.id) = (Format(1), None)], "open \
+             id=3 end compact snapshot migrate blocks owner=8"),
         ("older data directory", &[|it| it.facts.data_dirs[0].owner.as_mut().unwrap().start_count = 6], "open block-check end compact blocks owner=8"),
         ("moved blocks", &[MOVED_DATA], "open end compact blocks search data_dirs owner=8"),
-        ("dead data disk", &[MOVED_DATA, MISSING_BLOCKS, ADOPT], "open end compact blocks search loss data_dirs owner=8"),
+        ("dead data disk", &[MOVED_DATA, MISSING_BLOCKS, ADOPT], "open end compact blocks search \
+             loss data_dirs owner=8"),
         ("adopted directory", &[FOREIGN_DATA, ADOPT], "open end compact blocks owner=8"),
-        ("lost database", &[NO_DATABASE, ADOPT], "open loss advance id=5 end compact new-blocks data_dirs owner=8"),
-        ("lost database in a cluster", &[NO_DATABASE, IN_CLUSTER, ADOPT], "open recover id=5 end compact new-blocks data_dirs owner=8"),
-        ("lost metadata", &[NO_META, NO_DATABASE, ADOPT], "key open id=5 end compact new-blocks data_dirs owner=1 loss witness synced layout"),
-        ("lost metadata in a cluster", &[NO_META, NO_DATABASE, ADOPT, SERVE], "key open id=5 end compact new-blocks data_dirs owner=1"),
-        ("restored metadata", &[NO_META, SNAPSHOT, ADOPT], "key open block-check recover end compact blocks owner=8 loss synced layout"),
-        ("restored metadata in a cluster", &[NO_META, SNAPSHOT, ADOPT, SERVE], "key open block-check recover end compact blocks owner=8"),
+        ("lost database", &[NO_DATABASE, ADOPT], "open loss advance id=5 end compact new-blocks \
+             data_dirs owner=8"),
+        ("lost database in a cluster", &[NO_DATABASE, IN_CLUSTER, ADOPT], "open recover id=5 end \
+             compact new-blocks data_dirs owner=8"),
+        ("lost metadata", &[NO_META, NO_DATABASE, ADOPT], "key open id=5 end compact new-blocks \
+             data_dirs owner=1 loss witness synced layout"),
+        ("lost metadata in a cluster", &[NO_META, NO_DATABASE, ADOPT, SERVE], "key open id=5 end \
+             compact new-blocks data_dirs owner=1"),
+        ("restored metadata", &[NO_META, SNAPSHOT, ADOPT], "key open block-check recover end \
+             compact blocks owner=8 loss synced layout"),
+        ("restored metadata in a cluster", &[NO_META, SNAPSHOT, ADOPT, SERVE], "key open \
+             block-check recover end compact blocks owner=8"),
         ("lost first layout", &[NO_LAYOUT], "open end compact blocks owner=8 layout"),
     ];
     for (name, changes, expected) in table {
@@ -245,7 +264,8 @@ fn refused_starts_record_a_loss_first_and_claim_no_directory() {
         (&[MOVED_DATA, MISSING_BLOCKS, JOURNALED_BLOCKS], "open blocks rewrite search", "no longer lists /data"),
         (&[NO_LAYOUT, ADOPT, |it| it.facts.peers = Some(vec![1])], "open end compact", "would create a new one"),
         (&[NO_LAYOUT, ADOPT, |it| it.db.rows.synced_version = 2], "open end compact", "would create a new one"),
-        (&[NO_LAYOUT, SNAPSHOT], "open block-check recover end compact", "If this was a single node, start once with --adopt-data"),
+        (&[NO_LAYOUT, SNAPSHOT], "open block-check recover end compact", "If this was a single \
+             node, start once with --adopt-data"),
     ];
     for (changes, expected, refusal) in table {
         let (steps, _, result) = apply_changes(changes).start();

@@ -71,7 +71,8 @@ pub fn cluster_encryptor(cx: Cx, config: &Config) -> Option<Encryptor> {
 pub fn cluster_decryptor(config: &Config, id: [u8; 8]) -> Result<Decryptor, String> {
     let key = config.encryption_keys.iter().find(|key| key.id() == id).ok_or_else(|| {
         format!(
-            "This object is encrypted with the key {}, which is missing in the option encryption_key of this node.",
+            "This object is encrypted with the key {}, which is missing in the option \
+             encryption_key of this node.",
             hex::encode(id)
         )
     })?;

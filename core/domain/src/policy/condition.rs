@@ -124,8 +124,8 @@ impl PolicyCondition {
         }
         if key == ConditionKey::TlsVersion && !matcher.treats_tls_versions_alike() {
             return Err(format!(
-                "{key_name} needs a numeric condition that treats {TLS_VERSION_MIN} and {TLS_VERSION_MAX} alike, \
-                 such as NumericLessThan {TLS_VERSION_MIN}"
+                "{key_name} needs a numeric condition that treats {TLS_VERSION_MIN} and \
+                 {TLS_VERSION_MAX} alike, such as NumericLessThan {TLS_VERSION_MIN}"
             ));
         }
         Ok(Self { key, matcher, is_negated, if_exists, quantifier })

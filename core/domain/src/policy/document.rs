@@ -245,7 +245,8 @@ fn parse_principals(value: Json) -> Result<Principals, String> {
                 _ if is_account(&name) => foreign.push(name),
                 _ => {
                     return Err(format!(
-                        "the principal {name} is unknown; name an access key as arn:aws:iam:::user/KEY"
+                        "the principal {name} is unknown; name an access key as \
+                         arn:aws:iam:::user/KEY"
                     ));
                 }
             }
@@ -312,7 +313,9 @@ fn check_scopes(statement: &Statement) -> Result<(), String> {
     {
         return Ok(());
     }
-    Err("no action is for its resources; actions on objects need a resource such as arn:aws:s3:::BUCKET/*".to_owned())
+    Err("no action is for its resources; actions on objects need a resource such as \
+         arn:aws:s3:::BUCKET/*"
+        .to_owned())
 }
 
 fn parse_conditions(value: Json, has_variables: bool) -> Result<Vec<PolicyCondition>, String> {

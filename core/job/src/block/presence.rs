@@ -181,7 +181,9 @@ async fn passes_quick_check(cx: Cx, view: &View, dirs: &DirIdentities) -> Result
         for block in search_files(cx, page.to_vec(), None).await? {
             if is_unknown_loss(cx, view, block).await? {
                 log::error!(
-                    "block {block} is in use but has no file. Check for a new data directory or a failed disk. Checking all blocks now and fetching missing ones from other nodes"
+                    "block {block} is in use but has no file. Check for a new data directory or a \
+                     failed disk. Checking all blocks now and fetching missing ones from other \
+                     nodes"
                 );
                 return Ok(false);
             }

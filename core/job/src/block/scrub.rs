@@ -50,7 +50,8 @@ const BATCH_MILLIS: u64 = 24 * 3600 * 1000;
 /// unless an operator has requested the pass.
 const REST_FACTOR: u32 = 2;
 
-const CLOCK_IN_DOUBT: &str = "the clock has jumped by over a day; correct it, or if it is right, run `mews node confirm clock`";
+const CLOCK_IN_DOUBT: &str = "the clock has jumped by over a day; correct it, or if it is right, \
+     run `mews node confirm clock`";
 
 /// The progress of the scrub: the value of the row at [`PROGRESS_KEY`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -390,7 +391,8 @@ fn log_progress(before: &ScrubRow, row: &ScrubRow, now: Timestamp, interval: Dur
         let end = row.started.after(interval);
         let days = Duration::from_millis(end.0.saturating_sub(now.0)).as_secs() / 86400;
         log::info!(
-            "scrub: {} % of the pass: {checked} blocks checked, {bad_blocks} damaged or missing; {days} days left",
+            "scrub: {} % of the pass: {checked} blocks checked, {bad_blocks} damaged or missing; \
+             {days} days left",
             u32::from(row.tenths()) * 10
         );
     }

@@ -109,7 +109,8 @@ impl DataRef<'_> {
             None | Some(IntentRow::Writing { .. } | IntentRow::Abandoned) => {
                 if !self.drop_if_unused(DataKind::Upload(object)).await? {
                     log::info!(
-                        "upload {:?} was aborted and completed concurrently; keeping it as complete",
+                        "upload {:?} was aborted and completed concurrently; keeping it as \
+                         complete",
                         self.id
                     );
                 }

@@ -88,7 +88,10 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 
 fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
     format!(
-        "{orphans} of {blocks} blocks are orphans, so the metadata database is probably outdated or wrong. No block was deleted. Stop the daemon and restore the right database, for example from a snapshot with `mewsd restore`. If the database is right, allow more than {} % orphans: mews worker set --node {} orphans-max-percent 100",
+        "{orphans} of {blocks} blocks are orphans, so the metadata database is probably outdated \
+         or wrong. No block was deleted. Stop the daemon and restore the right database, for \
+         example from a snapshot with `mewsd restore`. If the database is right, allow more than \
+         {} % orphans: mews worker set --node {} orphans-max-percent 100",
         view.config.tuning.orphans_max, view.node
     )
 }

@@ -160,18 +160,27 @@ impl Inventory {
     /// Shows the kept space in the status, unless the site keeps up and frees it within minutes.
     pub(super) async fn report(&self, cx: Cx, is_waiting: bool) {
         let (offered, offered_bytes) = self.offered;
-        let offer = (offered > 0).then(|| code::RESTORABLE_OBJECTS.report(
+        let offer =
+            (offered > 0).then(|| {
+                code::RESTORABLE_OBJECTS.report(
             Subject::Node,
-            format!("Objects that were deleted shortly before nodes were lost are still kept: {offered}, with up to {}. A backup program may need them, if the data that replaced them is lost.", BinarySize(offered_bytes)),
-            "`mews kept list` names them, `mews kept restore` undeletes them, and `mews kept discard` frees their space.",
-        ));
+            format!("Objects that were deleted shortly before nodes were lost are still kept: \
+                     {offered}, with up to {}. A backup program may need them, if the data that \
+                     replaced them is lost.", BinarySize(offered_bytes)),
+            "`mews kept list` names them, `mews kept restore` undeletes them, and `mews kept \
+             discard` frees their space.",
+        )
+            });
         problem::report(cx, code::RESTORABLE_OBJECTS, offer).await;
         let overwritten = self.overwritten;
         let deleted = self.deleted - offered;
         let kept = (is_waiting && overwritten + deleted > 0).then(|| code::KEPT_DATA.report(
             Subject::Node,
-            format!("Its site is behind, so it keeps the earlier contents of {overwritten} overwritten and {deleted} deleted objects, up to {}.", BinarySize(self.bytes.saturating_sub(offered_bytes))),
-            "The space is freed once all nodes of the site are up and have all blocks; an object that `mews lost` lists delays that until you delete it. If a disk is too small for that, see `mews kept discard --help`.",
+            format!("Its site is behind, so it keeps the earlier contents of {overwritten} \
+                     overwritten and {deleted} deleted objects, up to {}.", BinarySize(self.bytes.saturating_sub(offered_bytes))),
+            "The space is freed once all nodes of the site are up and have all blocks; an object \
+             that `mews lost` lists delays that until you delete it. If a disk is too small for \
+             that, see `mews kept discard --help`.",
         ));
         problem::report(cx, code::KEPT_DATA, kept).await;
     }

@@ -256,7 +256,8 @@ impl HandOver<'_> {
                 if nowhere && self.is_damaged(table, &rows[at].0).await {
                     if all_answered {
                         log::error!(
-                            "cannot hand over damaged row {}, and no present holder has it; upload the object again, or restore a snapshot",
+                            "cannot hand over damaged row {}, and no present holder has it; upload \
+                             the object again, or restore a snapshot",
                             repair::describe_row(table, &rows[at].0)
                         );
                         progress.damaged += 1;

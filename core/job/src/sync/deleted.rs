@@ -260,7 +260,8 @@ impl SyncRun<'_> {
         }
         if held > 0 {
             log::warn!(
-                "sync: holding back {held} objects and uploads that no other node has; see `mews status`"
+                "sync: holding back {held} objects and uploads that no other node has; see `mews \
+                 status`"
             );
         }
         Ok(())

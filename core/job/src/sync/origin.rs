@@ -32,7 +32,8 @@ pub(super) async fn record_cluster(cx: Cx, view: &View) -> Result<(), PeerError>
     };
     let ops = if is_foreign {
         log::warn!(
-            "sync: the database is from another cluster, or from an earlier release; objects that the other nodes lack are held back"
+            "sync: the database is from another cluster, or from an earlier release; objects that \
+             the other nodes lack are held back"
         );
         // Its progress counts the layouts of that cluster.
         vec![mark_foreign_op(cx, view), offload::forget_progress_op()]

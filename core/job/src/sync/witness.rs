@@ -14,7 +14,8 @@ pub(super) async fn read_compared_time(cx: Cx, view: &View) -> Result<Timestamp,
     Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
 
-const LOSS_CAUSE: &str = "this node has lost rows, and too few other nodes had complete copies. Acknowledged writes may be missing";
+const LOSS_CAUSE: &str = "this node has lost rows, and too few other nodes had complete copies. \
+     Acknowledged writes may be missing";
 
 /// The database has never lost anything.
 const NEVER_LOST: Timestamp = Timestamp(0);

@@ -132,7 +132,8 @@ fn reencrypted_objects_are_unchanged_and_need_no_old_key() {
 #[test]
 fn reencryption_keeps_old_versions_and_copies_their_lock() {
     let mut cluster = Cluster::replicated(3);
-    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+                ObjectLockConfiguration>";
     set_versioning(&mut cluster, "Enabled");
     send_expecting_success(&mut cluster, Req::put("/bucket?object-lock", lock).with_md5());
     store_objects(&mut cluster);

@@ -97,7 +97,8 @@ fn noncurrent_versions_and_lone_delete_markers_are_removed() {
     assert_eq!((hidden.status, hidden.header("x-amz-delete-marker")), (404, Some("true")));
     let noncurrent = |kept: &str| {
         format!(
-            "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>{kept}</NoncurrentVersionExpiration>"
+            "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>{kept}</\
+             NoncurrentVersionExpiration>"
         )
     };
     let kept = noncurrent("<NewerNoncurrentVersions>1</NewerNoncurrentVersions>");
@@ -120,7 +121,8 @@ fn a_version_is_removed_once_its_retention_has_ended() {
     let put = put.header("x-amz-object-lock-mode", "GOVERNANCE");
     expect_success(&mut host, put.header("x-amz-object-lock-retain-until-date", until));
     expect_success(&mut host, Req::put("/locked/k", "new"));
-    let due = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
+    let due = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></\
+               NoncurrentVersionExpiration>";
     let rules = format!("<LifecycleConfiguration>{}</LifecycleConfiguration>", rule_xml("", due));
     expect_success(&mut host, Req::put("/locked?lifecycle", rules).with_md5());
     for left in [2, 1] {
@@ -137,7 +139,8 @@ fn newer_noncurrent_versions_are_counted_across_pages() {
     let mut host = Host::new();
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     expect_success(&mut host, Req::put("/bucket?versioning", enabled));
-    let noncurrent = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays><NewerNoncurrentVersions>100</NewerNoncurrentVersions></NoncurrentVersionExpiration>";
+    let noncurrent = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+         <NewerNoncurrentVersions>100</NewerNoncurrentVersions></NoncurrentVersionExpiration>";
     expect_success(&mut host, Req::put_lifecycle(&rule_xml("", noncurrent)));
     for _ in 0..PAGE_ROWS + 10 {
         expect_success(&mut host, Req::put("/bucket/k", "x"));
@@ -152,8 +155,11 @@ fn newer_noncurrent_versions_are_counted_across_pages() {
 fn slow_cluster_with_versions(count: usize, is_locked: bool) -> Cluster {
     let mut cluster = Cluster::replicated(3);
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
-    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule></ObjectLockConfiguration>";
-    let due = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>";
+    let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                <DefaultRetention><Mode>COMPLIANCE</Mode><Days>30</Days></DefaultRetention></Rule>\
+                </ObjectLockConfiguration>";
+    let due = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></\
+               NoncurrentVersionExpiration>";
     let mut asks =
         vec![Req::put("/bucket?versioning", enabled), Req::put_lifecycle(&rule_xml("", due))];
     asks.extend(is_locked.then(|| Req::put("/bucket?object-lock", lock).with_md5()));
@@ -188,7 +194,8 @@ fn lifecycle_run_finishes_object_with_many_versions() {
 
 #[test]
 fn a_node_that_has_missed_the_deletion_of_a_rule_removes_nothing() {
-    let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+    let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></\
+                 AbortIncompleteMultipartUpload>";
     for away in 0..3 {
         let mut cluster = Cluster::replicated(3);
         let rules = Req::put_lifecycle(&rule_xml("", &format!("{EXPIRE}{abort}")));
@@ -315,7 +322,8 @@ fn an_upload_without_a_new_part_for_a_week_is_aborted() {
 #[test]
 fn lifecycle_rule_aborts_active_uploads() {
     let mut host = Host::new();
-    let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+    let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></\
+                 AbortIncompleteMultipartUpload>";
     expect_success(&mut host, Req::put_lifecycle(&rule_xml("<Prefix>k</Prefix>", abort)));
     let upload = create_upload(&mut host);
     for expected in [200, 200, 404] {

@@ -114,7 +114,8 @@ pub(super) async fn check_clock(
     let jump = row.doubted_seconds.filter(|_| now.wall > row.time).map(|doubted| {
         let hours = (DOUBT_MAX.as_secs() - doubted).div_ceil(3600);
         format!(
-            "The clock says {}, but the last known time is {}. Nothing is deleted because of its age for another {hours} h of uptime.",
+            "The clock says {}, but the last known time is {}. Nothing is deleted because of its \
+             age for another {hours} h of uptime.",
             date::to_iso8601(now.wall),
             date::to_iso8601(row.time)
         )

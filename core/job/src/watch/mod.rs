@@ -70,18 +70,22 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if let Some(loss) = loss {
         let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
         let mut advice = format!(
-            "`mews lost` lists the objects that lack data; others may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
+            "`mews lost` lists the objects that lack data; others may be gone altogether. Upload \
+             what is missing again, then run `mews node confirm loss {node}`."
         );
         if keeps_blocks {
-            advice += " Until then, the node keeps its earlier snapshots, and deletions free no space on it.";
+            advice += " Until then, the node keeps its earlier snapshots, and deletions free no \
+                       space on it.";
         }
         let since = parse_loss_time(&loss);
         problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
     }
     if let Some(since) = read_meta::<Timestamp>(cx, view, GIVEN_UP_KEY).await? {
-        let seen = "The nodes that `mews layout recover` gave up may have had the only copies of recent writes.";
+        let seen = "The nodes that `mews layout recover` gave up may have had the only copies of \
+                    recent writes.";
         let advice = format!(
-            "`mews lost` lists the objects that lack data; recent ones may be gone altogether. Upload what is missing again, then run `mews node confirm loss {node}`."
+            "`mews lost` lists the objects that lack data; recent ones may be gone altogether. \
+             Upload what is missing again, then run `mews node confirm loss {node}`."
         );
         problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen, advice).since(since));
     }
@@ -89,7 +93,8 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
         let seen = format!("Objects or versions that cannot be read: {count}, such as {shown}.");
         let advice = format!(
-            "`mews lost` lists all. Upload them again or delete them, then run `mews repair objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
+            "`mews lost` lists all. Upload them again or delete them, then run `mews repair \
+             objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
         );
         problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
     }

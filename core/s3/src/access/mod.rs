@@ -181,7 +181,8 @@ impl AccessCheck<'_> {
             return Ok(());
         }
         Err(access_denied(
-            "this change can make the object readable, so it needs permission to read it. A key that only writes can set ACL and tags with its upload.",
+            "this change can make the object readable, so it needs permission to read it. A key \
+             that only writes can set ACL and tags with its upload.",
         ))
     }
 
@@ -378,7 +379,8 @@ impl AccessCheck<'_> {
 fn describe_refusal(decision: Decision) -> S3Error {
     if decision == Decision::OverBudget {
         return access_denied(
-            "the policy of the bucket takes too many steps for this request. Send shorter headers or fewer keys, or simplify its wildcards.",
+            "the policy of the bucket takes too many steps for this request. Send shorter headers \
+             or fewer keys, or simplify its wildcards.",
         );
     }
     access_denied("the policy of the bucket denies this request.")
@@ -475,7 +477,8 @@ fn check_unsigned(
 fn check_response_overrides(request: &Request) -> Result<(), S3Error> {
     match request.query.iter().find(|(name, _)| name.starts_with("response-")) {
         Some((name, _)) => Err(S3Error::invalid_request(format!(
-            "Request specific response headers cannot be used for anonymous GET requests: sign the request, or leave out {name}."
+            "Request specific response headers cannot be used for anonymous GET requests: sign the \
+             request, or leave out {name}."
         ))),
         None => Ok(()),
     }

@@ -116,7 +116,8 @@ impl Credential {
             return Ok(());
         }
         Err(format!(
-            "Invalid credential date \"{day}\". This date is not the same as X-Amz-Date: \"{expected}\""
+            "Invalid credential date \"{day}\". This date is not the same as X-Amz-Date: \
+             \"{expected}\""
         ))
     }
 
@@ -150,8 +151,8 @@ pub fn parse_claim(
         return Err(S3Error::invalid_argument(
             "Authorization",
             "",
-            "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature query string parameter or \
-             the Authorization header should be specified",
+            "Only one auth mechanism allowed; only the X-Amz-Algorithm query parameter, Signature \
+             query string parameter or the Authorization header should be specified",
         ));
     }
     if version2 {
@@ -164,8 +165,8 @@ pub fn parse_claim(
     if request.header("x-amz-security-token").is_some_and(|token| !token.is_empty()) {
         return Err(S3Error::new(
             Code::InvalidToken,
-            "The provided token is malformed or otherwise invalid: this store issues no session tokens. Use an access key \
-             without one.",
+            "The provided token is malformed or otherwise invalid: this store issues no session \
+             tokens. Use an access key without one.",
         ));
     }
     match authorization {
@@ -256,8 +257,8 @@ impl SignatureClaim {
         let error = S3Error::new(
             Code::SignatureDoesNotMatch,
             format!(
-                "The request signature we calculated does not match the signature you provided. Check your key and signing \
-                 method.{}",
+                "The request signature we calculated does not match the signature you provided. \
+                 Check your key and signing method.{}",
                 hint.unwrap_or_default()
             ),
         )
@@ -325,7 +326,9 @@ fn parse_credential(
         (next(), next(), next(), next(), next())
     else {
         return Err(malformed(
-            "the Credential is mal-formed; expecting \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\"".to_owned(),
+            "the Credential is mal-formed; expecting \
+             \"<YOUR-AKID>/YYYYMMDD/REGION/SERVICE/aws4_request\""
+                .to_owned(),
         ));
     };
     if end != canonical::TERMINATOR {
@@ -406,7 +409,8 @@ pub(crate) fn parse_payload_mode(value: &[u8]) -> Result<PayloadMode, S3Error> {
             "x-amz-content-sha256",
             String::from_utf8_lossy(value),
             "x-amz-content-sha256 must be UNSIGNED-PAYLOAD, STREAMING-UNSIGNED-PAYLOAD-TRAILER, \
-             STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a valid sha256 value.",
+             STREAMING-AWS4-HMAC-SHA256-PAYLOAD, STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER or a \
+             valid sha256 value.",
         )
     })
 }
@@ -423,14 +427,15 @@ fn clock_skew_error(date: Timestamp, now: Timestamp) -> S3Error {
 
 fn sigv2_error() -> S3Error {
     S3Error::invalid_request(
-        "The authorization mechanism you have provided is not supported. Please use AWS4-HMAC-SHA256 (Signature Version 4).",
+        "The authorization mechanism you have provided is not supported. Please use \
+         AWS4-HMAC-SHA256 (Signature Version 4).",
     )
 }
 
 fn sigv4a_error() -> S3Error {
     S3Error::new(
         Code::NotImplemented,
-        "Signature Version 4A (AWS4-ECDSA-P256-SHA256) is not implemented by this store. Please use AWS4-HMAC-SHA256 \
-         (Signature Version 4).",
+        "Signature Version 4A (AWS4-ECDSA-P256-SHA256) is not implemented by this store. Please \
+         use AWS4-HMAC-SHA256 (Signature Version 4).",
     )
 }

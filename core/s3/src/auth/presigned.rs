@@ -55,8 +55,9 @@ impl<'a> PresignedFields<'a> {
         let get = |name: &str| {
             request.query.get_any_case(name).ok_or_else(|| {
                 parameter_error(
-                    "Query-string authentication version 4 requires the X-Amz-Algorithm, X-Amz-Credential, \
-                     X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and X-Amz-Expires parameters.",
+                    "Query-string authentication version 4 requires the X-Amz-Algorithm, \
+                     X-Amz-Credential, X-Amz-Signature, X-Amz-Date, X-Amz-SignedHeaders, and \
+                     X-Amz-Expires parameters.",
                 )
             })
         };
@@ -87,8 +88,8 @@ fn parse_expires(text: &str) -> Result<Duration, S3Error> {
     let expires = Duration::from_secs(seconds);
     if expires > EXPIRES_MAX {
         return Err(parameter_error(
-            "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires must be less than 604800 \
-             seconds",
+            "X-Amz-Expires must be less than a week (in seconds); that is, the given X-Amz-Expires \
+             must be less than 604800 seconds",
         ));
     }
     Ok(expires)

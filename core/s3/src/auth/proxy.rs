@@ -30,8 +30,9 @@ pub(super) fn describe_proxy(request: &Request) -> Option<String> {
     let host = String::from_utf8_lossy(request.header("host")?);
     request.head.is_proxied().then(|| {
         format!(
-            " The request came through a proxy, and arrived for the host {host}. If the client has used another host or \
-             port, configure the proxy to pass the Host header and the path on unchanged."
+            " The request came through a proxy, and arrived for the host {host}. If the client has \
+             used another host or port, configure the proxy to pass the Host header and the path \
+             on unchanged."
         )
     })
 }
@@ -43,8 +44,8 @@ pub(super) fn describe_change(request: &Request, canonical: &str) -> Option<Stri
         && host != before
     {
         return Some(format!(
-            " A proxy has changed the Host header, which is signed, from {before} to {host}. Configure it to pass the \
-             header on unchanged."
+            " A proxy has changed the Host header, which is signed, from {before} to {host}. \
+             Configure it to pass the header on unchanged."
         ));
     }
     // The names of the signed headers precede the last line.

@@ -52,7 +52,8 @@ pub(super) fn parse_url_claim(
         (get("AWSAccessKeyId"), get("Expires"), get("Signature"))
     else {
         return Err(denied_error(
-            "Query-string authentication requires the Signature, Expires and AWSAccessKeyId parameters",
+            "Query-string authentication requires the Signature, Expires and AWSAccessKeyId \
+             parameters",
         ));
     };
     let until = expires.parse::<u64>().ok().and_then(|seconds| seconds.checked_mul(1000));
@@ -114,7 +115,8 @@ fn check_separators(request: &Request) -> Result<(), S3Error> {
     match request.query.iter().find(hides_field) {
         None => Ok(()),
         Some((name, _)) => Err(denied_error(&format!(
-            "The parameter {} contains a separator of Signature Version 2. Remove it, or use Signature Version 4.",
+            "The parameter {} contains a separator of Signature Version 2. Remove it, or use \
+             Signature Version 4.",
             name.escape_debug()
         ))),
     }

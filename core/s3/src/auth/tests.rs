@@ -390,15 +390,18 @@ fn malformed_authentication_gets_specific_error_codes() {
         "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request",
         "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, SignedHeaders=host",
         "AWS4-HMAC-SHA256 Credential=k, SignedHeaders=host, Signature=0",
-        "AWS4-HMAC-SHA256 Credential=k/20260921/r/ec2/aws4_request, SignedHeaders=host, Signature=0",
+        "AWS4-HMAC-SHA256 Credential=k/20260921/r/ec2/aws4_request, SignedHeaders=host, \
+         Signature=0",
         "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws3_request, SignedHeaders=host, Signature=0",
         "AWS4-HMAC-SHA256 Credential=k/20200101/r/s3/aws4_request, SignedHeaders=host, Signature=0",
         "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, SignedHeaders=Host, Signature=0",
-        "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, SignedHeaders=host, SignedHeaders=host, Signature=0",
+        "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, SignedHeaders=host, \
+         SignedHeaders=host, Signature=0",
     ] {
         assert_eq!(authorization(value), Code::AuthorizationHeaderMalformed, "{value}");
     }
-    let unsigned_host = "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, SignedHeaders=x-amz-date, Signature=0";
+    let unsigned_host = "AWS4-HMAC-SHA256 Credential=k/20260921/r/s3/aws4_request, \
+         SignedHeaders=x-amz-date, Signature=0";
     assert_eq!(authorization(unsigned_host), Code::AccessDenied);
 
     let mut head = signed_head("GET", "/b");
@@ -497,7 +500,8 @@ fn sigv2_headers_match_the_examples_of_aws() {
     ] {
         let date = format!("Tue, 27 Mar 2007 {time} +0000");
         let head = parse_vector(&format!(
-            "{line} HTTP/1.1\nHost: johnsmith.s3.amazonaws.com\n{field}\nDate: {date}\nAuthorization: AWS key:{signature}\n\n"
+            "{line} HTTP/1.1\nHost: johnsmith.s3.amazonaws.com\n\
+             {field}\nDate: {date}\nAuthorization: AWS key:{signature}\n\n"
         ));
         let now = date::parse_mail(date.as_bytes()).unwrap();
         assert_eq!(verify_head(head.clone(), S3_SECRET, now).unwrap().key_id(), "key");
@@ -541,7 +545,9 @@ fn presigned_x_amz_parameters_count_as_headers() {
 proptest! {
     #[test]
     fn random_authorization_headers_are_refused(
-        text in "(AWS4-HMAC-SHA256 )?(Credential=[a-z/0-9]{0,9}(/20260921/r/s3/aws4_request)?|SignedHeaders=[a-zA-Z;:]{0,9}|Signature=\\PC{0,9}|[, =]|\\PC){0,6}",
+        text in "(AWS4-HMAC-SHA256 )?(Credential=[a-z/0-9]{0,9}(/20260921/r/s3/\
+                 aws4_request)?|SignedHeaders=[a-zA-Z;:]{0,9}|Signature=\\PC{0,9}|[, \
+                 =]|\\PC){0,6}",
         date in "(20260921T[0-9]{6}Z|\\PC{0,16})",
         hash in "(UNSIGNED-PAYLOAD|STREAMING-AWS4-HMAC-SHA256-PAYLOAD|[0-9a-f]{64}|\\PC{0,9})",
     ) {
@@ -561,8 +567,8 @@ proptest! {
         signature in "[0-9a-fA-FzZ]{0,66}",
     ) {
         let target = format!(
-            "/b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}&X-Amz-Expires={expires}\
-             &X-Amz-SignedHeaders={signed}&X-Amz-Signature={signature}"
+            "/b/k?X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}&X-Amz-Date={date}&\
+             X-Amz-Expires={expires}&X-Amz-SignedHeaders={signed}&X-Amz-Signature={signature}"
         );
         if let Ok(request) = parse_unchecked(unsigned_head("GET", &target), &test_config())
             && let Ok(claim) = parse_claim(&request, NOW, &test_config())

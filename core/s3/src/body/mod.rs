@@ -114,7 +114,8 @@ impl S3BodyDecoder {
             Some(hasher) if hasher.algorithm() == algorithm => Ok(()),
             Some(hasher) if self.expected.checksum != ExpectedChecksum::Nothing => {
                 Err(S3Error::invalid_request(format!(
-                    "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum Type: {}",
+                    "Checksum Type mismatch occurred, expected checksum Type: {}, actual checksum \
+                     Type: {}",
                     algorithm.name().to_ascii_lowercase(),
                     hasher.algorithm().name().to_ascii_lowercase()
                 )))

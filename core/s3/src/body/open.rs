@@ -32,7 +32,8 @@ fn open_decoder(
             "x-amz-trailer",
             trailer.map_or("", Algorithm::header_name),
             "x-amz-trailer announces a trailer, but the body's framing has no place for one. Use \
-             x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER or STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER.",
+             x-amz-content-sha256: STREAMING-UNSIGNED-PAYLOAD-TRAILER or \
+             STREAMING-AWS4-HMAC-SHA256-PAYLOAD-TRAILER.",
         ));
     }
     let mut sink = HashingSink::new(request.head.body_len);
@@ -87,7 +88,8 @@ fn parse_checksum(
         let value = algorithm.decode(text).ok_or_else(|| invalid_checksum_error(algorithm))?;
         if found.replace((algorithm, ExpectedChecksum::Value(value))).is_some() {
             return Err(S3Error::invalid_request(
-                "Expecting a single x-amz-checksum- header. Multiple checksum Types are not allowed.",
+                "Expecting a single x-amz-checksum- header. Multiple checksum Types are not \
+                 allowed.",
             ));
         }
     }
@@ -95,11 +97,12 @@ fn parse_checksum(
     match found {
         Some((algorithm, value)) if algorithm == named => Ok(Some((algorithm, value))),
         Some(_) => Err(S3Error::invalid_request(
-            "Value for x-amz-sdk-checksum-algorithm header is invalid: the checksum sent is of another algorithm.",
+            "Value for x-amz-sdk-checksum-algorithm header is invalid: the checksum sent is of \
+             another algorithm.",
         )),
         None => Err(S3Error::invalid_request(
-            "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or x-amz-trailer headers were \
-             found.",
+            "x-amz-sdk-checksum-algorithm specified, but no corresponding x-amz-checksum-* or \
+             x-amz-trailer headers were found.",
         )),
     }
 }
@@ -141,7 +144,8 @@ fn parse_trailer_header(request: &Request) -> Result<Option<Algorithm>, S3Error>
         };
         if found.replace(algorithm).is_some() {
             return Err(S3Error::invalid_request(
-                "Expecting a single x-amz-checksum- trailer. Multiple checksum Types are not allowed.",
+                "Expecting a single x-amz-checksum- trailer. Multiple checksum Types are not \
+                 allowed.",
             ));
         }
     }
@@ -163,7 +167,8 @@ fn parse_decoded_len(request: &Request) -> Result<u64, S3Error> {
     let Some(text) = request.header("x-amz-decoded-content-length") else {
         return Err(S3Error::new(
             Code::MissingContentLength,
-            "You must provide the x-amz-decoded-content-length HTTP header with an aws-chunked body.",
+            "You must provide the x-amz-decoded-content-length HTTP header with an aws-chunked \
+             body.",
         ));
     };
     let digits =

@@ -91,7 +91,8 @@ fn bucket_limit_error(error: domain::Error) -> S3Error {
         return error.into();
     }
     let message = format!(
-        "An access key can have at most {BUCKETS_PER_KEY_MAX} buckets. Delete some, or use another key."
+        "An access key can have at most {BUCKETS_PER_KEY_MAX} buckets. Delete some, or use another \
+         key."
     );
     S3Error::new(Code::TooManyBuckets, message)
 }
@@ -157,14 +158,16 @@ async fn handle_name_taken(
     let name = call.request.bucket.as_deref().unwrap_or_default();
     let is_owned = |id: &BucketId| key.buckets.get(id).is_some_and(|granted| granted.value.owner);
     let Some(id) = bucket.filter(is_owned) else {
-        let message = "The requested bucket name is not available. Please select a different name and try again.";
+        let message = "The requested bucket name is not available. Please select a different name \
+             and try again.";
         return Err(S3Error::new(Code::BucketAlreadyExists, message).detail("BucketName", name));
     };
     if tags.is_some() {
         let row_key = table::key::setting(id, BucketTagging::NAME);
         let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &call.view, &row_key).await?;
         if row.and_then(|row| row.document.value) != tags {
-            let message = "You already own this bucket, and it has other tags. Change them with PutBucketTagging.";
+            let message = "You already own this bucket, and it has other tags. Change them with \
+                 PutBucketTagging.";
             let error = S3Error::new(Code::BucketAlreadyOwnedByYou, message);
             return Err(error.detail("BucketName", name));
         }

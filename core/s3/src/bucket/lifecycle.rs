@@ -154,7 +154,8 @@ impl Setting for BucketLifecycle {
         let mut counts = rules.iter().map(|rule| count_elements(&rule.filter));
         if counts.clone().sum::<usize>() > ALL_FILTERS_MAX || counts.any(|it| it > FILTER_MAX) {
             return Err(S3Error::invalid_request(format!(
-                "A filter can have at most {FILTER_MAX} elements, and all filters together {ALL_FILTERS_MAX}."
+                "A filter can have at most {FILTER_MAX} elements, and all filters together \
+                 {ALL_FILTERS_MAX}."
             )));
         }
         let size: usize = rules.iter().flat_map(rule_texts).map(str::len).sum();
@@ -404,11 +405,24 @@ mod tests {
     #[test]
     fn lifecycle_xml_round_trips() {
         for rules in [
-            "<Rule><ID>a</ID><Prefix>a</Prefix><Status>Enabled</Status><NoncurrentVersionExpiration><NewerNoncurrentVersions>500</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule>",
-            "<Rule><ID>old</ID><Prefix>logs/</Prefix><Status>Enabled</Status><Expiration><Date>2030-01-01T00:00:00.000Z</Date></Expiration></Rule>",
-            "<Rule><ID>a</ID><Prefix/><Status>Disabled</Status><Expiration><ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration></Rule><Rule><ID>b</ID><Filter><Prefix/></Filter><Status>Enabled</Status><AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>",
-            "<Rule><ID>a</ID><Filter><And><Prefix>a &amp; b</Prefix><Tag><Key>k</Key><Value/></Tag><Tag><Key>l</Key><Value>v</Value></Tag><ObjectSizeGreaterThan>0</ObjectSizeGreaterThan></And></Filter><Status>Enabled</Status><Expiration><Days>365</Days></Expiration><NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays><NewerNoncurrentVersions>5</NewerNoncurrentVersions></NoncurrentVersionExpiration></Rule>",
-            "<Rule><ID>a</ID><Filter><ObjectSizeLessThan>500</ObjectSizeLessThan><Prefix>x</Prefix></Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>",
+            "<Rule><ID>a</ID><Prefix>a</Prefix><Status>Enabled</Status>\
+             <NoncurrentVersionExpiration><NewerNoncurrentVersions>500</NewerNoncurrentVersions></\
+             NoncurrentVersionExpiration></Rule>",
+            "<Rule><ID>old</ID><Prefix>logs/</Prefix><Status>Enabled</Status><Expiration>\
+             <Date>2030-01-01T00:00:00.000Z</Date></Expiration></Rule>",
+            "<Rule><ID>a</ID><Prefix/><Status>Disabled</Status><Expiration>\
+             <ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker></Expiration></Rule><Rule>\
+             <ID>b</ID><Filter><Prefix/></Filter><Status>Enabled</Status>\
+             <AbortIncompleteMultipartUpload><DaysAfterInitiation>7</DaysAfterInitiation></\
+             AbortIncompleteMultipartUpload></Rule>",
+            "<Rule><ID>a</ID><Filter><And><Prefix>a &amp; b</Prefix><Tag><Key>k</Key><Value/></Tag>\
+             <Tag><Key>l</Key><Value>v</Value></Tag><ObjectSizeGreaterThan>0</\
+             ObjectSizeGreaterThan></And></Filter><Status>Enabled</Status><Expiration><Days>365</\
+             Days></Expiration><NoncurrentVersionExpiration><NoncurrentDays>3</NoncurrentDays>\
+             <NewerNoncurrentVersions>5</NewerNoncurrentVersions></NoncurrentVersionExpiration></\
+             Rule>",
+            "<Rule><ID>a</ID><Filter><ObjectSizeLessThan>500</ObjectSizeLessThan><Prefix>x</Prefix>\
+             </Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration></Rule>",
         ] {
             let sent = lifecycle_xml(rules);
             let parsed = BucketLifecycle::parse(sent.as_bytes()).expect("a valid document");
@@ -471,9 +485,11 @@ mod tests {
         let valid = rule_xml(EXPIRATION_XML);
         assert!(parse_rules(&valid).is_ok());
         let tag = "<Filter><Tag><Key>k</Key><Value>v</Value></Tag></Filter>";
-        let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload>";
+        let abort = "<AbortIncompleteMultipartUpload><DaysAfterInitiation>1</DaysAfterInitiation></\
+                     AbortIncompleteMultipartUpload>";
         let marker = "<ExpiredObjectDeleteMarker>true</ExpiredObjectDeleteMarker>";
-        let newest = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays><NewerNoncurrentVersions>1</NewerNoncurrentVersions></NoncurrentVersionExpiration>";
+        let newest = "<NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays>\
+             <NewerNoncurrentVersions>1</NewerNoncurrentVersions></NoncurrentVersionExpiration>";
         for (rules, code) in [
             (String::new(), Code::MalformedXML),
             (valid.replace("Enabled", "enabled"), Code::MalformedXML),

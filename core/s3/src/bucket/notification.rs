@@ -126,7 +126,9 @@ impl Setting for Notifications {
                 return Err(S3Error::invalid_argument("Id", rule.id, message));
             }
             if let Some(before) = rules.iter().find(|before| rules_overlap(before, &rule)) {
-                let message = "Configuration is ambiguously defined. Cannot have overlapping suffixes in two rules if the prefixes are overlapping for the same event type.";
+                let message = "Configuration is ambiguously defined. Cannot have overlapping \
+                     suffixes in two rules if the prefixes are overlapping for the same event \
+                     type.";
                 let both = format!("{}, {}", before.id, rule.id);
                 return Err(S3Error::invalid_argument("Id", both, message));
             }
@@ -197,7 +199,8 @@ impl EventRuleXml {
         };
         if let Some(event) = self.event.iter().find(|event| !is_known(event)) {
             let message = format!(
-                "A specified event is not supported for notifications. Supported are {}, and the events that these include.",
+                "A specified event is not supported for notifications. Supported are {}, and the \
+                 events that these include.",
                 WILDCARD_EVENTS.join(", ")
             );
             return Err(S3Error::invalid_argument("Event", event, message));
@@ -216,7 +219,8 @@ impl EventRuleXml {
             };
             if value.len() > KEY_MAX || !xml::is_xml_text(&value) {
                 let message = format!(
-                    "Size of filter rule value cannot exceed {KEY_MAX} bytes in UTF-8 representation"
+                    "Size of filter rule value cannot exceed {KEY_MAX} bytes in UTF-8 \
+                     representation"
                 );
                 return Err(S3Error::invalid_argument("FilterRule.Value", value, message));
             }
@@ -260,7 +264,9 @@ pub(crate) async fn put_bucket_notification_configuration(
     let is_known =
         |arn: &str| webhook_name(arn).is_some_and(|name| call.view.config.has_webhook(name));
     if let Some(rule) = rules.iter().find(|rule| !is_known(&rule.arn)) {
-        let message = "Unable to validate the following destination configurations: the ARN names no webhook of this server. It must look like arn:mews:webhook:::NAME, and the operator must add [[webhook]] with this name to the configuration.";
+        let message = "Unable to validate the following destination configurations: the ARN names \
+             no webhook of this server. It must look like arn:mews:webhook:::NAME, and the \
+             operator must add [[webhook]] with this name to the configuration.";
         return Err(S3Error::invalid_argument("Arn", &rule.arn, message));
     }
     let before = &call.bucket().row.notifications.value;

@@ -55,8 +55,9 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response,
     }
     if policy.needs_trusted_proxies() && call.view.config.trusted_proxies.is_none() {
         return Err(malformed_policy(
-            "aws:SourceIp, aws:SecureTransport and s3:TlsVersion need the option trusted_proxies in the configuration of \
-             the nodes: the addresses of the proxies in front of them, or an empty list"
+            "aws:SourceIp, aws:SecureTransport and s3:TlsVersion need the option trusted_proxies \
+             in the configuration of the nodes: the addresses of the proxies in front of them, or \
+             an empty list"
                 .to_owned(),
         ));
     }

@@ -47,7 +47,8 @@ impl Setting for BucketVersioning {
         parsed.status.as_deref().and_then(Versioning::from_name).ok_or_else(|| {
             S3Error::new(
                 Code::IllegalVersioningConfigurationException,
-                "The versioning configuration specified in the request is invalid: Status must be Enabled or Suspended.",
+                "The versioning configuration specified in the request is invalid: Status must be \
+                 Enabled or Suspended.",
             )
         })
     }
@@ -56,7 +57,8 @@ impl Setting for BucketVersioning {
         if lock_allows_versioning(row, *value) {
             return Ok(());
         }
-        let message = "An Object Lock configuration is present on this bucket, so the versioning state cannot be changed.";
+        let message = "An Object Lock configuration is present on this bucket, so the versioning \
+             state cannot be changed.";
         Err(S3Error::new(Code::InvalidBucketState, message))
     }
 

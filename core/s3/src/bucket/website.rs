@@ -94,7 +94,8 @@ impl WebsiteXml {
         if self.index_document.is_none() && !matches!(redirect_all, Ok(Some(_))) {
             // An invalid redirect has its own error.
             redirect_all.map_err(to_s3_error)?;
-            let message = "A value for IndexDocument Suffix must be provided if RedirectAllRequestsTo is empty";
+            let message = "A value for IndexDocument Suffix must be provided if \
+                 RedirectAllRequestsTo is empty";
             return Err(S3Error::invalid_argument("IndexDocument", "null", message));
         }
         let site = Website {

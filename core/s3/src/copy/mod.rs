@@ -44,7 +44,8 @@ fn check_source_len(len: u64) -> Result<(), S3Error> {
         return Ok(());
     }
     Err(S3Error::invalid_request(format!(
-        "The specified copy source is larger than the maximum allowable size for a copy source: {PART_LEN_MAX}"
+        "The specified copy source is larger than the maximum allowable size for a copy source: \
+         {PART_LEN_MAX}"
     )))
 }
 

@@ -205,8 +205,9 @@ async fn try_copy(
     let has_changes = options.has_changes || encryptor.is_some() || meta.sse.is_some();
     if target.row_key == from.row_key && from.version.is_none() && !has_changes {
         return Err(S3Error::invalid_request(
-            "This copy request is illegal because it is trying to copy an object to itself without changing the object's \
-             metadata, storage class, website redirect location or encryption attributes.",
+            "This copy request is illegal because it is trying to copy an object to itself without \
+             changing the object's metadata, storage class, website redirect location or \
+             encryption attributes.",
         ));
     }
     quota::admit(cx, call, target, quota::Addition::Object(meta.size)).await?;

@@ -97,7 +97,9 @@ pub fn check_preflight(request: &Request, bucket: Option<&ResolvedBucket>) -> Re
 
 /// The 403 for a request that no rule allows.
 pub fn forbidden_error(cors: &CorsRequest, resource: &str) -> S3Error {
-    let message = "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket allows this combination of origin, method (Access-Control-Request-Method) and header fields (Access-Control-Request-Headers).";
+    let message = "CORSResponse: This CORS request is not allowed. No CORS rule of the bucket \
+         allows this combination of origin, method (Access-Control-Request-Method) and header \
+         fields (Access-Control-Request-Headers).";
     S3Error::new(Code::AccessForbidden, message)
         .detail("Method", cors.method.clone())
         .detail("ResourceType", resource)

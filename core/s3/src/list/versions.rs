@@ -250,7 +250,8 @@ pub async fn read_version_page(
     let unavailable = |message: String| Err(S3Error::new(Code::ServiceUnavailable, message));
     if let Some(key) = damaged {
         return unavailable(format!(
-            "the record of the object {:?} is damaged; see `mews status`, or upload or delete the object",
+            "the record of the object {:?} is damaged; see `mews status`, or upload or delete the \
+             object",
             String::from_utf8_lossy(&key)
         ));
     }

@@ -169,7 +169,8 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
     }
     Err(S3Error::new(
         Code::ConditionalRequestConflict,
-        "Parts of this upload are being replaced during its completion. Wait until all parts are uploaded, then try again.",
+        "Parts of this upload are being replaced during its completion. Wait until all parts are \
+         uploaded, then try again.",
     ))
 }
 
@@ -365,7 +366,8 @@ impl ExpectedObject {
     /// Checks parts whose checksums cannot be decrypted. The object gets none.
     fn check_without_key(&self, parts: &[ManifestPart]) -> Result<Option<Checksum>, S3Error> {
         if self.checksum.is_some() {
-            let message = "The checksums of the parts are encrypted. Send the x-amz-server-side-encryption-customer-* headers of the upload, too.";
+            let message = "The checksums of the parts are encrypted. Send the \
+                 x-amz-server-side-encryption-customer-* headers of the upload, too.";
             return Err(S3Error::invalid_request(message));
         }
         Self { size: self.size, ..Self::default() }.check(parts, None)
@@ -380,7 +382,8 @@ impl ExpectedObject {
         let size = parts::total_len(parts);
         if self.size.is_some_and(|wanted| wanted != size) {
             return Err(S3Error::invalid_request(format!(
-                "The provided 'x-amz-mp-object-size' header does not match what was computed: the parts have {size} bytes."
+                "The provided 'x-amz-mp-object-size' header does not match what was computed: the \
+                 parts have {size} bytes."
             )));
         }
         // An upload created without a checksum may still be verified here, if its parts have the necessary checksums.
@@ -388,7 +391,8 @@ impl ExpectedObject {
             return match (self.scope, parts::derive_full_checksum(parts)) {
                 (None, derived) | (Some(Scope::FullObject), derived @ Some(_)) => Ok(derived),
                 (Some(_), _) => Err(S3Error::invalid_request(
-                    "The x-amz-checksum-type header does not fit: the upload was created without a checksum algorithm.",
+                    "The x-amz-checksum-type header does not fit: the upload was created without a \
+                     checksum algorithm.",
                 )),
             };
         };
@@ -396,7 +400,8 @@ impl ExpectedObject {
             return Err(S3Error::new(
                 Code::BadDigest,
                 format!(
-                    "The upload was created with the {} checksum type, which the x-amz-checksum-type header must not contradict.",
+                    "The upload was created with the {} checksum type, which the \
+                     x-amz-checksum-type header must not contradict.",
                     kind.scope.name()
                 ),
             ));
@@ -404,13 +409,15 @@ impl ExpectedObject {
         let name = kind.algorithm.name();
         let computed = parts::combine_checksums(parts, kind).ok_or_else(|| {
             S3Error::invalid_request(format!(
-                "The {name} checksum of the object cannot be computed: not every part has one of this algorithm."
+                "The {name} checksum of the object cannot be computed: not every part has one of \
+                 this algorithm."
             ))
         })?;
         match &self.checksum {
             Some((algorithm, _)) if *algorithm != kind.algorithm => {
                 Err(S3Error::invalid_request(format!(
-                    "The upload was created using the {name} checksum algorithm, and {} is named at its completion.",
+                    "The upload was created using the {name} checksum algorithm, and {} is named \
+                     at its completion.",
                     algorithm.name()
                 )))
             }

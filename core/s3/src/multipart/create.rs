@@ -92,7 +92,8 @@ fn parse_checksum_algorithm_and_type(head: &RequestHead) -> Result<Option<Checks
         return match scope {
             None => Ok(None),
             Some(_) => Err(S3Error::invalid_request(
-                "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm header.",
+                "The x-amz-checksum-type header can only be used with the x-amz-checksum-algorithm \
+                 header.",
             )),
         };
     };

@@ -29,7 +29,8 @@ pub(crate) fn requested_upload(call: &S3Call) -> Result<Upload, S3Error> {
 pub(crate) fn no_such_upload() -> S3Error {
     S3Error::new(
         Code::NoSuchUpload,
-        "The specified upload does not exist. The upload ID may be invalid, or the upload may have been aborted or completed.",
+        "The specified upload does not exist. The upload ID may be invalid, or the upload may have \
+         been aborted or completed.",
     )
 }
 

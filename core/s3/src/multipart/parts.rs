@@ -95,7 +95,8 @@ impl PartListParser {
         if self.0.last().is_some_and(|before| number < before.number) {
             return Err(S3Error::new(
                 Code::InvalidPartOrder,
-                "The list of parts was not in ascending order. Parts must be ordered by part number.",
+                "The list of parts was not in ascending order. Parts must be ordered by part \
+                 number.",
             ));
         }
         // The last one with the same number counts.
@@ -131,8 +132,8 @@ pub fn select_listed<'a>(
             return Err(S3Error::new(
                 Code::EntityTooSmall,
                 format!(
-                    "Your proposed upload is smaller than the minimum allowed size: part {} has {} bytes, and a part that \
-                     others follow needs {min_size}",
+                    "Your proposed upload is smaller than the minimum allowed size: part {} has {} \
+                     bytes, and a part that others follow needs {min_size}",
                     entry.number, part.size
                 ),
             ));
@@ -168,8 +169,8 @@ fn invalid_part(number: u16) -> S3Error {
     S3Error::new(
         Code::InvalidPart,
         format!(
-            "One or more of the specified parts could not be found. Part {number} may not have been uploaded, or its entity tag \
-             or checksum is not the one listed."
+            "One or more of the specified parts could not be found. Part {number} may not have \
+             been uploaded, or its entity tag or checksum is not the one listed."
         ),
     )
 }
@@ -261,7 +262,8 @@ mod tests {
             format!("<Part><ETag>{etag}</ETag><PartNumber>{number}</PartNumber></Part>\n")
         });
         format!(
-            "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\n{}</CompleteMultipartUpload>",
+            "<CompleteMultipartUpload xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\n\
+             {}</CompleteMultipartUpload>",
             lines.collect::<String>()
         )
     }

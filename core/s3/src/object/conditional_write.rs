@@ -477,13 +477,15 @@ fn proposal_state(tried: &ObjectRow, current: Option<&ObjectRow>) -> ProposalSta
 fn unfinished_write_error() -> S3Error {
     S3Error::new(
         Code::SlowDown,
-        "An earlier conditional write to this key has not ended. If its node has failed, it is completed when that is back, or after a minute. Please try again.",
+        "An earlier conditional write to this key has not ended. If its node has failed, it is \
+         completed when that is back, or after a minute. Please try again.",
     )
 }
 
 fn unknown_outcome_error() -> S3Error {
     S3Error::new(
         Code::ServiceUnavailable,
-        "It is not known whether this conditional write has succeeded. Please read the object, or try again.",
+        "It is not known whether this conditional write has succeeded. Please read the object, or \
+         try again.",
     )
 }

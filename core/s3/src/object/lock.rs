@@ -123,7 +123,8 @@ fn check_days(call: &S3Call, subject: &str, days: u64) -> Result<(), S3Error> {
     match call.view.config.retention_days_max {
         Some(max) if days > u64::from(max) && !call.bucket().ignores_policy => {
             let message = format!(
-                "{subject} is {days} days, but this store allows at most {max}. Shorten it, or ask the operator to raise max_retention_days."
+                "{subject} is {days} days, but this store allows at most {max}. Shorten it, or ask \
+                 the operator to raise max_retention_days."
             );
             Err(S3Error::new(Code::InvalidRetentionPeriod, message))
         }

@@ -289,7 +289,8 @@ mod tests {
         );
         let stored = stored_headers(&request).expect("small").into_iter();
         let stored: Vec<_> = stored.map(|(name, value)| (name, value.into_vec())).collect();
-        let expected = "content-encoding: gzip\ncontent-type: text/plain\nx-amz-meta-a: x,y\nx-amz-meta-b: 1\n";
+        let expected = "content-encoding: gzip\ncontent-type: text/plain\n\
+             x-amz-meta-a: x,y\nx-amz-meta-b: 1\n";
         assert_eq!(format_headers(&stored), expected);
     }
 
@@ -323,15 +324,18 @@ mod tests {
             ],
             ..Meta::default()
         };
-        let target = "/b/k?response-content-disposition=attachment%0d%0ax-evil:1&response-expires=never&response-etag=x";
+        let target = "/b/k?response-content-disposition=attachment%0d%0ax-evil:1&\
+             response-expires=never&response-etag=x";
         let head = add_object_headers(
             ResponseHead::new(200, 0),
             &meta,
             Timestamp(0),
             &put_request(target, &[]),
         );
-        let expected = "etag: \"e\"\nlast-modified: Thu, 01 Jan 1970 00:00:00 GMT\naccept-ranges: bytes\n\
-            content-disposition: attachment  x-evil:1\nx-amz-meta-k: v\ncontent-type: binary/octet-stream\nexpires: never\n";
+        let expected = "etag: \"e\"\nlast-modified: Thu, 01 Jan 1970 00:00:00 GMT\n\
+             accept-ranges: bytes\ncontent-disposition: attachment  x-evil:1\n\
+             x-amz-meta-k: v\ncontent-type: binary/octet-stream\n\
+             expires: never\n";
         assert_eq!(format_headers(&head.headers), expected);
     }
 }

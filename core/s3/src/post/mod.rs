@@ -79,7 +79,8 @@ pub(super) async fn read_form(cx: Cx, mut request: Request) -> Result<Request, S
     }
     let key = fields.iter().find(|(name, _)| name == "key").map(|(_, key)| key.clone());
     let key = key.filter(|key| !key.is_empty()).ok_or_else(|| {
-        let message = "Bucket POST must contain a field named 'key'. If it is specified, please check the order of the fields.";
+        let message = "Bucket POST must contain a field named 'key'. If it is specified, please \
+             check the order of the fields.";
         S3Error::invalid_argument("key", "", message)
     })?;
     if key.len() > KEY_MAX {

@@ -92,7 +92,8 @@ fn invalid_policy(reason: &str) -> S3Error {
     S3Error::new(
         Code::InvalidPolicyDocument,
         format!(
-            "The content of the form does not meet the conditions specified in the policy document: {reason}."
+            "The content of the form does not meet the conditions specified in the policy \
+             document: {reason}."
         ),
     )
 }

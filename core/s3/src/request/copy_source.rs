@@ -87,8 +87,8 @@ pub fn parse_range(header: &[u8], size: u64) -> Result<Range<u64>, S3Error> {
         return Err(S3Error::invalid_argument(
             "x-amz-copy-source-range",
             text,
-            "The x-amz-copy-source-range value must be of the form bytes=first-last where first and last are the \
-             zero-based offsets of the first and last bytes to copy",
+            "The x-amz-copy-source-range value must be of the form bytes=first-last where first \
+             and last are the zero-based offsets of the first and last bytes to copy",
         ));
     };
     if first >= size {

@@ -67,7 +67,8 @@ pub(crate) fn parse_lock_headers(cx: Cx, request: &Request) -> Result<Option<Loc
             Some(Retention { mode, until: check_future_date(UNTIL_HEADER, until, date, cx)? })
         }
         (mode, until) => {
-            let message = "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must both be supplied";
+            let message = "x-amz-object-lock-retain-until-date and x-amz-object-lock-mode must \
+                 both be supplied";
             let text = mode.or(until).unwrap_or_default();
             let missing = if mode.is_some() { UNTIL_HEADER } else { MODE_HEADER };
             return Err(invalid(missing, text, message));

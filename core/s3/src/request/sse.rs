@@ -43,12 +43,14 @@ pub(crate) fn parse_headers(request: &Request) -> Result<Option<RequestedSse>, S
     let has_kms_key = request.header(KMS_KEY_HEADER).is_some();
     if has_kms_key && !method.is_some_and(|method| method.starts_with("aws:kms")) {
         return Err(invalid(
-            "Server Side Encryption with AWS KMS managed key requires HTTP header x-amz-server-side-encryption : aws:kms",
+            "Server Side Encryption with AWS KMS managed key requires HTTP header \
+             x-amz-server-side-encryption : aws:kms",
         ));
     }
     match (method, customer) {
         (Some(_), Some(_)) => Err(invalid(
-            "Server Side Encryption with Customer provided key is incompatible with the encryption method specified",
+            "Server Side Encryption with Customer provided key is incompatible with the encryption \
+             method specified",
         )),
         (None, Some(secret)) => Ok(Some(RequestedSse::Customer(secret))),
         (Some(AES256), None) => Ok(Some(RequestedSse::Cluster)),
@@ -82,7 +84,11 @@ pub(crate) fn parse_customer_key(
         S3Error { code, ..error }
     };
     let algorithm = algorithm.ok_or_else(|| {
-        invalid("algorithm", "Requests specifying Server Side Encryption with Customer provided keys must provide a valid encryption algorithm.")
+        invalid(
+            "algorithm",
+            "Requests specifying Server Side Encryption with Customer provided keys must provide a \
+             valid encryption algorithm.",
+        )
     })?;
     if algorithm != AES256.as_bytes() {
         return Err(S3Error::new(
@@ -92,7 +98,11 @@ pub(crate) fn parse_customer_key(
     }
     let secret = key.and_then(|key| STANDARD.decode(key).ok()).and_then(|key| key.try_into().ok());
     let secret: [u8; 32] = secret.ok_or_else(|| {
-        invalid("key", "The secret key was invalid for the specified algorithm: it must be the Base64 form of 32 bytes.")
+        invalid(
+            "key",
+            "The secret key was invalid for the specified algorithm: it must be the Base64 form of \
+             32 bytes.",
+        )
     })?;
     if md5.is_none_or(|md5| STANDARD.decode(md5).ok().as_deref() != Some(&digest::md5(&secret)[..]))
     {

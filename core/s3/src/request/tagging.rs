@@ -86,8 +86,8 @@ pub(crate) fn to_header(document: &str) -> Result<String, S3Error> {
 pub fn parse_header(request: &Request) -> Result<Tags, S3Error> {
     let value = request.header(TAGGING_HEADER).unwrap_or_default();
     let wrong = || {
-        let message = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL query parameters without \
-                       tag name duplicates.";
+        let message = "The header 'x-amz-tagging' shall be encoded as UTF-8 then URLEncoded URL \
+             query parameters without tag name duplicates.";
         S3Error::invalid_argument(TAGGING_HEADER, String::from_utf8_lossy(value), message)
     };
     let pairs = QueryParams::parse(value).map_err(|_| wrong())?;

@@ -155,7 +155,8 @@ fn check_header(op: Operation, name: &str, value: &[u8]) -> Result<(), S3Error> 
         "x-amz-copy-source-range" if op == Operation::UploadPartCopy => Ok(()),
         "range" | "x-amz-copy-source-range" if op.is_copy() => {
             Err(S3Error::invalid_request(format!(
-                "This copy cannot have the header {name}. To copy a range, use UploadPartCopy with x-amz-copy-source-range."
+                "This copy cannot have the header {name}. To copy a range, use UploadPartCopy with \
+                 x-amz-copy-source-range."
             )))
         }
         "x-amz-object-lock-mode"

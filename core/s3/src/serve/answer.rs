@@ -92,11 +92,13 @@ pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &RequestLog) {
 fn operator_advice(code: Code) -> Option<&'static str> {
     match code {
         Code::AccessDenied => Some(
-            "Check the permissions with `mews key info KEY`; grant more with `mews bucket allow BUCKET --key KEY --read --write`.",
+            "Check the permissions with `mews key info KEY`; grant more with `mews bucket allow \
+             BUCKET --key KEY --read --write`.",
         ),
         Code::InvalidAccessKeyId => Some("List the access keys with `mews key list`."),
         Code::SignatureDoesNotMatch => Some(
-            "The client uses a wrong secret key, or a proxy modifies its requests. Show the secret with `mews key info KEY --show-secret`.",
+            "The client uses a wrong secret key, or a proxy modifies its requests. Show the secret \
+             with `mews key info KEY --show-secret`.",
         ),
         Code::RequestTimeTooSkewed => {
             Some("Synchronise the clocks of the client and of this machine.")

@@ -205,7 +205,8 @@ async fn check_lookup_limit(cx: Cx, key: Option<String>, error: S3Error) -> Resu
         LookupDecision::Ask => Ok(()),
         LookupDecision::Later if is_signed => Err(S3Error::new(
             Code::SlowDown,
-            "This node does not know the access key, and the limit of lookups on other nodes is reached. Please try again.",
+            "This node does not know the access key, and the limit of lookups on other nodes is \
+             reached. Please try again.",
         )),
         LookupDecision::Absent | LookupDecision::Later => Err(error),
     }

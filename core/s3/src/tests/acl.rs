@@ -125,7 +125,8 @@ fn multipart_object_gets_the_acl_of_its_upload() {
     let part = host.send(Req::put(&format!("/bucket/k?uploadId={upload}&partNumber=1"), "x"));
     let etag = part.header("etag").expect("an entity tag").to_owned();
     let list = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></\
+         CompleteMultipartUpload>"
     );
     let complete = Req::new("POST", &format!("/bucket/k?uploadId={upload}")).body(list);
     assert_eq!(host.send(complete).outcome(), "200");

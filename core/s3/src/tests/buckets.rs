@@ -4,8 +4,8 @@ use mews_core::testing::{Host, Req};
 
 use super::{put_ok, take_trace};
 
-const LOCATION_XML: &str = "<CreateBucketConfiguration xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
-    <LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>";
+const LOCATION_XML: &str = "<CreateBucketConfiguration xmlns=\"http://s3.amazonaws.com/doc/\
+     2006-03-01/\"><LocationConstraint>eu-west-1</LocationConstraint></CreateBucketConfiguration>";
 
 #[test]
 fn a_bucket_is_created_in_one_commit() {

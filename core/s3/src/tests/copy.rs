@@ -27,7 +27,8 @@ fn a_small_object_is_copied_in_one_commit() {
     assert_eq!(host.send(put).outcome(), "200");
     take_trace(&mut host);
     copy_ok(&mut host, "/bucket/copy", "/bucket/a%20b?versionId=null");
-    let expected = "Read object and payload\nCommit: object and 5 B if bucket live, bucket unsealed, same rules\nRespond 200 full";
+    let expected = "Read object and payload\nCommit: object and 5 B if bucket live, bucket \
+         unsealed, same rules\nRespond 200 full";
     assert_eq!(take_trace(&mut host), expected);
     let reply = host.send(Req::get("/bucket/copy"));
     assert_eq!((&reply.body[..], reply.header("x-amz-meta-colour")), (&b"hello"[..], Some("blue")));
@@ -60,7 +61,8 @@ fn copy_of_a_multipart_object_outlives_its_source() {
     let part = host.send(Req::put(&target, test_data(2500)));
     let etag = part.header("etag").expect("a tag").to_owned();
     let list = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>5</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>5</PartNumber><ETag>{etag}</ETag></Part></\
+         CompleteMultipartUpload>"
     );
     let target = format!("/bucket/source?uploadId={upload}");
     assert_eq!(host.send(Req::new("POST", &target).body(list)).outcome(), "200");
@@ -82,9 +84,9 @@ fn self_copy_must_change_metadata_and_moves_no_data() {
         .header("x-amz-metadata-directive", "REPLACE")
         .header("content-type", "text/new");
     assert_eq!(host.send(replace).outcome(), "200");
-    let expected = "Read object and payload\n\
-        Commit: object if bucket live, object unchanged, data wanted, in time, bucket unsealed, same rules\n\
-        Respond 200 full";
+    let expected = "Read object and payload\nCommit: object if bucket live, object unchanged, data \
+         wanted, in time, bucket unsealed, same rules\n\
+         Respond 200 full";
     assert_eq!(take_trace(&mut host), expected);
     assert_eq!(host.count(Table::Queue), queued);
     let reply = host.send(Req::get("/bucket/k"));
@@ -243,7 +245,8 @@ fn upload_part_copy_copies_any_range() {
             let etag = reply.element("ETag").expect("a tag").to_owned();
             assert!(etag.contains(&hex::encode(digest::md5(&whole[from..to]))));
             let list = format!(
-                "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+                "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></\
+                 Part></CompleteMultipartUpload>"
             );
             let complete = Req::new("POST", &format!("/bucket/k?uploadId={upload}")).body(list);
             assert_eq!(host.send(complete).outcome(), "200");

@@ -59,8 +59,11 @@ fn without_spare_memory_no_block_is_fetched_ahead() {
     host.faults.no_spare_memory = true;
     take_trace(&mut host);
     assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(2500));
-    let expected = "Read object and payload\nReserve\nLoadBlock\nRespond 200 stream\n\
-        Reserve\nSend 1000 B\nReserve\nLoadBlock\nReserve\nSend 1000 B\nReserve\nLoadBlock\nSend 500 B";
+    let expected = "Read object and payload\nReserve\n\
+         LoadBlock\nRespond 200 stream\n\
+         Reserve\nSend 1000 B\nReserve\n\
+         LoadBlock\nReserve\nSend 1000 B\n\
+         Reserve\nLoadBlock\nSend 500 B";
     assert_eq!(take_trace(&mut host), expected);
 }
 

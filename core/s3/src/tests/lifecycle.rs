@@ -8,7 +8,10 @@ use mews_store::{
 
 use super::put_ok;
 
-const RULES: &str = "<Rule><ID>old logs_v1.0-a</ID><Filter><Prefix>logs/</Prefix></Filter><Status>Enabled</Status><Expiration><Days>1</Days></Expiration><AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule>";
+const RULES: &str = "<Rule><ID>old logs_v1.0-a</ID><Filter><Prefix>logs/</Prefix></Filter>\
+     <Status>Enabled</Status><Expiration><Days>1</Days></Expiration>\
+     <AbortIncompleteMultipartUpload><DaysAfterInitiation>3</DaysAfterInitiation></\
+     AbortIncompleteMultipartUpload></Rule>";
 
 fn host_with_rules() -> Host {
     let mut host = Host::new();

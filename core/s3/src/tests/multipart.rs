@@ -94,8 +94,9 @@ fn parts_become_an_object_in_one_commit() {
     let reply = complete_upload(&mut host, "/bucket/k", &upload, &[(2, &etags[0]), (9, &etags[1])]);
     assert_eq!(reply.outcome(), "200", "{}", reply.text());
     let expected = "Read upload\nOpen\nCollect\nRead scan part\n\
-        Commit: manifest, upload, object if bucket live, upload live, part unchanged, part unchanged, newest, bucket unsealed, same rules\n\
-        Respond 200 full";
+         Commit: manifest, upload, object if bucket live, upload live, part unchanged, part \
+         unchanged, newest, bucket unsealed, same rules\n\
+         Respond 200 full";
     assert_eq!(take_trace(&mut host), expected);
     let whole = [first.clone(), last.clone()].concat();
     assert_eq!(get_ok(&mut host, "/bucket/k"), whole);

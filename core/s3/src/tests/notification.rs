@@ -33,7 +33,8 @@ fn rule_xml(arn: &str, events: &[&str], filter: &str) -> String {
 
 fn filter_xml(prefix: &str, suffix: &str) -> String {
     format!(
-        "<Filter><S3Key><FilterRule><Name>Prefix</Name><Value>{prefix}</Value></FilterRule><FilterRule><Name>suffix</Name><Value>{suffix}</Value></FilterRule></S3Key></Filter>"
+        "<Filter><S3Key><FilterRule><Name>Prefix</Name><Value>{prefix}</Value></FilterRule>\
+         <FilterRule><Name>suffix</Name><Value>{suffix}</Value></FilterRule></S3Key></Filter>"
     )
 }
 
@@ -66,12 +67,20 @@ fn deliver_event_names(host: &mut Host) -> Vec<String> {
 #[test]
 fn notification_configuration_is_set_read_and_deleted() {
     let mut host = setup_host();
-    let rules = "<TopicConfiguration><Id>a</Id><Topic>arn:aws:sns:eu-west-1:123456789012:other</Topic><Event>s3:ObjectRemoved:Delete</Event></TopicConfiguration>";
+    let rules = "<TopicConfiguration><Id>a</Id><Topic>arn:aws:sns:eu-west-1:123456789012:other</\
+                 Topic><Event>s3:ObjectRemoved:Delete</Event></TopicConfiguration>";
     let second = rule_xml("arn:minio:sqs::photos:webhook", &[CREATED], &filter_xml("a/", ".jpg"));
     assert_eq!(put_rules(&mut host, &format!("{rules}{second}")), "200");
     let read = host.send(Req::get("/bucket?notification")).text().to_owned();
     assert!(read.contains(rules), "{read}");
-    assert!(read.contains("<Queue>arn:minio:sqs::photos:webhook</Queue><Event>s3:ObjectCreated:*</Event><Filter><S3Key><FilterRule><Name>prefix</Name><Value>a/</Value></FilterRule><FilterRule><Name>suffix</Name><Value>.jpg</Value>"), "{read}");
+    assert!(
+        read.contains(
+            "<Queue>arn:minio:sqs::photos:webhook</Queue><Event>s3:ObjectCreated:*</Event><Filter>\
+             <S3Key><FilterRule><Name>prefix</Name><Value>a/</Value></FilterRule><FilterRule>\
+             <Name>suffix</Name><Value>.jpg</Value>"
+        ),
+        "{read}"
+    );
     assert_eq!(put_rules(&mut host, &rule_xml(ARN, &[CREATED; 33], "")), "400 MalformedXML");
     assert_eq!(put_rules(&mut host, ""), "200");
     let read = host.send(Req::get("/bucket?notification")).text().to_owned();
@@ -156,7 +165,8 @@ fn each_create_and_delete_operation_emits_its_event() {
     let part = host.send(Req::put(&format!("/bucket/am?partNumber=1&uploadId={upload}"), "x"));
     let etag = part.header("etag").expect("a tag").to_owned();
     let listed = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></\
+         CompleteMultipartUpload>"
     );
     let complete = Req::new("POST", &format!("/bucket/am?uploadId={upload}")).body(listed);
     let created = "ObjectCreated:CompleteMultipartUpload am";

@@ -185,7 +185,8 @@ fn deny_also_covers_null_versions_copies_and_websites() {
     assert_eq!(host.send(copy()).outcome(), DENIED, "the tags come along");
     let without = copy().header("x-amz-tagging-directive", "REPLACE");
     assert_eq!(host.send(without).outcome(), "200");
-    let website = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument></WebsiteConfiguration>";
+    let website = "<WebsiteConfiguration><IndexDocument><Suffix>index.html</Suffix></IndexDocument>\
+         </WebsiteConfiguration>";
     assert_eq!(host.send(Req::put("/bucket?website", website).with_md5()).outcome(), "200");
     let page = || Req::get("/k").host("bucket");
     assert_eq!(host.send_web(page()).status, 200);

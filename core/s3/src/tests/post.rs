@@ -18,7 +18,8 @@ fn form_req(fields: &[(&str, &str)], file: &[u8]) -> Req {
         body.extend_from_slice(part.as_bytes());
     }
     body.extend_from_slice(
-        b"--XX\r\nContent-Disposition: form-data; name=\"file\"; filename=\"cat.jpg\"\r\nContent-Type: image/jpeg\r\n\r\n",
+        b"--XX\r\nContent-Disposition: form-data; name=\"file\"; filename=\"cat.jpg\"\r\n\
+          Content-Type: image/jpeg\r\n\r\n",
     );
     body.extend_from_slice(file);
     body.extend_from_slice(

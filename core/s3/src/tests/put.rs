@@ -12,7 +12,8 @@ use super::{assert_no_open_intent, get_ok, put_ok, take_trace, test_data};
 fn put_of_a_small_object_takes_one_commit() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", "hello");
-    let expected = "Open\nPull\nCommit: object and 5 B if bucket live, bucket unsealed, same rules\nRespond 200 empty";
+    let expected = "Open\nPull\nCommit: object and 5 B if bucket live, bucket unsealed, same \
+         rules\nRespond 200 empty";
     assert_eq!(take_trace(&mut host), expected);
     assert_eq!(get_ok(&mut host, "/bucket/k"), b"hello");
 }
@@ -21,7 +22,8 @@ fn put_of_a_small_object_takes_one_commit() {
 fn put_of_an_empty_object_takes_one_commit() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", "");
-    let expected = "Open\nPull\nCommit: object and 0 B if bucket live, bucket unsealed, same rules\nRespond 200 empty";
+    let expected = "Open\nPull\nCommit: object and 0 B if bucket live, bucket unsealed, same \
+         rules\nRespond 200 empty";
     assert_eq!(take_trace(&mut host), expected);
     let reply = host.send(Req::get("/bucket/k"));
     assert_eq!((reply.status, reply.len, reply.body.len()), (200, 0, 0));
@@ -32,9 +34,9 @@ fn put_of_an_empty_object_takes_one_commit() {
 fn put_of_one_block_commits_block_and_rows_together() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", test_data(1000));
-    let expected = "Open\nPull\n\
-        StoreBlock 1000 B: block_list, block_ref, object if bucket live, newest, bucket unsealed, same rules\n\
-        Respond 200 empty";
+    let expected = "Open\nPull\nStoreBlock 1000 B: block_list, block_ref, object if bucket live, \
+         newest, bucket unsealed, same rules\n\
+         Respond 200 empty";
     assert_eq!(take_trace(&mut host), expected);
     assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(1000));
     assert_eq!(host.count(Table::Intent), 0);
@@ -44,14 +46,13 @@ fn put_of_one_block_commits_block_and_rows_together() {
 fn multi_block_put_opens_and_closes_an_intent() {
     let mut host = Host::new();
     put_ok(&mut host, "/bucket/k", test_data(4500));
-    let expected = "Open\nPull\nPull\n\
-        StoreBlock 1000 B: intent writing, block_list, block_ref\nPull\n\
-        StoreBlock 1000 B: block_list, block_ref\nPull\n\
-        StoreBlock 1000 B: block_list, block_ref\nPull\n\
-        StoreBlock 1000 B: block_list, block_ref\n\
-        StoreBlock 500 B: block_list, block_ref\n\
-        Commit: object, intent done if bucket live, newest, data wanted, bucket unsealed, same rules\n\
-        Respond 200 empty";
+    let expected = "Open\nPull\nPull\nStoreBlock 1000 B: intent writing, block_list, block_ref\n\
+         Pull\nStoreBlock 1000 B: block_list, block_ref\n\
+         Pull\nStoreBlock 1000 B: block_list, block_ref\n\
+         Pull\nStoreBlock 1000 B: block_list, block_ref\n\
+         StoreBlock 500 B: block_list, block_ref\n\
+         Commit: object, intent done if bucket live, newest, data wanted, bucket unsealed, same \
+         rules\nRespond 200 empty";
     assert_eq!(take_trace(&mut host), expected);
     assert_eq!(get_ok(&mut host, "/bucket/k"), test_data(4500));
     assert_no_open_intent(&host);

@@ -214,7 +214,8 @@ fn put_encryption(host: &mut Host, rule: &str) -> String {
     host.send(Req::put("/bucket?encryption", document)).outcome()
 }
 
-const DEFAULT_XML: &str = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>";
+const DEFAULT_XML: &str = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm>\
+     </ApplyServerSideEncryptionByDefault>";
 
 fn blocked_xml(name: &str) -> String {
     format!(
@@ -269,7 +270,8 @@ fn completion_may_repeat_the_encryption_of_its_upload() {
         let part = send_ok(&mut host, Req::put(&format!("{target}&partNumber=1"), PLAIN));
         let etag = part.header("etag").expect("an ETag");
         let parts = format!(
-            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></\
+             CompleteMultipartUpload>"
         );
         let complete = Req::new("POST", &target).body(parts).header(SSE_S3, "AES256");
         assert_eq!(host.send(complete).outcome(), expected);
@@ -321,8 +323,8 @@ fn each_part_of_an_upload_is_encrypted() {
     let second_tag = send_ok(&mut host, sse_c(copy)).element("ETag").expect("a tag").to_owned();
     send_ok(&mut host, Req::new("DELETE", "/bucket/from"));
     let list = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part>\
-         <Part><PartNumber>2</PartNumber><ETag>{second_tag}</ETag></Part></CompleteMultipartUpload>",
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{}</ETag></Part><Part>\
+         <PartNumber>2</PartNumber><ETag>{second_tag}</ETag></Part></CompleteMultipartUpload>",
         first_tag.header("etag").expect("a tag")
     );
     let complete = Req::new("POST", &format!("/bucket/k?uploadId={upload}")).body(list);
@@ -517,7 +519,8 @@ fn completion_verifies_a_crc_that_the_parts_lack() {
 #[test]
 fn default_encryption_allows_a_copy_onto_itself() {
     let mut host = setup_host();
-    let rule = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>";
+    let rule = "<ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></\
+                ApplyServerSideEncryptionByDefault>";
     assert_eq!(put_encryption(&mut host, rule), "200");
     put_ok(&mut host, "/bucket/k", PLAIN);
     send_ok(&mut host, Req::put("/bucket/k", "").header("x-amz-copy-source", "bucket/k"));

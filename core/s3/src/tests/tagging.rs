@@ -119,7 +119,8 @@ fn a_multipart_object_has_the_tags_of_its_upload() {
         host.send(Req::put(&format!("/bucket/k?partNumber=1&uploadId={upload}"), test_data(3)));
     let etag = part.header("etag").expect("a tag").to_owned();
     let list = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></\
+         CompleteMultipartUpload>"
     );
     let complete = Req::new("POST", &format!("/bucket/k?uploadId={upload}")).body(list);
     assert_eq!(host.send(complete).outcome(), "200");

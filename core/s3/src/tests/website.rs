@@ -68,8 +68,9 @@ fn website_xml_accepts_namespace_declarations() {
         put_website(&mut host, &other.replace("<IndexDocument>", "<IndexDocument xmlns=\"\">")),
         "200"
     );
-    let prefixed = "<s3:WebsiteConfiguration xmlns:s3=\"http://s3.amazonaws.com/doc/2006-03-01/\"><s3:IndexDocument>\
-        <s3:Suffix>index.html</s3:Suffix></s3:IndexDocument></s3:WebsiteConfiguration>";
+    let prefixed = "<s3:WebsiteConfiguration xmlns:s3=\"http://s3.amazonaws.com/doc/2006-03-01/\">\
+         <s3:IndexDocument><s3:Suffix>index.html</s3:Suffix></s3:IndexDocument></\
+         s3:WebsiteConfiguration>";
     assert_eq!(put_website(&mut host, prefixed), "200");
 }
 
@@ -203,19 +204,22 @@ fn invalid_routing_rules_are_refused() {
         ),
         (
             rule_xml(
-                "<Redirect><ReplaceKeyWith>a</ReplaceKeyWith><ReplaceKeyPrefixWith>b</ReplaceKeyPrefixWith></Redirect>",
+                "<Redirect><ReplaceKeyWith>a</ReplaceKeyWith><ReplaceKeyPrefixWith>b</\
+                 ReplaceKeyPrefixWith></Redirect>",
             ),
             "ReplaceKeyPrefixWith and ReplaceKeyWith are mutually exclusive.",
         ),
         (
             rule_xml(
-                "<Redirect><HostName>o</HostName><HttpRedirectCode>304</HttpRedirectCode></Redirect>",
+                "<Redirect><HostName>o</HostName><HttpRedirectCode>304</HttpRedirectCode></\
+                 Redirect>",
             ),
             "HttpRedirectCode is 304; ",
         ),
         (
             rule_xml(
-                "<Condition><HttpErrorCodeReturnedEquals>503</HttpErrorCodeReturnedEquals></Condition><Redirect><HostName>o</HostName></Redirect>",
+                "<Condition><HttpErrorCodeReturnedEquals>503</HttpErrorCodeReturnedEquals></\
+                 Condition><Redirect><HostName>o</HostName></Redirect>",
             ),
             "400 to 499",
         ),
@@ -237,8 +241,10 @@ fn invalid_routing_rules_are_refused() {
 #[test]
 fn maximum_number_of_routing_rules_is_accepted() {
     let mut host = Host::new();
-    let condition = "<Condition><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals><KeyPrefixEquals>a</KeyPrefixEquals></Condition>";
-    let redirect = "<Redirect><HostName>o</HostName><HttpRedirectCode>301</HttpRedirectCode><Protocol>https</Protocol><ReplaceKeyPrefixWith>b</ReplaceKeyPrefixWith></Redirect>";
+    let condition = "<Condition><HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals>\
+         <KeyPrefixEquals>a</KeyPrefixEquals></Condition>";
+    let redirect = "<Redirect><HostName>o</HostName><HttpRedirectCode>301</HttpRedirectCode>\
+         <Protocol>https</Protocol><ReplaceKeyPrefixWith>b</ReplaceKeyPrefixWith></Redirect>";
     let rules = format!("<RoutingRule>{condition}{redirect}</RoutingRule>").repeat(1000);
     let document = index_xml(&format!("<RoutingRules>{rules}</RoutingRules>"));
     assert_eq!(put_website(&mut host, &document), "200");
@@ -255,7 +261,8 @@ fn empty_routing_rules_element_is_omitted() {
 #[test]
 fn routing_rule_with_code_200_is_accepted() {
     let mut host = Host::new();
-    let redirect = "<Redirect><HttpRedirectCode>200</HttpRedirectCode><ReplaceKeyWith>app.html</ReplaceKeyWith></Redirect>";
+    let redirect = "<Redirect><HttpRedirectCode>200</HttpRedirectCode><ReplaceKeyWith>app.html</\
+         ReplaceKeyWith></Redirect>";
     assert_eq!(put_website(&mut host, &rule_xml(redirect)), "200");
     assert!(host.send(Req::get(TARGET)).text().contains(redirect));
 }

@@ -27,8 +27,10 @@ impl ErrorPage<'_> {
         let paragraphs: String =
             paragraphs.map(|text| format!("<p>{}</p>\n", escape(text))).collect();
         Bytes::from(format!(
-            "<!DOCTYPE html>\n<html lang=\"en\">\n<head><meta charset=\"utf-8\"><title>{title}</title></head>\n<body>\n\
-             <h1>{title}</h1>\n{paragraphs}<p><small>{} &middot; request {}</small></p>\n</body>\n</html>\n",
+            "<!DOCTYPE html>\n<html lang=\"en\">\n\
+             <head><meta charset=\"utf-8\"><title>{title}</title></head>\n\
+             <body>\n<h1>{title}</h1>\n{paragraphs}<p><small>{} &middot; request {}</small></p>\n\
+             </body>\n</html>\n",
             escape(code),
             escape(request_id)
         ))

@@ -140,7 +140,8 @@ async fn handle_preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Res
 /// The 404 for a host without a website. It does not reveal whether a bucket of that name exists.
 fn no_such_website(host: &str) -> S3Error {
     let message = format!(
-        "No website exists for \"{host}\". Create a bucket with this name, then run: mews bucket website BUCKET --allow"
+        "No website exists for \"{host}\". Create a bucket with this name, then run: mews bucket \
+         website BUCKET --allow"
     );
     S3Error::new(Code::NoSuchBucket, message)
 }

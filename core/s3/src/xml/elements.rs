@@ -132,7 +132,9 @@ mod tests {
 
     #[test]
     fn parsed_elements_do_not_depend_on_step_size() {
-        let document = "\u{FEFF}<?xml version=\"1.0\"?>\n<x:List xmlns:x=\"y\"> <x:a> 1 </x:a>text<b/><!-- c --><b>&lt;é</b>\n</x:List> ";
+        let document = "\u{FEFF}<?xml version=\"1.0\"?>\n\
+             <x:List xmlns:x=\"y\"> <x:a> 1 </x:a>text<b/><!-- c --><b>&lt;é</b>\n\
+             </x:List> ";
         let expected = [("a", " 1 "), ("b", ""), ("b", "<é")];
         for piece in [1, 7, 20, u64::MAX] {
             let (all, _) = read_elements(document, piece).expect("a good document");

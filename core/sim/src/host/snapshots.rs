@@ -103,7 +103,8 @@ impl Host {
                 && !self.snapshots.values().any(is_sound)
             {
                 return Err(format!(
-                    "{KEEPS_READABLE}: host {} removes the last snapshot in which row {} of {} is sound",
+                    "{KEEPS_READABLE}: host {} removes the last snapshot in which row {} of {} is \
+                     sound",
                     self.number,
                     key.escape_ascii(),
                     table.name()

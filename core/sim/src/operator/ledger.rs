@@ -123,7 +123,8 @@ impl Operator<'_> {
                 |content: &TestContent| status == 200 && response.body == content.bytes();
             if !allowed.iter().any(is_served) {
                 return Err(format!(
-                    "acknowledged data is destroyed: host {host} answers a GET of {key} with {status} and {len} bytes, instead of {allowed:?}"
+                    "acknowledged data is destroyed: host {host} answers a GET of {key} with \
+                     {status} and {len} bytes, instead of {allowed:?}"
                 ));
             }
         }

@@ -35,9 +35,9 @@ const SET_DEFAULT_RETENTION: ClientRequest = ClientRequest::Configure(
 
 const ENABLE_ENCRYPTION: ClientRequest = ClientRequest::Configure(
     "encryption",
-    "<ServerSideEncryptionConfiguration><Rule>\
-        <ApplyServerSideEncryptionByDefault><SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault>\
-    </Rule></ServerSideEncryptionConfiguration>",
+    "<ServerSideEncryptionConfiguration><Rule><ApplyServerSideEncryptionByDefault>\
+     <SSEAlgorithm>AES256</SSEAlgorithm></ApplyServerSideEncryptionByDefault></Rule></\
+     ServerSideEncryptionConfiguration>",
 );
 
 pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {

@@ -38,7 +38,8 @@ impl Stress {
                 let held = holders.iter().filter(|node| is_reached(**node)).count();
                 if held < claimed {
                     return Err(format!(
-                        "without {without:?}, host {observer} claims {claimed} copies, but a block of {object:?} has {held}"
+                        "without {without:?}, host {observer} claims {claimed} copies, but a block \
+                         of {object:?} has {held}"
                     ));
                 }
             }

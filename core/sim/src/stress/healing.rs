@@ -218,7 +218,8 @@ impl Stress {
                 status.assess_partitions(partition..partition + 1, |node| node == host.node);
             if claim.complete_copies.0 > 0 {
                 return Err(format!(
-                    "{COUNTS_ON_EVIDENCE}: host {number} counts as a complete copy, but its copied directory lacks {block:?}"
+                    "{COUNTS_ON_EVIDENCE}: host {number} counts as a complete copy, but its copied \
+                     directory lacks {block:?}"
                 ));
             }
         }

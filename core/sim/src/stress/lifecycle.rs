@@ -13,17 +13,14 @@ use crate::{
 /// A clock that is this many days ahead makes the 900-day rule due. No run lasts that long.
 const DAYS_BEYOND_RULES: i64 = 1000;
 
-const LIFECYCLE_RULES: &str = "<LifecycleConfiguration>\
-    <Rule><ID>all</ID><Status>Enabled</Status><Filter/>\
-        <Expiration><Days>900</Days></Expiration>\
-        <NoncurrentVersionExpiration><NoncurrentDays>900</NoncurrentDays></NoncurrentVersionExpiration>\
-        <AbortIncompleteMultipartUpload><DaysAfterInitiation>900</DaysAfterInitiation></AbortIncompleteMultipartUpload>\
-    </Rule>\
-    <Rule><ID>expiring</ID><Status>Enabled</Status><Filter><Prefix>expiring/</Prefix></Filter>\
-        <Expiration><Days>1</Days></Expiration>\
-        <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
-    </Rule>\
-    </LifecycleConfiguration>";
+const LIFECYCLE_RULES: &str = "<LifecycleConfiguration><Rule><ID>all</ID><Status>Enabled</Status>\
+     <Filter/><Expiration><Days>900</Days></Expiration><NoncurrentVersionExpiration>\
+     <NoncurrentDays>900</NoncurrentDays></NoncurrentVersionExpiration>\
+     <AbortIncompleteMultipartUpload><DaysAfterInitiation>900</DaysAfterInitiation></\
+     AbortIncompleteMultipartUpload></Rule><Rule><ID>expiring</ID><Status>Enabled</Status><Filter>\
+     <Prefix>expiring/</Prefix></Filter><Expiration><Days>1</Days></Expiration>\
+     <NoncurrentVersionExpiration><NoncurrentDays>1</NoncurrentDays></NoncurrentVersionExpiration>\
+     </Rule></LifecycleConfiguration>";
 
 /// The time in which due objects are removed: the job begins ten minutes after a start.
 const EXPIRY_TIMEOUT: Duration = Duration::from_secs(3600);

@@ -42,7 +42,8 @@ const BRANCH_DIR_COUNT: usize = 1 << 8;
 
 pub const MARKER_FILE: &str = "mews-marker";
 pub const MARKER_TEXT: &[u8] =
-    b"This directory holds blocks of a Mews store. Mews uses it only if this file exists:\n without it, the disk is probably not mounted.\n";
+    b"This directory holds blocks of a Mews store. Mews uses it only if this file exists:\n \
+      without it, the disk is probably not mounted.\n";
 
 pub(super) struct BlockDir {
     pub(super) path: String,
@@ -107,7 +108,8 @@ impl BlockDir {
             && !self.has_failed_sync.swap(true, Relaxed)
         {
             log::error!(
-                "cannot sync data directory {}: {error}. Check the kernel log (`dmesg`) for disk errors",
+                "cannot sync data directory {}: {error}. Check the kernel log (`dmesg`) for disk \
+                 errors",
                 self.path
             );
         }

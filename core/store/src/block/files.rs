@@ -74,7 +74,8 @@ pub enum BlockStoreError {
     DuplicateDir { path: String },
     /// The directory has lost its marker since the store last ran.
     #[error(
-        "data directory {path} has no marker file. Check that its disk is mounted. For a new, empty directory, create the file {marker}, then start again"
+        "data directory {path} has no marker file. Check that its disk is mounted. For a new, \
+         empty directory, create the file {marker}, then start again"
     )]
     NoMarker {
         path: String,

@@ -9,26 +9,32 @@ use crate::StoreError;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
     #[error(
-        "this is not a metadata database of Mews ({0}). Check the path of the metadata directory. Nothing in it was changed"
+        "this is not a metadata database of Mews ({0}). Check the path of the metadata directory. \
+         Nothing in it was changed"
     )]
     Foreign(String),
     #[error(
-        "the metadata database has format {format}, but this version of Mews supports only up to {}. Use the newer version that wrote it, or restore the snapshot from before the upgrade. Nothing was changed",
+        "the metadata database has format {format}, but this version of Mews supports only up to \
+         {}. Use the newer version that wrote it, or restore the snapshot from before the upgrade. \
+         Nothing was changed",
         Format::CURRENT
     )]
     Newer { format: u32 },
     #[error(
-        "the metadata database is damaged ({0}). Check the disk. Then run `mewsd salvage`, or restore a snapshot. The data blocks are not affected"
+        "the metadata database is damaged ({0}). Check the disk. Then run `mewsd salvage`, or \
+         restore a snapshot. The data blocks are not affected"
     )]
     Damaged(String),
     /// Another process has it open.
     #[error(
-        "the metadata database is in use by another process. Check whether this daemon is already running"
+        "the metadata database is in use by another process. Check whether this daemon is already \
+         running"
     )]
     Busy,
     /// The text is the operating system's.
     #[error(
-        "cannot access the metadata database: {0}. Check the disk, its free space and the permissions of the metadata directory"
+        "cannot access the metadata database: {0}. Check the disk, its free space and the \
+         permissions of the metadata directory"
     )]
     Disk(String),
 }

@@ -113,7 +113,8 @@ fn write_position(
 
 pub(super) fn undecodable_record_error(number: u64, error: &std::io::Error) -> StoreError {
     StoreError::Engine(format!(
-        "record {number} was written by another version of Mews, which is needed once more ({error})"
+        "record {number} was written by another version of Mews, which is needed once more \
+         ({error})"
     ))
 }
 

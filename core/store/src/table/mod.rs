@@ -89,7 +89,8 @@ pub fn deserialize_row<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Resul
     };
     if version != ROW_VERSION {
         return Err(damaged(format!(
-            "row format {version}, and this program knows up to {ROW_VERSION}: was the database used by a newer Mews?"
+            "row format {version}, and this program knows up to {ROW_VERSION}: was the database \
+             used by a newer Mews?"
         )));
     }
     // Only names of fields and variants need the buffer. The default one has 4 KiB, which would be cleared for each row.

@@ -84,7 +84,10 @@ fn copy_readable_rows(
     let fresh = open_private_file(fresh).map_err(|error| error.to_string())?;
     let fresh = FileBackend::new(fresh).map_err(|error| error.to_string())?;
     salvage_database(&damaged, fresh, options).map_err(|error| match error {
-        OpenError::Damaged(reason) => format!("{reason}. Restore a snapshot with `mewsd restore`. Without one, if other nodes have copies, move the database away and start once with --adopt-data"),
+        OpenError::Damaged(reason) => format!(
+            "{reason}. Restore a snapshot with `mewsd restore`. Without one, if other nodes have \
+             copies, move the database away and start once with --adopt-data"
+        ),
         OpenError::Disk(reason) => format!("{reason}. Check the disk and its free space"),
         OpenError::Foreign(_) | OpenError::Newer { .. } | OpenError::Busy => error.to_string(),
     })
@@ -138,7 +141,8 @@ fn update_report(report: &mut DatabaseReport, db: &Db, meta: &Path) -> io::Resul
     report.has_room = false;
     if db.is_damaged() && !std::mem::replace(&mut report.is_damaged, true) {
         log::error!(
-            "a part of the metadata database in {} is unreadable. Check the disk; `mews status` shows what to do",
+            "a part of the metadata database in {} is unreadable. Check the disk; `mews status` \
+             shows what to do",
             report.dir
         );
         File::create(meta.join(plan::DAMAGE_MARKER))?;

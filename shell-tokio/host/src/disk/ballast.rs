@@ -80,7 +80,8 @@ impl Ballast {
             }
             if !self.is_waiting.swap(true, Relaxed) {
                 log::error!(
-                    "the disk of {} is completely full, so this node only serves reads. Delete files of other programs there",
+                    "the disk of {} is completely full, so this node only serves reads. Delete \
+                     files of other programs there",
                     self.meta.display()
                 );
             }

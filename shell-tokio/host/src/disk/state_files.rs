@@ -45,7 +45,9 @@ impl StateFiles {
         let bytes = disk::if_found(fs::read(&path)).map_err(startup_error(&path))?;
         bytes.map_or(Ok(KeyringFile::default()), |bytes| KeyringFile::decode(&bytes)).map_err(|reason| {
             StartupError::explained(format!(
-                "cannot read {}: {reason}. Move it aside, and start while another node runs: until that has sent its copy, this one accepts banned nodes. On a single node, also put your copies of the rotated keys into encryption_key",
+                "cannot read {}: {reason}. Move it aside, and start while another node runs: until \
+                 that has sent its copy, this one accepts banned nodes. On a single node, also put \
+                 your copies of the rotated keys into encryption_key",
                 path.display()
             ))
         })

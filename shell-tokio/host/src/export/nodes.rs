@@ -175,7 +175,8 @@ impl StoppedNodes {
         if nodes.replicas.is_empty() {
             let reasons = nodes.unusable.join("\n  ");
             return Err(format!(
-                "no database can be read; name a snapshot with --metadata, or another node\n  {reasons}"
+                "no database can be read; name a snapshot with --metadata, or another node\n  \
+                 {reasons}"
             ));
         }
         Ok(nodes)
@@ -191,7 +192,8 @@ impl StoppedNodes {
             Ok(file) => self.locks.extend(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 return Err(format!(
-                    "a running daemon uses {}; stop it first, or copy its objects with `mews backup`",
+                    "a running daemon uses {}; stop it first, or copy its objects with `mews \
+                     backup`",
                     dir.display()
                 ));
             }

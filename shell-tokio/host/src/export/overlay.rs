@@ -106,7 +106,8 @@ impl StorageBackend for Overlay {
         changes.len = changes.len.max(offset + data.len() as u64);
         if changes.pages.len() > PAGES_MAX {
             return Err(io::Error::other(
-                "its upgrade was interrupted, and is too large to finish in memory; export the snapshot from before the upgrade",
+                "its upgrade was interrupted, and is too large to finish in memory; export the \
+                 snapshot from before the upgrade",
             ));
         }
         Ok(())

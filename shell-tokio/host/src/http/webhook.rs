@@ -121,6 +121,7 @@ impl WebhookTarget {
 
 pub(crate) fn explain_missing_roots(reason: String) -> String {
     format!(
-        "no trusted certificates for webhooks with https: {reason}. Install ca-certificates, or set SSL_CERT_FILE to a PEM file"
+        "no trusted certificates for webhooks with https: {reason}. Install ca-certificates, or \
+         set SSL_CERT_FILE to a PEM file"
     )
 }

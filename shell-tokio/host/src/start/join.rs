@@ -60,7 +60,8 @@ pub(super) async fn begin_join<R: Runtime>(
     let Some(token) = options.token.as_ref().filter(|token| token.id() != joined) else {
         if joined.is_empty() && !meta.join(plan::LAYOUT_FILE).exists() {
             return Err(StartupError::explained(
-                "missing token: this node has not joined a cluster. Get one with `mews node invite`, or check --dir",
+                "missing token: this node has not joined a cluster. Get one with `mews node \
+                 invite`, or check --dir",
             ));
         }
         log::info!("this node has joined before, and keeps its name and role");
@@ -122,7 +123,8 @@ fn store_secrets(setup: &Setup, welcome: &Welcome) -> Result<(), StartupError> {
         || own_keys.any(|own| !welcome.has_key(own))
     {
         return Err(StartupError::explained(
-            "cannot join: the rpc_secret or encryption_key of this node is not that of the cluster. Remove both settings, and run the same command again",
+            "cannot join: the rpc_secret or encryption_key of this node is not that of the \
+             cluster. Remove both settings, and run the same command again",
         ));
     }
     write_if_changed(&meta.join(plan::RPC_SECRET), &identity::format_secret(secret))?;

@@ -228,7 +228,8 @@ impl StoreDir {
                 && file.public_address.is_none()
         }) {
             log::warn!(
-                "ignoring replication_factor = {}: the current layout has {copies}. To change it, run `mews layout config --replication-factor N`",
+                "ignoring replication_factor = {}: the current layout has {copies}. To change it, \
+                 run `mews layout config --replication-factor N`",
                 replication
             );
         }

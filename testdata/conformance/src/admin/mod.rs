@@ -45,7 +45,9 @@ fn send_request(
     let body = body.map(|body| body.to_string()).unwrap_or_default();
     let token = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
     let request = format!(
-        "{method} {target} HTTP/1.1\r\nHost: {}\r\n{}Content-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        "{method} {target} HTTP/1.1\r\n\
+         Host: {}\r\n{}Content-Length: {}\r\n\
+         Connection: close\r\n\r\n{body}",
         daemon.admin(),
         token.unwrap_or_default(),
         body.len()

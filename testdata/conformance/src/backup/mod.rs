@@ -228,7 +228,13 @@ fn files_of_an_ordinary_folder_get_the_default_retention() {
     bucket.enable_object_lock();
     let rule =
         "<Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>1</Days></DefaultRetention></Rule>";
-    bucket.configure("object-lock", &format!("<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</ObjectLockConfiguration>"));
+    bucket.configure(
+        "object-lock",
+        &format!(
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled>{rule}</\
+             ObjectLockConfiguration>"
+        ),
+    );
     write_photos(&photos);
     site.expect(&["restore", &photos, "--to", BUCKET, "--yes"], 0, "Copied 6 objects");
     assert!(bucket.send_ok("GET", ("a/b/c", "retention="), &[], b"").contains("GOVERNANCE"));

@@ -63,12 +63,14 @@ const SETTINGS: [(&str, &str, &str); 7] = [
     (
         "plain",
         "cors",
-        "<CORSConfiguration><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</AllowedOrigin></CORSRule></CORSConfiguration>",
+        "<CORSConfiguration><CORSRule><AllowedMethod>GET</AllowedMethod><AllowedOrigin>*</\
+         AllowedOrigin></CORSRule></CORSConfiguration>",
     ),
     (
         "plain",
         "website",
-        "<WebsiteConfiguration><IndexDocument><Suffix>start.html</Suffix></IndexDocument></WebsiteConfiguration>",
+        "<WebsiteConfiguration><IndexDocument><Suffix>start.html</Suffix></IndexDocument></\
+         WebsiteConfiguration>",
     ),
     (
         "plain",
@@ -83,17 +85,21 @@ const SETTINGS: [(&str, &str, &str); 7] = [
     (
         "versioned",
         "lifecycle",
-        "<LifecycleConfiguration><Rule><ID>old</ID><Filter/><Status>Enabled</Status><Expiration><Days>400</Days></Expiration></Rule></LifecycleConfiguration>",
+        "<LifecycleConfiguration><Rule><ID>old</ID><Filter/><Status>Enabled</Status><Expiration>\
+         <Days>400</Days></Expiration></Rule></LifecycleConfiguration>",
     ),
     (
         "versioned",
         "publicAccessBlock",
-        "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></PublicAccessBlockConfiguration>",
+        "<PublicAccessBlockConfiguration><BlockPublicAcls>true</BlockPublicAcls></\
+         PublicAccessBlockConfiguration>",
     ),
     (
         "locked",
         "object-lock",
-        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention><Mode>GOVERNANCE</Mode><Days>9</Days></DefaultRetention></Rule></ObjectLockConfiguration>",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+         <DefaultRetention><Mode>GOVERNANCE</Mode><Days>9</Days></DefaultRetention></Rule></\
+         ObjectLockConfiguration>",
     ),
 ];
 

@@ -123,7 +123,11 @@ impl Bucket<'_> {
 
     pub fn enable_object_lock(&self) {
         self.set_versioning("Enabled");
-        self.configure("object-lock", "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>");
+        self.configure(
+            "object-lock",
+            "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+             ObjectLockConfiguration>",
+        );
     }
 
     /// The parts may be small, and their numbers have gaps.

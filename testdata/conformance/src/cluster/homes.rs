@@ -74,7 +74,11 @@ fn botocore_gets_heartbeats_behind_a_slow_uplink() {
         let mut stream = TcpStream::connect(host).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
         let head = format!(
-            "PUT {target} HTTP/1.1\r\nHost: {host}\r\nContent-Length: {OBJECT_SIZE}\r\nConnection: close\r\nExpect: 100-continue\r\nUser-Agent: Botocore/1.40.0\r\n\r\n"
+            "PUT {target} HTTP/1.1\r\nHost: {host}\r\n\
+             Content-Length: {OBJECT_SIZE}\r\n\
+             Connection: close\r\nExpect: 100-continue\r\n\
+             User-Agent: Botocore/1.40.0\r\n\
+             \r\n"
         );
         stream.write_all(head.as_bytes()).expect("it reads");
         // The 25 bytes of the interim response, and a heartbeat.

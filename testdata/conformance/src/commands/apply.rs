@@ -168,7 +168,9 @@ fn apply_names_all_mistakes_before_it_changes_anything(binary: &Path) {
     let cli = &CliRunner::start(binary);
     let path = cli.daemon.dir().join("cluster.toml");
     let file = path.display().to_string();
-    let text = "[layout]\nprimary_zone = 'moon'\n[keys.camera]\n[buckets.Photos]\npublic.prefixes = ['shared/*']";
+    let text = "[layout]\nprimary_zone = 'moon'\n\
+                [keys.camera]\n[buckets.Photos]\n\
+                public.prefixes = ['shared/*']";
     fs::write(&path, text).expect("written");
     for part in ["`moon` cannot be the primary", "bucket Photos: ", "shared/* is taken literally"] {
         cli.expect_err(&["apply", "-f", &file, "--diff"], 2, part);

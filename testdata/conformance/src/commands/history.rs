@@ -26,7 +26,9 @@ fn the_log_and_the_history_name_who_did_what(binary: &Path) {
     let host = cli.daemon.s3();
     let len = body.len();
     let fields = format!(
-        "Host: {host}\r\nContent-Length: {len}\r\nContent-MD5: Z1M0pr1o0b5Xy2J3ArnG9Q==\r\nX-Forwarded-For: 192.0.2.7"
+        "Host: {host}\r\nContent-Length: {len}\r\n\
+         Content-MD5: Z1M0pr1o0b5Xy2J3ArnG9Q==\r\n\
+         X-Forwarded-For: 192.0.2.7"
     );
     let mut connection = RawConnection::connect(host);
     connection.send(format!("POST {target} HTTP/1.1\r\n{fields}\r\n\r\n{body}").as_bytes());

@@ -69,7 +69,8 @@ fn import_minio_needs_both_credentials(binary: &Path) {
 fn keys_are_deleted_permanently_after_confirmation(binary: &Path) {
     let cli = &CliRunner::start(binary);
     cli.run_ok(&["key", "import", "AKIAIOSFODNN7EXAMPLE", "a-foreign-secret", "--name", "foreign"]);
-    let whole = "no access key has the exact name fore. Destructive commands need the full name; did you mean foreign?";
+    let whole = "no access key has the exact name fore. Destructive commands need the full name; \
+                 did you mean foreign?";
     cli.expect_err(&["key", "delete", "fore", "--yes"], 1, whole);
     cli.expect_err(&["key", "delete", "foreign"], 2, "add --yes to confirm");
     cli.expect(&["key", "delete", "foreign", "--yes"], "(foreign).");

@@ -184,7 +184,8 @@ fn a_single_node_deletes_versions_under_object_lock_right_after_a_restart(binary
     );
     configure(
         "?object-lock=",
-        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></ObjectLockConfiguration>",
+        "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled></\
+         ObjectLockConfiguration>",
     );
     let version = cli.send_ok("PUT", "k", &[], b"x").expect("a version");
     cli.daemon.restart();

@@ -115,7 +115,8 @@ fn upload_multipart(
     };
     let etag = part.header("etag").expect("a part has an entity tag");
     let list = format!(
-        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></CompleteMultipartUpload>"
+        "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part></\
+         CompleteMultipartUpload>"
     );
     let response = client.send("POST", &format!("{name}?uploadId={id}"), &[], list.as_bytes());
     (Some(blob), expect_status(response, 200).is_some(), at)

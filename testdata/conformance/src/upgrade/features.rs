@@ -127,7 +127,9 @@ impl BucketClient<'_> {
         let host = self.daemon.s3();
         let length = body.len();
         let head = format!(
-            "{method} {target} HTTP/1.1\r\nHost: {host}\r\n{lines}{digest}Content-Length: {length}\r\nConnection: close\r\n\r\n"
+            "{method} {target} HTTP/1.1\r\n\
+             Host: {host}\r\n{lines}{digest}Content-Length: {length}\r\n\
+             Connection: close\r\n\r\n"
         );
         let mut conn = RawConnection::connect(self.daemon.s3());
         conn.send(&[head.as_bytes(), body].concat());
@@ -324,7 +326,8 @@ fn verify_policy(bucket: &BucketClient<'_>) {
 }
 
 fn store_lifecycle(bucket: &BucketClient<'_>) {
-    let rule = "<Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter><Expiration><Days>7</Days></Expiration>";
+    let rule = "<Status>Enabled</Status><Filter><Prefix>tmp/</Prefix></Filter><Expiration><Days>7</\
+                Days></Expiration>";
     bucket.put(
         "?lifecycle=",
         format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>"),

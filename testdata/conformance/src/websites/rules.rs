@@ -8,19 +8,19 @@ use crate::{daemon::Daemon, signed};
 /// The query of a bucket's website settings.
 const WEBSITE_QUERY: &str = "?website=";
 
-const DOCUMENTS: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument><ErrorDocument><Key>404.html</Key></ErrorDocument>";
+const DOCUMENTS: &str = "<IndexDocument><Suffix>index.html</Suffix></IndexDocument><ErrorDocument>\
+     <Key>404.html</Key></ErrorDocument>";
 
-const ROUTING_RULES: &str = "<RoutingRules>\
-    <RoutingRule><Condition><KeyPrefixEquals>old/</KeyPrefixEquals></Condition>\
-        <Redirect><ReplaceKeyPrefixWith>blog/</ReplaceKeyPrefixWith></Redirect></RoutingRule>\
-    <RoutingRule><Condition><KeyPrefixEquals>bare</KeyPrefixEquals></Condition>\
-        <Redirect><ReplaceKeyPrefixWith/><HttpRedirectCode>307</HttpRedirectCode></Redirect></RoutingRule>\
-    <RoutingRule><Condition><KeyPrefixEquals>app/</KeyPrefixEquals>\
-        <HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition>\
-        <Redirect><ReplaceKeyWith>app/start.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode></Redirect></RoutingRule>\
-    <RoutingRule><Condition><KeyPrefixEquals>moved/</KeyPrefixEquals></Condition>\
-        <Redirect><HostName>www.example.org</HostName><Protocol>https</Protocol></Redirect></RoutingRule>\
-    </RoutingRules>";
+const ROUTING_RULES: &str = "<RoutingRules><RoutingRule><Condition><KeyPrefixEquals>old/</\
+     KeyPrefixEquals></Condition><Redirect><ReplaceKeyPrefixWith>blog/</ReplaceKeyPrefixWith></\
+     Redirect></RoutingRule><RoutingRule><Condition><KeyPrefixEquals>bare</KeyPrefixEquals></\
+     Condition><Redirect><ReplaceKeyPrefixWith/><HttpRedirectCode>307</HttpRedirectCode></Redirect>\
+     </RoutingRule><RoutingRule><Condition><KeyPrefixEquals>app/</KeyPrefixEquals>\
+     <HttpErrorCodeReturnedEquals>404</HttpErrorCodeReturnedEquals></Condition><Redirect>\
+     <ReplaceKeyWith>app/start.html</ReplaceKeyWith><HttpRedirectCode>200</HttpRedirectCode></\
+     Redirect></RoutingRule><RoutingRule><Condition><KeyPrefixEquals>moved/</KeyPrefixEquals></\
+     Condition><Redirect><HostName>www.example.org</HostName><Protocol>https</Protocol></Redirect>\
+     </RoutingRule></RoutingRules>";
 
 test_both_daemons! {
     routing_rules_are_followed,

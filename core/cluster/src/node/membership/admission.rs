@@ -81,7 +81,9 @@ impl Membership {
         let level = peer.level?;
         let required = self.required_level;
         let advice = if level < Level::OLDEST_PEER {
-            "which cannot share a cluster with later releases; stop all nodes, upgrade them, then start them".to_owned()
+            "which cannot share a cluster with later releases; stop all nodes, upgrade them, then \
+             start them"
+                .to_owned()
         } else {
             format!("but this cluster needs {} or later; upgrade it first", required.release())
         };

@@ -315,7 +315,9 @@ impl Membership {
         let entry = self.peers.entry(peer).or_default();
         if entry.foreign_cluster.replace(theirs).is_none() {
             log::error!(
-                "node {peer} belongs to another cluster ({theirs}, not {ours}), and clusters cannot be merged. To move it to this cluster, stop it and empty its metadata and data directories. Otherwise, remove its address from the configuration"
+                "node {peer} belongs to another cluster ({theirs}, not {ours}), and clusters \
+                 cannot be merged. To move it to this cluster, stop it and empty its metadata and \
+                 data directories. Otherwise, remove its address from the configuration"
             );
         }
         entry.backoff.retry_at = now.mono.after(FOREIGN_PEER_BACKOFF);
@@ -390,7 +392,8 @@ impl Membership {
             let span = crate::problem::format_duration(skew.unsigned_abs() / 1000);
             let which = if skew > 0 { "ahead of" } else { "behind" };
             log::warn!(
-                "the clock of node {peer} is {span} {which} the clock of this node; run NTP on both. For concurrent writes to an object, the node whose clock is ahead wins"
+                "the clock of node {peer} is {span} {which} the clock of this node; run NTP on \
+                 both. For concurrent writes to an object, the node whose clock is ahead wins"
             );
         }
     }

@@ -99,7 +99,8 @@ impl Membership {
         {
             mtu.segment_size = Some(size);
             log::warn!(
-                "connections to node {} stall after the handshake, as if the path dropped large packets (MTU black hole); trying TCP segments of {size} bytes",
+                "connections to node {} stall after the handshake, as if the path dropped large \
+                 packets (MTU black hole); trying TCP segments of {size} bytes",
                 link.peer
             );
         }

@@ -78,7 +78,8 @@ impl Membership {
             since
         } else {
             log::warn!(
-                "node {id} and this node differ in a recovery of the layout, so they exchange no data; see `mews status`"
+                "node {id} and this node differ in a recovery of the layout, so they exchange no \
+                 data; see `mews status`"
             );
             now.mono
         };

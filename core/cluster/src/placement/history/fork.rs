@@ -54,13 +54,15 @@ pub struct Resolution {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForkError {
     #[error(
-        "node {0} is down, or has no role on any side; name a running node with a role on the side that continues"
+        "node {0} is down, or has no role on any side; name a running node with a role on the side \
+         that continues"
     )]
     NoSide(NodeId),
     #[error("too few nodes would be left on that side: {0}")]
     Layout(ApplyError),
     #[error(
-        "the other side is at layout version {0}, too far ahead; apply further layouts on the side that continues, then retry"
+        "the other side is at layout version {0}, too far ahead; apply further layouts on the side \
+         that continues, then retry"
     )]
     FarAhead(u64),
 }

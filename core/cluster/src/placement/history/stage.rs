@@ -46,7 +46,8 @@ pub enum ApplyError {
     },
     /// Too many versions are in force; see [`ACTIVE_MAX`].
     #[error(
-        "{ACTIVE_MAX} layout versions are already active; wait for the layout change, or run `mews layout skip-dead-nodes`"
+        "{ACTIVE_MAX} layout versions are already active; wait for the layout change, or run `mews \
+         layout skip-dead-nodes`"
     )]
     InTransition,
     /// The staged changes or the present layout have changed since the draft was computed.
@@ -65,7 +66,8 @@ pub enum StageError {
     NoRole(NodeId),
     /// The node has a role in a version in force. Drain or replace it first.
     #[error(
-        "node {0} has a role in an active layout; drain or replace it first, and wait until this is complete"
+        "node {0} has a role in an active layout; drain or replace it first, and wait until this \
+         is complete"
     )]
     InUse(NodeId),
     /// The number of partitions cannot change after the first layout.

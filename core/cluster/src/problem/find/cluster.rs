@@ -52,14 +52,24 @@ fn find_no_quorum(status: &Status, availability: Availability) -> Option<Problem
             return code::NO_QUORUM.report(Subject::Cluster, seen, advice);
         }
         if status.fork.is_some() {
-            let seen = format!("This side of the fork has too few nodes to serve {percent} % of the data.");
-            return code::NO_QUORUM.report(Subject::Cluster, seen, "Start its other nodes, or end the fork.");
+            let seen = format!(
+                "This side of the fork has too few nodes to serve {percent} % of the data."
+            );
+            return code::NO_QUORUM.report(
+                Subject::Cluster,
+                seen,
+                "Start its other nodes, or end the fork.",
+            );
         }
         let down = format_ids(&down);
         code::NO_QUORUM.report(
             Subject::Cluster,
             format!("This node reaches too few nodes to serve {percent} % of the data."),
-            format!("First look at {down}: start nodes that are off. If they are running, only the network is cut, so repair that. Use `mews layout recover` only for machines that you know to be destroyed."),
+            format!(
+                "First look at {down}: start nodes that are off. If they are running, only the \
+                 network is cut, so repair that. Use `mews layout recover` only for machines that \
+                 you know to be destroyed."
+            ),
         )
     })
 }
@@ -114,7 +124,8 @@ fn find_staged_layout(status: &Status) -> Option<Problem> {
         && roles.values().filter(|role| role.capacity.is_some()).count() > 1;
     let advice = match spreads_one_copy {
         true => {
-            "They would spread the only copy over several machines. Let a third node join, or set `mews layout config --replication-factor` before `mews layout apply`."
+            "They would spread the only copy over several machines. Let a third node join, or set \
+             `mews layout config --replication-factor` before `mews layout apply`."
         }
         false => "Check them with `mews layout plan`, then run `mews layout apply`.",
     };
@@ -132,7 +143,8 @@ fn find_blocked_layout(status: &Status) -> Option<Problem> {
         code::BLOCKED_LAYOUT.report(
             Subject::Cluster,
             format!("The layout change is waiting for nodes that are down: {}.", format_ids(&down)),
-            "Start them. Use `mews layout skip-dead-nodes` only for machines that you know to be destroyed.",
+            "Start them. Use `mews layout skip-dead-nodes` only for machines that you know to be \
+             destroyed.",
         )
     })
 }

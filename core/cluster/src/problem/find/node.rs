@@ -65,20 +65,29 @@ impl CheckedNode<'_> {
             let days = away / 1000 / DAY_SECONDS;
             let seen = match days {
                 0 => format!("{name} is down, or this node cannot reach it."),
-                _ => format!("{name} has been down for more than {days} d. Until it is back, records of deleted objects take space on the other nodes."),
+                _ => format!(
+                    "{name} has been down for more than {days} d. Until it is back, records of \
+                     deleted objects take space on the other nodes."
+                ),
             };
             // Not on the cut-off side of a partition, and not if it has the only copies.
             let is_replaceable =
                 days > 0 && self.has_all_data && status.history.role(node.id).is_some();
             let advice = match is_replaceable {
-                true => format!("Start or reconnect it. If it is permanently lost, replace it with `mews node replace {name} NEW`."),
+                true => format!(
+                    "Start or reconnect it. If it is permanently lost, replace it with `mews node \
+                     replace {name} NEW`."
+                ),
                 false => "Start or reconnect it.".to_owned(),
             };
             let advice = advice + &super::describe_attempts(&node.dial_errors);
             // A node outlives its data disks, but not this one.
             let disk = node.find_faulty_metadata_disk();
             let (seen, advice) = match disk.and_then(|disk| describe_state(name, disk)) {
-                Some(last) => (format!("{seen} Its last report: {}", last.seen), format!("Check that disk first. {advice}")),
+                Some(last) => (
+                    format!("{seen} Its last report: {}", last.seen),
+                    format!("Check that disk first. {advice}"),
+                ),
                 None => (seen, advice),
             };
             code::NODE_DOWN.report(Subject::Node, seen, advice).since(node.last_seen)
@@ -94,23 +103,34 @@ impl CheckedNode<'_> {
     fn find_held_rows(&self) -> Option<Problem> {
         let name = &self.name;
         let rows = self.node.unconfirmed_rows;
-        (rows > 0).then(|| code::HELD_ROWS.report(
-            Subject::Node,
-            format!("{name} has {rows} rows that exist on no other node: written during a network partition, or lost or deleted elsewhere since."),
-            format!("`mews node held --node {name}` lists them. `mews repair hand-over --node {name}` publishes them; `mews node confirm deletion --node {name}` discards them. Keep it running until then."),
-        ))
+        (rows > 0).then(|| {
+            code::HELD_ROWS.report(
+                Subject::Node,
+                format!(
+                    "{name} has {rows} rows that exist on no other node: written during a network \
+                     partition, or lost or deleted elsewhere since."
+                ),
+                format!(
+                    "`mews node held --node {name}` lists them. `mews repair hand-over --node \
+                     {name}` publishes them; `mews node confirm deletion --node {name}` discards \
+                     them. Keep it running until then."
+                ),
+            )
+        })
     }
 
     fn find_damaged_rows(&self) -> Option<Problem> {
         let name = &self.name;
         let rows = self.node.damaged_rows;
         (rows > 0).then(|| {
-            let seen =
-                format!("{name} has {rows} damaged rows without a replica. Objects may be unreadable.");
+            let seen = format!(
+                "{name} has {rows} damaged rows without a replica. Objects may be unreadable."
+            );
             let advice = format!(
-                "Its log and `mews lost` name them. Upload those objects again or restore a snapshot, \
-                 then run `mews repair tables --node {name}`. If rows remain and all nodes are up, stop \
-                 this one, run `mewsd salvage` with its --dir or --config, and start it again."
+                "Its log and `mews lost` name them. Upload those objects again or restore a \
+                 snapshot, then run `mews repair tables --node {name}`. If rows remain and all \
+                 nodes are up, stop this one, run `mewsd salvage` with its --dir or --config, and \
+                 start it again."
             );
             code::DAMAGED_ROWS.report(Subject::Node, seen, advice)
         })
@@ -129,11 +149,14 @@ impl CheckedNode<'_> {
                 "Add it to encryption_key; `mews encryption status` shows which nodes have it.",
             ));
         }
-        status.lacks_key(node).then(|| code::DIFFERENT_KEYS.report(
-            Subject::Node,
-            format!("{name} cannot read objects that other nodes encrypt."),
-            "Set the same encryption_key on all nodes; the first node may have it in meta/encryption_key.",
-        ))
+        status.lacks_key(node).then(|| {
+            code::DIFFERENT_KEYS.report(
+                Subject::Node,
+                format!("{name} cannot read objects that other nodes encrypt."),
+                "Set the same encryption_key on all nodes; the first node may have it in \
+                 meta/encryption_key.",
+            )
+        })
     }
 
     fn find_unfinished_drain(&self) -> Option<Problem> {
@@ -145,8 +168,12 @@ impl CheckedNode<'_> {
         if !keys.is_empty() {
             return Some(code::UNSHARED_KEY.report(
                 Subject::Node,
-                format!("Only {name} has the key {}, which encrypted objects may need.", format_keys(&keys)),
-                "Before you shut it down, add its key to encryption_key on the other nodes; it may be in meta/encryption_key.",
+                format!(
+                    "Only {name} has the key {}, which encrypted objects may need.",
+                    format_keys(&keys)
+                ),
+                "Before you shut it down, add its key to encryption_key on the other nodes; it may \
+                 be in meta/encryption_key.",
             ));
         }
         let (seen, advice) = match node.up {
@@ -210,7 +237,10 @@ impl CheckedNode<'_> {
         Some(code::FAILED_BLOCKS.report(
             Subject::Node,
             format!("{name} could not fetch {failed} blocks, and retries."),
-            format!("`mews block list-errors --node {name}` shows why, and `mews lost` lists the objects that cannot be read."),
+            format!(
+                "`mews block list-errors --node {name}` shows why, and `mews lost` lists the \
+                 objects that cannot be read."
+            ),
         ))
     }
 
@@ -249,11 +279,16 @@ impl CheckedNode<'_> {
     fn find_unwritable_disk(&self) -> Option<Problem> {
         let name = &self.name;
         let count = self.node.condition.unwritable;
-        (self.node.up && self.node.disks.is_empty() && count > 0).then(|| code::DISK_UNWRITABLE.report(
-            Subject::Disk(String::new()),
-            format!("{count} directories of {name} are not writable: the disk is read-only or failing."),
-            format!("See the log of {name}."),
-        ))
+        (self.node.up && self.node.disks.is_empty() && count > 0).then(|| {
+            code::DISK_UNWRITABLE.report(
+                Subject::Disk(String::new()),
+                format!(
+                    "{count} directories of {name} are not writable: the disk is read-only or \
+                     failing."
+                ),
+                format!("See the log of {name}."),
+            )
+        })
     }
 
     fn find_failed_requests(&self) -> Option<Problem> {

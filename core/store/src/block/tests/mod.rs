@@ -250,7 +250,8 @@ fn open_fails_if_a_data_directory_lacks_its_marker() {
     let error = reopen(vec![data_dir("/mnt/a", 1), data_dir("/mnt/b", 1)], true).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "data directory /mnt/b has no marker file. Check that its disk is mounted. For a new, empty directory, create the file /mnt/b/mews-marker, then start again"
+        "data directory /mnt/b has no marker file. Check that its disk is mounted. For a new, \
+         empty directory, create the file /mnt/b/mews-marker, then start again"
     );
     disk.create_dir("/mnt/b").unwrap();
     disk.create("/mnt/b/mews-marker", b"").unwrap();
