@@ -2,7 +2,7 @@
 
 use mews_admin_api::api::AliasRequest;
 use mews_base::id::BucketId;
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::bucket::{alias, name};
 
 use crate::{error::AdminError, row};
@@ -21,25 +21,21 @@ fn parse_alias_request(
     }
 }
 
-pub(super) async fn add(cx: Cx, view: &View, body: AliasRequest) -> Result<BucketId, AdminError> {
+pub(super) async fn add(cx: &Cx, body: AliasRequest) -> Result<BucketId, AdminError> {
     let (id, name, key) = parse_alias_request(body)?;
     name::check(&name)?;
     match key {
-        Some(key) => alias::add_local(cx, view, id, &key, &name).await?,
-        None => alias::add_global(cx, view, id, &name).await?,
+        Some(key) => alias::add_local(cx, id, &key, &name).await?,
+        None => alias::add_global(cx, id, &name).await?,
     }
     Ok(id)
 }
 
-pub(super) async fn remove(
-    cx: Cx,
-    view: &View,
-    body: AliasRequest,
-) -> Result<BucketId, AdminError> {
+pub(super) async fn remove(cx: &Cx, body: AliasRequest) -> Result<BucketId, AdminError> {
     let (id, name, key) = parse_alias_request(body)?;
     match key {
-        Some(key) => alias::remove_local(cx, view, id, &key, &name).await?,
-        None => alias::remove_global(cx, view, id, &name).await?,
+        Some(key) => alias::remove_local(cx, id, &key, &name).await?,
+        None => alias::remove_global(cx, id, &name).await?,
     }
     Ok(id)
 }

@@ -5,7 +5,7 @@
 
 use mews_admin_api::call::Call;
 use mews_base::{date, id::Tenant, time::Timestamp};
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_domain::bucket::find::RowSource;
 use mews_store::{
     Table,
@@ -120,8 +120,7 @@ impl AdminPrincipal {
 
 /// Authorizes a request whose token covers `name`: a call, or [`METRICS_SCOPE`].
 pub(super) async fn authorize_request(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tokens: &Tokens,
     authorization: Option<&[u8]>,
     name: &str,
@@ -144,10 +143,9 @@ pub(super) async fn authorize_request(
         ));
     };
     let Some(id) = parse_token_id(token) else { return Err(invalid_token()) };
-    let row = verify_token(cx, view, tokens, id, name, |row| {
-        constant_time_eq(&row.hash, &hash_token(token))
-    })
-    .await?;
+    let row =
+        verify_token(cx, tokens, id, name, |row| constant_time_eq(&row.hash, &hash_token(token)))
+            .await?;
     cx.set_tenant(Tenant::of(id));
     Ok(AdminPrincipal::StoredToken(id.to_owned(), Box::new(row)))
 }
@@ -155,56 +153,54 @@ pub(super) async fn authorize_request(
 /// Finds the token with this ID, if it covers `name` at this time. `is_proven` tells whether the request has proven that
 /// it knows the token.
 pub(super) async fn verify_token(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tokens: &Tokens,
     id: &str,
     name: &str,
     is_proven: impl Fn(&AdminTokenRow) -> bool,
 ) -> Result<AdminTokenRow, AdminError> {
+    let view = cx.view();
     if !is_token_id(id) {
         return Err(invalid_token());
     }
     let now = cx.now().wall;
-    let own = read_effective_row(cx, view, tokens, id, RowSource::Local).await?;
+    let own = read_effective_row(cx, tokens, id, RowSource::Local).await?;
     let checked = check_token_row(own, &is_proven, name, now);
     // This node's copy may be outdated: it may lack a new token, or a deletion.
     let is_trusted = checked.is_ok() && view.has_role() && !view.may_lack_revocations();
     if is_trusted || quorum::has_single_full_copy(view) || view.ring.version() == 0 {
         return checked;
     }
-    let confirmed = read_effective_row(cx, view, tokens, id, RowSource::Quorum).await?;
+    let confirmed = read_effective_row(cx, tokens, id, RowSource::Quorum).await?;
     check_token_row(confirmed, &is_proven, name, now)
 }
 
 /// The row of a token. That of a session has the limits of its parent.
 async fn read_effective_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tokens: &Tokens,
     id: &str,
     source: RowSource,
 ) -> Result<Option<AdminTokenRow>, AdminError> {
-    let Some(row) = read_row(cx, view, id, source).await? else { return Ok(None) };
+    let Some(row) = read_row(cx, id, source).await? else { return Ok(None) };
     Ok(match &row.parent {
         None => Some(row),
         Some(TokenParent::Configured(hash)) => {
             (tokens.hash_admin(&row.hash) == Some(*hash)).then_some(row)
         }
         Some(TokenParent::Stored(id)) => {
-            let parent = read_row(cx, view, id, source).await?;
+            let parent = read_row(cx, id, source).await?;
             parent.map(|parent| row.limit_to(&parent))
         }
     })
 }
 
 async fn read_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     source: RowSource,
 ) -> Result<Option<AdminTokenRow>, AdminError> {
-    let value = source.get(cx, view, Table::AdminToken, id.into()).await?;
+    let value = source.get(cx, Table::AdminToken, id.into()).await?;
     Ok(value.map(|value| table::decode(Table::AdminToken, &value)).transpose()?)
 }
 

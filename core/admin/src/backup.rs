@@ -13,7 +13,6 @@ use mews_cluster::{
     problem::{Problem, Subject, code, format_duration},
     quorum,
     task::{Cx, Reason},
-    view::View,
 };
 use mews_domain::{
     self as domain,
@@ -51,8 +50,8 @@ fn describe_backup(name: &str, report: &BackupReport, now: Timestamp) -> api::Ba
     }
 }
 
-pub(super) async fn list(cx: Cx, view: &View) -> Result<Vec<api::BackupResp>, AdminError> {
-    let reports = backup::list_reports(cx, view, RowSource::Quorum).await?;
+pub(super) async fn list(cx: &Cx) -> Result<Vec<api::BackupResp>, AdminError> {
+    let reports = backup::list_reports(cx, RowSource::Quorum).await?;
     Ok(describe_backups(&reports, cx.now().wall))
 }
 
@@ -74,13 +73,12 @@ fn check_request(request: &ReportBackupRequest) -> Result<(), AdminError> {
 }
 
 pub(super) async fn report(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     request: ReportBackupRequest,
 ) -> Result<api::BackupResp, AdminError> {
     check_request(&request)?;
-    let reports = backup::list_reports(cx, view, RowSource::Quorum).await?;
+    let reports = backup::list_reports(cx, RowSource::Quorum).await?;
     let known = reports.iter().find(|(name, _)| *name == request.name).map(|(_, report)| report);
     if known.is_none() && reports.len() >= BACKUPS_MAX {
         return Err(AdminError::invalid(format!(
@@ -88,7 +86,7 @@ pub(super) async fn report(
              backup forget NAME`"
         )));
     }
-    let token = choose_token(cx, view, principal, &request.name, known).await?;
+    let token = choose_token(cx, principal, &request.name, known).await?;
     let now = cx.now().wall;
     let mut written = None::<(Stamp, BackupReport)>;
     let change = |row: &mut SettingRow| {
@@ -107,15 +105,14 @@ pub(super) async fn report(
         }
         Ok(())
     };
-    edit_report(cx, view, &request.name, change).await?;
+    edit_report(cx, &request.name, change).await?;
     let (_, report) = written.expect("a row is changed before it is written");
     Ok(describe_backup(&request.name, &report, now))
 }
 
 /// The token to which a name belongs after a report. An administrator's run by hand does not take it from a timer.
 async fn choose_token(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     name: &str,
     known: Option<&BackupReport>,
@@ -125,7 +122,7 @@ async fn choose_token(
         return Ok(own);
     };
     if let Some(id) = holder {
-        let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, view, id.as_bytes()).await?;
+        let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, id.as_bytes()).await?;
         if row.is_none_or(|row| row.deleted || row.is_expired(cx.now().wall)) {
             return Ok(own);
         }
@@ -160,7 +157,7 @@ fn add_run(
     report
 }
 
-pub(super) async fn forget(cx: Cx, view: &View, name: &str) -> Result<api::Nothing, AdminError> {
+pub(super) async fn forget(cx: &Cx, name: &str) -> Result<api::Nothing, AdminError> {
     let now = cx.now().wall;
     let mut is_known = false;
     let change = |row: &mut SettingRow| {
@@ -168,28 +165,26 @@ pub(super) async fn forget(cx: Cx, view: &View, name: &str) -> Result<api::Nothi
         row.document.set(None, now);
         Ok(())
     };
-    edit_report(cx, view, name, change).await?;
+    edit_report(cx, name, change).await?;
     let message = format!("no backup has the name `{name}`; see `mews backup list`");
     is_known.then_some(api::Nothing).ok_or_else(|| AdminError::not_found("NoSuchBackup", message))
 }
 
 async fn edit_report(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     name: &str,
     change: impl FnMut(&mut SettingRow) -> Result<(), AdminError>,
 ) -> Result<(), AdminError> {
     let or_empty = |row: Option<SettingRow>| Ok(row.unwrap_or_default());
-    let edited = quorum::edit_row(cx, view, &backup::row_key(name), or_empty, change).await?;
+    let edited = quorum::edit_row(cx, &backup::row_key(name), or_empty, change).await?;
     edited.map(drop).ok_or_else(|| domain::Error::Contended(name.to_owned()).into())
 }
 
 /// The status with the problems of overdue backups, and the reports. Reads this node's copy, so it needs no quorum.
 pub(super) async fn read_status_with_backups(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
 ) -> Result<(Status, BackupReports), AdminError> {
-    let read = Box::pin(backup::list_reports(cx, view, RowSource::Local));
+    let read = Box::pin(backup::list_reports(cx, RowSource::Local));
     let timeout = cx.sleep(LOCAL_READ_TIMEOUT, Reason("the reports of backups are being read"));
     let reports = match either(read, timeout).await {
         Either::Left(reports) => reports.map_err(|error| error.to_string()),

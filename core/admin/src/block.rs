@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mews_admin_api::api::{self, BlockRequest, PURGE_MAX, PurgeRequest, RetryRequest};
 use mews_base::id::Hash;
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_job::block::{
     inspect,
     purge::{self, Survival},
@@ -20,19 +20,18 @@ fn parse_hash(text: &str) -> Result<Hash, AdminError> {
     })
 }
 
-pub(super) async fn list_errors(
-    cx: Cx,
-    view: &View,
-) -> Result<Vec<api::BlockErrorResp>, AdminError> {
+pub(super) async fn list_errors(cx: &Cx) -> Result<Vec<api::BlockErrorResp>, AdminError> {
     let mut all = Vec::new();
     let mut after = None;
     // Bounds the memory of the response.
     while all.len() < 10 * inspect::ERRORS_PER_PAGE {
-        let page = inspect::list_errors(cx, view, after).await?;
+        let page = inspect::list_errors(cx, after).await?;
         let Some((last, _)) = page.last() else { break };
         after = Some(*last);
-        for (block, row) in page.into_iter().filter(|(block, _)| inspect::is_held(view, *block)) {
-            let refs = inspect::read_info(cx, view, block).await?.refs;
+        for (block, row) in
+            page.into_iter().filter(|(block, _)| inspect::is_held(cx.view(), *block))
+        {
+            let refs = inspect::read_info(cx, block).await?.refs;
             all.push(describe_error(cx, block, refs, &row));
         }
     }
@@ -40,7 +39,7 @@ pub(super) async fn list_errors(
 }
 
 fn describe_error(
-    cx: Cx,
+    cx: &Cx,
     block: Hash,
     refs: Option<u64>,
     row: &BlockErrorRow,
@@ -57,11 +56,10 @@ fn describe_error(
 }
 
 pub(super) async fn get_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: BlockRequest,
 ) -> Result<api::LocalGetBlockInfoResponse, AdminError> {
-    let info = inspect::read_info(cx, view, parse_hash(&request.block_hash)?).await?;
+    let info = inspect::read_info(cx, parse_hash(&request.block_hash)?).await?;
     if info.refs.is_none() && info.referrers.is_empty() && !info.has_file {
         let message = format!("this node has no record of block {}", info.block);
         return Err(AdminError::not_found("NoSuchBlock", message));
@@ -86,19 +84,18 @@ pub(super) async fn get_info(
 }
 
 pub(super) async fn retry_fetches(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: RetryRequest,
 ) -> Result<api::LocalRetryBlockResyncResponse, AdminError> {
     if request.all != request.block_hashes.is_empty() {
         return Err(AdminError::invalid("use either `all` or `blockHashes`"));
     }
     let count = if request.all {
-        inspect::retry_all(cx, view).await?
+        inspect::retry_all(cx).await?
     } else {
         let hashes: Vec<Hash> =
             request.block_hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
-        inspect::queue_retry(cx, view, &hashes).await?;
+        inspect::queue_retry(cx, &hashes).await?;
         hashes.len() as u64
     };
     Ok(api::LocalRetryBlockResyncResponse { count })
@@ -108,17 +105,13 @@ pub(super) async fn retry_fetches(
 const PREVIEW_NAMES_MAX: usize = 500;
 
 /// The blocks of the request. Fails unless all of them are lost for certain.
-async fn check_lost(
-    cx: Cx,
-    view: &View,
-    PurgeRequest(hashes): PurgeRequest,
-) -> Result<Vec<Hash>, AdminError> {
+async fn check_lost(cx: &Cx, PurgeRequest(hashes): PurgeRequest) -> Result<Vec<Hash>, AdminError> {
     if hashes.is_empty() || hashes.len() > PURGE_MAX {
         return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
     }
     let blocks: Vec<Hash> = hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
     for block in &blocks {
-        let message = match purge::find_survival(cx, view, *block).await {
+        let message = match purge::find_survival(cx, *block).await {
             None => continue,
             Some(Survival::Sound(node)) => format!(
                 "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To \
@@ -142,14 +135,13 @@ async fn check_lost(
 }
 
 pub(super) async fn preview_purge(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: PurgeRequest,
 ) -> Result<api::LocalPreviewPurgeBlocksResponse, AdminError> {
     let mut names = BTreeSet::new();
     let mut more = false;
-    for block in check_lost(cx, view, request).await? {
-        let (counts, found) = purge::preview_purge(cx, view, block).await?;
+    for block in check_lost(cx, request).await? {
+        let (counts, found) = purge::preview_purge(cx, block).await?;
         more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
         names.extend(found.iter().map(ToString::to_string));
         if names.len() > PREVIEW_NAMES_MAX {
@@ -161,17 +153,16 @@ pub(super) async fn preview_purge(
 }
 
 pub(super) async fn purge_blocks(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: PurgeRequest,
 ) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
-    let blocks = check_lost(cx, view, request).await?;
+    let blocks = check_lost(cx, request).await?;
     let mut objects = 0;
     let mut uploads = 0;
     let mut unknown = 0;
     let mut more = false;
     for block in &blocks {
-        let purged = purge::purge_block(cx, view, *block).await?;
+        let purged = purge::purge_block(cx, *block).await?;
         objects += purged.objects;
         uploads += purged.uploads;
         unknown += purged.unknown;

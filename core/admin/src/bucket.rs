@@ -75,12 +75,11 @@ fn describe_cors_rule(rule: &CorsRule) -> api::CorsRuleResponse {
 }
 
 pub(super) async fn list(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     page: Pagination,
 ) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
-    let buckets = bucket::list_all(cx, view).await?;
-    let keys = key::list_all(cx, view).await?;
+    let buckets = bucket::list_all(cx).await?;
+    let keys = key::list_all(cx).await?;
     let keys = group_by_bucket(&keys);
     let line = |(id, bucket): (&BucketId, &BucketRow)| {
         let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
@@ -95,62 +94,58 @@ pub(super) async fn list(
             created: date::to_iso8601(bucket.created),
             global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
             local_aliases: local.collect(),
-            public_access: Some(describe_public_access(view, bucket)),
+            public_access: Some(describe_public_access(cx.view(), bucket)),
         }
     };
     Ok(page.select(buckets.iter()).map(line).collect())
 }
 
 pub(super) async fn list_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     page: Pagination,
 ) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
-    let buckets = bucket::list_all(cx, view).await?;
-    let keys = key::list_all(cx, view).await?;
+    let buckets = bucket::list_all(cx).await?;
+    let keys = key::list_all(cx).await?;
     let mut keys = group_by_bucket(&keys);
     let mut infos = Vec::new();
     for (id, bucket) in page.select(buckets.iter()) {
-        infos.push(build_info(cx, view, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
+        infos.push(build_info(cx, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
     }
     Ok(infos)
 }
 
 pub(super) async fn get(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     query: &AdminQuery,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
     let id = match query.one_of(&["id", "globalAlias", "search"])? {
         ("id", id) => row::parse_bucket_id(id)?,
-        ("globalAlias", name) => bucket::resolve_alias(cx, view, name).await?,
-        (_, text) => bucket::find(cx, view, text).await?,
+        ("globalAlias", name) => bucket::resolve_alias(cx, name).await?,
+        (_, text) => bucket::find(cx, text).await?,
     };
-    read_info(cx, view, id).await
+    read_info(cx, id).await
 }
 
 /// The answer of GetBucketInfo.
 pub(super) async fn read_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
-    let bucket = bucket::get(cx, view, id).await?;
-    let keys = key::list_all(cx, view).await?;
-    build_info(cx, view, id, &bucket, keys.iter().collect()).await
+    let bucket = bucket::get(cx, id).await?;
+    let keys = key::list_all(cx).await?;
+    build_info(cx, id, &bucket, keys.iter().collect()).await
 }
 
 async fn build_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     bucket: &BucketRow,
     keys: KeysOfBucket<'_>,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
-    let usage = quorum::read_usage(cx, view, id, &bucket.all_shards()).await?;
+    let usage = quorum::read_usage(cx, id, &bucket.all_shards()).await?;
     let open = match usage.uploads {
         0 => OpenUploadTotals::default(),
-        _ => upload::count_open_uploads(cx, view, id, bucket).await?,
+        _ => upload::count_open_uploads(cx, id, bucket).await?,
     };
     let key = |(key_id, key): (&String, &AccessKeyRow)| {
         let granted = key.permissions(id);
@@ -194,7 +189,7 @@ async fn build_info(
         acl: canned_name(bucket.acl.value).to_owned(),
         policy: policy::is_public(bucket)
             .map(|is_public| if is_public { "public" } else { "private" }.to_owned()),
-        public_access: Some(describe_public_access(view, bucket)),
+        public_access: Some(describe_public_access(cx.view(), bucket)),
         public_read: api::GetBucketInfoPublicRead {
             enabled: public.is_some(),
             prefixes: public.iter().flat_map(|public| &public.prefixes).cloned().collect(),
@@ -203,8 +198,7 @@ async fn build_info(
 }
 
 pub(super) async fn create(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<CreateBucketRequest>,
 ) -> Result<BucketId, AdminError> {
     let CreateBucketRequest { global_alias, local_alias } = request.unwrap_or_default();
@@ -213,11 +207,11 @@ pub(super) async fn create(
         None => None,
         Some(local) => {
             name::check(&local.alias)?;
-            let key = key::get(cx, view, &local.access_key_id).await?;
-            if alias::resolve_local(cx, view, &key, &local.alias).await?.is_some() {
+            let key = key::get(cx, &local.access_key_id).await?;
+            if alias::resolve_local(cx, &key, &local.alias).await?.is_some() {
                 return Err(domain::Error::NameTaken(local.alias.clone()).into());
             }
-            key::check_bucket_limit(cx, view, &key, None).await?;
+            key::check_bucket_limit(cx, &key, None).await?;
             Some((local, key))
         }
     };
@@ -228,7 +222,7 @@ pub(super) async fn create(
         alias: Some(&local.alias),
     });
     let wanted = NewBucket { name: global_alias.as_deref(), owner, settings: Default::default() };
-    match create::create_bucket(cx, view, wanted).await? {
+    match create::create_bucket(cx, wanted).await? {
         CreateOutcome::New(id) => Ok(id),
         CreateOutcome::NameTaken(_) => {
             Err(domain::Error::NameTaken(global_alias.unwrap_or_default()).into())
@@ -251,8 +245,7 @@ fn check_no_rules(rules: Option<Vec<Value>>, what: &str) -> Result<(), AdminErro
 }
 
 pub(super) async fn update(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     update: UpdateBucketRequest,
 ) -> Result<BucketId, AdminError> {
@@ -260,7 +253,7 @@ pub(super) async fn update(
     check_no_rules(update.lifecycle_rules, "`lifecycleRules`")?;
     let site = update.website_access.map(website::parse_access).transpose()?;
     let public = update.public_read.map(parse_public_read).transpose()?;
-    if matches!(public, Some(Some(_))) && !view.config.allow_public_access {
+    if matches!(public, Some(Some(_))) && !cx.view().config.allow_public_access {
         return Err(AdminError::invalid(
             "the configuration of this node has allow_public_access = false, so no bucket can be \
              public",
@@ -284,9 +277,9 @@ pub(super) async fn update(
         update.quotas.map(|NewQuotas { max_size, max_objects }| Quotas { max_size, max_objects });
     let bucket = row::parse_bucket_id(id)?;
     let now = cx.now().wall;
-    let row = bucket::edit(cx, view, bucket, |bucket| -> Result<(), AdminError> {
+    let row = bucket::edit(cx, bucket, |bucket| -> Result<(), AdminError> {
         if let Some(site) = &site {
-            let site = site.apply(bucket.website.value.as_ref(), &view.config.web.index)?;
+            let site = site.apply(bucket.website.value.as_ref(), &cx.view().config.web.index)?;
             bucket.website.set(site, now);
         }
         quotas.iter().for_each(|quotas| bucket.quotas.set(*quotas, now));
@@ -311,15 +304,15 @@ pub(super) async fn update(
     })
     .await?;
     if versioning.is_some() {
-        bucket::enforce_rules(cx, view, (bucket, &row), bucket.0.to_vec(), &row).await?;
+        bucket::enforce_rules(cx, (bucket, &row), bucket.0.to_vec(), &row).await?;
     }
     Ok(bucket)
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {
+pub(super) async fn delete(cx: &Cx, id: &str) -> Result<api::Nothing, AdminError> {
     let bucket = row::parse_bucket_id(id)?;
-    let stored = bucket::get(cx, view, bucket).await?;
-    match delete::delete_bucket(cx, view, bucket).await? {
+    let stored = bucket::get(cx, bucket).await?;
+    match delete::delete_bucket(cx, bucket).await? {
         DeleteOutcome::Done => Ok(api::Nothing),
         DeleteOutcome::NotFound => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
         DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
@@ -329,7 +322,7 @@ pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing
              node held`",
         )),
         DeleteOutcome::NotEmpty => {
-            let counted = quorum::read_usage(cx, view, bucket, &stored.all_shards()).await?.objects;
+            let counted = quorum::read_usage(cx, bucket, &stored.all_shards()).await?.objects;
             let many = match counted {
                 // The object that prevented the deletion is not counted yet.
                 0 | 1 => "1 object".to_owned(),

@@ -6,7 +6,7 @@ use mews_base::{
     id::BucketId,
     metrics::{BUCKETS_MAX, BucketMetrics, family, page::MetricsPage, value::Counter},
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Read, Table,
@@ -18,12 +18,11 @@ const OTHER_LABELS: [&str; 2] = ["other", ""];
 
 /// The first global alias of each bucket that exists for this node; empty if it has none.
 pub(super) async fn read_names(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     ids: Vec<BucketId>,
 ) -> Result<BTreeMap<BucketId, String>, PeerError> {
     let keys = ids.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
-    let values = quorum::read_local(cx, view, Read::Get(keys)).await?.into_values();
+    let values = quorum::read_local(cx, Read::Get(keys)).await?.into_values();
     let mut names = BTreeMap::new();
     for (id, value) in ids.into_iter().zip(values) {
         let row: Option<BucketRow> = table::decode_optional(Table::Bucket, value)?;
@@ -35,8 +34,8 @@ pub(super) async fn read_names(
 }
 
 /// The bytes and objects of each bucket, largest first.
-async fn read_sizes(cx: Cx, view: &View) -> Result<Vec<(BucketId, [u64; 2])>, PeerError> {
-    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
+async fn read_sizes(cx: &Cx) -> Result<Vec<(BucketId, [u64; 2])>, PeerError> {
+    let mut pager = Pager::local(cx, Table::Counter, key::ALL);
     let mut sizes = Vec::new();
     while let Some((row_key, value)) = pager.next_row().await? {
         if let Some(id) = BucketId::from_slice(&row_key) {
@@ -49,19 +48,15 @@ async fn read_sizes(cx: Cx, view: &View) -> Result<Vec<(BucketId, [u64; 2])>, Pe
 }
 
 /// The end of the metrics page. Only readers with a token may learn the names of buckets.
-pub(super) async fn format_samples(
-    cx: Cx,
-    view: &View,
-    shows_names: bool,
-) -> Result<String, PeerError> {
-    let sizes = read_sizes(cx, view).await?;
+pub(super) async fn format_samples(cx: &Cx, shows_names: bool) -> Result<String, PeerError> {
+    let sizes = read_sizes(cx).await?;
     let (largest, others) = sizes.split_at(sizes.len().min(BUCKETS_MAX));
-    let traffic: Vec<_> = view.metrics.buckets.iter().collect();
+    let traffic: Vec<_> = cx.view().metrics.buckets.iter().collect();
     let mut ids: Vec<_> =
         largest.iter().map(|(id, _)| *id).chain(traffic.iter().filter_map(|(id, _)| *id)).collect();
     ids.sort();
     ids.dedup();
-    let names = read_names(cx, view, ids).await?;
+    let names = read_names(cx, ids).await?;
     let mut page = MetricsPage::default();
     let mut write_sample =
         |family, id: Option<BucketId>, value: u64| match id.map(|id| (id, names.get(&id))) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_admin_api::api;
 use mews_base::{date, span, time::Timestamp};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::site;
 use mews_job::certificates::{
     OrderError,
@@ -14,39 +14,31 @@ use mews_job::certificates::{
 
 use crate::error::AdminError;
 
-async fn read_inventory(cx: Cx, view: &View) -> Result<Inventory<'_>, AdminError> {
-    let Some(authority) = &view.config.acme else {
+async fn read_inventory(cx: &Cx) -> Result<Inventory<'_>, AdminError> {
+    let Some(authority) = &cx.view().config.acme else {
         return Err(AdminError::invalid(
             "this node gets no certificates by ACME; add [tls.acme] to its configuration file",
         ));
     };
-    if !view.has_role() {
+    if !cx.view().has_role() {
         return Err(AdminError::invalid(
             "a node without a role has no certificates; assign one with `mews layout assign`",
         ));
     }
-    Ok(Inventory::read(cx, view, authority).await?)
+    Ok(Inventory::read(cx, authority).await?)
 }
 
 /// Whether the job orders certificates for this domain.
-async fn is_served(
-    cx: Cx,
-    view: &View,
-    inventory: &Inventory<'_>,
-    name: &str,
-) -> Result<bool, AdminError> {
-    Ok(inventory.is_configured(name) || site::find_domain_owner(cx, view, name).await?.is_some())
+async fn is_served(cx: &Cx, inventory: &Inventory<'_>, name: &str) -> Result<bool, AdminError> {
+    Ok(inventory.is_configured(name) || site::find_domain_owner(cx, name).await?.is_some())
 }
 
-pub(super) async fn list(
-    cx: Cx,
-    view: &View,
-) -> Result<Vec<api::ListCertificatesResponseItem>, AdminError> {
-    let inventory = read_inventory(cx, view).await?;
+pub(super) async fn list(cx: &Cx) -> Result<Vec<api::ListCertificatesResponseItem>, AdminError> {
+    let inventory = read_inventory(cx).await?;
     let mut all = Vec::new();
     for (name, state) in &inventory.domains {
         // The orders of deleted websites stay.
-        if state.certificate.is_some() || is_served(cx, view, &inventory, name).await? {
+        if state.certificate.is_some() || is_served(cx, &inventory, name).await? {
             all.push(describe_domain(&inventory, name, state, cx.now().wall));
         }
     }
@@ -75,11 +67,10 @@ fn describe_domain(
 }
 
 pub(super) async fn renew(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: api::RenewCertificateRequest,
 ) -> Result<api::RenewCertificateResponse, AdminError> {
-    let inventory = read_inventory(cx, view).await?;
+    let inventory = read_inventory(cx).await?;
     let name = request.domain.to_ascii_lowercase();
     let state = inventory.domains.get(&name);
     let state = state.filter(|state| state.certificate.is_some() || inventory.is_configured(&name));
@@ -90,7 +81,7 @@ pub(super) async fn renew(
         );
         return Err(AdminError::not_found("NoSuchCertificate", message));
     };
-    if !is_served(cx, view, &inventory, &name).await? {
+    if !is_served(cx, &inventory, &name).await? {
         return Err(AdminError::invalid(format!(
             "no website and no public bucket has the domain `{name}`; add it to domains in \
              [tls.acme]"
@@ -106,30 +97,29 @@ pub(super) async fn renew(
         );
         return Err(AdminError { status: 429, code: "TooManyRequests", message });
     }
-    let replaced = renewal::request_renewal(cx, view, &name).await?;
+    let replaced = renewal::request_renewal(cx, &name).await?;
     Ok(api::RenewCertificateResponse { domain: name, replaces: replaced.map(|found| found.id) })
 }
 
 /// Revokes before it orders, because a renewal discards the old key, which signs the revocation.
 pub(super) async fn replace_keys(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
 ) -> Result<api::ReplaceCertificateKeysResponse, AdminError> {
-    let inventory = read_inventory(cx, view).await?;
+    let inventory = read_inventory(cx).await?;
     let unfinished = |error: OrderError| {
         let message = format!("cannot replace all keys: {error}; repeat the command");
         AdminError { status: 503, code: "ServiceUnavailable", message }
     };
     let (account, refusal) =
-        revocation::replace_account(cx, view, inventory.authority).await.map_err(unfinished)?;
+        revocation::replace_account(cx, inventory.authority).await.map_err(unfinished)?;
     let mut refusals = Vec::from_iter(refusal.map(|error| format!("the account: {error}")));
     let mut renewals = Vec::new();
     for name in inventory.domains.keys() {
-        let revoked = revocation::revoke_certificate(cx, view, inventory.authority, name).await;
+        let revoked = revocation::revoke_certificate(cx, inventory.authority, name).await;
         refusals.extend(revoked.map_err(unfinished)?.map(|error| format!("{name}: {error}")));
         // The job deletes a due certificate that no bucket needs.
-        if let Some(old) = renewal::request_renewal(cx, view, name).await?
-            && is_served(cx, view, &inventory, name).await?
+        if let Some(old) = renewal::request_renewal(cx, name).await?
+            && is_served(cx, &inventory, name).await?
         {
             renewals.push(api::RenewCertificateResponse {
                 domain: name.clone(),

@@ -18,7 +18,7 @@ use mews_cluster::{
     placement::layout::Role,
     problem::{Problem, Severity},
     task::{Cx, Reason},
-    view::{Consistency, View},
+    view::Consistency,
 };
 use mews_domain::policy::denials;
 
@@ -30,7 +30,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long ConnectClusterNodes waits for answers of nodes. Known failures are reported at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn read_status(cx: Cx) -> Result<Status, AdminError> {
+pub(super) async fn read_status(cx: &Cx) -> Result<Status, AdminError> {
     let Report::Status(status) = cx.control(Command::Status).await? else {
         return Err(unexpected_answer("a status request"));
     };
@@ -38,7 +38,7 @@ pub(super) async fn read_status(cx: Cx) -> Result<Status, AdminError> {
 }
 
 /// The status once all changes until now are on disk, so that a crash after the response does not lose them.
-pub(super) async fn wait_for_save(cx: Cx) -> Result<Status, AdminError> {
+pub(super) async fn wait_for_save(cx: &Cx) -> Result<Status, AdminError> {
     let begun = cx.now().mono;
     let mut wanted = None;
     loop {
@@ -64,11 +64,10 @@ pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
 
 /// The answer of GetClusterStatus, after a check of the bucket policies: one may just have been corrected.
 pub(super) async fn get_status_with_policies(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
 ) -> Result<api::GetClusterStatusResponse, AdminError> {
-    denials::report_policy_problems(cx, view).await;
-    let (status, reports) = backup::read_status_with_backups(cx, view).await?;
+    denials::report_policy_problems(cx).await;
+    let (status, reports) = backup::read_status_with_backups(cx).await?;
     let backups = backup::describe_backups(&reports, status.now.wall);
     Ok(api::GetClusterStatusResponse { backups, ..get_status(&status) })
 }
@@ -244,7 +243,7 @@ pub(super) fn describe_role(role: &Role) -> api::NodeAssignedRole {
 }
 
 pub(super) async fn connect_nodes(
-    cx: Cx,
+    cx: &Cx,
     addresses: Vec<String>,
 ) -> Result<Vec<api::ConnectNodeResponse>, AdminError> {
     let parsed: Vec<ParsedContact> = addresses.iter().map(|place| place.parse()).collect();
@@ -291,7 +290,7 @@ fn describe_connection(result: Result<NodeId, String>) -> api::ConnectNodeRespon
     api::ConnectNodeResponse { success: result.is_ok(), error: result.err(), node }
 }
 
-pub(super) async fn forget_node(cx: Cx, request: NodeRequest) -> Result<api::Done, AdminError> {
+pub(super) async fn forget_node(cx: &Cx, request: NodeRequest) -> Result<api::Done, AdminError> {
     cx.control(Command::Forget(parse_node_id(&request.node)?)).await?;
     wait_for_save(cx).await?;
     Ok(api::Done {})

@@ -5,7 +5,7 @@ use mews_base::{
     date,
     metrics::{family, page::MetricsPage},
 };
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_job::watch;
 use mews_store::block::status::{DiskErrors, DiskState, DiskStatus};
 
@@ -33,11 +33,10 @@ pub(super) fn describe_disk(disk: &DiskStatus, is_node_up: bool) -> api::DiskRes
 }
 
 pub(super) async fn clear_errors(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<api::DiskClearRequest>,
 ) -> Result<api::LocalClearDiskErrorsResponse, AdminError> {
-    let me = cluster::read_status(cx).await?.nodes.into_iter().filter(|it| it.id == view.node);
+    let me = cluster::read_status(cx).await?.nodes.into_iter().filter(|it| it.id == cx.view().node);
     let mut paths: Vec<String> = me.flat_map(|node| node.disks).map(|disk| disk.path).collect();
     if let Some(wanted) = request.and_then(|request| request.path) {
         paths.retain(|path| path.trim_end_matches('/') == wanted.trim_end_matches('/'));
@@ -46,7 +45,7 @@ pub(super) async fn clear_errors(
             return Err(AdminError::invalid(message));
         }
     }
-    watch::clear_disk_errors(cx, view, paths.clone()).await?;
+    watch::clear_disk_errors(cx, paths.clone()).await?;
     Ok(api::LocalClearDiskErrorsResponse { paths })
 }
 

@@ -1,22 +1,21 @@
 //! Calls about the keys of encrypted objects.
 
 use mews_admin_api::api::{self, OldKeyListRequest};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_job::repair::encryption_keys;
 use mews_store::Table;
 
 use crate::{cluster, error::AdminError, row};
 
 pub(super) async fn list_objects(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<OldKeyListRequest>,
 ) -> Result<api::LocalListObjectsWithOldKeyResponse, AdminError> {
     let cursor = match request.unwrap_or_default().after {
         None => (Table::Object, Vec::new()),
         Some(text) => parse_cursor(&text).ok_or_else(row::invalid_after)?,
     };
-    let (found, next) = encryption_keys::list_old(cx, view, cursor).await?;
+    let (found, next) = encryption_keys::list_old(cx, cursor).await?;
     let objects = found.into_iter().map(|(name, key)| api::ObjectWithOldKey {
         bucket: name.bucket,
         key: name.key,
@@ -36,8 +35,9 @@ fn parse_cursor(text: &str) -> Option<encryption_keys::ScanCursor> {
 }
 
 /// Checks that all members can read what this node is going to write, and write the same.
-pub(super) async fn check_same_key(cx: Cx, view: &View) -> Result<(), AdminError> {
-    let Some(ours) = view.config.encryption_keys.first().map(|key| u64::from_be_bytes(key.id()))
+pub(super) async fn check_same_key(cx: &Cx) -> Result<(), AdminError> {
+    let Some(ours) =
+        cx.view().config.encryption_keys.first().map(|key| u64::from_be_bytes(key.id()))
     else {
         return Err(AdminError::invalid("this node has no encryption_key"));
     };

@@ -23,7 +23,7 @@ const NO_FORK_MESSAGE: &str = "this node sees no fork. If `mews status` shows no
      side as down, start them first";
 
 pub(super) async fn continue_layout(
-    cx: Cx,
+    cx: &Cx,
     request: ContinueRequest,
 ) -> Result<api::ContinueClusterLayoutResponse, AdminError> {
     let node = parse_node_id(&request.node)?;

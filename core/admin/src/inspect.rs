@@ -2,7 +2,7 @@
 
 use mews_admin_api::api;
 use mews_base::date;
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_domain as domain;
 use mews_domain::{
     data::Target,
@@ -30,19 +30,18 @@ const UPLOADS_MAX: usize = 1000;
 
 /// The current version of the object, even if it is a tombstone, and the open uploads of its key.
 pub(super) async fn inspect_object(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     key: &str,
 ) -> Result<api::InspectObjectResponse, AdminError> {
     let id = row::parse_bucket_id(id)?;
-    let bucket = domain::bucket::get(cx, view, id).await?;
+    let bucket = domain::bucket::get(cx, id).await?;
     let target = Target::of(id, &bucket, key.as_bytes());
     let mut versions = Vec::new();
-    if let Some(stored) = object::read(cx, view, &target, false).await? {
-        versions.push(describe_version(cx, view, &target, &stored.row).await?);
+    if let Some(stored) = object::read(cx, &target, false).await? {
+        versions.push(describe_version(cx, &target, &stored.row).await?);
     }
-    versions.extend(list_uploads(cx, view, &target).await?);
+    versions.extend(list_uploads(cx, &target).await?);
     if versions.is_empty() {
         let message = format!("this bucket has no object `{key}`");
         return Err(AdminError::not_found("NoSuchKey", message));
@@ -51,21 +50,20 @@ pub(super) async fn inspect_object(
 }
 
 async fn describe_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     row: &ObjectRow,
 ) -> Result<api::InspectObjectVersion, AdminError> {
     let blocks = match &row.content {
         Content::Deleted | Content::Marker | Content::Inline(_) => Vec::new(),
         Content::Blocks(meta, data) => {
-            list_blocks(cx, view, target, meta, &DataSource::Blocks(*data, None), &[]).await?
+            list_blocks(cx, target, meta, &DataSource::Blocks(*data, None), &[]).await?
         }
         Content::Parts(meta, parts) => {
             let manifest = Manifest::new(meta, parts);
-            let all = manifest.read_all(cx, view, target.position).await?;
+            let all = manifest.read_all(cx, target.position).await?;
             let source = DataSource::Parts(manifest);
-            list_blocks(cx, view, target, meta, &source, &all).await?
+            list_blocks(cx, target, meta, &source, &all).await?
         }
     };
     let meta = row.content.meta();
@@ -88,8 +86,7 @@ async fn describe_version(
 }
 
 async fn list_blocks(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     meta: &Meta,
     source: &DataSource,
@@ -98,7 +95,7 @@ async fn list_blocks(
     let mut pieces = BlockSlices::new(target.position, source, meta.size, 0..meta.size, &[]);
     let mut blocks = Vec::new();
     let mut at = 0_u64;
-    while let Some(piece) = pieces.next(cx, view).await? {
+    while let Some(piece) = pieces.next(cx).await? {
         if blocks.len() == BLOCKS_MAX {
             return Err(AdminError::invalid(format!(
                 "the object has more than {BLOCKS_MAX} blocks, the maximum of one response"
@@ -119,8 +116,7 @@ async fn list_blocks(
 }
 
 async fn list_uploads(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
 ) -> Result<Vec<api::InspectObjectVersion>, AdminError> {
     let list = ListQuery {
@@ -133,7 +129,7 @@ async fn list_uploads(
         limit: UPLOADS_MAX,
         merged: false,
     };
-    let listing = quorum::list_bucket(cx, view, list).await?;
+    let listing = quorum::list_bucket(cx, list).await?;
     // Keys that begin with this one sort after it.
     let open = listing.entries.into_iter().filter_map(|entry| match entry {
         ListEntry::Row { key, upload: Some(upload), .. } if key == target.key() => Some(upload),

@@ -20,7 +20,6 @@ use mews_cluster::{
     },
     task::Cx,
     trust::{Invitation, JoinToken, Secret},
-    view::View,
 };
 
 use crate::{
@@ -36,7 +35,7 @@ const DAYS_MAX: u64 = 30;
 const NODES_MAX: u16 = 100;
 
 pub(super) async fn create(
-    cx: Cx,
+    cx: &Cx,
     request: Option<InvitationRequest>,
 ) -> Result<api::CreateInvitationResponse, AdminError> {
     let InvitationRequest { address, nodes, expires_in_secs } = request.unwrap_or_default();
@@ -96,13 +95,13 @@ fn describe_invitation(invitation: &Invitation, now: Timestamp) -> api::Invitati
     }
 }
 
-pub(super) async fn list(cx: Cx) -> Result<Vec<api::InvitationResp>, AdminError> {
+pub(super) async fn list(cx: &Cx) -> Result<Vec<api::InvitationResp>, AdminError> {
     let invitations = control_trust(cx, TrustCommand::Read).await?.file.invitations;
     Ok(invitations.iter().map(|it| describe_invitation(it, cx.now().wall)).collect())
 }
 
 pub(super) async fn revoke(
-    cx: Cx,
+    cx: &Cx,
     request: RevokeInvitationRequest,
 ) -> Result<api::Nothing, AdminError> {
     if list(cx).await?.iter().all(|it| it.id != request.id) {
@@ -114,8 +113,7 @@ pub(super) async fn revoke(
 
 /// Returns the lines for the operator of the new node.
 pub(super) async fn assign_role(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: JoinedNodeRequest,
 ) -> Result<Vec<String>, AdminError> {
     let id = cluster::parse_node_id(&request.id)?;
@@ -127,7 +125,7 @@ pub(super) async fn assign_role(
     if status.history.role(id).is_some() {
         return Ok(vec!["It keeps its role; change that with `mews layout assign`.".to_owned()]);
     }
-    let stored_bytes = usage::estimate_cluster_bytes(cx, view, &status).await?;
+    let stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
     let Some(NodeStatus { hostname: Some(name), disk: Some(disk), .. }) = find_node(status) else {
         return Err(AdminError::invalid(
             "the new node is not connected, or has not reported its disks",

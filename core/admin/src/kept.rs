@@ -33,14 +33,14 @@ const OBJECTS_PER_PAGE: usize = 500;
 const RESTORATION_WAIT: Duration = Duration::from_secs(8);
 
 pub async fn list_objects(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<api::KeptListRequest>,
 ) -> Result<api::LocalListKeptObjectsResponse, AdminError> {
+    let view = cx.view();
     let from = row::parse_after(request.unwrap_or_default().after)?;
     let is_busy = keep::is_working(cx, view.node, view.ring.forced_version()).await?;
     let losses = inventory::count_losses(cx, view.node).await?;
-    let mut kept = KeptObjects::new(cx, view, view.node, from);
+    let mut kept = KeptObjects::new(cx, view.node, from);
     let mut objects = Vec::new();
     let mut next = None;
     let mut names = BTreeMap::new();
@@ -50,7 +50,7 @@ pub async fn list_objects(
         let (id, (_, name)) = place.ok_or_else(|| AdminError::internal("a kept key is damaged"))?;
         let bucket = match names.get(&id) {
             Some(bucket) => Option::clone(bucket),
-            None => name_bucket(cx, view, id).await?,
+            None => name_bucket(cx, id).await?,
         };
         names.insert(id, bucket.clone());
         objects.push(api::KeptObjectResp {
@@ -71,16 +71,15 @@ pub async fn list_objects(
 }
 
 /// `None` if it is deleted.
-async fn name_bucket(cx: Cx, view: &View, id: BucketId) -> Result<Option<String>, PeerError> {
-    let value = quorum::get_local(cx, view, vec![(Table::Bucket, id.0.to_vec())]).await?.pop();
+async fn name_bucket(cx: &Cx, id: BucketId) -> Result<Option<String>, PeerError> {
+    let value = quorum::get_local(cx, vec![(Table::Bucket, id.0.to_vec())]).await?.pop();
     let row: Option<BucketRow> = table::decode_optional(Table::Bucket, value.flatten())?;
     let name = |row: BucketRow| row.global_aliases().next().map_or(id.to_string(), str::to_owned);
     Ok(row.filter(|row| !row.deleted).map(name))
 }
 
 pub(super) async fn restore_objects(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<api::KeptRestoreRequest>,
 ) -> Result<api::Nothing, AdminError> {
     let parse = |id: String| {
@@ -88,19 +87,15 @@ pub(super) async fn restore_objects(
             .ok_or_else(|| AdminError::invalid("bucketId: expected a bucket's ID"))
     };
     let bucket = request.unwrap_or_default().bucket_id.map(parse).transpose()?;
-    submit_request(cx, view, KeepRequest::Restore(bucket)).await
+    submit_request(cx, KeepRequest::Restore(bucket)).await
 }
 
-pub(super) async fn discard_objects(cx: Cx, view: &View) -> Result<api::Nothing, AdminError> {
-    submit_request(cx, view, KeepRequest::Discard).await
+pub(super) async fn discard_objects(cx: &Cx) -> Result<api::Nothing, AdminError> {
+    submit_request(cx, KeepRequest::Discard).await
 }
 
-async fn submit_request(
-    cx: Cx,
-    view: &View,
-    request: KeepRequest,
-) -> Result<api::Nothing, AdminError> {
-    match keep::submit_request(cx, view, request).await {
+async fn submit_request(cx: &Cx, request: KeepRequest) -> Result<api::Nothing, AdminError> {
+    match keep::submit_request(cx, request).await {
         Err(PeerError::Busy) => Err(AdminError::invalid(
             "the node has not finished the last request about its kept objects; see `mews worker \
              info keep`",
@@ -117,17 +112,16 @@ fn list_survivors(view: &View, lost: &[NodeId]) -> Vec<NodeId> {
 
 /// The lines of a recovery's plan about the objects that it can bring back.
 pub async fn describe_kept(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     lost: &[NodeId],
     name_node: impl Fn(NodeId) -> String,
 ) -> Vec<String> {
     let mut lines = Vec::new();
     let mut overwritten = 0;
     let mut deleted = 0;
-    for node in list_survivors(view, lost) {
+    for node in list_survivors(cx.view(), lost) {
         let name = name_node(node);
-        match inventory::count_objects(cx, view, node).await {
+        match inventory::count_objects(cx, node).await {
             Ok(kept) if kept.overwritten + kept.deleted == 0 => {}
             Ok(kept) => {
                 overwritten = overwritten + kept.overwritten;
@@ -140,7 +134,7 @@ pub async fn describe_kept(
                     BinarySize(kept.bytes)
                 ));
             }
-            Err(_) if !view.ring.find_site(node).may_lag => {}
+            Err(_) if !cx.view().ring.find_site(node).may_lag => {}
             Err(error) => lines.push(format!("Cannot ask {name} for earlier contents: {error}.")),
         }
     }
@@ -165,9 +159,9 @@ pub async fn describe_kept(
 
 /// Waits a little for the restoration after the loss in layout `version`. So unless many objects are kept, it ends
 /// with the command.
-pub(super) async fn wait_for_restoration(cx: Cx, view: &View, lost: &[NodeId], version: u64) {
+pub(super) async fn wait_for_restoration(cx: &Cx, lost: &[NodeId], version: u64) {
     let end = cx.now().mono.after(RESTORATION_WAIT);
-    for node in list_survivors(view, lost) {
+    for node in list_survivors(cx.view(), lost) {
         let log =
             |error: &PeerError| log::info!("cannot ask node {node} for its progress: {error}");
         while keep::is_working(cx, node, version).await.inspect_err(log) == Ok(true) {

@@ -54,11 +54,10 @@ fn parse_settings(view: &View, update: UpdateKeyRequest) -> Result<KeySettings, 
 }
 
 pub(super) async fn list(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     page: Pagination,
 ) -> Result<Vec<api::ListKeysResponseItem>, AdminError> {
-    let keys = key::list_all(cx, view).await?;
+    let keys = key::list_all(cx).await?;
     let now = cx.now().wall;
     Ok(page.select(keys.iter()).map(|(id, key)| summarize_key(id, key, now)).collect())
 }
@@ -74,21 +73,19 @@ fn summarize_key(id: &str, key: &AccessKeyRow, now: Timestamp) -> api::ListKeysR
 }
 
 pub(super) async fn list_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     page: Pagination,
 ) -> Result<Vec<api::GetKeyInfoResponse>, AdminError> {
-    let keys = key::list_all(cx, view).await?;
+    let keys = key::list_all(cx).await?;
     let mut infos = Vec::new();
     for (id, key) in page.select(keys.iter()) {
-        infos.push(build_info(cx, view, id, key, false).await?);
+        infos.push(build_info(cx, id, key, false).await?);
     }
     Ok(infos)
 }
 
 pub(super) async fn get(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     query: &AdminQuery,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
@@ -99,21 +96,19 @@ pub(super) async fn get(
         ));
     }
     let (id, key) = match query.one_of(&["id", "search"])? {
-        ("id", id) => (id.to_owned(), key::get(cx, view, id).await?),
-        (_, text) => key::find(cx, view, text).await?,
+        ("id", id) => (id.to_owned(), key::get(cx, id).await?),
+        (_, text) => key::find(cx, text).await?,
     };
-    build_info(cx, view, &id, &key, secret).await
+    build_info(cx, &id, &key, secret).await
 }
 
 async fn build_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     key: &AccessKeyRow,
     secret: bool,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let buckets =
-        bucket::get_existing(cx, view, key::list_buckets(key).into_iter().collect()).await?;
+    let buckets = bucket::get_existing(cx, key::list_buckets(key).into_iter().collect()).await?;
     let bucket = |(id, bucket): (&BucketId, &BucketRow)| api::KeyInfoBucketResponse {
         id: id.to_string(),
         global_aliases: bucket.global_aliases().map(str::to_owned).collect(),
@@ -124,7 +119,7 @@ async fn build_info(
     let Quotas { max_size, max_objects } = key.quotas.value;
     let usage = match max_size.or(max_objects) {
         // A key must stay manageable while its buckets are unavailable.
-        Some(_) => quota::read_key_usage(cx, view, key).await.ok(),
+        Some(_) => quota::read_key_usage(cx, key).await.ok(),
         None => None,
     };
     Ok(api::GetKeyInfoResponse {
@@ -149,41 +144,37 @@ async fn build_info(
 }
 
 pub(super) async fn create(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     update: Option<UpdateKeyRequest>,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let settings = parse_settings(view, update.unwrap_or_default())?;
+    let settings = parse_settings(cx.view(), update.unwrap_or_default())?;
     let KeyPair { id, secret } = KeyPair::from_random(cx.random());
-    let key = key::create(cx, view, &id, secret, &settings).await?;
-    build_info(cx, view, &id, &key, true).await
+    let key = key::create(cx, &id, secret, &settings).await?;
+    build_info(cx, &id, &key, true).await
 }
 
 pub(super) async fn import(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     import: ImportKeyRequest,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
     let ImportKeyRequest { access_key_id: id, secret_access_key: secret, name } = import;
     key::check_credentials(&id, &secret).map_err(AdminError::invalid)?;
     let settings = KeySettings { name: row::check_name(name)?, ..KeySettings::default() };
-    let key = key::create(cx, view, &id, secret, &settings).await?;
-    build_info(cx, view, &id, &key, false).await
+    let key = key::create(cx, &id, secret, &settings).await?;
+    build_info(cx, &id, &key, false).await
 }
 
 pub(super) async fn update(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     update: UpdateKeyRequest,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let key = key::update(cx, view, id, &parse_settings(view, update)?).await?;
-    build_info(cx, view, id, &key, false).await
+    let key = key::update(cx, id, &parse_settings(cx.view(), update)?).await?;
+    build_info(cx, id, &key, false).await
 }
 
 pub(super) async fn rotate(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     request: Option<api::RotateKeyRequest>,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
@@ -193,20 +184,18 @@ pub(super) async fn rotate(
     }
     let overlap_end = (!overlap.is_zero()).then(|| cx.now().wall.after(overlap));
     // After a lost answer, a repeated call would end the only secret that clients have.
-    if overlap_end.is_some()
-        && key::get(cx, view, id).await?.previous_secret(cx.now().wall).is_some()
-    {
+    if overlap_end.is_some() && key::get(cx, id).await?.previous_secret(cx.now().wall).is_some() {
         return Err(AdminError::invalid(
             "the last overlap has not ended; `mews key info --show-secret` shows the new secret. A \
              rotation without an overlap ends both at once",
         ));
     }
     let secret = KeyPair::from_random(cx.random()).secret;
-    let key = key::rotate_secret(cx, view, id, &secret, overlap_end).await?;
-    build_info(cx, view, id, &key, true).await
+    let key = key::rotate_secret(cx, id, &secret, overlap_end).await?;
+    build_info(cx, id, &key, true).await
 }
 
-pub(super) async fn delete(cx: Cx, view: &View, id: &str) -> Result<api::Nothing, AdminError> {
-    key::delete(cx, view, id).await?;
+pub(super) async fn delete(cx: &Cx, id: &str) -> Result<api::Nothing, AdminError> {
+    key::delete(cx, id).await?;
     Ok(api::Nothing)
 }

@@ -4,11 +4,9 @@
 //! is no token, and no session on a node. So the holder has exactly the permissions of the key, for as long as the key
 //! is valid, and the secret never leaves the browser.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use mews_base::date;
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::{bucket, key};
 use mews_http::RequestHead;
 use mews_s3::{
@@ -36,12 +34,11 @@ pub(super) fn is_signed(head: &RequestHead, authorization: Option<&[u8]>) -> boo
 
 /// Runs a request of the S3 API, whose `head` lacks host and authorization. `GET /` describes the key.
 pub(super) async fn handle_request(
-    cx: Cx,
-    view: &Arc<View>,
+    cx: &Cx,
     mut head: RequestHead,
     authorization: Option<Vec<u8>>,
 ) -> Result<Response, S3Error> {
-    if !view.has_role() {
+    if !cx.view().has_role() {
         let message =
             "This node has no role in the cluster layout. Use the console of another node.";
         return Err(S3Error::new(Code::ServiceUnavailable, message));
@@ -49,12 +46,12 @@ pub(super) async fn handle_request(
     head.headers.push(("host".to_owned(), Bytes::from_static(SIGNED_HOST.as_bytes())));
     head.headers.extend(authorization.map(|value| ("authorization".to_owned(), value.into())));
     let is_about_key = head.method == "GET" && head.target == b"/";
-    let (key_id, response) = handle_signed_request(cx, view, head).await?;
+    let (key_id, response) = handle_signed_request(cx, head).await?;
     if !is_about_key {
         return Ok(response);
     }
     // That request was ListBuckets, which has verified the key.
-    let description = describe_key(cx, view, &key_id).await.map_err(|error| {
+    let description = describe_key(cx, &key_id).await.map_err(|error| {
         let code = if error.status == 404 { Code::AccessDenied } else { Code::ServiceUnavailable };
         S3Error::new(code, error.message)
     })?;
@@ -63,10 +60,9 @@ pub(super) async fn handle_request(
 
 /// The key's own grants, and the facts for signing. Without its prefixes, a key that may not list a whole bucket could
 /// not find its files.
-async fn describe_key(cx: Cx, view: &View, key_id: &str) -> Result<Value, AdminError> {
-    let key = key::get(cx, view, key_id).await?;
-    let rows =
-        bucket::get_existing(cx, view, key::list_buckets(&key).into_iter().collect()).await?;
+async fn describe_key(cx: &Cx, key_id: &str) -> Result<Value, AdminError> {
+    let key = key::get(cx, key_id).await?;
+    let rows = bucket::get_existing(cx, key::list_buckets(&key).into_iter().collect()).await?;
     let buckets = rows.iter().filter_map(|(id, bucket)| {
         let permissions = key.permissions(*id);
         let prefixes = key.prefix_permissions(*id);
@@ -88,8 +84,8 @@ async fn describe_key(cx: Cx, view: &View, key_id: &str) -> Result<Value, AdminE
         "name": key.name.value,
         "mayCreateBuckets": key.create_bucket.value,
         "buckets": buckets.collect::<Vec<_>>(),
-        "region": view.config.region,
-        "s3Api": per_node::describe_s3_api(view),
+        "region": cx.view().config.region,
+        "s3Api": per_node::describe_s3_api(cx.view()),
         "time": date::to_iso8601(cx.now().wall),
     }))
 }

@@ -16,7 +16,7 @@ use mews_cluster::{
     problem::{self, Problem},
     task::{Cx, Reason},
     trust::Secret,
-    view::{EncryptionKey, View},
+    view::EncryptionKey,
 };
 
 use crate::{cluster, error::AdminError};
@@ -25,7 +25,7 @@ use crate::{cluster, error::AdminError};
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) async fn control_trust(
-    cx: Cx,
+    cx: &Cx,
     command: TrustCommand,
 ) -> Result<TrustReport, AdminError> {
     let Report::Trust(report) = cx.control(Command::Trust(command)).await? else {
@@ -36,7 +36,7 @@ pub(super) async fn control_trust(
 
 /// Returns whether the condition has become true in time.
 pub(super) async fn wait_until(
-    cx: Cx,
+    cx: &Cx,
     is_done: impl Fn(&Status, &TrustReport) -> bool,
 ) -> Result<bool, AdminError> {
     let deadline = cx.now().mono.after(SPREAD_TIMEOUT);
@@ -50,7 +50,7 @@ pub(super) async fn wait_until(
     Ok(true)
 }
 
-pub(super) async fn save_change(cx: Cx, command: TrustCommand) -> Result<(), AdminError> {
+pub(super) async fn save_change(cx: &Cx, command: TrustCommand) -> Result<(), AdminError> {
     control_trust(cx, command).await?;
     let failure =
         "the change is applied, but cannot be saved on the disk of this node; see its log";
@@ -65,8 +65,7 @@ fn includes_connected(status: &Status, nodes: &BTreeSet<NodeId>) -> bool {
 }
 
 pub(super) async fn ban_nodes(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: BanRequest,
 ) -> Result<api::BanNodesResponse, AdminError> {
     let parse_ids = |ids: &[String]| {
@@ -74,7 +73,7 @@ pub(super) async fn ban_nodes(
     };
     let banned = parse_ids(&request.nodes)?;
     let mut members = parse_ids(&request.members)?;
-    if banned.contains(&view.node) {
+    if banned.contains(&cx.view().node) {
         return Err(AdminError::invalid(
             "a node cannot ban itself; run the command at a node that stays",
         ));
@@ -84,7 +83,7 @@ pub(super) async fn ban_nodes(
     }
     let mut status = cluster::read_status(cx).await?;
     let (holds, message) = if request.dry_run {
-        let with_role = status.history.members().into_iter().chain([view.node]);
+        let with_role = status.history.members().into_iter().chain([cx.view().node]);
         members.extend(with_role.filter(|it| !banned.contains(it) && !status.is_locked_out(*it)));
         (false, describe_risks(&status, &banned, &members))
     } else {
@@ -142,7 +141,7 @@ fn describe_risks(
 }
 
 pub(super) async fn rotate_encryption_key(
-    cx: Cx,
+    cx: &Cx,
 ) -> Result<api::RotateEncryptionKeyResponse, AdminError> {
     let status = cluster::read_status(cx).await?;
     let mut members = status.history.members();

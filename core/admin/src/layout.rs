@@ -24,7 +24,6 @@ use mews_cluster::{
         trackers::Step,
     },
     task::Cx,
-    view::View,
 };
 
 use crate::{
@@ -126,7 +125,7 @@ fn describe_parameters(parameters: &Parameters) -> api::LayoutParameters {
 }
 
 pub(super) async fn update(
-    cx: Cx,
+    cx: &Cx,
     update: UpdateLayoutRequest,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
     let roles = update.roles.into_iter().map(parse_role_change).collect::<Result<_, _>>()?;
@@ -135,26 +134,26 @@ pub(super) async fn update(
 }
 
 async fn stage_change(
-    cx: Cx,
+    cx: &Cx,
     command: Command,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
     cx.control(command).await?;
     Ok(get(&cluster::wait_for_save(cx).await?))
 }
 
-pub(super) async fn revert(cx: Cx) -> Result<api::GetClusterLayoutResponse, AdminError> {
+pub(super) async fn revert(cx: &Cx) -> Result<api::GetClusterLayoutResponse, AdminError> {
     stage_change(cx, Command::Revert).await
 }
 
 pub(super) async fn drain_node(
-    cx: Cx,
+    cx: &Cx,
     request: NodeRequest,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
     stage_change(cx, Command::Drain(parse_node_id(&request.node)?)).await
 }
 
 pub(super) async fn replace_node(
-    cx: Cx,
+    cx: &Cx,
     request: ReplaceNodeRequest,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
     let old = parse_node_id(&request.old)?;
@@ -163,14 +162,13 @@ pub(super) async fn replace_node(
 }
 
 pub(super) async fn preview(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
 ) -> Result<api::PreviewClusterLayoutChangesResponse, AdminError> {
     // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
     let status = cluster::read_status(cx).await?;
     match status.history.draft() {
         Ok(Draft { layout, mut plan, .. }) => {
-            plan.stored_bytes = usage::estimate_cluster_bytes(cx, view, &status).await?;
+            plan.stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
             let mut message = describe_plan(&plan, &status);
             message.extend(
                 describe_proposal(&layout).into_iter().flat_map(|text| [String::new(), text]),
@@ -320,12 +318,11 @@ pub(super) fn summarize_plan(mut plan: LayoutPlan, status: &Status) -> api::Layo
 }
 
 pub(super) async fn apply(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: ApplyLayoutRequest,
 ) -> Result<api::ApplyClusterLayoutResponse, AdminError> {
     let status = cluster::read_status(cx).await?;
-    let stored = usage::estimate_cluster_bytes(cx, view, &status).await?;
+    let stored = usage::estimate_cluster_bytes(cx, &status).await?;
     let history = &status.history;
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
     let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
@@ -341,7 +338,7 @@ pub(super) async fn apply(
 }
 
 pub(super) async fn skip_dead(
-    cx: Cx,
+    cx: &Cx,
     skip: SkipDeadRequest,
 ) -> Result<api::ClusterLayoutSkipDeadNodesResponse, AdminError> {
     let SkipDeadRequest { version, allow_missing_data: missing_data, nodes } = skip;
@@ -403,7 +400,7 @@ pub(super) fn describe_wait(waiting: &PendingStep) -> api::LayoutWait {
     }
 }
 
-pub(super) async fn apply_draft(cx: Cx, draft: Draft) -> Result<Box<LayoutPlan>, AdminError> {
+pub(super) async fn apply_draft(cx: &Cx, draft: Draft) -> Result<Box<LayoutPlan>, AdminError> {
     let Report::Applied(plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
         return Err(cluster::unexpected_answer("a layout request"));
     };

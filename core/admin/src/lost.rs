@@ -4,25 +4,24 @@ use mews_admin_api::{
     api::{self, LostListRequest},
     node_names::NodeNames,
 };
-use mews_cluster::{node::status::Status, problem::code, task::Cx, view::View};
+use mews_cluster::{node::status::Status, problem::code, task::Cx};
 use mews_job::block::lost::{self, Loss, LostPage};
 use mews_store::table::key;
 
 use crate::{cluster, error::AdminError, row};
 
 pub(super) async fn list_objects(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<LostListRequest>,
 ) -> Result<api::ListLostObjectsResponse, AdminError> {
     let from = row::parse_after(request.unwrap_or_default().after)?;
-    if !view.has_role() || view.recovering {
+    if !cx.view().has_role() || cx.view().recovering {
         return Err(AdminError::invalid(
             "this node has no role or is catching up, so it may not know all buckets; retry later, \
              or use --admin with another node",
         ));
     }
-    let page = lost::list_lost(cx, view, from).await?;
+    let page = lost::list_lost(cx, from).await?;
     let status = cluster::read_status(cx).await?;
     let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
     let mut unasked = page.failed_nodes.clone();

@@ -27,20 +27,20 @@ pub(super) const PATH: &str = "/metrics";
 const RPC_ENDPOINTS: [&str; 6] = ["Read", "Commit", "StoreBlock", "LoadBlock", "Holds", "Ask"];
 
 /// The page for Prometheus. Its cost does not depend on the number of objects. `is_private`: it needs a token.
-pub(super) async fn get_page(cx: Cx, view: &View, is_private: bool) -> Result<String, AdminError> {
-    let (status, backups) = backup::read_status_with_backups(cx, view).await?;
+pub(super) async fn get_page(cx: &Cx, is_private: bool) -> Result<String, AdminError> {
+    let (status, backups) = backup::read_status_with_backups(cx).await?;
     let counts = Read::Count(Table::ALL.to_vec());
-    let rows = quorum::read_local(cx, view, counts).await?.into_counts();
+    let rows = quorum::read_local(cx, counts).await?.into_counts();
     let mut webhooks = Vec::new();
-    for name in &view.config.webhooks {
-        let (queue, state) = events::read_state(cx, view, name).await?;
+    for name in &cx.view().config.webhooks {
+        let (queue, state) = events::read_state(cx, name).await?;
         webhooks.push((&name[..], queue.waiting, queue.dropped + state.expired));
     }
     // A damaged row must not hide the other metrics.
-    let buckets = bucket_metrics::format_samples(cx, view, is_private).await;
+    let buckets = bucket_metrics::format_samples(cx, is_private).await;
     let buckets =
         buckets.inspect_err(|error| log::warn!("cannot read the metrics of buckets: {error}"));
-    Ok(format_page(view, &status, &rows, &webhooks, &backups) + &buckets.unwrap_or_default())
+    Ok(format_page(cx.view(), &status, &rows, &webhooks, &backups) + &buckets.unwrap_or_default())
 }
 
 /// `rows`: the number of rows in each table. `webhooks`: the number of waiting and of dropped events for each.

@@ -12,7 +12,7 @@ use mews_cluster::{
 use crate::error::AdminError;
 
 pub(super) async fn get_node_history(
-    cx: Cx,
+    cx: &Cx,
 ) -> Result<api::LocalGetNodeHistoryResponse, AdminError> {
     let Report::History(samples) = cx.control(Command::History).await? else {
         return Err(crate::cluster::unexpected_answer("a request for its history"));

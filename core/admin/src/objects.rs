@@ -73,15 +73,9 @@ const STRIPPED_HEADERS: [&str; 5] =
     ["authorization", "cookie", "host", "origin", "x-forwarded-host"];
 
 /// Serves a request to an object or to a bucket. Errors are XML documents, as in the S3 API.
-pub(super) async fn serve(
-    cx: Cx,
-    view: Arc<View>,
-    path: ObjectPath,
-    head: RequestHead,
-    tokens: Arc<Tokens>,
-) {
-    let visit = RequestLog::begin(cx, &view, &head);
-    let response = match Box::pin(handle_request(cx, &view, path, head, &tokens)).await {
+pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: Arc<Tokens>) {
+    let visit = RequestLog::begin(cx, &head);
+    let response = match Box::pin(handle_request(cx, path, head, &tokens)).await {
         Ok(response) => response,
         Err(error) => {
             log::debug!("{} {}: {error}", visit.method, visit.path);
@@ -93,13 +87,12 @@ pub(super) async fn serve(
     let head = if is_head { response.head } else { sandbox_response(response.head) };
     let response = Response { head, ..response };
     let status = response.head.status;
-    let is_aborted = send_response(cx, &view, &visit, response).await;
-    visit.end(cx, &view, Api::Admin, path.operation(), status, is_aborted);
+    let is_aborted = send_response(cx, &visit, response).await;
+    visit.end(cx, Api::Admin, path.operation(), status, is_aborted);
 }
 
 async fn handle_request(
-    cx: Cx,
-    view: &Arc<View>,
+    cx: &Cx,
     path: ObjectPath,
     head: RequestHead,
     tokens: &Tokens,
@@ -108,13 +101,13 @@ async fn handle_request(
     let ObjectTarget { bucket, ticket, head } = ObjectTarget::parse(path, head);
     let is_backup = path == ObjectPath::Backup;
     if !is_backup && key_session::is_signed(&head, authorization.as_deref()) {
-        return key_session::handle_request(cx, view, head, authorization).await;
+        return key_session::handle_request(cx, head, authorization).await;
     }
     let bucket = BucketId::from_hex(&bucket).ok_or_else(|| {
         let message = format!("The path must be {} and the ID of a bucket.", path.prefix());
         S3Error::new(Code::NoSuchBucket, message)
     })?;
-    let request = request::parse_unchecked(head, &view.config)?;
+    let request = request::parse_unchecked(head, &cx.view().config)?;
     let denied = |error: AdminError| match error.status {
         403 => S3Error::new(Code::AccessDenied, error.message),
         _ => S3Error::new(Code::ServiceUnavailable, error.message),
@@ -125,14 +118,13 @@ async fn handle_request(
         }
         Some(ticket) if is_read(&request) => {
             let subject = TicketSubject::of(bucket, &request);
-            ticket::check(cx, view, tokens, &ticket, &subject).await.map_err(denied)?;
+            ticket::check(cx, tokens, &ticket, &subject).await.map_err(denied)?;
             Permissions { read: true, ..Permissions::default() }
         }
         Some(_) => return Err(S3Error::new(Code::AccessDenied, "A ticket only reads its object.")),
         None => {
             let scope = required_scope(path, &request);
-            let principal =
-                authorize_request(cx, view, tokens, authorization.as_deref(), scope).await;
+            let principal = authorize_request(cx, tokens, authorization.as_deref(), scope).await;
             let principal = principal.map_err(denied)?;
             set_actor(cx, &principal);
             let owner = principal.has_full_access();
@@ -141,7 +133,7 @@ async fn handle_request(
         }
     };
     let grant = OperatorGrant { permissions, ignores_policy: is_backup };
-    operator::handle_request(cx, view, bucket, grant, request).await
+    operator::handle_request(cx, bucket, grant, request).await
 }
 
 fn is_read(request: &Request) -> bool {

@@ -14,12 +14,12 @@ use crate::{
 
 /// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
 pub(super) async fn fan_out(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     call: Call,
     selector: Option<&str>,
     body: &[u8],
 ) -> Result<api::PerNode<Value>, AdminError> {
+    let view = cx.view();
     let began = cx.now().wall;
     let status = cluster::read_status(cx).await?;
     let nodes: Vec<NodeId> = match selector.unwrap_or("self") {
@@ -58,7 +58,7 @@ pub(super) async fn fan_out(
     let mut success = BTreeMap::new();
     let mut failed = BTreeMap::new();
     if nodes.contains(&view.node) {
-        match Box::pin(run_locally(cx, view, call, body)).await {
+        match Box::pin(run_locally(cx, call, body)).await {
             Ok(answer) => drop(success.insert(view.node.to_string(), answer)),
             // If only one node is asked, its error is the request's.
             Err(error) if nodes.len() == 1 => return Err(error),
@@ -76,22 +76,21 @@ pub(super) async fn fan_out(
         && selector == Some("*")
         && success.contains_key(&view.node.to_string())
     {
-        Box::pin(worker::share_variable(cx, view, parse_body(body)?, began, &mut failed)).await?;
+        Box::pin(worker::share_variable(cx, parse_body(body)?, began, &mut failed)).await?;
     }
     Ok(api::PerNode { success, error: failed })
 }
 
 /// Answers a peer that forwards a call about this node.
 pub fn handle_peer_call<'a>(
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     call: &'a AdminCall,
 ) -> BoxFuture<'a, Result<String, String>> {
     Box::pin(async move {
         let Some(known) = Call::from_name(&call.call).filter(|call| call.is_per_node()) else {
             return Err(format!("this node runs a release without the call {}", call.call));
         };
-        let answer = run_locally(cx, view, known, call.parameters.as_bytes()).await;
+        let answer = run_locally(cx, known, call.parameters.as_bytes()).await;
         answer.map(|answer| answer.to_string()).map_err(|error| error.message)
     })
 }
@@ -101,49 +100,44 @@ pub fn handle_peer_call<'a>(
     clippy::wildcard_enum_match_arm,
     reason = "`dispatch_call` has the calls about the cluster"
 )]
-pub(super) async fn run_locally(
-    cx: Cx,
-    view: &View,
-    call: Call,
-    body: &[u8],
-) -> Result<Value, AdminError> {
+pub(super) async fn run_locally(cx: &Cx, call: Call, body: &[u8]) -> Result<Value, AdminError> {
     Ok(match call {
-        Call::GetNodeInfo => json!(get_node_info(view)),
+        Call::GetNodeInfo => json!(get_node_info(cx.view())),
         Call::GetNodeHistory => json!(metrics_history::get_node_history(cx).await?),
-        Call::ListNodeHistory => json!(history::list_own_entries(cx, view, body).await?),
-        Call::GetNodeStatistics => json!(usage::get_node_statistics(cx, view).await?),
+        Call::ListNodeHistory => json!(history::list_own_entries(cx, body).await?),
+        Call::GetNodeStatistics => json!(usage::get_node_statistics(cx).await?),
         Call::LaunchRepairOperation => {
-            json!(worker::launch_repair(cx, view, parse_body(body)?).await?)
+            json!(worker::launch_repair(cx, parse_body(body)?).await?)
         }
-        Call::ListWorkers => json!(worker::list(cx, view, parse_body(body)?).await?),
-        Call::GetWorkerInfo => json!(worker::get_info(cx, view, parse_body(body)?).await?),
-        Call::GetWorkerVariable => json!(worker::get_variables(cx, view, parse_body(body)?).await?),
-        Call::SetWorkerVariable => json!(worker::set_variable(cx, view, parse_body(body)?).await?),
-        Call::CreateMetadataSnapshot => json!(worker::take_snapshot(cx, view).await?),
+        Call::ListWorkers => json!(worker::list(cx, parse_body(body)?).await?),
+        Call::GetWorkerInfo => json!(worker::get_info(cx, parse_body(body)?).await?),
+        Call::GetWorkerVariable => json!(worker::get_variables(cx, parse_body(body)?).await?),
+        Call::SetWorkerVariable => json!(worker::set_variable(cx, parse_body(body)?).await?),
+        Call::CreateMetadataSnapshot => json!(worker::take_snapshot(cx).await?),
         Call::ConfirmNodeWarning => {
-            json!(warning::confirm_warning(cx, view, parse_body(body)?).await?)
+            json!(warning::confirm_warning(cx, parse_body(body)?).await?)
         }
-        Call::ClearDiskErrors => json!(disk::clear_errors(cx, view, parse_body(body)?).await?),
-        Call::TestAlertTargets => json!(crate::alert::send_test(cx, view).await?),
-        Call::ListHeldObjects => json!(warning::list_held(cx, view, parse_body(body)?).await?),
+        Call::ClearDiskErrors => json!(disk::clear_errors(cx, parse_body(body)?).await?),
+        Call::TestAlertTargets => json!(crate::alert::send_test(cx).await?),
+        Call::ListHeldObjects => json!(warning::list_held(cx, parse_body(body)?).await?),
         Call::ListObjectsWithOldKey => {
-            json!(encryption::list_objects(cx, view, parse_body(body)?).await?)
+            json!(encryption::list_objects(cx, parse_body(body)?).await?)
         }
-        Call::ListKeptObjects => json!(kept::list_objects(cx, view, parse_body(body)?).await?),
+        Call::ListKeptObjects => json!(kept::list_objects(cx, parse_body(body)?).await?),
         Call::RestoreKeptObjects => {
-            json!(kept::restore_objects(cx, view, parse_body(body)?).await?)
+            json!(kept::restore_objects(cx, parse_body(body)?).await?)
         }
-        Call::DiscardKeptObjects => json!(kept::discard_objects(cx, view).await?),
+        Call::DiscardKeptObjects => json!(kept::discard_objects(cx).await?),
         Call::ListInvitations => json!(invitation::list(cx).await?),
         Call::RevokeInvitation => json!(invitation::revoke(cx, parse_body(body)?).await?),
         Call::AssignJoinedNode => {
-            json!(invitation::assign_role(cx, view, parse_body(body)?).await?)
+            json!(invitation::assign_role(cx, parse_body(body)?).await?)
         }
-        Call::ListBlockErrors => json!(block::list_errors(cx, view).await?),
-        Call::GetBlockInfo => json!(block::get_info(cx, view, parse_body(body)?).await?),
-        Call::RetryBlockResync => json!(block::retry_fetches(cx, view, parse_body(body)?).await?),
-        Call::PreviewPurgeBlocks => json!(block::preview_purge(cx, view, parse_body(body)?).await?),
-        Call::PurgeBlocks => json!(block::purge_blocks(cx, view, parse_body(body)?).await?),
+        Call::ListBlockErrors => json!(block::list_errors(cx).await?),
+        Call::GetBlockInfo => json!(block::get_info(cx, parse_body(body)?).await?),
+        Call::RetryBlockResync => json!(block::retry_fetches(cx, parse_body(body)?).await?),
+        Call::PreviewPurgeBlocks => json!(block::preview_purge(cx, parse_body(body)?).await?),
+        Call::PurgeBlocks => json!(block::purge_blocks(cx, parse_body(body)?).await?),
         _ => return Err(AdminError::internal("this call applies to the whole cluster")),
     })
 }

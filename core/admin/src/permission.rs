@@ -2,7 +2,7 @@
 
 use mews_admin_api::api::PermissionChange;
 use mews_base::id::BucketId;
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::{key, limits::KEY_MAX};
 
 use crate::{error::AdminError, row};
@@ -22,26 +22,18 @@ fn parse_prefix(change: &PermissionChange) -> Result<Option<&str>, AdminError> {
     }
 }
 
-pub(super) async fn allow(
-    cx: Cx,
-    view: &View,
-    change: PermissionChange,
-) -> Result<BucketId, AdminError> {
+pub(super) async fn allow(cx: &Cx, change: PermissionChange) -> Result<BucketId, AdminError> {
     let bucket = row::parse_bucket_id(&change.bucket_id)?;
     let prefix = parse_prefix(&change)?;
     let permissions = change.permissions.into();
-    key::grant_permissions(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
+    key::grant_permissions(cx, bucket, &change.access_key_id, prefix, permissions).await?;
     Ok(bucket)
 }
 
-pub(super) async fn deny(
-    cx: Cx,
-    view: &View,
-    change: PermissionChange,
-) -> Result<BucketId, AdminError> {
+pub(super) async fn deny(cx: &Cx, change: PermissionChange) -> Result<BucketId, AdminError> {
     let bucket = row::parse_bucket_id(&change.bucket_id)?;
     let prefix = parse_prefix(&change)?;
     let permissions = change.permissions.into();
-    key::revoke_permissions(cx, view, bucket, &change.access_key_id, prefix, permissions).await?;
+    key::revoke_permissions(cx, bucket, &change.access_key_id, prefix, permissions).await?;
     Ok(bucket)
 }

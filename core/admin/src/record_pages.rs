@@ -7,7 +7,7 @@ use mews_base::{
     date,
     id::{BucketId, VersionId},
 };
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     self as domain,
     data::{Target, Version},
@@ -70,8 +70,7 @@ impl<T: Serialize> RecordPage<T> {
 }
 
 pub(super) async fn list_buckets(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     query: &AdminQuery,
 ) -> Result<api::ListBucketRecordsResponse, AdminError> {
     let after = query.get("after").map(|id| BucketId::from_hex(id).ok_or_else(row::invalid_after));
@@ -79,9 +78,9 @@ pub(super) async fn list_buckets(
     let cluster_id = cluster::read_status(cx).await?.history.cluster();
     let cluster_id =
         cluster_id.ok_or_else(|| AdminError::unavailable("this node belongs to no cluster"))?;
-    let (buckets, mut has_more) = read_bucket_rows(cx, view, from).await?;
-    let settings = read_setting_rows(cx, view, &buckets).await?;
-    let keys = domain::key::list_all(cx, view).await?;
+    let (buckets, mut has_more) = read_bucket_rows(cx, from).await?;
+    let settings = read_setting_rows(cx, &buckets).await?;
+    let keys = domain::key::list_all(cx).await?;
     let mut keys = group_by_bucket(&keys);
     let mut page = RecordPage::new();
     for ((id, row), settings) in buckets.iter().zip(&settings) {
@@ -101,11 +100,10 @@ pub(super) async fn list_buckets(
 
 /// The buckets of a page that begins at this row, and whether more follow.
 async fn read_bucket_rows(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     from: Vec<u8>,
 ) -> Result<(Vec<(BucketId, BucketRow)>, bool), AdminError> {
-    let mut pager = Pager::new(cx, view, ScanSource::Majority, Table::Bucket, (from, None));
+    let mut pager = Pager::new(cx, ScanSource::Majority, Table::Bucket, (from, None));
     let mut buckets = Vec::new();
     while let Some((id, value)) = pager.next_row().await? {
         let row: BucketRow = table::decode(Table::Bucket, &value)?;
@@ -120,14 +118,13 @@ async fn read_bucket_rows(
 
 /// For each bucket, its rows of [`Table::Setting`] by their names.
 async fn read_setting_rows(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     buckets: &[(BucketId, BucketRow)],
 ) -> Result<Vec<BTreeMap<String, SettingRow>>, AdminError> {
     let mut settings = vec![BTreeMap::new(); buckets.len()];
     for name in SETTING_ROW_NAMES {
         let keys = buckets.iter().map(|(id, _)| (Table::Setting, key::setting(*id, name)));
-        let values = quorum::get_confirmed(cx, view, keys.collect()).await?;
+        let values = quorum::get_confirmed(cx, keys.collect()).await?;
         for (rows, value) in settings.iter_mut().zip(values) {
             if let Some(value) = value {
                 rows.insert(name.to_owned(), table::decode(Table::Setting, &value)?);
@@ -138,8 +135,7 @@ async fn read_setting_rows(
 }
 
 pub(super) async fn list_objects(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     query: &AdminQuery,
 ) -> Result<api::ListObjectRecordsResponse, AdminError> {
     let id = row::parse_bucket_id(query.require("bucketId")?)?;
@@ -147,9 +143,9 @@ pub(super) async fn list_objects(
     let after = query.get("after").map(|text| parse_cursor(text).ok_or_else(row::invalid_after));
     let after = after.transpose()?.unwrap_or_default();
     let limit = parse_limit(query)?;
-    let bucket = domain::bucket::get(cx, view, id).await?;
+    let bucket = domain::bucket::get(cx, id).await?;
     let (listed, mut has_more) =
-        read_version_page(cx, view, (id, &bucket), prefix, &after, limit).await?;
+        read_version_page(cx, (id, &bucket), prefix, &after, limit).await?;
     let mut page = RecordPage::new();
     let mut last = None;
     for version in &listed {
@@ -193,8 +189,7 @@ fn parse_cursor(text: &str) -> Option<VersionCursor> {
 }
 
 pub(super) async fn list_parts(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     query: &AdminQuery,
 ) -> Result<api::ListObjectPartsResponse, AdminError> {
     let id = row::parse_bucket_id(query.require("bucketId")?)?;
@@ -202,13 +197,13 @@ pub(super) async fn list_parts(
     let version = Version::parse(query.require("versionId")?)
         .ok_or_else(|| AdminError::invalid("versionId: expected a version ID, or `null`"))?;
     // A key in transit keeps its rows in the old shard for an hour, and the parts of a version never change.
-    let bucket = domain::bucket::get(cx, view, id).await?;
+    let bucket = domain::bucket::get(cx, id).await?;
     let target = Target::of(id, &bucket, check_key_length("key", key)?);
-    let stored = version::read(cx, view, &target, version, false).await?;
+    let stored = version::read(cx, &target, version, false).await?;
     let (meta, parts) = match stored.map(|stored| stored.row.content) {
         Some(Content::Inline(meta) | Content::Blocks(meta, _)) => (meta, Vec::new()),
         Some(Content::Parts(meta, parts)) => {
-            let parts = Manifest::new(&meta, &parts).read_all(cx, view, target.position).await?;
+            let parts = Manifest::new(&meta, &parts).read_all(cx, target.position).await?;
             (meta, parts)
         }
         Some(Content::Deleted | Content::Marker) | None => {

@@ -6,7 +6,7 @@ use mews_cluster::{
     node::status::{NodeStatus, Status},
     placement::{history::Draft, survivors::Survivors},
     task::Cx,
-    view::{Consistency, View},
+    view::Consistency,
 };
 use mews_job::watch;
 
@@ -17,8 +17,7 @@ use crate::{
 };
 
 pub(super) async fn recover_layout(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     recover: RecoverRequest,
 ) -> Result<api::RecoverClusterLayoutResponse, AdminError> {
     let lost =
@@ -42,7 +41,7 @@ pub(super) async fn recover_layout(
     let lost = draft.lost.clone();
     let survivors = count_survivors(&status, &lost);
     let mut message = describe_recovery(&status, &draft, &survivors);
-    message.extend(kept::describe_kept(cx, view, &lost, |node| format_node(&status, node)).await);
+    message.extend(kept::describe_kept(cx, &lost, |node| format_node(&status, node)).await);
     let answer = api::RecoverClusterLayoutResponse {
         message,
         version: draft.layout.version,
@@ -56,9 +55,9 @@ pub(super) async fn recover_layout(
         layout::apply_draft(cx, draft).await?;
         cluster::wait_for_save(cx).await?;
         if answer.partitions_lost + answer.partitions_stale > 0 {
-            watch::record_given_up(cx, view, answer.partitions_lost > 0).await?;
+            watch::record_given_up(cx, answer.partitions_lost > 0).await?;
         }
-        kept::wait_for_restoration(cx, view, &lost, answer.version).await;
+        kept::wait_for_restoration(cx, &lost, answer.version).await;
     }
     Ok(answer)
 }

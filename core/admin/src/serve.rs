@@ -43,26 +43,28 @@ const BODY_MAX: u32 = 1 << 20;
 const METHODS: &str = "OPTIONS, GET, HEAD, POST";
 
 pub fn create_task(view: Arc<View>, seed: Seed, head: RequestHead, tokens: Arc<Tokens>) -> Task {
-    Task::new("admin", seed, |cx| serve(cx, view, head, tokens))
+    Task::new("admin", seed, view, |cx| serve(cx, head, tokens))
 }
 
 /// Serves one request. Every path through it responds exactly once.
-pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Tokens>) {
+pub async fn serve(cx: Cx, head: RequestHead, tokens: Arc<Tokens>) {
+    let cx = &cx;
+    let view = cx.view();
     if let Some(path) = objects::ObjectPath::find(&view, &head) {
-        return Box::pin(objects::serve(cx, view, path, head, tokens)).await;
+        return Box::pin(objects::serve(cx, path, head, tokens)).await;
     }
-    let visit = RequestLog::begin(cx, &view, &head);
+    let visit = RequestLog::begin(cx, &head);
     if let Some((response, content)) = console::serve_file(&head).filter(|_| view.config.console) {
         let status = response.status;
         let is_empty = head.method == "HEAD" || content.is_empty();
         let content = Bytes::from_static(content.as_bytes());
         let body = if is_empty { ResponseBody::Empty } else { ResponseBody::Full(content) };
         cx.respond(response.header("server", "Mews"), body);
-        return visit.end(cx, &view, Api::Admin, "Console", status, false);
+        return visit.end(cx, Api::Admin, "Console", status, false);
     }
     let path = &visit.path;
     let operation = operation_name(&head.method, path);
-    let result = match Box::pin(handle_request(cx, &view, &head, path, &tokens)).await {
+    let result = match Box::pin(handle_request(cx, &head, path, &tokens)).await {
         Ok(result) => result,
         Err(mut error) => {
             if error.status == 503 && view.ring.version() == 0 {
@@ -95,7 +97,7 @@ pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead, tokens: Arc<Token
     let empty = head.method == "HEAD" || body.is_empty();
     let body = if empty { ResponseBody::Empty } else { ResponseBody::Full(Bytes::from(body)) };
     cx.respond(response, body);
-    visit.end(cx, &view, Api::Admin, operation, status, false);
+    visit.end(cx, Api::Admin, operation, status, false);
 }
 
 /// The name of a request in metrics and logs.
@@ -148,8 +150,7 @@ enum AdminBody {
 }
 
 async fn handle_request(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     head: &RequestHead,
     path: &str,
     tokens: &Tokens,
@@ -162,23 +163,22 @@ async fn handle_request(
         }
         ("GET" | "HEAD", metrics::PATH) => {
             browser::check_origin(head)?;
-            authorize_request(cx, view, tokens, head.get("authorization"), METRICS_SCOPE).await?;
+            authorize_request(cx, tokens, head.get("authorization"), METRICS_SCOPE).await?;
             let is_private = !tokens.allows_metrics(None);
-            return metrics::get_page(cx, view, is_private).await.map(AdminBody::Metrics);
+            return metrics::get_page(cx, is_private).await.map(AdminBody::Metrics);
         }
         ("GET" | "HEAD", check_domain::PATH) => {
             browser::check_origin(head)?;
             let query = head.path_and_query().1.unwrap_or_default();
-            return Ok(AdminBody::Text(200, check_domain::check_domain(cx, view, query).await?));
+            return Ok(AdminBody::Text(200, check_domain::check_domain(cx, query).await?));
         }
         ("GET" | "HEAD", OPENAPI_PATH) => return Ok(AdminBody::OpenApi),
         _ => {}
     }
     let call = route_call(&head.method, path)?;
-    let principal =
-        authorize_request(cx, view, tokens, head.get("authorization"), call.name()).await?;
+    let principal = authorize_request(cx, tokens, head.get("authorization"), call.name()).await?;
     set_actor(cx, &principal);
-    view.check_level(call.level()).map_err(S3Error::from)?;
+    cx.view().check_level(call.level()).map_err(S3Error::from)?;
     let query = AdminQuery::parse(call, head.path_and_query().1.unwrap_or_default())?;
     let body = match head.body_len {
         Some(0) => Bytes::new(),
@@ -192,16 +192,16 @@ async fn handle_request(
     }
     if call == Call::ListObjectRecords {
         // A backup without changes consists of these pages. A `Value` would allocate for each field of each record.
-        let page = Box::pin(record_pages::list_objects(cx, view, &query)).await?;
+        let page = Box::pin(record_pages::list_objects(cx, &query)).await?;
         return encode_answer(&page).map(AdminBody::EncodedJson);
     }
-    let change = PendingChange::begin(cx, view, call, &query, &body).await;
+    let change = PendingChange::begin(cx, call, &query, &body).await;
     let answer = if call.is_per_node() {
-        per_node::fan_out(cx, view, call, query.get("node"), &body).await.map(|all| json!(all))
+        per_node::fan_out(cx, call, query.get("node"), &body).await.map(|all| json!(all))
     } else {
         let request =
             ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
-        Box::pin(dispatch_call(cx, view, call, &request)).await
+        Box::pin(dispatch_call(cx, call, &request)).await
     };
     if let Some(change) = change {
         change.record(cx, &answer);
@@ -261,8 +261,7 @@ fn prefers_minimal(head: &RequestHead) -> bool {
 
 #[expect(clippy::wildcard_enum_match_arm, reason = "`run_locally` has the calls about nodes")]
 async fn dispatch_call(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     call: Call,
     request: &ClusterRequest<'_>,
 ) -> Result<Value, AdminError> {
@@ -271,106 +270,97 @@ async fn dispatch_call(
     // The whole answer needs every access key, so many changes in a row would be quadratic.
     let changed = async |id: BucketId| match request.is_minimal {
         true => Ok(json!({ "id": id.to_string() })),
-        false => bucket::read_info(cx, view, id).await.map(|info| json!(info)),
+        false => bucket::read_info(cx, id).await.map(|info| json!(info)),
     };
     let status = || cluster::read_status(cx);
     let id = || query.require("id");
     Ok(match call {
-        Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx, view).await?),
+        Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx).await?),
         Call::GetClusterHealth => {
-            json!(health::get_health(&backup::read_status_with_backups(cx, view).await?.0))
+            json!(health::get_health(&backup::read_status_with_backups(cx).await?.0))
         }
         Call::GetClusterStatistics => {
-            json!(crate::space::get_statistics(cx, view, query.is_set("showUsage")?).await?)
+            json!(crate::space::get_statistics(cx, query.is_set("showUsage")?).await?)
         }
         Call::ConnectClusterNodes => json!(cluster::connect_nodes(cx, parse_body(body)?).await?),
         Call::GetClusterLayout => json!(layout::get(&status().await?)),
         Call::UpdateClusterLayout => json!(layout::update(cx, parse_body(body)?).await?),
-        Call::PreviewClusterLayoutChanges => json!(layout::preview(cx, view).await?),
-        Call::ApplyClusterLayout => json!(layout::apply(cx, view, parse_body(body)?).await?),
+        Call::PreviewClusterLayoutChanges => json!(layout::preview(cx).await?),
+        Call::ApplyClusterLayout => json!(layout::apply(cx, parse_body(body)?).await?),
         Call::RevertClusterLayout => json!(layout::revert(cx).await?),
         Call::GetClusterLayoutHistory => json!(layout::get_history(&status().await?)),
         Call::ClusterLayoutSkipDeadNodes => json!(layout::skip_dead(cx, parse_body(body)?).await?),
         Call::RecoverClusterLayout => {
-            json!(recovery::recover_layout(cx, view, parse_body(body)?).await?)
+            json!(recovery::recover_layout(cx, parse_body(body)?).await?)
         }
         Call::ContinueClusterLayout => json!(fork::continue_layout(cx, parse_body(body)?).await?),
         Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
         Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
         Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),
         Call::CreateInvitation => json!(crate::invitation::create(cx, parse_body(body)?).await?),
-        Call::BanNodes => json!(crate::keyring::ban_nodes(cx, view, parse_body(body)?).await?),
+        Call::BanNodes => json!(crate::keyring::ban_nodes(cx, parse_body(body)?).await?),
         Call::RotateEncryptionKey => json!(crate::keyring::rotate_encryption_key(cx).await?),
         Call::ListLostObjects => {
-            json!(crate::lost::list_objects(cx, view, parse_body(body)?).await?)
+            json!(crate::lost::list_objects(cx, parse_body(body)?).await?)
         }
-        Call::ListHistory => json!(history::list_entries(cx, view, body).await?),
-        Call::ListCertificates => json!(certificate::list(cx, view).await?),
-        Call::RenewCertificate => json!(certificate::renew(cx, view, parse_body(body)?).await?),
-        Call::ReplaceCertificateKeys => json!(certificate::replace_keys(cx, view).await?),
-        Call::ListAlertTargets => json!(alert::list(cx, view).await?),
+        Call::ListHistory => json!(history::list_entries(cx, body).await?),
+        Call::ListCertificates => json!(certificate::list(cx).await?),
+        Call::RenewCertificate => json!(certificate::renew(cx, parse_body(body)?).await?),
+        Call::ReplaceCertificateKeys => json!(certificate::replace_keys(cx).await?),
+        Call::ListAlertTargets => json!(alert::list(cx).await?),
         Call::AddAlertTarget => {
-            json!(alert::add(cx, view, &request.principal, parse_body(body)?).await?)
+            json!(alert::add(cx, &request.principal, parse_body(body)?).await?)
         }
-        Call::RemoveAlertTarget => json!(alert::remove(cx, view, &request.principal, id()?).await?),
-        Call::ListAdminTokens => json!(token::list(cx, view, request.tokens).await?),
-        Call::GetAdminTokenInfo => json!(token::get(cx, view, query).await?),
+        Call::RemoveAlertTarget => json!(alert::remove(cx, &request.principal, id()?).await?),
+        Call::ListAdminTokens => json!(token::list(cx, request.tokens).await?),
+        Call::GetAdminTokenInfo => json!(token::get(cx, query).await?),
         Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),
-        Call::CreateAdminToken => json!(
-            token::create(cx, view, request.tokens, &request.principal, parse_body(body)?).await?
-        ),
-        Call::UpdateAdminToken => json!(token::update(cx, view, id()?, parse_body(body)?).await?),
-        Call::DeleteAdminToken => json!(token::delete(cx, view, query).await?),
-        Call::ListKeys => json!(key::list(cx, view, query.page(key::LIST_MAX)?).await?),
+        Call::CreateAdminToken => {
+            json!(token::create(cx, request.tokens, &request.principal, parse_body(body)?).await?)
+        }
+        Call::UpdateAdminToken => json!(token::update(cx, id()?, parse_body(body)?).await?),
+        Call::DeleteAdminToken => json!(token::delete(cx, query).await?),
+        Call::ListKeys => json!(key::list(cx, query.page(key::LIST_MAX)?).await?),
         Call::ListKeysInfo => {
-            json!(key::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
+            json!(key::list_info(cx, query.page(key::INFO_LIST_MAX)?).await?)
         }
-        Call::GetKeyInfo => json!(key::get(cx, view, &request.principal, query).await?),
-        Call::CreateKey => json!(key::create(cx, view, parse_body(body)?).await?),
-        Call::ImportKey => json!(key::import(cx, view, parse_body(body)?).await?),
-        Call::UpdateKey => json!(key::update(cx, view, id()?, parse_body(body)?).await?),
-        Call::RotateKey => json!(key::rotate(cx, view, id()?, parse_body(body)?).await?),
-        Call::DeleteKey => json!(key::delete(cx, view, id()?).await?),
-        Call::ListBuckets => json!(bucket::list(cx, view, query.page(key::LIST_MAX)?).await?),
+        Call::GetKeyInfo => json!(key::get(cx, &request.principal, query).await?),
+        Call::CreateKey => json!(key::create(cx, parse_body(body)?).await?),
+        Call::ImportKey => json!(key::import(cx, parse_body(body)?).await?),
+        Call::UpdateKey => json!(key::update(cx, id()?, parse_body(body)?).await?),
+        Call::RotateKey => json!(key::rotate(cx, id()?, parse_body(body)?).await?),
+        Call::DeleteKey => json!(key::delete(cx, id()?).await?),
+        Call::ListBuckets => json!(bucket::list(cx, query.page(key::LIST_MAX)?).await?),
         Call::ListBucketsInfo => {
-            json!(bucket::list_info(cx, view, query.page(key::INFO_LIST_MAX)?).await?)
+            json!(bucket::list_info(cx, query.page(key::INFO_LIST_MAX)?).await?)
         }
-        Call::GetBucketInfo => json!(bucket::get(cx, view, query).await?),
-        Call::CreateBucket => changed(bucket::create(cx, view, parse_body(body)?).await?).await?,
-        Call::UpdateBucket => {
-            changed(bucket::update(cx, view, id()?, parse_body(body)?).await?).await?
-        }
-        Call::DeleteBucket => json!(bucket::delete(cx, view, id()?).await?),
-        Call::AllowBucketKey => {
-            changed(permission::allow(cx, view, parse_body(body)?).await?).await?
-        }
-        Call::DenyBucketKey => {
-            changed(permission::deny(cx, view, parse_body(body)?).await?).await?
-        }
-        Call::AddBucketAlias => changed(alias::add(cx, view, parse_body(body)?).await?).await?,
-        Call::RemoveBucketAlias => {
-            changed(alias::remove(cx, view, parse_body(body)?).await?).await?
-        }
+        Call::GetBucketInfo => json!(bucket::get(cx, query).await?),
+        Call::CreateBucket => changed(bucket::create(cx, parse_body(body)?).await?).await?,
+        Call::UpdateBucket => changed(bucket::update(cx, id()?, parse_body(body)?).await?).await?,
+        Call::DeleteBucket => json!(bucket::delete(cx, id()?).await?),
+        Call::AllowBucketKey => changed(permission::allow(cx, parse_body(body)?).await?).await?,
+        Call::DenyBucketKey => changed(permission::deny(cx, parse_body(body)?).await?).await?,
+        Call::AddBucketAlias => changed(alias::add(cx, parse_body(body)?).await?).await?,
+        Call::RemoveBucketAlias => changed(alias::remove(cx, parse_body(body)?).await?).await?,
         Call::CleanupIncompleteUploads => {
-            json!(upload::abort_incomplete(cx, view, parse_body(body)?).await?)
+            json!(upload::abort_incomplete(cx, parse_body(body)?).await?)
         }
         Call::InspectObject => json!(
-            inspect::inspect_object(cx, view, query.require("bucketId")?, query.require("key")?)
-                .await?
+            inspect::inspect_object(cx, query.require("bucketId")?, query.require("key")?).await?
         ),
         Call::CreateObjectTicket => {
             json!(ticket::create(cx, &request.principal, parse_body(body)?)?)
         }
         Call::CreateShareLink => {
-            json!(share::create_link(cx, view, &request.principal, parse_body(body)?).await?)
+            json!(share::create_link(cx, &request.principal, parse_body(body)?).await?)
         }
-        Call::ListBucketRecords => json!(record_pages::list_buckets(cx, view, query).await?),
-        Call::ListObjectParts => json!(record_pages::list_parts(cx, view, query).await?),
+        Call::ListBucketRecords => json!(record_pages::list_buckets(cx, query).await?),
+        Call::ListObjectParts => json!(record_pages::list_parts(cx, query).await?),
         Call::ReportBackup => {
-            json!(backup::report(cx, view, &request.principal, parse_body(body)?).await?)
+            json!(backup::report(cx, &request.principal, parse_body(body)?).await?)
         }
-        Call::ListBackups => json!(backup::list(cx, view).await?),
-        Call::ForgetBackup => json!(backup::forget(cx, view, query.require("name")?).await?),
-        _ => per_node::run_locally(cx, view, call, body).await?,
+        Call::ListBackups => json!(backup::list(cx).await?),
+        Call::ForgetBackup => json!(backup::forget(cx, query.require("name")?).await?),
+        _ => per_node::run_locally(cx, call, body).await?,
     })
 }

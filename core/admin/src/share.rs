@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_admin_api::api::{self, ShareLinkRequest};
 use mews_base::date;
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::{bucket, key, limits::EXPIRES_MAX};
 use mews_http::host;
 use mews_s3::{auth::canonical, sign::RequestSigner};
@@ -16,8 +16,7 @@ use crate::{
 };
 
 pub(super) async fn create_link(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     request: ShareLinkRequest,
 ) -> Result<api::CreateShareLinkResponse, AdminError> {
@@ -26,8 +25,8 @@ pub(super) async fn create_link(
         return Err(AdminError::invalid("`key` is empty; a link is for one object"));
     }
     let id = row::parse_bucket_id(&request.bucket_id)?;
-    let row = bucket::get(cx, view, id).await?;
-    let key = key::get(cx, view, &request.access_key_id).await?;
+    let row = bucket::get(cx, id).await?;
+    let key = key::get(cx, &request.access_key_id).await?;
     let covers = |(prefix, granted): (&String, &mews_store::table::access::Permissions)| {
         granted.read && request.key.starts_with(prefix.as_str())
     };
@@ -69,7 +68,7 @@ pub(super) async fn create_link(
     }
     let now = cx.now().wall;
     let mut signer =
-        RequestSigner::new(&request.access_key_id, key.current_secret(), &view.config.region);
+        RequestSigner::new(&request.access_key_id, key.current_secret(), &cx.view().config.region);
     let target = signer.presign("GET", host, &target, expires, now)?;
     let until = now.after(expires);
     // The link expires with its access key at the latest.

@@ -9,7 +9,6 @@ use mews_cluster::{
     placement::explain::BinarySize,
     problem::code,
     task::Cx,
-    view::View,
 };
 use mews_store::block::disk;
 
@@ -19,14 +18,13 @@ use crate::{cluster, error::AdminError, usage};
 const DATA_PER_METADATA_BYTE: u64 = 1024;
 
 pub(super) async fn get_statistics(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     shows_usage: bool,
 ) -> Result<api::GetClusterStatisticsResponse, AdminError> {
     let status = cluster::read_status(cx).await?;
     let mut answer = describe_free_space(&status);
     if shows_usage {
-        answer.usage = usage::estimate_cluster_usage(cx, view, &status).await?;
+        answer.usage = usage::estimate_cluster_usage(cx, &status).await?;
         let unknown = || "Used space: no storage node reports it\n".to_owned();
         answer.freeform += &answer.usage.as_ref().map_or_else(unknown, format_usage);
     }

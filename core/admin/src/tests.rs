@@ -357,9 +357,9 @@ fn layout_plan_lists_down_and_never_connected_nodes() {
 fn admin_token_works_on_all_nodes_until_deleted() {
     let mut cluster = Cluster::replicated(3);
     cluster.set_down(&[2]);
-    let made = cluster.run_flow(0, |cx, view| async move {
+    let made = cluster.run_flow(0, |cx| async move {
         let scope = parse_body(br#"{"name": "t", "scope": ["ListKeys"]}"#)?;
-        token::create(cx, &view, &Tokens::default(), &AdminPrincipal::ConfigToken, scope).await
+        token::create(&cx, &Tokens::default(), &AdminPrincipal::ConfigToken, scope).await
     });
     let made = json!(made.expect("two of three are up"));
     let id = made["id"].clone();
@@ -367,11 +367,11 @@ fn admin_token_works_on_all_nodes_until_deleted() {
     let header = format!("Bearer {}", secret.as_str().expect("it is told once"));
     let admitted = |cluster: &mut Cluster, at, name: &'static str| {
         let header = header.clone();
-        cluster.run_flow(at, move |cx, view| async move {
+        cluster.run_flow(at, move |cx| async move {
             let tokens = Tokens::default();
-            let holder = authorize_request(cx, &view, &tokens, Some(header.as_bytes()), name).await;
+            let holder = authorize_request(&cx, &tokens, Some(header.as_bytes()), name).await;
             holder
-                .map(|holder| json!(token::get_current(cx, &holder)))
+                .map(|holder| json!(token::get_current(&cx, &holder)))
                 .map_err(|error| error.status)
         })
     };
@@ -391,15 +391,14 @@ fn admin_token_works_on_all_nodes_until_deleted() {
     );
     let query = query.expect("it takes an id");
     let deleted = query.clone();
-    let done =
-        cluster.run_flow(1, |cx, view| async move { token::delete(cx, &view, &deleted).await });
+    let done = cluster.run_flow(1, |cx| async move { token::delete(&cx, &deleted).await });
     assert_eq!(json!(done.expect("all are up")), json!(null));
     for node in 0..3 {
         assert_eq!(admitted(&mut cluster, node, "ListKeys"), Err(403), "node {node}");
     }
-    let update = |cx, view: Arc<mews_cluster::view::View>| async move {
+    let update = |cx| async move {
         let change = parse_body(br#"{"neverExpires": true}"#)?;
-        token::update(cx, &view, query.require("id")?, change).await
+        token::update(&cx, query.require("id")?, change).await
     };
     let error = cluster.run_flow(0, update).expect_err("it stays dead");
     assert_eq!((error.status, error.code), (404, "NoSuchAdminToken"));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mews_admin_api::api::{self, TicketRequest};
 use mews_base::{date, id::BucketId, time::Timestamp};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_s3::request::Request;
 use ring::hmac;
 
@@ -52,7 +52,7 @@ impl TicketSubject {
 }
 
 pub(super) fn create(
-    cx: Cx,
+    cx: &Cx,
     principal: &AdminPrincipal,
     request: TicketRequest,
 ) -> Result<api::CreateObjectTicketResponse, AdminError> {
@@ -77,8 +77,7 @@ pub(super) fn create(
 
 /// Checks a ticket for this object.
 pub(super) async fn check(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tokens: &Tokens,
     ticket: &[u8],
     subject: &TicketSubject,
@@ -102,6 +101,6 @@ pub(super) async fn check(
         hmac::verify(&key, &tag, hmac::sign(&key, expected.as_ref()).as_ref()).is_ok()
     };
     let by_token =
-        authorize::verify_token(cx, view, tokens, id, READ_OBJECTS, |row| signed(&row.hash)).await;
+        authorize::verify_token(cx, tokens, id, READ_OBJECTS, |row| signed(&row.hash)).await;
     by_token.map(|_| ())
 }

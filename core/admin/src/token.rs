@@ -109,7 +109,7 @@ fn describe_config_token(key: &str, scope: &str) -> api::GetAdminTokenInfoRespon
     }
 }
 
-pub(super) fn get_current(cx: Cx, principal: &AdminPrincipal) -> api::GetAdminTokenInfoResponse {
+pub(super) fn get_current(cx: &Cx, principal: &AdminPrincipal) -> api::GetAdminTokenInfoResponse {
     match principal {
         AdminPrincipal::ConfigToken => describe_config_token("admin_token", "*"),
         AdminPrincipal::StoredToken(id, row) => describe_token(id, row, cx.now().wall),
@@ -117,12 +117,11 @@ pub(super) fn get_current(cx: Cx, principal: &AdminPrincipal) -> api::GetAdminTo
 }
 
 pub(super) async fn list(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tokens: &Tokens,
 ) -> Result<Vec<api::GetAdminTokenInfoResponse>, AdminError> {
     let now = cx.now().wall;
-    let mut rows = read_all(cx, view).await?;
+    let mut rows = read_all(cx).await?;
     rows.sort_by(|(a, x), (b, y)| (x.created, a).cmp(&(y.created, b)));
     let admin = tokens.has_admin().then(|| describe_config_token("admin_token", "*"));
     let metrics =
@@ -132,11 +131,10 @@ pub(super) async fn list(
 }
 
 /// All tokens that were not deleted. These are few. Deleted ones are skipped page by page.
-async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, AdminError> {
+async fn read_all(cx: &Cx) -> Result<Vec<(String, AdminTokenRow)>, AdminError> {
     let mut found = BTreeMap::new();
-    let mut pager = Pager::local(cx, view, Table::AdminToken, key::ALL)
-        .limit(PAGE_ROWS)
-        .paging(Paging::UntilEmpty);
+    let mut pager =
+        Pager::local(cx, Table::AdminToken, key::ALL).limit(PAGE_ROWS).paging(Paging::UntilEmpty);
     while let Some((key, value)) = pager.next_row().await? {
         let row: AdminTokenRow = table::decode(Table::AdminToken, &value)?;
         if !row.deleted {
@@ -153,13 +151,12 @@ async fn read_all(cx: Cx, view: &View) -> Result<Vec<(String, AdminTokenRow)>, A
 }
 
 pub(super) async fn get(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     query: &AdminQuery,
 ) -> Result<api::GetAdminTokenInfoResponse, AdminError> {
     let (id, row) = match (query.get("id"), query.get("search")) {
-        (Some(id), None) => (id.to_owned(), read_token(cx, view, id).await?),
-        (None, Some(pattern)) => search_token(read_all(cx, view).await?, pattern)?,
+        (Some(id), None) => (id.to_owned(), read_token(cx, id).await?),
+        (None, Some(pattern)) => search_token(read_all(cx).await?, pattern)?,
         (Some(_), Some(_)) | (None, None) => {
             return Err(AdminError::invalid(
                 "expected exactly one of the parameters `id` and `search`",
@@ -199,25 +196,24 @@ fn no_such_token(id: &str) -> AdminError {
     AdminError::not_found("NoSuchAdminToken", format!("no admin token has the ID `{id}`"))
 }
 
-async fn read_token(cx: Cx, view: &View, id: &str) -> Result<AdminTokenRow, AdminError> {
+async fn read_token(cx: &Cx, id: &str) -> Result<AdminTokenRow, AdminError> {
     if !is_token_id(id) {
         return Err(no_such_token(id));
     }
-    check_in_cluster(view)?;
-    let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, view, id.as_bytes()).await?;
+    check_in_cluster(cx.view())?;
+    let row: Option<AdminTokenRow> = quorum::get_confirmed_row(cx, id.as_bytes()).await?;
     row.filter(|row| !row.deleted).ok_or_else(|| no_such_token(id))
 }
 
 pub(super) async fn create(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tokens: &Tokens,
     creator: &AdminPrincipal,
     change: TokenChange,
 ) -> Result<api::CreateAdminTokenResponse, AdminError> {
     let is_session = change.session;
     if is_session {
-        view.check_level(Feature::TokenSessions.level()).map_err(S3Error::from)?;
+        cx.view().check_level(Feature::TokenSessions.level()).map_err(S3Error::from)?;
     }
     let parsed = parse_change(change)?;
     let now = cx.now().wall;
@@ -237,13 +233,12 @@ pub(super) async fn create(
         expires: Lww { at, value: parsed.expires.flatten() },
         scope: Lww { at, value: parsed.scope.unwrap_or(Scope::All) },
     };
-    write_token(cx, view, &id, &row, true).await?;
+    write_token(cx, &id, &row, true).await?;
     Ok(api::CreateAdminTokenResponse { info: describe_token(&id, &row, now), secret_token: token })
 }
 
 pub(super) async fn update(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     change: TokenChange,
 ) -> Result<api::GetAdminTokenInfoResponse, AdminError> {
@@ -251,23 +246,19 @@ pub(super) async fn update(
         return Err(AdminError::invalid("`session` applies only to a new token"));
     }
     let parsed = parse_change(change)?;
-    let mut row = read_token(cx, view, id).await?;
+    let mut row = read_token(cx, id).await?;
     let now = cx.now().wall;
     parsed.name.into_iter().for_each(|name| row.name.set(name, now));
     parsed.expires.into_iter().for_each(|expires| row.expires.set(expires, now));
     parsed.scope.into_iter().for_each(|scope| row.scope.set(scope, now));
-    write_token(cx, view, id, &row, false).await?;
+    write_token(cx, id, &row, false).await?;
     Ok(describe_token(id, &row, now))
 }
 
-pub(super) async fn delete(
-    cx: Cx,
-    view: &View,
-    query: &AdminQuery,
-) -> Result<api::Nothing, AdminError> {
+pub(super) async fn delete(cx: &Cx, query: &AdminQuery) -> Result<api::Nothing, AdminError> {
     let id = query.require("id")?;
-    let row = AdminTokenRow { deleted: true, ..read_token(cx, view, id).await? };
-    write_token(cx, view, id, &row, false).await?;
+    let row = AdminTokenRow { deleted: true, ..read_token(cx, id).await? };
+    write_token(cx, id, &row, false).await?;
     Ok(api::Nothing)
 }
 
@@ -280,18 +271,17 @@ fn check_in_cluster(view: &View) -> Result<(), AdminError> {
 }
 
 async fn write_token(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     row: &AdminTokenRow,
     is_new: bool,
 ) -> Result<(), AdminError> {
-    check_in_cluster(view)?;
+    check_in_cluster(cx.view())?;
     let batch = Batch::new(cx.now().wall, vec![Op::merge(id, row)]);
     // A node asks a quorum about an unknown token, but trusts a known one.
     let outcome = match is_new {
-        true => quorum::write_full_copy_to_majority(cx, view, batch).await,
-        false => quorum::write_full_copy_everywhere(cx, view, batch).await,
+        true => quorum::write_full_copy_to_majority(cx, batch).await,
+        false => quorum::write_full_copy_everywhere(cx, batch).await,
     };
     Ok(outcome.map(Outcome::assert_applied)?)
 }

@@ -6,7 +6,6 @@ use mews_cluster::{
     node::status::Status,
     placement::{explain::BinarySize, layout::Layout},
     task::Cx,
-    view::View,
 };
 use mews_domain::pager::{Pager, Paging};
 use mews_store::{
@@ -21,11 +20,10 @@ const PAGE_ROWS: usize = 1000;
 
 /// The objects, bytes and uploads of which this node has a replica.
 pub(super) async fn get_node_statistics(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
 ) -> Result<api::LocalGetNodeStatisticsResponse, AdminError> {
-    let sum = sum_counters(cx, view).await?;
-    let measured = Box::pin(mews_job::usage::measure(cx, view)).await;
+    let sum = sum_counters(cx).await?;
+    let measured = Box::pin(mews_job::usage::measure(cx)).await;
     let measured =
         measured.inspect_err(|error| log::warn!("cannot explain the used space: {error}"));
     let usage = measured.ok().map(|it| api::SpaceUsage {
@@ -51,11 +49,10 @@ pub(super) async fn get_node_statistics(
     })
 }
 
-async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
+async fn sum_counters(cx: &Cx) -> Result<CounterRow, AdminError> {
     let mut sum = CounterRow::default();
-    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL)
-        .limit(PAGE_ROWS)
-        .paging(Paging::UntilEmpty);
+    let mut pager =
+        Pager::local(cx, Table::Counter, key::ALL).limit(PAGE_ROWS).paging(Paging::UntilEmpty);
     while let Some((_, value)) = pager.next_row().await? {
         let row: CounterRow = table::decode(Table::Counter, &value)
             .map_err(|error| AdminError::internal(error.to_string()))?;
@@ -70,24 +67,22 @@ async fn sum_counters(cx: Cx, view: &View) -> Result<CounterRow, AdminError> {
 /// Bytes in the cluster, without replication. Extrapolates from the nodes that respond, assuming partitions of equal
 /// size. `None` if there is no layout, or none of its nodes responds.
 pub(super) async fn estimate_cluster_bytes(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     status: &Status,
 ) -> Result<Option<u64>, AdminError> {
     let Some(layout) = status.history.current() else { return Ok(None) };
-    let answers = ask_storage_nodes(cx, view, status, layout).await?;
+    let answers = ask_storage_nodes(cx, status, layout).await?;
     let counts: Vec<_> = answers.iter().map(|(node, answer)| (*node, answer.bytes)).collect();
     Ok(extrapolate_total(layout, &counts))
 }
 
 /// Like [`estimate_cluster_bytes`], by the kind of data.
 pub(super) async fn estimate_cluster_usage(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     status: &Status,
 ) -> Result<Option<api::SpaceUsage>, AdminError> {
     let Some(layout) = status.history.current() else { return Ok(None) };
-    let answers = ask_storage_nodes(cx, view, status, layout).await?.into_iter();
+    let answers = ask_storage_nodes(cx, status, layout).await?.into_iter();
     let nodes: Vec<_> = answers.filter_map(|(node, answer)| Some((node, answer.usage?))).collect();
     let total = |bytes: fn(&api::SpaceUsage) -> u64| {
         let counts: Vec<_> = nodes.iter().map(|(node, usage)| (*node, bytes(usage))).collect();
@@ -106,17 +101,17 @@ pub(super) async fn estimate_cluster_usage(
 
 /// The statistics of the storage nodes that respond.
 async fn ask_storage_nodes(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     status: &Status,
     layout: &Layout,
 ) -> Result<Vec<(NodeId, api::LocalGetNodeStatisticsResponse)>, AdminError> {
+    let view = cx.view();
     let call = per_node::build_call(Call::GetNodeStatistics, "");
     let others = layout.storage.iter().filter(|node| **node != view.node && status.is_up(**node));
     let asked: Vec<_> = others.map(|node| (*node, cx.call_admin(*node, call.clone()))).collect();
     let mut counts = Vec::new();
     if layout.storage.contains(&view.node) {
-        counts.push((view.node, get_node_statistics(cx, view).await?));
+        counts.push((view.node, get_node_statistics(cx).await?));
     }
     for (node, asked) in asked {
         let text = asked.await.unwrap_or_else(|error| Err(error.to_string()));

@@ -1,27 +1,26 @@
 //! Warnings that do not end by themselves: the objects that a node holds back, and the operator's answers.
 
 use mews_admin_api::api::{self, Confirmation, HeldListRequest, Warning};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_job::{rebalance::offload, sync::held_rows, watch};
 
 use crate::{error::AdminError, row};
 
 pub(super) async fn confirm_warning(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Confirmation,
 ) -> Result<api::LocalConfirmNodeWarningResponse, AdminError> {
     let message = match request.warning {
         Warning::Clock => {
-            watch::confirm_clock(cx, view).await?;
+            watch::confirm_clock(cx).await?;
             "The node trusts its clock.".to_owned()
         }
-        Warning::Loss if watch::confirm_loss(cx, view).await? => {
+        Warning::Loss if watch::confirm_loss(cx).await? => {
             "The node no longer reports the loss.".to_owned()
         }
         Warning::Loss => "The node knows of no loss.".to_owned(),
         // The operator has not seen the rows that are yet to be held back.
-        Warning::Deletion if view.recovering || offload::has_unjudged_rows(cx, view).await? => {
+        Warning::Deletion if cx.view().recovering || offload::has_unjudged_rows(cx).await? => {
             return Err(AdminError::invalid(
                 "this node is still comparing its rows, and may hold back more; retry when all \
                  nodes are up and the number in `mews status` stays the same",
@@ -29,28 +28,27 @@ pub(super) async fn confirm_warning(
         }
         Warning::Deletion => format!(
             "Rows that were held back and are deleted now: {}.",
-            held_rows::discard_rows(cx, view).await?
+            held_rows::discard_rows(cx).await?
         ),
     };
     // The next status must not show it any more.
-    watch::run(cx, view).await?;
+    watch::run(cx).await?;
     Ok(api::LocalConfirmNodeWarningResponse { message })
 }
 
 pub(super) async fn list_held(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<HeldListRequest>,
 ) -> Result<api::LocalListHeldObjectsResponse, AdminError> {
     let from = row::parse_after(request.unwrap_or_default().after)?;
-    let (names, next) = held_rows::list_names(cx, view, &from).await?;
+    let (names, next) = held_rows::list_names(cx, &from).await?;
     let objects = names.into_iter().map(|name| api::HeldObject {
         bucket: name.bucket,
         key: name.key,
         version_id: name.version.map(|version| version.to_string()),
         upload_id: name.upload.map(|upload| upload.to_string()),
     });
-    let rows = held_rows::count_rows(cx, view).await?;
+    let rows = held_rows::count_rows(cx).await?;
     let next = next.map(hex::encode);
     Ok(api::LocalListHeldObjectsResponse { rows, objects: objects.collect(), next })
 }

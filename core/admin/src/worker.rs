@@ -18,7 +18,6 @@ use mews_cluster::{
     node::{control::Command, pace::PaceStatus, status::JobError},
     placement::explain::BinarySize,
     task::Cx,
-    view::View,
 };
 use mews_daemon::snapshots;
 use mews_job::{
@@ -34,8 +33,7 @@ use mews_job::{
 use crate::{cluster, encryption, error::AdminError};
 
 async fn control_scrub(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     command: ScrubAction,
     request: &RepairRequest,
 ) -> Result<api::Nothing, AdminError> {
@@ -50,7 +48,7 @@ async fn control_scrub(
         let most = scrub::PAUSE_MAX.as_secs();
         return Err(AdminError::invalid(format!("pauseSecs: the maximum is {most}")));
     }
-    let status = scrub::read_status(cx, view).await?;
+    let status = scrub::read_status(cx).await?;
     let command = match command {
         _ if request.cancel => scrub::ScrubRequest::Cancel,
         ScrubAction::Start => scrub::ScrubRequest::Start,
@@ -65,27 +63,23 @@ async fn control_scrub(
     {
         return Err(AdminError::invalid("no scrub is running"));
     }
-    scrub::store_command(cx, view, command).await?;
+    scrub::store_command(cx, command).await?;
     // The scrub reads its commands when it runs, so start it now.
     cx.control(Command::Start(Job::Scrub)).await?;
     Ok(api::Nothing)
 }
 
 /// Publishes the rows that this node holds back: the other nodes get them, even if they may have been deleted there.
-async fn hand_over_rows(
-    cx: Cx,
-    view: &View,
-    request: &RepairRequest,
-) -> Result<api::Nothing, AdminError> {
+async fn hand_over_rows(cx: &Cx, request: &RepairRequest) -> Result<api::Nothing, AdminError> {
     if request.cancel || request.pause_secs.is_some() {
         return Err(AdminError::invalid("the repair handOver supports only start"));
     }
-    if view.recovering {
+    if cx.view().recovering {
         return Err(AdminError::invalid(
             "this node is still fetching rows; retry when `mews status` shows it as up",
         ));
     }
-    if !held_rows::request_publication(cx, view).await? {
+    if !held_rows::request_publication(cx).await? {
         return Err(AdminError::invalid(api::NOTHING_HELD));
     }
     cx.control(Command::Start(Job::Offload)).await?;
@@ -93,8 +87,7 @@ async fn hand_over_rows(
 }
 
 pub(super) async fn launch_repair(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: RepairRequest,
 ) -> Result<api::Nothing, AdminError> {
     let repair = match request.repair_type {
@@ -107,19 +100,19 @@ pub(super) async fn launch_repair(
         RepairType::Rebalance => Repair::Rebalance,
         RepairType::Objects => Repair::Objects,
         RepairType::Encryption => Repair::Encryption,
-        RepairType::HandOver => return hand_over_rows(cx, view, &request).await,
-        RepairType::Scrub(command) => return control_scrub(cx, view, command, &request).await,
+        RepairType::HandOver => return hand_over_rows(cx, &request).await,
+        RepairType::Scrub(command) => return control_scrub(cx, command, &request).await,
     };
     if request.pause_secs.is_some() {
         return Err(AdminError::invalid("pauseSecs requires the scrub command pause"));
     }
     if repair == Repair::Encryption && !request.cancel {
-        encryption::check_same_key(cx, view).await?;
+        encryption::check_same_key(cx).await?;
     }
     let changed = if request.cancel {
-        repair::cancel(cx, view, repair).await?
+        repair::cancel(cx, repair).await?
     } else {
-        repair::launch(cx, view, repair).await?
+        repair::launch(cx, repair).await?
     };
     if !changed {
         let is = if request.cancel { "not running" } else { "already running" };
@@ -162,19 +155,18 @@ fn describe_failures(repair: Repair, Unrepaired { count, names }: Unrepaired) ->
 
 /// Without a filter, lists everything.
 pub(super) async fn list(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     filter: Option<WorkerFilter>,
 ) -> Result<Vec<api::WorkerInfoResp>, AdminError> {
     let filter = filter.unwrap_or_default();
     let status = cluster::read_status(cx).await?;
     // The scrub comes first, so that the counts include all blocks that a complete pass has queued.
-    let scrub = scrub::read_status(cx, view).await?;
-    let resync = inspect::read_resync_progress(cx, view).await?;
-    let (waiting, webhooks) = describe_webhooks(cx, view).await?;
+    let scrub = scrub::read_status(cx).await?;
+    let resync = inspect::read_resync_progress(cx).await?;
+    let (waiting, webhooks) = describe_webhooks(cx).await?;
     // Read running repairs before failures, so that a repair that ends in between is not missed.
-    let repairs = repair::list_running(cx, view).await?;
-    let failures = repair::list_failures(cx, view).await?;
+    let repairs = repair::list_running(cx).await?;
+    let failures = repair::list_failures(cx).await?;
     let unrepaired: BTreeMap<String, String> = failures
         .into_iter()
         .map(|(repair, left)| (repair.name().to_owned(), describe_failures(repair, left)))
@@ -247,11 +239,10 @@ pub(super) async fn list(
 }
 
 pub(super) async fn get_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: WorkerRequest,
 ) -> Result<api::WorkerInfoResp, AdminError> {
-    let all = list(cx, view, None).await?;
+    let all = list(cx, None).await?;
     let found = all.into_iter().find(|worker| worker.id == request.id);
     let missing = || {
         AdminError::not_found("NoSuchWorker", format!("no worker has the number {}", request.id))
@@ -260,8 +251,7 @@ pub(super) async fn get_info(
 }
 
 pub(super) async fn get_variables(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Option<GetVariableRequest>,
 ) -> Result<BTreeMap<String, String>, AdminError> {
     let wanted = match request.unwrap_or_default().variable {
@@ -270,7 +260,7 @@ pub(super) async fn get_variables(
     };
     let mut values = BTreeMap::new();
     for variable in wanted {
-        values.insert(variable.name().to_owned(), variable.get(cx, view).await?);
+        values.insert(variable.name().to_owned(), variable.get(cx).await?);
     }
     Ok(values)
 }
@@ -280,13 +270,12 @@ fn no_such_variable(reason: String) -> AdminError {
 }
 
 pub(super) async fn set_variable(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: SetVariableRequest,
 ) -> Result<api::LocalSetWorkerVariableResponse, AdminError> {
     let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
     let removed =
-        variables::set(cx, view, variable, &request.value).await.map_err(|error| match error {
+        variables::set(cx, variable, &request.value).await.map_err(|error| match error {
             SetError::Value(reason) => AdminError::invalid(reason),
             SetError::Failed(reason) => AdminError::internal(reason),
         })?;
@@ -299,15 +288,14 @@ pub(super) async fn set_variable(
 
 /// Keeps a value that was set for all nodes, for those that have `failed` and those that join later.
 pub(super) async fn share_variable(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: SetVariableRequest,
     set_at: Timestamp,
     failed: &mut BTreeMap<String, String>,
 ) -> Result<(), AdminError> {
-    let outlook = if view.supports(Feature::SharedVariables) {
+    let outlook = if cx.view().supports(Feature::SharedVariables) {
         let variable = Variable::from_name(&request.variable).map_err(no_such_variable)?;
-        variables::share_value(cx, view, variable, request.value, set_at).await?;
+        variables::share_value(cx, variable, request.value, set_at).await?;
         "; it gets the setting when it is back"
     } else {
         "; repeat this when it is back"
@@ -317,15 +305,14 @@ pub(super) async fn share_variable(
 }
 
 pub(super) async fn take_snapshot(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
 ) -> Result<api::LocalCreateMetadataSnapshotResponse, AdminError> {
-    if view.config.tuning.snapshots_kept == 0 {
+    if cx.view().config.tuning.snapshots_kept == 0 {
         let message = "metadata-snapshots-kept is 0 on this node, so no snapshot would be kept; \
              increase it first";
         return Err(AdminError::invalid(message));
     }
-    match snapshot::take(cx, view, false).await {
+    match snapshot::take(cx, false).await {
         Ok(id) => {
             Ok(api::LocalCreateMetadataSnapshotResponse { snapshot: snapshots::format_name(id) })
         }
@@ -353,11 +340,11 @@ fn describe_resync(resync: &FetchProgress) -> Option<String> {
 }
 
 /// The number of events queued on this node, and a line for each webhook with queued events or failures.
-async fn describe_webhooks(cx: Cx, view: &View) -> Result<(u64, Vec<String>), PeerError> {
+async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
     let mut all = 0;
     let mut lines = Vec::new();
-    for name in &view.config.webhooks {
-        let (queue, state) = events::read_state(cx, view, name).await?;
+    for name in &cx.view().config.webhooks {
+        let (queue, state) = events::read_state(cx, name).await?;
         all += queue.waiting;
         if state.failures > 0 {
             let waiting = queue.waiting;

@@ -27,32 +27,32 @@ impl Service for IdleService {
     fn create_request_task(
         &self,
         _api: Api,
-        _view: Arc<View>,
+        view: Arc<View>,
         seed: Seed,
         _head: RequestHead,
         refusal: Option<RefusalReason>,
     ) -> Task {
         let name = if refusal.is_some() { "refusal" } else { "request" };
-        Task::new(name, seed, |_| async {})
+        Task::new(name, seed, view, |_| async {})
     }
 
     fn create_peer_task(
         &self,
-        _: Arc<View>,
+        view: Arc<View>,
         _: NodeId,
         _: Message,
         seed: Seed,
     ) -> (Task, rpc::ReplySlot) {
-        (Task::new("peer's request", seed, |_| async {}), rpc::ReplySlot::default())
+        (Task::new("peer's request", seed, view, |_| async {}), rpc::ReplySlot::default())
     }
 
     fn create_job_task(&self, job: Job, view: Arc<View>, seed: Seed) -> (Task, job::ResultSlot) {
         let slot = job::ResultSlot::default();
         let result = Arc::clone(&slot);
-        let task = Task::new(job.name(), seed, |cx| async move {
-            let answer = cx.read(view.node, Read::Count(vec![Table::Queue])).await;
+        let task = Task::new(job.name(), seed, view, |cx| async move {
+            let answer = cx.read(cx.view().node, Read::Count(vec![Table::Queue])).await;
             let done = if job == Job::Sync {
-                JobOutcome::Synced { version: view.ring.version() }
+                JobOutcome::Synced { version: cx.view().ring.version() }
             } else {
                 JobOutcome::Done
             };

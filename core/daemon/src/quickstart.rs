@@ -137,8 +137,8 @@ pub fn create_task(
     let slot = QuickstartSlot::default();
     let result = Arc::clone(&slot);
     let origin = Origin::from_ring(&view.ring);
-    let task = Task::new("quickstart", seed, |cx| async move {
-        let prepared = prepare_store(cx, &view, options).await;
+    let task = Task::new("quickstart", seed, view, |cx| async move {
+        let prepared = prepare_store(&cx, options).await;
         slot.set(prepared).expect("the flow ends once");
     });
     (task.with_origin(origin), result)
@@ -147,14 +147,13 @@ pub fn create_task(
 /// Ensures that the key and the bucket exist. A new bucket and its key are created in one commit, so a crash leaves
 /// both or neither.
 pub async fn prepare_store(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     options: QuickstartOptions,
 ) -> Result<QuickstartOutcome, QuickstartError> {
-    let found = find_key(cx, view, &options).await?;
+    let found = find_key(cx, &options).await?;
     let mut new_key = options.key.unwrap_or(options.random_key);
     match (options.minio_key, &found) {
-        (Some(minio), FoundKey::None) if !has_any_key(cx, view).await? => {
+        (Some(minio), FoundKey::None) if !has_any_key(cx).await? => {
             new_key = minio.map_err(QuickstartError::InvalidMinioKey)?;
         }
         (Some(Ok(minio)), FoundKey::Live(key, _)) if minio == *key => {}
@@ -183,24 +182,23 @@ pub async fn prepare_store(
         buckets.push(DEFAULT_BUCKET.into());
     }
     for bucket in &buckets {
-        ensure_bucket(cx, view, &key, &mut row, bucket).await?;
+        ensure_bucket(cx, &key, &mut row, bucket).await?;
     }
     let bucket = match buckets.into_iter().next() {
         Some(bucket) => Some(bucket.name),
-        None => find_bucket_to_show(cx, view, &row).await?,
+        None => find_bucket_to_show(cx, &row).await?,
     };
     Ok(QuickstartOutcome { key: Some(key), bucket })
 }
 
 /// Creates a bucket, or gives the key access to an existing one.
 async fn ensure_bucket(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: &KeyPair,
     row: &mut AccessKeyRow,
     WantedBucket { name, public }: &WantedBucket,
 ) -> Result<(), QuickstartError> {
-    let existing = create::read_alias(cx, view, name).await?.and_then(|alias| alias.value);
+    let existing = create::read_alias(cx, name).await?.and_then(|alias| alias.value);
     let created = match existing {
         Some(bucket) => CreateOutcome::NameTaken(Some(bucket)),
         None => {
@@ -209,7 +207,7 @@ async fn ensure_bucket(
             let owner = NewOwner { id, key: row, permissions, alias: None };
             let settings = NewSettings { public: *public, ..NewSettings::default() };
             let bucket = create::NewBucket { name: Some(name), owner: Some(owner), settings };
-            create::create_bucket(cx, view, bucket).await?
+            create::create_bucket(cx, bucket).await?
         }
     };
     match created {
@@ -219,7 +217,7 @@ async fn ensure_bucket(
             // Keep an existing entry, even a revoked one: an operator has set it.
             if !row.buckets.contains_key(&bucket) {
                 row.buckets.entry(bucket).or_default().set(Permissions::ALL, cx.now().wall);
-                key::write_row(cx, view, &key.id, row, Vec::new()).await?;
+                key::write_row(cx, &key.id, row, Vec::new()).await?;
             }
         }
     }
@@ -234,18 +232,14 @@ enum FoundKey {
 
 /// Finds the requested key, or the one of an earlier quickstart. A node that has lost its database asks the others
 /// before it treats a key as missing.
-async fn find_key(
-    cx: Cx,
-    view: &View,
-    options: &QuickstartOptions,
-) -> Result<FoundKey, QuickstartError> {
+async fn find_key(cx: &Cx, options: &QuickstartOptions) -> Result<FoundKey, QuickstartError> {
     let Some(key) = &options.key else {
-        return find_quickstart_key(cx, view).await;
+        return find_quickstart_key(cx).await;
     };
     let keys = vec![(Table::AccessKey, key.id.clone().into_bytes())];
-    let mut stored = quorum::get_local(cx, view, keys.clone()).await?.pop().flatten();
+    let mut stored = quorum::get_local(cx, keys.clone()).await?.pop().flatten();
     if stored.is_none() {
-        stored = quorum::get_confirmed(cx, view, keys).await?.pop().flatten();
+        stored = quorum::get_confirmed(cx, keys).await?.pop().flatten();
     }
     let Some(bytes) = stored else { return Ok(FoundKey::None) };
     let row: AccessKeyRow = table::decode(Table::AccessKey, &bytes)?;
@@ -270,30 +264,29 @@ async fn find_key(
 }
 
 /// Deleted and renamed keys count, too.
-async fn has_any_key(cx: Cx, view: &View) -> Result<bool, QuickstartError> {
-    let is_alone = quorum::has_single_full_copy(view);
-    let source = if is_alone { ScanSource::Node(view.node) } else { ScanSource::Majority };
-    let mut pager = Pager::new(cx, view, source, Table::AccessKey, table::key::ALL).limit(1);
+async fn has_any_key(cx: &Cx) -> Result<bool, QuickstartError> {
+    let is_alone = quorum::has_single_full_copy(cx.view());
+    let source = if is_alone { ScanSource::Node(cx.view().node) } else { ScanSource::Majority };
+    let mut pager = Pager::new(cx, source, Table::AccessKey, table::key::ALL).limit(1);
     Ok(pager.next_row().await?.is_some())
 }
 
 /// Rows per read.
 const PAGE_ROWS: usize = 256;
 
-async fn find_quickstart_key(cx: Cx, view: &View) -> Result<FoundKey, QuickstartError> {
-    let found = scan_for_key(cx, view, false).await?;
-    if matches!(found, FoundKey::None) && !quorum::has_single_full_copy(view) {
-        return scan_for_key(cx, view, true).await;
+async fn find_quickstart_key(cx: &Cx) -> Result<FoundKey, QuickstartError> {
+    let found = scan_for_key(cx, false).await?;
+    if matches!(found, FoundKey::None) && !quorum::has_single_full_copy(cx.view()) {
+        return scan_for_key(cx, true).await;
     }
     Ok(found)
 }
 
 /// Searches the keys in this node's copy or, if `confirmed`, those of a majority.
-async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, QuickstartError> {
+async fn scan_for_key(cx: &Cx, confirmed: bool) -> Result<FoundKey, QuickstartError> {
     let mut found = FoundKey::None;
-    let source = if confirmed { ScanSource::Majority } else { ScanSource::Node(view.node) };
-    let mut pager =
-        Pager::new(cx, view, source, Table::AccessKey, table::key::ALL).limit(PAGE_ROWS);
+    let source = if confirmed { ScanSource::Majority } else { ScanSource::Node(cx.view().node) };
+    let mut pager = Pager::new(cx, source, Table::AccessKey, table::key::ALL).limit(PAGE_ROWS);
     while let Some((id, bytes)) = pager.next_row().await? {
         let row: AccessKeyRow = table::decode(Table::AccessKey, &bytes)?;
         if row.name.value != KEY_NAME {
@@ -311,14 +304,13 @@ async fn scan_for_key(cx: Cx, view: &View, confirmed: bool) -> Result<FoundKey, 
 
 /// The bucket to print with the key: [`DEFAULT_BUCKET`] if the key may use it, otherwise the first by name.
 async fn find_bucket_to_show(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row: &AccessKeyRow,
 ) -> Result<Option<String>, QuickstartError> {
     let usable = row.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
     let keys = usable.take(PAGE_ROWS).map(|(id, _)| (Table::Bucket, id.0.to_vec())).collect();
     let mut names = Vec::new();
-    for bytes in quorum::get_local(cx, view, keys).await?.into_iter().flatten() {
+    for bytes in quorum::get_local(cx, keys).await?.into_iter().flatten() {
         let bucket: BucketRow = table::decode(Table::Bucket, &bytes)?;
         if !bucket.deleted {
             names.extend(bucket.global_aliases().map(str::to_owned));
@@ -548,7 +540,7 @@ mod tests {
                 minio_key: None,
                 random_key: KeyPair { id: "GK1".to_owned(), secret: "fresh".to_owned() },
             };
-            cluster.run_flow(2, |cx, view| async move { prepare_store(cx, &view, options).await })
+            cluster.run_flow(2, |cx| async move { prepare_store(&cx, options).await })
         };
         cluster.elapse(Duration::from_secs(60));
         cluster.set_down(&[0, 1]);

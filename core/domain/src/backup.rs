@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_base::time::Timestamp;
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
     StoreError, Table,
     table::{self, access::SettingRow, key},
@@ -64,17 +64,13 @@ pub fn parse_row(row: &SettingRow) -> Result<Option<BackupReport>, PeerError> {
     })
 }
 
-pub async fn list_reports(
-    cx: Cx,
-    view: &View,
-    source: RowSource,
-) -> Result<BackupReports, PeerError> {
+pub async fn list_reports(cx: &Cx, source: RowSource) -> Result<BackupReports, PeerError> {
     let prefix = row_key("");
     let (source, range) = match source {
-        RowSource::Local => (ScanSource::Node(view.node), key::prefix_range(&prefix[..])),
+        RowSource::Local => (ScanSource::Node(cx.view().node), key::prefix_range(&prefix[..])),
         RowSource::Quorum => (ScanSource::Majority, (prefix.clone(), None)),
     };
-    let mut pager = Pager::new(cx, view, source, Table::Setting, range).limit(PAGE_ROWS);
+    let mut pager = Pager::new(cx, source, Table::Setting, range).limit(PAGE_ROWS);
     let mut reports = Vec::new();
     while let Some((row_key, value)) = pager.next_row().await? {
         let Some(name) = row_key.strip_prefix(&prefix[..]) else { break };

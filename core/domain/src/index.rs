@@ -32,12 +32,8 @@ pub fn may_reshard_have_begun(view: &View, read_at: Instant, now: Instant) -> bo
             .is_some_and(|config| now.since(read_at) > config.start_delay() / 2)
 }
 
-pub async fn read_local_row(
-    cx: Cx,
-    view: &View,
-    id: BucketId,
-) -> Result<Option<BucketRow>, PeerError> {
-    let value = quorum::get_local(cx, view, vec![(Table::Bucket, id.0.to_vec())]).await?.pop();
+pub async fn read_local_row(cx: &Cx, id: BucketId) -> Result<Option<BucketRow>, PeerError> {
+    let value = quorum::get_local(cx, vec![(Table::Bucket, id.0.to_vec())]).await?.pop();
     let row = value.flatten().map(|value| table::decode(Table::Bucket, &value));
     row.transpose().map_err(PeerError::Store)
 }
@@ -45,18 +41,18 @@ pub async fn read_local_row(
 /// The bucket's row as a read quorum of this old shard knows it, merged with `known`. Every step of a move is on a write
 /// quorum of each shard. Also updates the local row if it is outdated.
 pub async fn read_row_at_shard(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (bucket, known): (BucketId, &BucketRow),
     shard: u16,
 ) -> Result<BucketRow, PeerError> {
     let read = Read::Get(vec![(Table::Bucket, bucket.0.to_vec())]);
-    let answer = quorum::read(cx, view, Position::of_shard(bucket, shard), read).await?;
+    let answer = quorum::read(cx, Position::of_shard(bucket, shard), read).await?;
     let Some(value) = answer.into_values().pop().flatten() else { return Ok(known.clone()) };
     let row: BucketRow = table::decode(Table::Bucket, &value).map_err(PeerError::Store)?;
     let row = row.merge(known.clone());
     if row.reshard != known.reshard {
-        cx.commit(view.node, Batch::new(cx.now().wall, vec![Op::merge(bucket.0, &row)])).detach();
+        cx.commit(cx.view().node, Batch::new(cx.now().wall, vec![Op::merge(bucket.0, &row)]))
+            .detach();
     }
     Ok(row)
 }
@@ -98,8 +94,7 @@ impl ListKind {
 /// One page of a listing, from the shards in which its keys are. During a move, a majority must have confirmed `row`
 /// since the request began.
 pub async fn list_page(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row: &BucketRow,
     kind: ListKind,
     page: ListQuery,
@@ -110,21 +105,20 @@ pub async fn list_page(
     };
     match row.reshard.as_ref().map(|reshard| (reshard.new_shards(), &reshard.copied)) {
         None | Some((_, KeyBound::Nothing)) => {
-            quorum::list_bucket(cx, view, with_shards(0..row.shards, page)).await
+            quorum::list_bucket(cx, with_shards(0..row.shards, page)).await
         }
-        Some((new, KeyBound::All)) => quorum::list_bucket(cx, view, with_shards(new, page)).await,
+        Some((new, KeyBound::All)) => quorum::list_bucket(cx, with_shards(new, page)).await,
         Some((new, KeyBound::Through(last))) => {
             let new = with_shards(new, page.clone());
             let old = with_shards(0..row.shards, page);
-            Box::pin(list_across_reshard(cx, view, new, last, old)).await
+            Box::pin(list_across_reshard(cx, new, last, old)).await
         }
     }
 }
 
 /// A page with the keys up to `last` from the new shards, and later ones from the old shards.
 async fn list_across_reshard(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     new: ListQuery,
     last: &[u8],
     old: ListQuery,
@@ -134,9 +128,9 @@ async fn list_across_reshard(
         ListStart::After(key) | ListStart::AfterUpload(key, _) => Some(key.clone()),
     };
     if after.as_deref() > Some(last) {
-        return quorum::list_bucket(cx, view, old).await;
+        return quorum::list_bucket(cx, old).await;
     }
-    let Listing { mut entries, truncated } = quorum::list_bucket(cx, view, new).await?;
+    let Listing { mut entries, truncated } = quorum::list_bucket(cx, new).await?;
     let all = entries.len();
     entries.retain(|entry| entry.key() <= last);
     if truncated && entries.len() == all {
@@ -150,12 +144,12 @@ async fn list_across_reshard(
     if let Some(prefix) = old.common_prefix(last).filter(is_missing) {
         let under =
             ListQuery { prefix: prefix.clone(), delimiter: Vec::new(), limit: 1, ..old.clone() };
-        if !quorum::list_bucket(cx, view, under).await?.entries.is_empty() {
+        if !quorum::list_bucket(cx, under).await?.entries.is_empty() {
             entries.push(ListEntry::CommonPrefix { prefix, witnesses: Vec::new() });
         }
     }
     let limit = old.limit;
-    let rest = quorum::list_bucket(cx, view, old).await?;
+    let rest = quorum::list_bucket(cx, old).await?;
     entries.extend(rest.entries);
     let truncated = rest.truncated || entries.len() > limit;
     entries.truncate(limit);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::{id::BucketId, time::Timestamp};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Batch, Guard, Op, Table,
     table::{
@@ -61,14 +61,14 @@ pub fn check_credentials(id: &str, secret: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-pub async fn list_all(cx: Cx, view: &View) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
-    let rows = quorum::list_confirmed_rows(cx, view, |key: &AccessKeyRow| !key.deleted).await?;
+pub async fn list_all(cx: &Cx) -> Result<BTreeMap<String, AccessKeyRow>, PeerError> {
+    let rows = quorum::list_confirmed_rows(cx, |key: &AccessKeyRow| !key.deleted).await?;
     let text = |id: Vec<u8>| String::from_utf8_lossy(&id).into_owned();
     Ok(rows.into_iter().map(|(id, key)| (text(id), key)).collect())
 }
 
-pub async fn get(cx: Cx, view: &View, id: &str) -> Result<AccessKeyRow, Error> {
-    require_live(id, quorum::get_confirmed_row(cx, view, id.as_bytes()).await?)
+pub async fn get(cx: &Cx, id: &str) -> Result<AccessKeyRow, Error> {
+    require_live(id, quorum::get_confirmed_row(cx, id.as_bytes()).await?)
 }
 
 fn require_live(id: &str, key: Option<AccessKeyRow>) -> Result<AccessKeyRow, Error> {
@@ -84,8 +84,8 @@ pub fn describe_deleted(id: &str) -> String {
 }
 
 /// Finds a key by its ID, or else by a unique name or ID prefix.
-pub async fn find(cx: Cx, view: &View, text: &str) -> Result<(String, AccessKeyRow), Error> {
-    let mut keys = list_all(cx, view).await?;
+pub async fn find(cx: &Cx, text: &str) -> Result<(String, AccessKeyRow), Error> {
+    let mut keys = list_all(cx).await?;
     if let Some(exact) = keys.remove_entry(text) {
         return Ok(exact);
     }
@@ -101,8 +101,7 @@ pub async fn find(cx: Cx, view: &View, text: &str) -> Result<(String, AccessKeyR
 
 /// Creates a key with an ID that was never used.
 pub async fn create(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     secret: String,
     settings: &KeySettings,
@@ -111,14 +110,14 @@ pub async fn create(
         false => Error::KeyExists(id.to_owned()),
         true => Error::KeyDeleted(id.to_owned()),
     };
-    if let Some(stored) = quorum::get_confirmed_row(cx, view, id.as_bytes()).await? {
+    if let Some(stored) = quorum::get_confirmed_row(cx, id.as_bytes()).await? {
         return Err(exists(stored));
     }
     let key = settings.to_row(secret, cx.now().wall);
     let absent = Guard::Absent { table: Table::AccessKey, key: id.as_bytes().to_vec() };
-    write_row(cx, view, id, &key, vec![absent]).await?;
+    write_row(cx, id, &key, vec![absent]).await?;
     // Another request may have imported the same ID concurrently.
-    match quorum::get_confirmed_row::<AccessKeyRow>(cx, view, id.as_bytes()).await? {
+    match quorum::get_confirmed_row::<AccessKeyRow>(cx, id.as_bytes()).await? {
         Some(stored) if !stored.deleted && stored.secret == key.secret => Ok(stored),
         Some(stored) => Err(exists(stored)),
         None => Err(Error::Contended(id.to_owned())),
@@ -127,34 +126,27 @@ pub async fn create(
 
 /// Merges a key's row on every reachable node. The caller must read the row again to detect a refusal by a guard.
 pub async fn write_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     key: &AccessKeyRow,
     guards: Vec<Guard>,
 ) -> Result<(), PeerError> {
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![Op::merge(id, key)]) };
-    quorum::write_full_copy_everywhere(cx, view, batch).await.map(drop)
+    quorum::write_full_copy_everywhere(cx, batch).await.map(drop)
 }
 
-pub async fn update(
-    cx: Cx,
-    view: &View,
-    id: &str,
-    settings: &KeySettings,
-) -> Result<AccessKeyRow, Error> {
+pub async fn update(cx: &Cx, id: &str, settings: &KeySettings) -> Result<AccessKeyRow, Error> {
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
         settings.apply(key, now);
         Ok(())
     };
-    edit_row(cx, view, id, change).await
+    edit_row(cx, id, change).await
 }
 
 /// Replaces the secret. The present one stays valid until `overlap_end`, and all earlier ones end now.
 pub async fn rotate_secret(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     secret: &str,
     overlap_end: Option<Timestamp>,
@@ -168,25 +160,23 @@ pub async fn rotate_secret(
         }
         Ok(())
     };
-    edit_row(cx, view, id, change).await
+    edit_row(cx, id, change).await
 }
 
 /// Changes the row of a key, and returns the result.
 pub(super) async fn edit_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: &str,
     change: impl Fn(&mut AccessKeyRow) -> Result<(), Error>,
 ) -> Result<AccessKeyRow, Error> {
-    let edited =
-        quorum::edit_row(cx, view, id.as_bytes(), |key| require_live(id, key), change).await?;
+    let edited = quorum::edit_row(cx, id.as_bytes(), |key| require_live(id, key), change).await?;
     edited.ok_or_else(|| Error::Contended(id.to_owned()))
 }
 
 /// Deletes a key. The row stays, so that the ID is never reused.
-pub async fn delete(cx: Cx, view: &View, id: &str) -> Result<(), Error> {
-    let key = AccessKeyRow { deleted: true, ..get(cx, view, id).await? };
-    Ok(write_row(cx, view, id, &key, Vec::new()).await?)
+pub async fn delete(cx: &Cx, id: &str) -> Result<(), Error> {
+    let key = AccessKeyRow { deleted: true, ..get(cx, id).await? };
+    Ok(write_row(cx, id, &key, Vec::new()).await?)
 }
 
 /// The buckets for which a key has permissions or local aliases. Some may be deleted.
@@ -199,8 +189,7 @@ pub fn list_buckets(key: &AccessKeyRow) -> BTreeSet<BucketId> {
 
 /// Fails if a key has too many buckets to get this one, or a new one.
 pub async fn check_bucket_limit(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: &AccessKeyRow,
     bucket: Option<BucketId>,
 ) -> Result<(), Error> {
@@ -214,7 +203,7 @@ pub async fn check_bucket_limit(
     let keys: Vec<_> = ids.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
     let mut live = 0;
     for page in keys.chunks(quorum::FULL_COPY_PAGE) {
-        for value in quorum::get_local(cx, view, page.to_vec()).await?.into_iter().flatten() {
+        for value in quorum::get_local(cx, page.to_vec()).await?.into_iter().flatten() {
             live += usize::from(!table::decode::<BucketRow>(Table::Bucket, &value)?.deleted);
         }
     }
@@ -229,14 +218,13 @@ pub async fn check_bucket_limit(
 
 /// Adds permissions for a bucket, or for its objects with a prefix.
 pub async fn grant_permissions(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     id: &str,
     prefix: Option<&str>,
     granted: Permissions,
 ) -> Result<(), Error> {
-    check_bucket_limit(cx, view, &get(cx, view, id).await?, Some(bucket)).await?;
+    check_bucket_limit(cx, &get(cx, id).await?, Some(bucket)).await?;
     let change = |whole: &mut Permissions, prefixes: &mut PrefixPermissions| {
         let permissions = match prefix {
             None => whole,
@@ -255,14 +243,13 @@ pub async fn grant_permissions(
         *permissions = permissions.union(granted);
         Ok(())
     };
-    edit_permissions(cx, view, bucket, id, change).await
+    edit_permissions(cx, bucket, id, change).await
 }
 
 /// Removes permissions for a bucket or a prefix, and for all longer prefixes. Then fails if a broader grant still gives
 /// one of them.
 pub async fn revoke_permissions(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     id: &str,
     prefix: Option<&str>,
@@ -279,9 +266,9 @@ pub async fn revoke_permissions(
         }
         Ok(())
     };
-    edit_permissions(cx, view, bucket, id, change).await?;
+    edit_permissions(cx, bucket, id, change).await?;
     let Some(prefix) = prefix else { return Ok(()) };
-    let key = get(cx, view, id).await?;
+    let key = get(cx, id).await?;
     let shorter =
         key.prefix_permissions(bucket).into_iter().filter(|(each, _)| prefix.starts_with(each));
     let broader = shorter.map(|(each, granted)| (Some(each), granted));
@@ -296,13 +283,12 @@ pub async fn revoke_permissions(
 
 /// Changes the permissions of a key for the whole bucket, and those for prefixes.
 async fn edit_permissions(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     id: &str,
     change: impl Fn(&mut Permissions, &mut PrefixPermissions) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    bucket::get(cx, view, bucket).await?;
+    bucket::get(cx, bucket).await?;
     let now = cx.now().wall;
     let change = |key: &mut AccessKeyRow| {
         let mut whole = key.permissions(bucket);
@@ -317,7 +303,7 @@ async fn edit_permissions(
         }
         Ok(())
     };
-    edit_row(cx, view, id, change).await.map(drop)
+    edit_row(cx, id, change).await.map(drop)
 }
 
 /// The ID of the operator where responses and policies name an access key.

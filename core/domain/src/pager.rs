@@ -4,7 +4,7 @@ use mews_base::{
     id::{NodeId, Position},
     time::Instant,
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Read, Rows, Table,
     table::key::{self, RowRange},
@@ -53,8 +53,7 @@ impl RowPage {
 
 /// A scan in progress. Each page is a read of its own, so the pages are no snapshot.
 pub struct Pager<'a> {
-    pub cx: Cx,
-    view: &'a View,
+    pub cx: &'a Cx,
     source: ScanSource,
     table: Table,
     /// The first key of the next page; `None` after the last page.
@@ -69,30 +68,24 @@ pub struct Pager<'a> {
 }
 
 impl<'a> Pager<'a> {
-    pub fn new(
-        cx: Cx,
-        view: &'a View,
-        source: ScanSource,
-        table: Table,
-        (from, until): RowRange,
-    ) -> Self {
+    pub fn new(cx: &'a Cx, source: ScanSource, table: Table, (from, until): RowRange) -> Self {
         let limit = PAGE_ROWS;
         let paging = Paging::UntilShort;
         let began = cx.now().mono;
         let unread = Rows::new().into_iter();
-        Self { cx, view, source, table, next: Some(from), until, limit, paging, began, unread }
+        Self { cx, source, table, next: Some(from), until, limit, paging, began, unread }
     }
 
-    pub fn local(cx: Cx, view: &'a View, table: Table, range: RowRange) -> Self {
-        Self::new(cx, view, ScanSource::Node(view.node), table, range)
+    pub fn local(cx: &'a Cx, table: Table, range: RowRange) -> Self {
+        Self::new(cx, ScanSource::Node(cx.view().node), table, range)
     }
 
-    pub fn holder(cx: Cx, view: &'a View, node: NodeId, table: Table, range: RowRange) -> Self {
-        Self::new(cx, view, ScanSource::Holder(node), table, range)
+    pub fn holder(cx: &'a Cx, node: NodeId, table: Table, range: RowRange) -> Self {
+        Self::new(cx, ScanSource::Holder(node), table, range)
     }
 
-    pub fn quorum(cx: Cx, view: &'a View, at: Position, table: Table, range: RowRange) -> Self {
-        Self::new(cx, view, ScanSource::Quorum(at), table, range)
+    pub fn quorum(cx: &'a Cx, at: Position, table: Table, range: RowRange) -> Self {
+        Self::new(cx, ScanSource::Quorum(at), table, range)
     }
 
     /// Sets the number of rows in a page.
@@ -110,7 +103,7 @@ impl<'a> Pager<'a> {
 
     /// The rows of the next page, which may be empty; `None` after the last page.
     pub async fn next_page(&mut self) -> Result<Option<Rows>, PeerError> {
-        let Self { cx, view, table, limit, paging, .. } = *self;
+        let Self { cx, table, limit, paging, .. } = *self;
         let Some(from) = self.next.take() else { return Ok(None) };
         let start = (paging == Paging::Draining).then(|| from.clone());
         self.began = cx.now().mono;
@@ -118,14 +111,12 @@ impl<'a> Pager<'a> {
         let rows = match self.source {
             ScanSource::Node(node) => cx.read(node, scan(from)).await?.into_rows(),
             ScanSource::Holder(node) => {
-                quorum::read_holder(cx, view, node, scan(from)).await?.into_rows()
+                quorum::read_holder(cx, node, scan(from)).await?.into_rows()
             }
             // Boxed, so that the futures of local scans stay small.
-            ScanSource::Quorum(at) => {
-                Box::pin(quorum::read(cx, view, at, scan(from))).await?.into_rows()
-            }
+            ScanSource::Quorum(at) => Box::pin(quorum::read(cx, at, scan(from))).await?.into_rows(),
             ScanSource::Majority => {
-                Box::pin(quorum::scan_confirmed(cx, view, table, from, limit)).await?
+                Box::pin(quorum::scan_confirmed(cx, table, from, limit)).await?
             }
         };
         let page = RowPage::new(rows, if paging == Paging::UntilEmpty { 1 } else { limit });

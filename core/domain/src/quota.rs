@@ -6,7 +6,6 @@ use mews_cluster::{
     flow,
     quorum::{self, BucketUsage},
     task::Cx,
-    view::View,
 };
 use mews_store::{
     Table,
@@ -21,8 +20,7 @@ const CONCURRENT_BUCKETS: usize = 16;
 
 /// The buckets of an owner with their index shards, by this node's rows.
 pub async fn list_owned(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: &AccessKeyRow,
 ) -> Result<Vec<(BucketId, Vec<u16>)>, PeerError> {
     let owned = key.buckets.iter().filter(|(_, granted)| granted.value.owner);
@@ -30,7 +28,7 @@ pub async fn list_owned(
     let mut buckets = Vec::new();
     for page in ids.chunks(quorum::FULL_COPY_PAGE) {
         let keys = page.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
-        for (id, value) in page.iter().zip(quorum::get_local(cx, view, keys).await?) {
+        for (id, value) in page.iter().zip(quorum::get_local(cx, keys).await?) {
             let row: Option<BucketRow> = table::decode_optional(Table::Bucket, value)?;
             buckets.extend(row.filter(|row| !row.deleted).map(|row| (*id, row.all_shards())));
         }
@@ -38,16 +36,12 @@ pub async fn list_owned(
     Ok(buckets)
 }
 
-pub async fn read_key_usage(
-    cx: Cx,
-    view: &View,
-    key: &AccessKeyRow,
-) -> Result<BucketUsage, PeerError> {
+pub async fn read_key_usage(cx: &Cx, key: &AccessKeyRow) -> Result<BucketUsage, PeerError> {
     let mut sum = BucketUsage::default();
-    for buckets in list_owned(cx, view, key).await?.chunks(CONCURRENT_BUCKETS) {
+    for buckets in list_owned(cx, key).await?.chunks(CONCURRENT_BUCKETS) {
         let mut reads = Vec::new();
         for (id, shards) in buckets {
-            reads.push(Box::pin(quorum::read_usage_nearby(cx, view, *id, shards)));
+            reads.push(Box::pin(quorum::read_usage_nearby(cx, *id, shards)));
         }
         for usage in flow::try_join_all(reads).await? {
             sum = BucketUsage {

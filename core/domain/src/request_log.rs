@@ -6,7 +6,6 @@ use mews_base::{api::Api, time::Instant};
 use mews_cluster::{
     history::{self, Action, EntryKind},
     task::Cx,
-    view::View,
 };
 use mews_http::RequestHead;
 
@@ -22,7 +21,7 @@ pub const REFUSED_LOG: &str = "refused";
 const CHANGE_LOG: &str = "changes";
 
 /// Adds a change to the history and to the log.
-pub fn record_change(cx: Cx, action: Action<'_>) {
+pub fn record_change(cx: &Cx, action: Action<'_>) {
     cx.record_action(action);
     let describe = || {
         let Action { operation, key, detail, failure, .. } = action;
@@ -41,7 +40,7 @@ pub fn record_change(cx: Cx, action: Action<'_>) {
     }
 }
 
-fn record_slow_request(cx: Cx, operation: &str, status: u16, elapsed: Duration) {
+fn record_slow_request(cx: &Cx, operation: &str, status: u16, elapsed: Duration) {
     let key = &cx.with_facts(|facts| String::from_utf8_lossy(&facts.key).into_owned());
     let failure = &if status >= 400 { format!("status {status}") } else { String::new() };
     let detail = &cx.report_slowness(elapsed);
@@ -64,8 +63,8 @@ pub struct RequestLog {
 
 impl RequestLog {
     /// Begins a request. From now on, all log lines of the task contain its ID and its client.
-    pub fn begin(cx: Cx, view: &View, head: &RequestHead) -> Self {
-        cx.with_facts(|facts| facts.client = format_client(head, &view.config));
+    pub fn begin(cx: &Cx, head: &RequestHead) -> Self {
+        cx.with_facts(|facts| facts.client = format_client(head, &cx.view().config));
         Self {
             id: cx.request_id().to_text(),
             method: head.method.clone(),
@@ -84,15 +83,8 @@ impl RequestLog {
     }
 
     /// Ends a request whose response had this status. `is_aborted`: the response was aborted midway.
-    pub fn end(
-        self,
-        cx: Cx,
-        view: &View,
-        api: Api,
-        operation: &'static str,
-        status: u16,
-        is_aborted: bool,
-    ) {
+    pub fn end(self, cx: &Cx, api: Api, operation: &'static str, status: u16, is_aborted: bool) {
+        let view = cx.view();
         let elapsed = cx.now().mono.since(self.began);
         let moved = cx.transferred();
         let bucket = cx.with_facts(|facts| facts.bucket_id).map(|id| view.metrics.bucket(id));

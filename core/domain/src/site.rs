@@ -4,7 +4,7 @@ use mews_base::api::Api;
 use mews_cluster::{
     effect::PeerError,
     task::Cx,
-    view::{Config, View, WebConfig},
+    view::{Config, WebConfig},
 };
 use mews_http::host;
 use mews_store::table::access::Website;
@@ -19,22 +19,21 @@ pub struct Site {
 
 impl Site {
     /// `host` is the value of a Host header.
-    pub async fn find(cx: Cx, view: &View, host: &str) -> Result<Option<Self>, PeerError> {
-        Self::find_matching(cx, view, host, |_| true).await
+    pub async fn find(cx: &Cx, host: &str) -> Result<Option<Self>, PeerError> {
+        Self::find_matching(cx, host, |_| true).await
     }
 
     /// Like [`Site::find`]. Asks other nodes unless this node's copy, which may be outdated, passes `is_acceptable`.
     pub async fn find_matching(
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         host: &str,
         is_acceptable: impl Fn(&ResolvedBucket) -> bool,
     ) -> Result<Option<Self>, PeerError> {
-        let name = bucket_name_of_host(host, &view.config.web);
+        let name = bucket_name_of_host(host, &cx.view().config.web);
         if name.is_empty() {
             return Ok(None);
         }
-        let bucket = find_website(cx, view, &name, is_acceptable).await?;
+        let bucket = find_website(cx, &name, is_acceptable).await?;
         Ok(bucket.and_then(|bucket| {
             let website = bucket.row.website.value.clone()?;
             Some(Self { bucket, website })
@@ -50,17 +49,13 @@ pub enum DomainOwner {
 
 /// Whether a host belongs to a bucket, so that it may get a TLS certificate: it is the host of a website, or consists of
 /// a public bucket's global alias, of one label or more, and the S3 root domain.
-pub async fn find_domain_owner(
-    cx: Cx,
-    view: &View,
-    host: &str,
-) -> Result<Option<DomainOwner>, PeerError> {
-    if let Some(name) = bucket_of_host(host, &view.config)
-        && find_public_bucket(cx, view, &name).await?.is_some()
+pub async fn find_domain_owner(cx: &Cx, host: &str) -> Result<Option<DomainOwner>, PeerError> {
+    if let Some(name) = bucket_of_host(host, &cx.view().config)
+        && find_public_bucket(cx, &name).await?.is_some()
     {
         return Ok(Some(DomainOwner::PublicBucket));
     }
-    Ok(Site::find(cx, view, host).await?.map(|_| DomainOwner::Website))
+    Ok(Site::find(cx, host).await?.map(|_| DomainOwner::Website))
 }
 
 /// The bucket of a host's website: the labels before the root domain, or else the whole name. So a bucket named like a

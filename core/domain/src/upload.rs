@@ -61,9 +61,9 @@ impl Upload {
     }
 
     /// A missing upload counts as aborted.
-    pub async fn read_row(&self, cx: Cx, view: &View) -> Result<UploadRow, PeerError> {
+    pub async fn read_row(&self, cx: &Cx) -> Result<UploadRow, PeerError> {
         let read = Read::Get(vec![(Table::Upload, self.row_key())]);
-        let answer = quorum::read(cx, view, self.target.position, read).await?;
+        let answer = quorum::read(cx, self.target.position, read).await?;
         match answer.into_values().pop().flatten() {
             Some(value) => table::decode(Table::Upload, &value).map_err(PeerError::Store),
             None => Ok(UploadRow::Closed { etag: None }),
@@ -77,15 +77,14 @@ impl Upload {
     /// Reads at most `limit` parts from number `first` on, as (number, decoded row, encoded row).
     pub async fn read_parts(
         &self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         first: u16,
         limit: usize,
     ) -> Result<Vec<(u16, PartRow, Vec<u8>)>, PeerError> {
         let from = self.part_ref(first).key;
         let until = Some(self.part_ref(u16::MAX).key);
         let read = Read::Scan { table: Table::Part, from, until, limit };
-        let answer = quorum::read(cx, view, self.target.position, read).await?;
+        let answer = quorum::read(cx, self.target.position, read).await?;
         let decoded = answer.into_rows().into_iter().map(|(row_key, value)| {
             let number = key::part_number(&row_key).expect("the key lies between two part keys");
             let row = table::decode(Table::Part, &value).map_err(PeerError::Store)?;
@@ -97,13 +96,12 @@ impl Upload {
     /// Visits the number and the row of each part.
     pub async fn for_each_part(
         &self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         mut visit: impl FnMut(u16, &PartRow),
     ) -> Result<(), PeerError> {
         let mut first = 0;
         loop {
-            let page = self.read_parts(cx, view, first, PARTS_PER_READ).await?;
+            let page = self.read_parts(cx, first, PARTS_PER_READ).await?;
             page.iter().for_each(|(number, part, _)| visit(*number, part));
             match page.last() {
                 Some((last, ..)) if page.len() == PARTS_PER_READ => first = last + 1,
@@ -113,46 +111,45 @@ impl Upload {
     }
 
     /// The time of the upload's creation, or of its latest part.
-    pub async fn last_activity(&self, cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
+    pub async fn last_activity(&self, cx: &Cx) -> Result<Timestamp, PeerError> {
         let mut last = self.id.stamp();
-        self.for_each_part(cx, view, |_, part| last = last.max(part.finished_at())).await?;
+        self.for_each_part(cx, |_, part| last = last.max(part.finished_at())).await?;
         Ok(last.wall())
     }
 
     /// Returns false if the upload is already closed or never existed.
-    pub async fn abort(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
-        if quorum::has_single_replica(view, self.target.position) {
-            return self.close(cx, view).await;
+    pub async fn abort(&self, cx: &Cx) -> Result<bool, PeerError> {
+        if quorum::has_single_replica(cx.view(), self.target.position) {
+            return self.close(cx).await;
         }
         // The guard accepts a missing row, because a replica may lag. So a quorum read must detect unknown uploads.
-        if !self.read_row(cx, view).await?.is_open() {
+        if !self.read_row(cx).await?.is_open() {
             return Ok(false);
         }
         // A refusal means that the upload was closed meanwhile, perhaps by this request: the first replica begins to
         // drop the upload, and a slow replica may see that before the request.
-        Ok(self.close(cx, view).await?
-            || !matches!(self.read_row(cx, view).await?, UploadRow::Closed { etag: Some(_) }))
+        Ok(self.close(cx).await?
+            || !matches!(self.read_row(cx).await?, UploadRow::Closed { etag: Some(_) }))
     }
 
     /// Closes the upload if it is open. The row's hook queues the parts to be dropped. Parts in flight are refused.
-    pub async fn close(&self, cx: Cx, view: &View) -> Result<bool, PeerError> {
+    pub async fn close(&self, cx: &Cx) -> Result<bool, PeerError> {
         let closed = self.merge_op(&UploadRow::Closed { etag: None });
-        let batch = Batch::new(cx.now().wall, vec![closed]).with_guard(self.open_guard(view));
-        let outcome = quorum::write(cx, view, self.target.position, batch).await?;
+        let batch = Batch::new(cx.now().wall, vec![closed]).with_guard(self.open_guard(cx.view()));
+        let outcome = quorum::write(cx, self.target.position, batch).await?;
         Ok(matches!(outcome, Outcome::Applied(_)))
     }
 }
 
 /// A page of the open uploads of a bucket, and where the next one begins.
 async fn read_upload_page(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     row: &BucketRow,
     from: ListStart,
 ) -> Result<(Vec<Upload>, Option<ListStart>), PeerError> {
     let list = ListQuery { from, ..ListKind::Uploads.first_page(bucket, UPLOADS_PER_READ) };
-    let page = index::list_page(cx, view, row, ListKind::Uploads, list).await?;
+    let page = index::list_page(cx, row, ListKind::Uploads, list).await?;
     let upload = |entry| match entry {
         ListEntry::Row { key, upload: Some(id), .. } => {
             Some(Upload { target: Target::of(bucket, row, &key), id })
@@ -174,20 +171,18 @@ pub struct OpenUploadTotals {
 
 /// Counts the open uploads of a bucket, and their parts.
 pub async fn count_open_uploads(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     row: &BucketRow,
 ) -> Result<OpenUploadTotals, PeerError> {
     let mut sum = OpenUploadTotals::default();
     let mut from = Some(ListStart::Start);
     while let Some(begin) = from {
-        let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
+        let (uploads, next) = read_upload_page(cx, bucket, row, begin).await?;
         from = next;
         sum.uploads += uploads.len() as u64;
         for chunk in uploads.chunks(CONCURRENT_COUNTS) {
-            let counts =
-                chunk.iter().map(|upload| Box::pin(count_parts(cx, view, upload))).collect();
+            let counts = chunk.iter().map(|upload| Box::pin(count_parts(cx, upload))).collect();
             for (parts, bytes) in flow::try_join_all(counts).await? {
                 sum.parts += parts;
                 sum.bytes = sum.bytes.saturating_add(bytes);
@@ -197,21 +192,20 @@ pub async fn count_open_uploads(
     Ok(sum)
 }
 
-async fn count_parts(cx: Cx, view: &View, upload: &Upload) -> Result<(u64, u64), PeerError> {
+async fn count_parts(cx: &Cx, upload: &Upload) -> Result<(u64, u64), PeerError> {
     let mut parts = 0;
     let mut bytes = 0_u64;
     let add = |_, part: &PartRow| {
         parts += 1;
         bytes = bytes.saturating_add(part.size);
     };
-    upload.for_each_part(cx, view, add).await?;
+    upload.for_each_part(cx, add).await?;
     Ok((parts, bytes))
 }
 
 /// Aborts a bucket's uploads of at least this age. Returns their number.
 pub async fn abort_older(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     row: &BucketRow,
     age: Duration,
@@ -220,12 +214,12 @@ pub async fn abort_older(
     let mut aborted = 0;
     let mut from = Some(ListStart::Start);
     while let Some(begin) = from {
-        let (uploads, next) = read_upload_page(cx, view, bucket, row, begin).await?;
+        let (uploads, next) = read_upload_page(cx, bucket, row, begin).await?;
         from = next;
         // An age of zero also covers uploads that a wrong clock has dated in the future.
         let is_old = |upload: &&Upload| age.is_zero() || upload.id.stamp().wall() <= before;
         for upload in uploads.iter().filter(is_old) {
-            aborted += u64::from(upload.close(cx, view).await?);
+            aborted += u64::from(upload.close(cx).await?);
         }
     }
     Ok(aborted)

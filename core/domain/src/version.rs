@@ -34,11 +34,16 @@ const RETRIES_MAX: usize = 64;
 ///
 /// The place of the tombstone is directly after the version. So it never deletes a later null version, whatever the
 /// clocks of their writers.
-pub fn deletion_op(cx: Cx, view: &View, target: &Target, version: Version, row: &ObjectRow) -> Op {
+pub fn deletion_op(cx: &Cx, target: &Target, version: Version, row: &ObjectRow) -> Op {
     let id = cx.new_version_after(row.stamp());
-    let tombstone =
-        ObjectRow::conditional(id, Content::Deleted, Some(row), id, oldest_place_time(view, id));
-    let date = view.choose_date(id.stamp(), cx.now());
+    let tombstone = ObjectRow::conditional(
+        id,
+        Content::Deleted,
+        Some(row),
+        id,
+        oldest_place_time(cx.view(), id),
+    );
+    let date = cx.view().choose_date(id.stamp(), cx.now());
     Op::merge(target.version_key(version), &ObjectRow { date, ..tombstone })
 }
 
@@ -59,12 +64,11 @@ pub(super) fn oldest_place_time(view: &View, ballot: VersionId) -> Timestamp {
 /// # Errors
 /// [`PeerError`] if too few replicas answer; [`PeerError::Busy`] if others write too fast.
 pub async fn promote_newest_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
 ) -> Result<(), PeerError> {
-    promote_newest(cx, view, position, row_key, SearchScope::FromCurrent).await
+    promote_newest(cx, position, row_key, SearchScope::FromCurrent).await
 }
 
 /// Like [`promote_newest_version`], but also finds a version among many deleted ones that are newer than the current one. Only a write
@@ -73,12 +77,11 @@ pub async fn promote_newest_version(
 /// # Errors
 /// As [`promote_newest_version`]'s.
 pub async fn promote_with_full_scan(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
 ) -> Result<(), PeerError> {
-    promote_newest(cx, view, position, row_key, SearchScope::AllRows).await
+    promote_newest(cx, position, row_key, SearchScope::AllRows).await
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,17 +91,15 @@ enum SearchScope {
 }
 
 async fn promote_newest(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     search: SearchScope,
 ) -> Result<(), PeerError> {
     for _ in 0..RETRIES_MAX {
-        let current =
-            read_row(cx, view, position, row_key.to_vec(), false).await?.map(|(row, _)| row);
+        let current = read_row(cx, position, row_key.to_vec(), false).await?.map(|(row, _)| row);
         let is_gone = match &current {
-            Some(row) => is_deleted(cx, view, position, row_key, row).await?,
+            Some(row) => is_deleted(cx, position, row_key, row).await?,
             None => false,
         };
         let is_plain = |row: &ObjectRow| row.content == Content::Deleted && row.slot.is_none();
@@ -108,8 +109,7 @@ async fn promote_newest(
             return Ok(());
         }
         let resume = current.as_ref().filter(|_| search == SearchScope::FromCurrent && !is_absent);
-        let newest =
-            find_newest(cx, view, position, row_key, resume.map(|row| row.version)).await?;
+        let newest = find_newest(cx, position, row_key, resume.map(|row| row.version)).await?;
         let is_live = newest.as_ref().is_some_and(|row| row.content.meta().is_some());
         // A conditional write has followed the deleted version, too, and lost to an earlier round of this loop.
         let later = |row: &ObjectRow| {
@@ -123,11 +123,11 @@ async fn promote_newest(
         let seen = current.as_ref().map_or(Stamp(0), ObjectRow::stamp);
         let ballot = cx.new_version_after(seen);
         let current = current.as_ref();
-        let oldest = oldest_place_time(view, ballot);
+        let oldest = oldest_place_time(cx.view(), ballot);
         let (row, inline) = match newest {
             None => (ObjectRow::final_tombstone(current, ballot, oldest), None),
             Some(newest) => {
-                let found = read_successor(cx, view, position, row_key, newest).await?;
+                let found = read_successor(cx, position, row_key, newest).await?;
                 let Some((
                     ObjectRow { version, content, marks, slot, lock, written_at, date, .. },
                     inline,
@@ -143,9 +143,9 @@ async fn promote_newest(
             }
         };
         let found = ObjectReply { row: table::encode(&row), inline, blocks: Vec::new() };
-        let ops = quorum::build_object_ops(cx, view, position, row_key, &found).await?;
+        let ops = quorum::build_object_ops(cx, position, row_key, &found).await?;
         let batch = Batch::new(cx.now().wall, ops);
-        if let Outcome::Refused { .. } = quorum::write(cx, view, position, batch).await? {
+        if let Outcome::Refused { .. } = quorum::write(cx, position, batch).await? {
             panic!("a batch without guards was refused");
         }
     }
@@ -169,14 +169,13 @@ type RowWithPayload = (ObjectRow, Option<Bytes>);
 
 /// Reads a row of objects or versions, and its inline payload if requested.
 pub async fn read_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     key: Vec<u8>,
     payload: bool,
 ) -> Result<Option<RowWithPayload>, PeerError> {
     let read = Read::Object { key, payload };
-    let found = quorum::read(cx, view, position, read).await?.into_object();
+    let found = quorum::read(cx, position, read).await?.into_object();
     let Some(ObjectReply { row, inline, .. }) = found else { return Ok(None) };
     let row = table::decode(Table::Object, &row).map_err(PeerError::Store)?;
     Ok(Some((row, inline)))
@@ -184,8 +183,7 @@ pub async fn read_row(
 
 /// The row for an object whose newest version is `newest`, with its payload. `None` if that has been deleted meanwhile.
 async fn read_successor(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     newest: ObjectRow,
@@ -195,20 +193,19 @@ async fn read_successor(
     }
     let id = Version::of(&newest).id();
     // Its writer may have reached too few replicas. This read repairs the row and its dependent rows on the others.
-    let found = read_row(cx, view, position, key::version(row_key, id), true).await?;
+    let found = read_row(cx, position, key::version(row_key, id), true).await?;
     Ok(found.filter(|(row, _)| row.version == newest.version))
 }
 
 /// Whether the version of an object row was deleted by its id.
 async fn is_deleted(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     row: &ObjectRow,
 ) -> Result<bool, PeerError> {
     let Some((key, row)) = row.to_version_row(row_key, true) else { return Ok(false) };
-    let version_row = read_row(cx, view, position, key, false).await?;
+    let version_row = read_row(cx, position, key, false).await?;
     Ok(version_row.is_some_and(|(version_row, _)| {
         version_row.content == Content::Deleted && version_row.write_order() > row.write_order()
     }))
@@ -219,23 +216,21 @@ async fn is_deleted(
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
 pub async fn newest_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
 ) -> Result<Option<ObjectRow>, PeerError> {
-    find_newest(cx, view, position, row_key, None).await
+    find_newest(cx, position, row_key, None).await
 }
 
 async fn find_newest(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     resume: Option<VersionId>,
 ) -> Result<Option<ObjectRow>, PeerError> {
     let has_id = |rows: &[ObjectRow]| rows.iter().any(|row| Version::of(row) != Version::Null);
-    let rows = read_versions(cx, view, position, row_key, resume, has_id).await?;
+    let rows = read_versions(cx, position, row_key, resume, has_id).await?;
     Ok(rows.into_iter().max_by_key(ObjectRow::version_rank))
 }
 
@@ -244,19 +239,17 @@ async fn find_newest(
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
 pub async fn has_single_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
 ) -> Result<bool, PeerError> {
-    Ok(read_versions(cx, view, position, row_key, None, |rows| rows.len() > 1).await?.len() == 1)
+    Ok(read_versions(cx, position, row_key, None, |rows| rows.len() > 1).await?.len() == 1)
 }
 
 /// Versions in the order of their rows, until they are enough. The null version comes first, whatever its age, and then
 /// the newest one. After the first page, skips the versions that are newer than `resume`.
 async fn read_versions(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     resume: Option<VersionId>,
@@ -269,7 +262,7 @@ async fn read_versions(
         [FIRST_PAGE_ROWS, FIRST_PAGE_ROWS].into_iter().chain(std::iter::repeat(LATER_PAGE_ROWS))
     {
         let read = Read::Scan { table: Table::Object, from, until: until.clone(), limit };
-        let rows = quorum::read(cx, view, position, read).await?.into_rows();
+        let rows = quorum::read(cx, position, read).await?.into_rows();
         for (_, value) in &rows {
             let row: ObjectRow = table::decode(Table::Object, value).map_err(PeerError::Store)?;
             versions.extend(Some(row).filter(|row| row.content != Content::Deleted));

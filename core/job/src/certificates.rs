@@ -89,46 +89,44 @@ fn retry_delay(failures: u32, is_configured: bool) -> Duration {
 const OUTAGE_DELAY_MAX: Duration = MINUTE.saturating_mul(10);
 
 /// Orders all certificates that are due.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    let Some(authority) = &view.config.acme else { return Ok(JobOutcome::Done) };
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let Some(authority) = &cx.view().config.acme else { return Ok(JobOutcome::Done) };
     let wanted: BTreeSet<String> = match cx.control(Command::WantedCertificates).await {
         Ok(Report::Names(names)) => names.into_iter().collect(),
         other => panic!("asked for names, the node answered {other:?}"),
     };
     // A node without a role has no copy of the rows.
-    let has_role = view.has_role();
-    let result =
-        if has_role { Box::pin(order_due(cx, view, authority, &wanted)).await } else { Ok(()) };
+    let has_role = cx.view().has_role();
+    let result = if has_role { Box::pin(order_due(cx, authority, &wanted)).await } else { Ok(()) };
     for name in wanted {
         wake_waiting_clients(cx, &name).await;
     }
     result?;
-    let inventory = Inventory::read(cx, view, authority).await?;
+    let inventory = Inventory::read(cx, authority).await?;
     report_first_expiry(cx, &inventory).await;
     renewal::report_failures(cx, &inventory).await;
     if has_role {
-        Box::pin(renewal::check_renewal_info(cx, view, &inventory)).await?;
+        Box::pin(renewal::check_renewal_info(cx, &inventory)).await?;
     }
     Ok(JobOutcome::Done)
 }
 
-async fn wake_waiting_clients(cx: Cx, name: &str) {
+async fn wake_waiting_clients(cx: &Cx, name: &str) {
     let settled = cx.control(Command::SettleCertificate(name.to_owned())).await;
     settled.expect("the node accepts every name");
 }
 
 async fn order_due(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     authority: &Authority,
     wanted: &BTreeSet<String>,
 ) -> Result<(), PeerError> {
-    let mut inventory = Inventory::read(cx, view, authority).await?;
+    let mut inventory = Inventory::read(cx, authority).await?;
     for name in wanted {
         inventory.domains.entry(name.clone()).or_default();
     }
     let inventory = &inventory;
-    let due = list_due_domains(cx, view, inventory, wanted).await?;
+    let due = list_due_domains(cx, inventory, wanted).await?;
     let mut window = Window::new(CONCURRENT_ORDERS);
     let mut result = Ok(());
     for (name, state) in due {
@@ -136,7 +134,7 @@ async fn order_due(
             result = result.and(window.next().await.unwrap_or(Ok(())));
         }
         window.push(async move {
-            let ended = obtain_certificate(cx, view, inventory, name, state).await;
+            let ended = obtain_certificate(cx, inventory, name, state).await;
             wake_waiting_clients(cx, name).await;
             ended
         });
@@ -202,8 +200,7 @@ impl<'a> OrderBudget<'a> {
 
 /// The domains whose certificates are to be ordered now. The configured ones come first.
 async fn list_due_domains<'a>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     inventory: &'a Inventory<'_>,
     wanted: &BTreeSet<String>,
 ) -> Result<Vec<(&'a String, &'a DomainState)>, PeerError> {
@@ -211,7 +208,7 @@ async fn list_due_domains<'a>(
     let is_due = |(_, state): &(&String, &DomainState)| {
         now >= inventory.renewal_time(state)
             && (now >= inventory.next_attempt(&state.order)
-                || is_claimed(view, &state.order, cx.now()))
+                || is_claimed(cx.view(), &state.order, cx.now()))
     };
     let (mut due, others): (Vec<_>, Vec<_>) = inventory
         .domains
@@ -224,9 +221,9 @@ async fn list_due_domains<'a>(
         if certificate.is_none() && !wanted.contains(name) {
             continue;
         }
-        if site::find_domain_owner(cx, view, name).await?.is_none() {
+        if site::find_domain_owner(cx, name).await?.is_none() {
             if let Some(certificate) = certificate {
-                delete_certificate(cx, view, name, &certificate.id).await?;
+                delete_certificate(cx, name, &certificate.id).await?;
             }
             continue;
         }
@@ -243,12 +240,12 @@ async fn list_due_domains<'a>(
 }
 
 /// Deletes a certificate that is due for renewal, and that no bucket needs any more.
-async fn delete_certificate(cx: Cx, view: &View, name: &str, id: &str) -> Result<(), PeerError> {
+async fn delete_certificate(cx: &Cx, name: &str, id: &str) -> Result<(), PeerError> {
     log::info!(
         "deleting the TLS certificate {name}: no website and no public bucket has this domain"
     );
     let certificate = row_key(CERTIFICATE_PREFIX, name);
-    let deleted = edit_setting(cx, view, &certificate, |row| {
+    let deleted = edit_setting(cx, &certificate, |row| {
         if parse_row::<Certificate>(row)?
             .is_some_and(|found| CertificateSummary::from(&found).id == id)
         {
@@ -260,24 +257,19 @@ async fn delete_certificate(cx: Cx, view: &View, name: &str, id: &str) -> Result
 }
 
 /// The certificate of a domain, as a majority of the nodes has it.
-async fn read_certificate(
-    cx: Cx,
-    view: &View,
-    name: &str,
-) -> Result<Option<Certificate>, PeerError> {
+async fn read_certificate(cx: &Cx, name: &str) -> Result<Option<Certificate>, PeerError> {
     let key = row_key(CERTIFICATE_PREFIX, name);
-    parse_row(&quorum::get_confirmed_row::<SettingRow>(cx, view, &key).await?.unwrap_or_default())
+    parse_row(&quorum::get_confirmed_row::<SettingRow>(cx, &key).await?.unwrap_or_default())
 }
 
 /// Replaces the contents of a row, on every node that can be reached.
 async fn write_setting<T: Serialize>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: &[u8],
     contents: Option<&T>,
 ) -> Result<(), PeerError> {
     let wanted = contents.and_then(to_json);
-    edit_setting(cx, view, row_key, |row| {
+    edit_setting(cx, row_key, |row| {
         row.document.set(wanted.clone(), cx.now().wall);
         Ok(())
     })
@@ -286,43 +278,40 @@ async fn write_setting<T: Serialize>(
 }
 
 async fn edit_setting(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: &[u8],
     change: impl Fn(&mut SettingRow) -> Result<(), PeerError>,
 ) -> Result<SettingRow, PeerError> {
     let live = |row: Option<SettingRow>| Ok::<_, PeerError>(row.unwrap_or_default());
-    quorum::edit_row(cx, view, row_key, live, change).await?.ok_or(PeerError::Busy)
+    quorum::edit_row(cx, row_key, live, change).await?.ok_or(PeerError::Busy)
 }
 
 /// Orders a certificate, unless another node has it or orders it.
 async fn obtain_certificate(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     inventory: &Inventory<'_>,
     name: &str,
     known: &DomainState,
 ) -> Result<(), PeerError> {
-    let stored = read_certificate(cx, view, name).await?;
+    let stored = read_certificate(cx, name).await?;
     let certificate = stored.as_ref().map(CertificateSummary::from);
     let confirmed = DomainState { certificate, ..known.clone() };
     if cx.now().wall < inventory.renewal_time(&confirmed) {
         return Ok(());
     }
-    let Some(state) = claim_order(cx, view, inventory, name).await? else {
-        return wait_for_peer_order(cx, view, name).await;
+    let Some(state) = claim_order(cx, inventory, name).await? else {
+        return wait_for_peer_order(cx, name).await;
     };
     // Another node may have finished its order just before the claim.
-    if read_certificate(cx, view, name).await? != stored {
+    if read_certificate(cx, name).await? != stored {
         let released = OrderState { began: state.began, ..OrderState::default() };
-        return write_setting(cx, view, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&released))
-            .await;
+        return write_setting(cx, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&released)).await;
     }
     let authority = inventory.authority;
     log::info!("ordering a TLS certificate for {name} from {}", authority.directory);
     let is_renewal = confirmed.certificate.is_some_and(|found| !inventory.is_foreign(&found));
     let replaced = stored.filter(|_| is_renewal);
-    let ended = match place_order(cx, view, authority, name, &state, replaced.as_ref()).await {
+    let ended = match place_order(cx, authority, name, &state, replaced.as_ref()).await {
         Ok(issued) => {
             let obtained = cx.now().wall;
             let first_obtained = replaced.map_or(obtained, |old| {
@@ -332,19 +321,19 @@ async fn obtain_certificate(
                 Issuance { directory: authority.directory.clone(), obtained, first_obtained };
             let issued =
                 Certificate { issuance: inventory.has_level.then_some(issuance), ..issued };
-            write_setting(cx, view, &row_key(CERTIFICATE_PREFIX, name), Some(&issued)).await?;
+            write_setting(cx, &row_key(CERTIFICATE_PREFIX, name), Some(&issued)).await?;
             log::info!("new TLS certificate for {name}");
             OrderState { began: state.began, ..OrderState::default() }
         }
         Err(OrderError::Peer(error)) => return Err(error),
         Err(OrderError::Acme(error)) => record_failure(cx, inventory, name, &state, &error),
     };
-    write_setting(cx, view, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&ended)).await
+    write_setting(cx, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&ended)).await
 }
 
 /// Logs a failed attempt, and returns the order's new state.
 fn record_failure(
-    cx: Cx,
+    cx: &Cx,
     inventory: &Inventory<'_>,
     name: &str,
     state: &OrderState,
@@ -381,14 +370,14 @@ fn is_claimed(view: &View, state: &OrderState, now: Now) -> bool {
 ///
 /// An attempt counts as failed until it has succeeded. So nodes that crash during orders do not repeat them at once.
 async fn claim_order(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     inventory: &Inventory<'_>,
     name: &str,
 ) -> Result<Option<OrderState>, PeerError> {
+    let view = cx.view();
     let order = row_key(ACME_ORDER_KEY_PREFIX, name);
     let now = cx.now().wall;
-    let row = edit_setting(cx, view, &order, |row| {
+    let row = edit_setting(cx, &order, |row| {
         let state = parse_row::<OrderState>(row)?.unwrap_or_default();
         if !is_claimed(view, &state, cx.now()) && now >= inventory.next_attempt(&state) {
             let state =
@@ -412,21 +401,20 @@ async fn claim_order(
     let mut row = row.await?;
     if !quorum::has_single_full_copy(view) {
         cx.sleep(CLAIM_RACE_WAIT, Reason("other nodes may claim the same order")).await;
-        row = quorum::get_confirmed_row(cx, view, &order).await?.unwrap_or_default();
+        row = quorum::get_confirmed_row(cx, &order).await?.unwrap_or_default();
     }
     let is_ours = |state: &OrderState| state.is_claimed_by(view.node, now) && state.began == now;
     Ok(parse_row::<OrderState>(&row)?.filter(is_ours))
 }
 
 /// Waits while another node orders the certificate, because clients of this node may wait for it, too.
-async fn wait_for_peer_order(cx: Cx, view: &View, name: &str) -> Result<(), PeerError> {
+async fn wait_for_peer_order(cx: &Cx, name: &str) -> Result<(), PeerError> {
     let began = cx.now().mono;
     loop {
-        let value =
-            get_value(cx, view, Table::Setting, &row_key(ACME_ORDER_KEY_PREFIX, name)).await?;
+        let value = get_value(cx, Table::Setting, &row_key(ACME_ORDER_KEY_PREFIX, name)).await?;
         let state = decode_value::<OrderState>(value.as_deref())?.unwrap_or_default();
         let now = cx.now();
-        if !is_claimed(view, &state, now) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
+        if !is_claimed(cx.view(), &state, now) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
             return Ok(());
         }
         cx.sleep(CLAIM_RACE_WAIT, Reason("another node orders the certificate")).await;
@@ -441,8 +429,7 @@ pub enum OrderError {
 }
 
 async fn place_order(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     authority: &Authority,
     name: &str,
     state: &OrderState,
@@ -451,7 +438,7 @@ async fn place_order(
     let directory = || authority.directory.clone();
     // Alternate the methods: one of the two works wherever clients reach the node.
     let method = if state.failures.is_multiple_of(2) { Method::Http } else { Method::TlsAlpn };
-    let account = load_or_create_account(cx, view, authority).await?;
+    let account = load_or_create_account(cx, authority).await?;
     let command = AcmeCommand::Order {
         directory: directory(),
         account: account.clone(),
@@ -466,14 +453,14 @@ async fn place_order(
             if error.kind == AcmeErrorKind::NoAccount {
                 // The next attempt creates another one.
                 let accounts = row_key(ACCOUNT_PREFIX, &authority.directory);
-                write_setting::<Account>(cx, view, &accounts, None).await?;
+                write_setting::<Account>(cx, &accounts, None).await?;
             }
             return Err(error.into());
         }
     };
     if challenge.is_some() {
         let state = OrderState { challenge, ..state.clone() };
-        write_setting(cx, view, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&state)).await?;
+        write_setting(cx, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&state)).await?;
     }
     let report = cx.acme(AcmeCommand::Finish { directory: directory(), account, order }).await?;
     let AcmeReport::Issued(certificate) = report else {
@@ -482,7 +469,7 @@ async fn place_order(
     Ok(certificate)
 }
 
-async fn register_account(cx: Cx, authority: &Authority) -> Result<Account, AcmeError> {
+async fn register_account(cx: &Cx, authority: &Authority) -> Result<Account, AcmeError> {
     let report = cx.acme(AcmeCommand::Register { authority: authority.clone() }).await?;
     let AcmeReport::Registered(created) = report else {
         panic!("asked for an account, the host answered {report:?}")
@@ -490,20 +477,15 @@ async fn register_account(cx: Cx, authority: &Authority) -> Result<Account, Acme
     Ok(created)
 }
 
-async fn load_or_create_account(
-    cx: Cx,
-    view: &View,
-    authority: &Authority,
-) -> Result<Account, OrderError> {
+async fn load_or_create_account(cx: &Cx, authority: &Authority) -> Result<Account, OrderError> {
     let row_key = row_key(ACCOUNT_PREFIX, &authority.directory);
-    let row =
-        quorum::get_confirmed_row::<SettingRow>(cx, view, &row_key).await?.unwrap_or_default();
+    let row = quorum::get_confirmed_row::<SettingRow>(cx, &row_key).await?.unwrap_or_default();
     if let Some(account) = parse_row(&row)? {
         return Ok(account);
     }
     let created = register_account(cx, authority).await?;
     // Another node may have created one at the same time.
-    let row = edit_setting(cx, view, &row_key, |row| {
+    let row = edit_setting(cx, &row_key, |row| {
         if row.document.value.is_none() {
             row.document.set(to_json(&created), cx.now().wall);
         }
@@ -513,7 +495,7 @@ async fn load_or_create_account(
 }
 
 /// Reports the certificate that expires first, or a missing one, for the status.
-async fn report_first_expiry(cx: Cx, inventory: &Inventory<'_>) {
+async fn report_first_expiry(cx: &Cx, inventory: &Inventory<'_>) {
     let is_listed = |(name, state): &(&String, &DomainState)| {
         state.certificate.is_some() || inventory.is_configured(name)
     };

@@ -90,30 +90,26 @@ fn state_key(webhook: &str) -> Vec<u8> {
 }
 
 /// The queue of a webhook on this node, and the state of its deliveries.
-pub async fn read_state(
-    cx: Cx,
-    view: &View,
-    webhook: &str,
-) -> Result<(QueueRow, StateRow), PeerError> {
+pub async fn read_state(cx: &Cx, webhook: &str) -> Result<(QueueRow, StateRow), PeerError> {
     let keys = [queue_key(webhook), state_key(webhook)].map(|key| (Table::Meta, key));
-    let mut rows = quorum::get_local(cx, view, keys.to_vec()).await?.into_iter();
+    let mut rows = quorum::get_local(cx, keys.to_vec()).await?.into_iter();
     let mut next = || rows.next().flatten().filter(|value| !is_damaged(Table::Meta, value));
     let queue = table::decode_optional(Table::Meta, next())?.unwrap_or_default();
     Ok((queue, table::decode_optional(Table::Meta, next())?.unwrap_or_default()))
 }
 
 /// Delivers what is queued. A slow webhook does not delay the others: they continue until it is done.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    prune_delivered(cx, view).await?;
-    let webhooks = list_queued_webhooks(cx, view).await?;
-    if webhooks.is_empty() || view.ring.version() == 0 {
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    prune_delivered(cx).await?;
+    let webhooks = list_queued_webhooks(cx).await?;
+    if webhooks.is_empty() || cx.view().ring.version() == 0 {
         return Ok(JobOutcome::Done);
     }
-    let slice = TimeSlice::begin(cx, view);
+    let slice = TimeSlice::begin(cx);
     let busy_webhooks = AtomicUsize::new(webhooks.len());
     let mut window = Window::new(webhooks.len());
     for webhook in &webhooks {
-        window.push(serve_webhook(cx, view, webhook, slice, &busy_webhooks));
+        window.push(serve_webhook(cx, webhook, slice, &busy_webhooks));
     }
     let mut ended = Ok(());
     while let Some(each) = window.next().await {
@@ -123,12 +119,11 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 }
 
 /// The webhooks with events on this node.
-async fn list_queued_webhooks(cx: Cx, view: &View) -> Result<Vec<String>, PeerError> {
+async fn list_queued_webhooks(cx: &Cx) -> Result<Vec<String>, PeerError> {
     let mut webhooks = Vec::new();
     let mut from = Some(Vec::new());
     while let Some(start) = from {
-        let page =
-            Pager::local(cx, view, Table::Event, (start, None)).limit(1).first_page().await?;
+        let page = Pager::local(cx, Table::Event, (start, None)).limit(1).first_page().await?;
         let Some((row_key, _)) = page.rows.first() else { break };
         let webhook = key::webhook_of(row_key).unwrap_or_default();
         (_, from) = key::webhook_range(webhook);
@@ -139,7 +134,7 @@ async fn list_queued_webhooks(cx: Cx, view: &View) -> Result<Vec<String>, PeerEr
 
 /// Removes old delivery records. A webhook's events are nearly in the order of their deliveries, so a page without old
 /// ones is the last.
-async fn prune_delivered(cx: Cx, view: &View) -> Result<(), PeerError> {
+async fn prune_delivered(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let is_old = |value: &[u8]| match table::decode::<DeliveredRow>(Table::Delivered, value) {
         Ok(row) => row.at.after(DELIVERY_RETENTION) < now || now.after(DELIVERY_RETENTION) < row.at,
@@ -147,26 +142,25 @@ async fn prune_delivered(cx: Cx, view: &View) -> Result<(), PeerError> {
     };
     let mut from = Some(Vec::new());
     while let Some(start) = from {
-        let page = scan_from(cx, view, Table::Delivered, &start).await?;
+        let page = scan_from(cx, Table::Delivered, &start).await?;
         let Some((first, _)) = page.rows.first() else { break };
         let (_, next_webhook) = key::webhook_range(key::webhook_of(first).unwrap_or(""));
         let old = page.rows.iter().filter(|(_, value)| is_old(value));
         let ops: Vec<Op> = old.map(|(key, _)| remove_op(Table::Delivered, key.clone())).collect();
         from = if ops.is_empty() { next_webhook } else { page.next };
-        commit_local(cx, view, ops).await?;
+        commit_local(cx, ops).await?;
     }
     Ok(())
 }
 
 /// Delivers the events of a webhook, including new ones, until all webhooks have finished their first round.
 async fn serve_webhook(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     webhook: &str,
     slice: TimeSlice,
     busy_webhooks: &AtomicUsize,
 ) -> Result<(), PeerError> {
-    let queue = WebhookQueue { cx, view, webhook, slice };
+    let queue = WebhookQueue { cx, webhook, slice };
     let first = queue.run_round().await;
     busy_webhooks.fetch_sub(1, Relaxed);
     first?;
@@ -199,8 +193,7 @@ enum DeliveryResult {
 
 #[derive(Clone, Copy)]
 struct WebhookQueue<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     webhook: &'a str,
     slice: TimeSlice,
 }
@@ -208,8 +201,8 @@ struct WebhookQueue<'a> {
 impl WebhookQueue<'_> {
     /// Tries each event once, but stops after a failure. The next round begins behind it.
     async fn run_round(self) -> Result<(), PeerError> {
-        let Self { cx, view, webhook, slice } = self;
-        let (queue, mut state) = read_state(cx, view, webhook).await?;
+        let Self { cx, webhook, slice } = self;
+        let (queue, mut state) = read_state(cx, webhook).await?;
         let now = cx.now().wall;
         if state.next_attempt.is_pending(now, BACKOFF.max) {
             return Ok(());
@@ -223,7 +216,7 @@ impl WebhookQueue<'_> {
         let (first, until) = key::webhook_range(webhook);
         let is_resumed = !state.resume_key.is_empty();
         let from = first.max(std::mem::take(&mut state.resume_key));
-        let mut pager = Pager::local(cx, view, Table::Event, (from, until));
+        let mut pager = Pager::local(cx, Table::Event, (from, until));
         while !slice.is_over(cx)
             && let Some(rows) = pager.next_page().await?
         {
@@ -235,7 +228,7 @@ impl WebhookQueue<'_> {
         if pager.has_more() {
             return Ok(());
         }
-        let is_configured = view.config.has_webhook(webhook);
+        let is_configured = cx.view().config.has_webhook(webhook);
         if !is_configured {
             // There are only old events to drop.
             state.next_attempt = cx.now().wall.after(BACKOFF.max);
@@ -248,7 +241,7 @@ impl WebhookQueue<'_> {
     }
 
     async fn save_state(self, state: &StateRow) -> Result<(), PeerError> {
-        save_meta(self.cx, self.view, &state_key(self.webhook), state).await
+        save_meta(self.cx, &state_key(self.webhook), state).await
     }
 
     /// The events that this node has to deliver now. Drops old ones, and passes on those that other nodes hold by now.
@@ -257,7 +250,7 @@ impl WebhookQueue<'_> {
         rows: Rows,
         state: &mut StateRow,
     ) -> Result<Vec<QueuedEvent>, PeerError> {
-        let Self { cx, view, webhook, .. } = self;
+        let Self { cx, webhook, .. } = self;
         let mut due = Vec::new();
         let mut ops = Vec::new();
         let mut expired = 0;
@@ -274,17 +267,18 @@ impl WebhookQueue<'_> {
             let position = parse_position(Table::Event, &event.row_key)?;
             let arrived = event.arrived_at.unwrap_or_default();
             let age = measure_age(arrived, cx.now().wall);
-            if age > EVENT_AGE_MAX && view.has_reached(arrived.after(EVENT_AGE_MAX), cx.now()) {
+            if age > EVENT_AGE_MAX && cx.view().has_reached(arrived.after(EVENT_AGE_MAX), cx.now())
+            {
                 expired += 1;
                 ops.push(remove_op(Table::Event, row_key));
-            } else if !view.ring.holds(view.node, position) {
+            } else if !cx.view().ring.holds(cx.view().node, position) {
                 let event = merge_op(Table::Event, row_key.clone(), value);
-                match commit_quorum(cx, view, position, vec![event]).await {
+                match commit_quorum(cx, position, vec![event]).await {
                     Ok(()) => ops.push(remove_op(Table::Event, row_key)),
                     Err(error) => log::debug!("an event waits for its new holders: {error}"),
                 }
-            } else if view.config.has_webhook(webhook)
-                && let Some(may_be_delivered) = find_own_turn(view, position, &row_key, age)
+            } else if cx.view().config.has_webhook(webhook)
+                && let Some(may_be_delivered) = find_own_turn(cx.view(), position, &row_key, age)
             {
                 due.push(QueuedEvent { key: row_key, position, event, may_be_delivered });
             }
@@ -294,7 +288,7 @@ impl WebhookQueue<'_> {
             state.expired += expired;
             self.save_state(state).await?;
         }
-        commit_local(cx, view, ops).await?;
+        commit_local(cx, ops).await?;
         Ok(due)
     }
 
@@ -357,49 +351,48 @@ impl WebhookQueue<'_> {
     }
 
     async fn deliver_event(self, queued: &QueuedEvent) -> Result<DeliveryResult, PeerError> {
-        let Self { cx, view, webhook, .. } = self;
+        let Self { cx, webhook, .. } = self;
         let QueuedEvent { key, position, event, may_be_delivered } = queued;
         let delivered = || {
             let value = table::encode(&DeliveredRow { at: cx.now().wall });
             vec![merge_op(Table::Delivered, key.clone(), value)]
         };
-        let is_sole = quorum::has_single_replica(view, *position);
+        let is_sole = quorum::has_single_replica(cx.view(), *position);
         if !is_sole {
             if *may_be_delivered {
                 let read = Read::Get(vec![(Table::Delivered, key.clone())]);
-                match quorum::read(cx, view, *position, read).await.map(|found| found.into_values())
-                {
+                match quorum::read(cx, *position, read).await.map(|found| found.into_values()) {
                     Ok(found) if found == [None] => {}
                     Ok(_) => {
-                        commit_local(cx, view, delivered()).await?;
+                        commit_local(cx, delivered()).await?;
                         return Ok(DeliveryResult::Done);
                     }
                     Err(_) => return Ok(DeliveryResult::NoQuorum),
                 }
             }
             // The write may have reached this replica alone so far. After this read, each recipient of the event finds the object.
-            if !is_on_quorum(cx, view, event).await {
+            if !is_on_quorum(cx, event).await {
                 return Ok(DeliveryResult::NoQuorum);
             }
         }
-        let body = to_json(event, &view.config.region).to_string();
+        let body = to_json(event, &cx.view().config.region).to_string();
         let mut result = match cx.notify_webhook(webhook, body).await {
             Ok(200..=299) => DeliveryResult::Done,
             Ok(status) => DeliveryResult::Refused(format!("it answered {status}")),
             Err(reason) => DeliveryResult::Failed(reason),
         };
         if let DeliveryResult::Refused(reason) | DeliveryResult::Failed(reason) = &result {
-            view.metrics.events.failed.increment();
+            cx.view().metrics.events.failed.increment();
             if event.name != TEST_EVENT {
                 return Ok(result);
             }
             log::warn!("webhook {webhook}: the test event failed, and is not repeated: {reason}");
             result = DeliveryResult::TestFailed;
         } else {
-            view.metrics.events.delivered.increment();
+            cx.view().metrics.events.delivered.increment();
         }
-        commit_local(cx, view, delivered()).await?;
-        if !is_sole && let Err(error) = commit_quorum(cx, view, *position, delivered()).await {
+        commit_local(cx, delivered()).await?;
+        if !is_sole && let Err(error) = commit_quorum(cx, *position, delivered()).await {
             log::debug!("too few replicas know that an event was delivered: {error}");
         }
         Ok(result)
@@ -407,7 +400,7 @@ impl WebhookQueue<'_> {
 }
 
 /// Whether the change that the event reports is on a write quorum.
-async fn is_on_quorum(cx: Cx, view: &View, event: &EventRow) -> bool {
+async fn is_on_quorum(cx: &Cx, event: &EventRow) -> bool {
     let target = Target::from_row_key(event.row_key.clone()).filter(|_| event.name != TEST_EVENT);
     let Some(target) = target else { return true };
     // A deleted version has a row of its own.
@@ -416,7 +409,7 @@ async fn is_on_quorum(cx: Cx, view: &View, event: &EventRow) -> bool {
         Some(version) => target.version_key(version),
         None => event.row_key.clone(),
     };
-    match row::read(cx, view, &Target { row_key, ..target }, false).await {
+    match row::read(cx, &Target { row_key, ..target }, false).await {
         Ok(_) => true,
         // The whole bucket was deleted meanwhile.
         Err(ObjectError::BucketDeleted(_)) => true,

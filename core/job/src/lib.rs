@@ -62,45 +62,46 @@ use serde::Serialize;
 pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     let slot = ResultSlot::default();
     let result = Arc::clone(&slot);
-    let view = view.for_deletion();
-    let task = Task::new(job.name(), seed, |cx| async move {
-        let before = read_progress(cx, &view, job).await;
+    let view = Arc::new(view.for_deletion());
+    let task = Task::new(job.name(), seed, view, |cx| async move {
+        let cx = &cx;
+        let before = read_progress(cx, job).await;
         let outcome = match job {
-            Job::Queue => gc::queue::run(cx, &view).await,
-            Job::Intents => gc::intents::run(cx, &view).await,
+            Job::Queue => gc::queue::run(cx).await,
+            Job::Intents => gc::intents::run(cx).await,
             Job::Uploads => {
                 // Too costly for `Job::Watch`. This job runs every hour.
-                mews_domain::policy::denials::report_policy_problems(cx, &view).await;
-                lifecycle::abort_uploads::run(cx, &view).await
+                mews_domain::policy::denials::report_policy_problems(cx).await;
+                lifecycle::abort_uploads::run(cx).await
             }
-            Job::Lifecycle => lifecycle::run(cx, &view).await,
-            Job::Orphans => gc::orphans::run(cx, &view).await,
-            Job::Scrub => block::scrub::run(cx, &view).await,
-            Job::Fetch => block::fetch::run(cx, &view).await,
-            Job::Sync => sync::run(cx, &view).await,
-            Job::Access => sync::compare_access_rows(cx, &view).await,
-            Job::Offload => rebalance::offload::run(cx, &view).await,
-            Job::Repair => repair::run(cx, &view).await,
-            Job::Snapshot => snapshot::run(cx, &view).await,
-            Job::Certificates => certificates::run(cx, &view).await,
-            Job::Events => events::run(cx, &view).await,
-            Job::Reshard => reshard::run(cx, &view).await,
-            Job::Watch => watch::run(cx, &view).await,
-            Job::Keep => Box::pin(keep::run(cx, &view)).await,
+            Job::Lifecycle => lifecycle::run(cx).await,
+            Job::Orphans => gc::orphans::run(cx).await,
+            Job::Scrub => block::scrub::run(cx).await,
+            Job::Fetch => block::fetch::run(cx).await,
+            Job::Sync => sync::run(cx).await,
+            Job::Access => sync::compare_access_rows(cx).await,
+            Job::Offload => rebalance::offload::run(cx).await,
+            Job::Repair => repair::run(cx).await,
+            Job::Snapshot => snapshot::run(cx).await,
+            Job::Certificates => certificates::run(cx).await,
+            Job::Events => events::run(cx).await,
+            Job::Reshard => reshard::run(cx).await,
+            Job::Watch => watch::run(cx).await,
+            Job::Keep => Box::pin(keep::run(cx)).await,
             Job::Alerts => unreachable!("`mews-admin` creates its task"),
         };
         let is_stalled = outcome == Ok(JobOutcome::Paused)
             && before.is_some()
-            && before == read_progress(cx, &view, job).await;
+            && before == read_progress(cx, job).await;
         let outcome = if is_stalled { Ok(JobOutcome::Stalled(NO_PROGRESS)) } else { outcome };
         let missing = if matches!(job, Job::Fetch | Job::Repair) {
-            let missing = block::inspect::read_resync_progress(cx, &view).await;
+            let missing = block::inspect::read_resync_progress(cx).await;
             missing.inspect_err(|error| log::error!("cannot count missing blocks: {error}")).ok()
         } else {
             None
         };
         let offloaded = if job == Job::Offload {
-            let state = rebalance::offload::read_state(cx, &view).await;
+            let state = rebalance::offload::read_state(cx).await;
             state.inspect_err(|error| log::error!("cannot read the state of offload: {error}")).ok()
         } else {
             None
@@ -125,65 +126,52 @@ const NO_AGREED_TIME: &str = "it deletes nothing by age until a majority of the 
 
 /// The rows in which a job that works in slices records where it continues. `None` for other jobs, and if the database
 /// fails: the job then reports that itself.
-async fn read_progress(cx: Cx, view: &View, job: Job) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+async fn read_progress(cx: &Cx, job: Job) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let prefixes = [(Job::Lifecycle, lifecycle::PROGRESS_KEY), (Job::Repair, repair::PREFIX)];
     let (_, prefix) = prefixes.into_iter().find(|(each, _)| *each == job)?;
-    scan_meta(cx, view, prefix, PAGE_ROWS).await.ok().map(|page| page.rows)
+    scan_meta(cx, prefix, PAGE_ROWS).await.ok().map(|page| page.rows)
 }
 
 /// The first rows of [`Table::Meta`] with this prefix.
-async fn scan_meta(cx: Cx, view: &View, prefix: &[u8], limit: usize) -> Result<RowPage, PeerError> {
-    Pager::local(cx, view, Table::Meta, key::prefix_range(prefix)).limit(limit).first_page().await
+async fn scan_meta(cx: &Cx, prefix: &[u8], limit: usize) -> Result<RowPage, PeerError> {
+    Pager::local(cx, Table::Meta, key::prefix_range(prefix)).limit(limit).first_page().await
 }
 
 /// An encoded row of this node.
-async fn get_value(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    row_key: &[u8],
-) -> Result<Option<Vec<u8>>, PeerError> {
-    Ok(quorum::get_local(cx, view, vec![(table, row_key.to_vec())]).await?.pop().flatten())
+async fn get_value(cx: &Cx, table: Table, row_key: &[u8]) -> Result<Option<Vec<u8>>, PeerError> {
+    Ok(quorum::get_local(cx, vec![(table, row_key.to_vec())]).await?.pop().flatten())
 }
 
 /// A row of this node. A damaged one is an error.
 async fn get_row<T: table::Decode>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     table: Table,
     row_key: &[u8],
 ) -> Result<Option<T>, PeerError> {
-    Ok(table::decode_optional(table, get_value(cx, view, table, row_key).await?)?)
+    Ok(table::decode_optional(table, get_value(cx, table, row_key).await?)?)
 }
 
 /// A row of [`Table::Meta`], if it exists. A damaged one is `Some(None)`.
 async fn read_meta<T: table::Decode>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: &[u8],
 ) -> Result<Option<Option<T>>, PeerError> {
-    let value = get_value(cx, view, Table::Meta, row_key).await?;
+    let value = get_value(cx, Table::Meta, row_key).await?;
     Ok(value.map(|value| table::decode(Table::Meta, &value).ok()))
 }
 
 /// The saved progress of a job. A row that does not decode counts as none, and is logged with `warning`.
 async fn load_progress_row<T: table::Decode>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: &[u8],
     warning: &str,
 ) -> Result<Option<T>, PeerError> {
-    let row = table::decode_optional(Table::Meta, get_value(cx, view, Table::Meta, row_key).await?);
+    let row = table::decode_optional(Table::Meta, get_value(cx, Table::Meta, row_key).await?);
     Ok(row.inspect_err(|error| log::warn!("{warning}: {error}")).ok().flatten())
 }
 
-async fn save_meta<T: Serialize>(
-    cx: Cx,
-    view: &View,
-    row_key: &[u8],
-    row: &T,
-) -> Result<(), PeerError> {
-    commit_local(cx, view, vec![set_meta_op(row_key, row)]).await
+async fn save_meta<T: Serialize>(cx: &Cx, row_key: &[u8], row: &T) -> Result<(), PeerError> {
+    commit_local(cx, vec![set_meta_op(row_key, row)]).await
 }
 
 fn set_meta_op<T: Serialize>(row_key: impl Into<Vec<u8>>, row: &T) -> Op {
@@ -214,11 +202,11 @@ struct TimeSlice {
 }
 
 impl TimeSlice {
-    fn begin(cx: Cx, view: &View) -> Self {
-        Self { end: cx.now().mono.after(SLICE_LENGTH), pace: view.config.tuning.pace }
+    fn begin(cx: &Cx) -> Self {
+        Self { end: cx.now().mono.after(SLICE_LENGTH), pace: cx.view().config.tuning.pace }
     }
 
-    fn is_over(self, cx: Cx) -> bool {
+    fn is_over(self, cx: &Cx) -> bool {
         cx.now().mono >= self.end
     }
 
@@ -234,7 +222,7 @@ impl TimeSlice {
 
 /// Rests after the step that began at `began`, for as long as [`mews_cluster::node::pace`] says. If requests wait no longer
 /// than usual and the operator has set nothing, that is `times` the duration of the step.
-async fn yield_to_requests(cx: Cx, work: WorkKind, began: Instant, times: u32) {
+async fn yield_to_requests(cx: &Cx, work: WorkKind, began: Instant, times: u32) {
     let taken = cx.now().mono.since(began).saturating_mul(times);
     let mut rested = Duration::ZERO;
     loop {
@@ -254,36 +242,29 @@ async fn yield_to_requests(cx: Cx, work: WorkKind, began: Instant, times: u32) {
 }
 
 /// A page of this node's rows, from this key on.
-async fn scan_from(cx: Cx, view: &View, table: Table, from: &[u8]) -> Result<RowPage, PeerError> {
-    Pager::local(cx, view, table, (from.to_vec(), None)).first_page().await
+async fn scan_from(cx: &Cx, table: Table, from: &[u8]) -> Result<RowPage, PeerError> {
+    Pager::local(cx, table, (from.to_vec(), None)).first_page().await
 }
 
 /// Commits changes without guards on this node, if there are any.
-async fn commit_local(cx: Cx, view: &View, ops: Vec<Op>) -> Result<(), PeerError> {
+async fn commit_local(cx: &Cx, ops: Vec<Op>) -> Result<(), PeerError> {
     if ops.is_empty() {
         return Ok(());
     }
-    cx.commit(view.node, Batch::new(cx.now().wall, ops)).await.map(Outcome::assert_applied)
+    cx.commit(cx.view().node, Batch::new(cx.now().wall, ops)).await.map(Outcome::assert_applied)
 }
 
 /// Commits changes without guards on a write quorum of the position, if there are any.
-async fn commit_quorum(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    ops: Vec<Op>,
-) -> Result<(), PeerError> {
+async fn commit_quorum(cx: &Cx, position: Position, ops: Vec<Op>) -> Result<(), PeerError> {
     if ops.is_empty() {
         return Ok(());
     }
-    quorum::write(cx, view, position, Batch::new(cx.now().wall, ops))
-        .await
-        .map(Outcome::assert_applied)
+    quorum::write(cx, position, Batch::new(cx.now().wall, ops)).await.map(Outcome::assert_applied)
 }
 
 /// Whether this node has a reference to the block. A damaged count means yes.
-async fn is_referenced(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
-    let value = get_value(cx, view, Table::BlockCount, &key::block_count(block)).await?;
+async fn is_referenced(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
+    let value = get_value(cx, Table::BlockCount, &key::block_count(block)).await?;
     let Some(value) = value else { return Ok(false) };
     Ok(is_damaged(Table::BlockCount, &value)
         || table::decode::<BlockCountRow>(Table::BlockCount, &value)?.refs > 0)
@@ -356,9 +337,9 @@ fn is_database_failure(error: &PeerError) -> bool {
 }
 
 /// Commits on this node if the guard holds. Returns whether it did.
-async fn commit_if(cx: Cx, view: &View, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
+async fn commit_if(cx: &Cx, ops: Vec<Op>, guard: Guard) -> Result<bool, PeerError> {
     let batch = Batch::new(cx.now().wall, ops).with_guard(guard);
-    Ok(matches!(cx.commit(view.node, batch).await?, Outcome::Applied(_)))
+    Ok(matches!(cx.commit(cx.view().node, batch).await?, Outcome::Applied(_)))
 }
 
 /// Holds while a row of [`Table::Meta`] has this value, or stays absent.

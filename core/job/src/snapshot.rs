@@ -30,27 +30,28 @@ use crate::{
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Makes the snapshots that are due.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     let tuning = view.config.tuning;
     // Before its first layout, and while it fetches lost rows, a node has nothing worth restoring.
     let wants_daily = tuning.daily_snapshot && view.ring.version() > 0 && !view.recovering;
     let schedules = [(false, view.config.snapshot_interval), (true, wants_daily.then_some(DAY))];
     // Each start in 1970 would otherwise replace two snapshots: one at once, and one after the correction of the clock.
-    let known_time = match assess_clock(cx, view).await? {
+    let known_time = match assess_clock(cx).await? {
         ClockState::Behind(time) => Some(time),
         ClockState::Trusted | ClockState::Ahead => None,
     };
     let mut failure = None;
     for (is_daily, every) in schedules {
         let Some(every) = every.filter(|_| tuning.snapshots_kept > 0) else { continue };
-        let (own, _) = load_own(cx, view).await?;
+        let (own, _) = load_own(cx).await?;
         let last = own.iter().rfind(|own| own.is_daily == is_daily && own.is_complete);
         let is_pending = |now| last.is_some_and(|last| last.at.after(every).is_pending(now, every));
         if is_pending(cx.now().wall) || known_time.is_some_and(is_pending) {
             continue;
         }
         // The two kinds may be on different disks, so one may still work.
-        let error = take(cx, view, is_daily).await.err();
+        let error = take(cx, is_daily).await.err();
         failure = failure
             .or(error.filter(|error| *error != PeerError::Busy).map(|error| (is_daily, error)));
     }
@@ -78,18 +79,18 @@ fn describe_failure(view: &View, is_daily: bool, error: &PeerError) -> Problem {
 
 /// Makes a snapshot, and removes the oldest ones of its kind beyond the limit. Fails with [`PeerError::Busy`] while
 /// another one of its kind is being made.
-pub async fn take(cx: Cx, view: &View, is_daily: bool) -> Result<SnapshotId, PeerError> {
+pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
     let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?;
-    let (own, _) = load_own(cx, view).await?;
+    let (own, _) = load_own(cx).await?;
     let mut id = SnapshotId { at: cx.now().wall, is_daily };
     while on_disk.contains(&id) || own.iter().any(|own| to_id(own) == id) {
         id.at = id.at.after(Duration::from_millis(1));
     }
     // Recorded first, so that a snapshot is rotated even if a crash follows it at once.
     let begun = OwnSnapshot { at: id.at, is_daily, is_complete: false };
-    edit_own(cx, view, |own| own.push(begun)).await?;
-    let held = if is_daily { None } else { Some(hold::begin(cx, view, id.at).await?) };
-    let rest = match view.config.tuning.pace {
+    edit_own(cx, |own| own.push(begun)).await?;
+    let held = if is_daily { None } else { Some(hold::begin(cx, id.at).await?) };
+    let rest = match cx.view().config.tuning.pace {
         Pace::Idle => 9,
         Pace::Normal => 1,
         Pace::Fast => 0,
@@ -97,14 +98,14 @@ pub async fn take(cx: Cx, view: &View, is_daily: bool) -> Result<SnapshotId, Pee
     let on_disk = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
         Ok(on_disk) => on_disk,
         Err(error) => {
-            forget_snapshot(cx, view, id).await?;
+            forget_snapshot(cx, id).await?;
             return Err(error);
         }
     };
     if let Some(held) = held {
-        hold::finish(cx, view, id.at, held).await?;
+        hold::finish(cx, id.at, held).await?;
     }
-    edit_own(cx, view, |own| {
+    edit_own(cx, |own| {
         own.retain(|own| to_id(own) != id);
         own.push(OwnSnapshot { is_complete: true, ..begun });
     })
@@ -112,28 +113,24 @@ pub async fn take(cx: Cx, view: &View, is_daily: bool) -> Result<SnapshotId, Pee
     // An operator has deleted these, or a crash has interrupted them.
     for gone in own.iter().map(to_id).filter(|id| id.is_daily == is_daily && !on_disk.contains(id))
     {
-        forget_snapshot(cx, view, gone).await?;
+        forget_snapshot(cx, gone).await?;
     }
-    remove_surplus(cx, view, view.config.tuning, is_daily).await?;
+    remove_surplus(cx, cx.view().config.tuning, is_daily).await?;
     Ok(id)
 }
 
 /// Applies changed settings at once: removes snapshots, and releases blocks. `view` has the settings from before.
 /// Returns the removed snapshots.
-pub async fn apply_settings(
-    cx: Cx,
-    view: &View,
-    tuning: Tuning,
-) -> Result<Vec<SnapshotId>, PeerError> {
-    let before = view.config.tuning;
+pub async fn apply_settings(cx: &Cx, tuning: Tuning) -> Result<Vec<SnapshotId>, PeerError> {
+    let before = cx.view().config.tuning;
     let mut removed = Vec::new();
     for is_daily in [false, true] {
         if count_kept(tuning, is_daily) < count_kept(before, is_daily) {
-            removed.extend(remove_surplus(cx, view, tuning, is_daily).await?);
+            removed.extend(remove_surplus(cx, tuning, is_daily).await?);
         }
     }
     if tuning.snapshot_hold < before.snapshot_hold {
-        hold::recheck_all(cx, view).await?;
+        hold::recheck_all(cx).await?;
     }
     Ok(removed)
 }
@@ -145,35 +142,34 @@ fn count_kept(tuning: Tuning, is_daily: bool) -> usize {
 
 /// Removes this database's oldest snapshots of one kind beyond the limit, and returns them.
 async fn remove_surplus(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tuning: Tuning,
     is_daily: bool,
 ) -> Result<Vec<SnapshotId>, PeerError> {
     let on_disk = cx.snapshot(SnapshotCommand::List { is_daily }).await?;
-    let (own, _) = load_own(cx, view).await?;
+    let (own, _) = load_own(cx).await?;
     let mut surplus: Vec<SnapshotId> =
         own.iter().map(to_id).filter(|id| on_disk.contains(id)).collect();
     let kept = count_kept(tuning, is_daily);
     surplus.truncate(surplus.len().saturating_sub(kept));
-    if let Some(salvage) = read_salvage(cx, view).await?.filter(|_| kept > 0) {
+    if let Some(salvage) = read_salvage(cx).await?.filter(|_| kept > 0) {
         surplus.retain(|id| !salvage.snapshots.contains(&id.at));
     }
-    if kept > 0 && !surplus.is_empty() && repair::read_damage_count(cx, view).await?.is_some() {
+    if kept > 0 && !surplus.is_empty() && repair::read_damage_count(cx).await?.is_some() {
         // The later snapshots have copied the damage. The oldest may have the last sound copy of those rows.
         surplus.remove(0);
     }
     for id in &surplus {
         cx.snapshot(SnapshotCommand::Remove { id: *id }).await?;
-        forget_snapshot(cx, view, *id).await?;
+        forget_snapshot(cx, *id).await?;
     }
     Ok(surplus)
 }
 
 /// Removes the rows of a snapshot that is not on disk.
-async fn forget_snapshot(cx: Cx, view: &View, id: SnapshotId) -> Result<(), PeerError> {
-    edit_own(cx, view, |own| own.retain(|own| to_id(own) != id)).await?;
-    if id.is_daily { Ok(()) } else { hold::release(cx, view, id.at).await }
+async fn forget_snapshot(cx: &Cx, id: SnapshotId) -> Result<(), PeerError> {
+    edit_own(cx, |own| own.retain(|own| to_id(own) != id)).await?;
+    if id.is_daily { Ok(()) } else { hold::release(cx, id.at).await }
 }
 
 fn to_id(own: &OwnSnapshot) -> SnapshotId {
@@ -181,14 +177,14 @@ fn to_id(own: &OwnSnapshot) -> SnapshotId {
 }
 
 /// The snapshots that this database has made, oldest first, and the value of their row.
-async fn load_own(cx: Cx, view: &View) -> Result<(Vec<OwnSnapshot>, Option<Vec<u8>>), PeerError> {
-    let value = get_value(cx, view, Table::Meta, OWN_SNAPSHOTS_KEY).await?;
+async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Vec<u8>>), PeerError> {
+    let value = get_value(cx, Table::Meta, OWN_SNAPSHOTS_KEY).await?;
     let own = match &value {
         // With a damaged row, all snapshots stay.
         Some(value) => table::decode(Table::Meta, value).unwrap_or_default(),
         // Releases before 0.4.0 have recorded only the holds.
         None => {
-            let times = hold::list_rotated(cx, view).await?.into_iter();
+            let times = hold::list_rotated(cx).await?.into_iter();
             times.map(|at| OwnSnapshot { at, is_daily: false, is_complete: true }).collect()
         }
     };
@@ -196,16 +192,12 @@ async fn load_own(cx: Cx, view: &View) -> Result<(Vec<OwnSnapshot>, Option<Vec<u
 }
 
 /// The job and the calls of operators may change the list at the same time.
-async fn edit_own(
-    cx: Cx,
-    view: &View,
-    change: impl Fn(&mut Vec<OwnSnapshot>),
-) -> Result<(), PeerError> {
+async fn edit_own(cx: &Cx, change: impl Fn(&mut Vec<OwnSnapshot>)) -> Result<(), PeerError> {
     loop {
-        let (mut own, before) = load_own(cx, view).await?;
+        let (mut own, before) = load_own(cx).await?;
         change(&mut own);
         let ops = vec![set_meta_op(OWN_SNAPSHOTS_KEY, &own)];
-        if commit_if(cx, view, ops, meta_guard(OWN_SNAPSHOTS_KEY, before)).await? {
+        if commit_if(cx, ops, meta_guard(OWN_SNAPSHOTS_KEY, before)).await? {
             return Ok(());
         }
     }

@@ -6,7 +6,7 @@ use mews_base::{
     id::{BucketId, Hash, Position},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Table,
@@ -43,15 +43,14 @@ pub struct Usage {
 }
 
 struct Measurement<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     pages: u32,
     usage: Usage,
 }
 
-pub async fn measure(cx: Cx, view: &View) -> Result<Usage, PeerError> {
-    let mut run = Measurement { cx, view, pages: 0, usage: Usage::default() };
-    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
+pub async fn measure(cx: &Cx) -> Result<Usage, PeerError> {
+    let mut run = Measurement { cx, pages: 0, usage: Usage::default() };
+    let mut pager = Pager::local(cx, Table::Counter, key::ALL);
     while let Some((row_key, value)) = pager.next_row().await? {
         let counter: CounterRow = table::decode(Table::Counter, &value)?;
         if counter.versions > 0 {
@@ -71,13 +70,13 @@ impl Measurement<'_> {
         id: BucketId,
         counter: CounterRow,
     ) -> Result<(), PeerError> {
-        let Self { cx, view, .. } = *self;
-        let bucket: Option<BucketRow> = get_row(cx, view, Table::Bucket, &id.0).await?;
+        let Self { cx, .. } = *self;
+        let bucket: Option<BucketRow> = get_row(cx, Table::Bucket, &id.0).await?;
         let mut seen = 0;
         let mut bytes = 0;
         'sample: for shard in bucket.map(|bucket| bucket.all_shards()).unwrap_or_default() {
             let range = key::prefix_range(key::shard_prefix(id, shard | Position::VERSIONS_FLAG));
-            let mut pager = Pager::local(cx, view, Table::Object, range);
+            let mut pager = Pager::local(cx, Table::Object, range);
             while let Some(rows) = pager.next_page().await? {
                 let mut versions = Vec::new();
                 let mut keys = Vec::new();
@@ -91,7 +90,7 @@ impl Measurement<'_> {
                         keys.push((Table::Object, current));
                     }
                 }
-                let currents = quorum::get_local(cx, view, keys).await?;
+                let currents = quorum::get_local(cx, keys).await?;
                 for ((version, size), current) in versions.into_iter().zip(currents) {
                     let current: Option<ObjectRow> =
                         table::decode_optional(Table::Object, current)?;
@@ -113,17 +112,17 @@ impl Measurement<'_> {
 
     /// Reads only the parts of the queue that have data. The tombstones of a whole day are in between.
     async fn add_deleted(&mut self) -> Result<(), PeerError> {
-        let Self { cx, view, .. } = *self;
-        let hold = SnapshotHold::load(cx, view).await?;
+        let Self { cx, .. } = *self;
+        let hold = SnapshotHold::load(cx).await?;
         let through = |due: Timestamp| Some(key::queue_from(due.after(Duration::from_millis(1))));
         let held = hold.list_ends().into_iter().map(|end| (key::queue_from(end), through(end)));
-        let soon = (Vec::new(), through(cx.now().wall.after(view.config.block_delay)));
+        let soon = (Vec::new(), through(cx.now().wall.after(cx.view().config.block_delay)));
         let ranges: Vec<RowRange> = held.chain([soon]).collect();
         // A block or a piece of data may be queued several times.
         let mut seen_blocks = BTreeSet::new();
         let mut seen_data = BTreeSet::new();
         for range in ranges {
-            let mut pager = Pager::local(cx, view, Table::Queue, range);
+            let mut pager = Pager::local(cx, Table::Queue, range);
             while self.take_page()
                 && let Some(rows) = pager.next_page().await?
             {
@@ -168,8 +167,7 @@ impl Measurement<'_> {
     async fn add_listed(&mut self, tables: &[Table], range: RowRange) -> Result<(), PeerError> {
         let before = self.usage.free_soon;
         for &table in tables {
-            let mut pager =
-                Pager::local(self.cx, self.view, table, range.clone()).limit(page_limit(table));
+            let mut pager = Pager::local(self.cx, table, range.clone()).limit(page_limit(table));
             while pager.has_more() && self.take_page() {
                 for (_, value) in pager.next_page().await?.unwrap_or_default() {
                     self.usage.free_soon += decode_size(table, &value)?;
@@ -188,8 +186,8 @@ impl Measurement<'_> {
         blocks: Vec<Hash>,
     ) -> Result<(), PeerError> {
         let keys = blocks.into_iter().map(|it| (Table::BlockCount, key::block_count(it))).collect();
-        let size = u64::from(self.view.config.block_size);
-        for value in quorum::get_local(self.cx, self.view, keys).await?.into_iter().flatten() {
+        let size = u64::from(self.cx.view().config.block_size);
+        for value in quorum::get_local(self.cx, keys).await?.into_iter().flatten() {
             let count: BlockCountRow = table::decode(Table::BlockCount, &value)?;
             if hold.held_until(&count).is_some() {
                 self.usage.held_by_snapshots += size;

@@ -10,7 +10,7 @@ use mews_cluster::{
     effect::{PeerError, SnapshotId},
     node::control::Command,
     task::Cx,
-    view::{DailyHours, Pace, Tuning, View},
+    view::{DailyHours, Pace, Tuning},
 };
 use mews_store::{Snapshot, StoreError, Table, table};
 
@@ -81,8 +81,8 @@ impl Variable {
         })
     }
 
-    pub async fn get(self, cx: Cx, view: &View) -> Result<String, PeerError> {
-        let tuning = view.config.tuning;
+    pub async fn get(self, cx: &Cx) -> Result<String, PeerError> {
+        let tuning = cx.view().config.tuning;
         let format_limit =
             |limit: Option<u64>| limit.map_or(UNLIMITED.to_owned(), rate::format_exact);
         let format_hours =
@@ -93,7 +93,7 @@ impl Variable {
             Self::ScrubHours => {
                 tuning.scrub_hours.map_or_else(|| ANY.to_owned(), |hours| hours.to_string())
             }
-            Self::ScrubCorruptions => scrub::read_status(cx, view).await?.bad_blocks.to_string(),
+            Self::ScrubCorruptions => scrub::read_status(cx).await?.bad_blocks.to_string(),
             Self::DailySnapshot => if tuning.daily_snapshot { "on" } else { "off" }.to_owned(),
             Self::SnapshotsKept => tuning.snapshots_kept.to_string(),
             Self::SnapshotHold => span::format_duration(tuning.snapshot_hold),
@@ -182,46 +182,40 @@ impl From<PeerError> for SetError {
 }
 
 /// Sets a variable at once, and stores it for later starts. Returns the snapshots that this has removed.
-pub async fn set(
-    cx: Cx,
-    view: &View,
-    variable: Variable,
-    value: &str,
-) -> Result<Vec<SnapshotId>, SetError> {
-    let mut tuning = view.config.tuning;
+pub async fn set(cx: &Cx, variable: Variable, value: &str) -> Result<Vec<SnapshotId>, SetError> {
+    let mut tuning = cx.view().config.tuning;
     variable.set_in(&mut tuning, value).map_err(SetError::Value)?;
-    let stamp = Stamp::later_than(cx.now().wall, shared::read_stamp(cx, view, variable).await?);
-    Ok(store_value(cx, view, variable, value, |_| Some(stamp)).await?.unwrap_or_default())
+    let stamp = Stamp::later_than(cx.now().wall, shared::read_stamp(cx, variable).await?);
+    Ok(store_value(cx, variable, value, |_| Some(stamp)).await?.unwrap_or_default())
 }
 
 /// Like [`set`], for a valid value. `choose_stamp` gets the stamp of the present value, and keeps that value by `None`.
 async fn store_value(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     variable: Variable,
     value: &str,
     choose_stamp: impl Fn(Stamp) -> Option<Stamp>,
 ) -> Result<Option<Vec<SnapshotId>>, PeerError> {
-    let mut tuning = view.config.tuning;
+    let mut tuning = cx.view().config.tuning;
     loop {
-        let before = get_value(cx, view, Table::Meta, VARIABLES_KEY).await?;
+        let before = get_value(cx, Table::Meta, VARIABLES_KEY).await?;
         let mut row: SavedVariables =
             table::decode_optional(Table::Meta, before.as_ref())?.unwrap_or_default();
         row.insert(variable.name().to_owned(), value.to_owned());
         let mut stamps: BTreeMap<String, Stamp> =
-            read_meta(cx, view, STAMPS_KEY).await?.flatten().unwrap_or_default();
+            read_meta(cx, STAMPS_KEY).await?.flatten().unwrap_or_default();
         let stamp = stamps.entry(variable.name().to_owned()).or_default();
         let Some(chosen) = choose_stamp(*stamp) else { return Ok(None) };
         *stamp = chosen;
         let ops = vec![set_meta_op(VARIABLES_KEY, &row), set_meta_op(STAMPS_KEY, &stamps)];
         // It is refused if another variable was set concurrently.
-        if commit_if(cx, view, ops, meta_guard(VARIABLES_KEY, before)).await? {
+        if commit_if(cx, ops, meta_guard(VARIABLES_KEY, before)).await? {
             apply_saved(&row, &mut tuning);
             break;
         }
     }
     cx.control(Command::Tune(tuning)).await.expect("the node refuses no tuning");
-    let removed = snapshot::apply_settings(cx, view, tuning).await?;
+    let removed = snapshot::apply_settings(cx, tuning).await?;
     if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
         // The job ends its problem, or makes the first daily snapshot.
         cx.control(Command::Start(Job::Snapshot)).detach();

@@ -79,19 +79,19 @@ fn parse_grantee(text: &str) -> Option<Grantee> {
     }
 }
 
-pub(crate) async fn get_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_bucket_acl(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let row = setting::read_bucket_row(cx, call).await?;
     build_response(call, &row, row.acl.value)
 }
 
-pub(crate) async fn get_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object_acl(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, false).await?;
     let response = build_response(call, &call.bucket().row, stored.row.marks.acl.value)?;
     Ok(version::add_read_id(response, &target, &stored.row))
 }
 
-pub(crate) async fn put_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_bucket_acl(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let acl = read_requested_acl(cx, call).await?;
     let now = cx.now().wall;
     let call = &authorize_document(cx, call, acl)?;
@@ -104,7 +104,7 @@ pub(crate) async fn put_bucket_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
     Ok(Response::empty(200))
 }
 
-pub(crate) async fn put_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_object_acl(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let acl = read_requested_acl(cx, call).await?;
     let call = &authorize_document(cx, call, acl)?;
     check_acl_allowed(&call.bucket().row, acl)?;
@@ -114,7 +114,7 @@ pub(crate) async fn put_object_acl(cx: Cx, call: &S3Call) -> Result<Response, S3
 }
 
 /// A header such as `bucket-owner-full-control` stays, because it is not the name of its ACL.
-fn authorize_document(cx: Cx, call: &S3Call, acl: Acl) -> Result<S3Call, S3Error> {
+fn authorize_document(cx: &Cx, call: &S3Call, acl: Acl) -> Result<S3Call, S3Error> {
     match parse_acl_header(&call.request)? {
         Some(_) => Ok(call.clone()),
         None => call.authorize_as_headers(cx, &[(ACL_HEADER, canned_name(acl))]),
@@ -122,7 +122,7 @@ fn authorize_document(cx: Cx, call: &S3Call, acl: Acl) -> Result<S3Call, S3Error
 }
 
 /// The ACL in the header or in the body of a request.
-async fn read_requested_acl(cx: Cx, call: &S3Call) -> Result<Acl, S3Error> {
+async fn read_requested_acl(cx: &Cx, call: &S3Call) -> Result<Acl, S3Error> {
     let header_acl = parse_acl_header(&call.request)?;
     let document = call.read_optional_document(cx).await?;
     match header_acl {

@@ -1,6 +1,6 @@
 //! Streams the blocks of a range to a response's body, and prefetches them.
 
-use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
+use std::{collections::VecDeque, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use mews_base::{id::Position, time::Instant};
@@ -9,7 +9,6 @@ use mews_cluster::{
     flow::{Either, Window, either},
     quorum,
     task::{Cx, Reason},
-    view::View,
 };
 use mews_domain::{
     encryption::Decryptor,
@@ -47,16 +46,15 @@ pub struct BodyStream {
 impl BodyStream {
     /// Loads the first block of a non-empty range.
     pub(crate) async fn start(
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         mut slices: BlockSlices,
         is_unsigned: bool,
         decryptor: Option<Decryptor>,
     ) -> Result<Self, S3Error> {
-        let first = slices.next(cx, view).await?;
+        let first = slices.next(cx).await?;
         let first = first.ok_or_else(|| damaged_error(Table::BlockList, "nothing to send"))?;
         reserve_memory(cx, &first, is_unsigned).await?;
-        let first = (first, load_slice(cx, view, first, decryptor.as_ref()).await?);
+        let first = (first, load_slice(cx, first, decryptor.as_ref()).await?);
         Ok(Self { first, rest: slices, is_unsigned, decryptor })
     }
 
@@ -65,13 +63,13 @@ impl BodyStream {
     ///
     /// Prefetching uses only spare memory. A response never waits for memory while it holds a block that is not being
     /// sent: otherwise, responses could deadlock.
-    pub async fn send(self, cx: Cx, view: &Arc<View>) -> Result<(), S3Error> {
+    pub async fn send(self, cx: &Cx) -> Result<(), S3Error> {
         let Self { first: (mut current, mut ready), mut rest, is_unsigned, decryptor } = self;
         let decryptor = decryptor.as_ref();
         let mut window = Window::new(PREFETCH_BLOCKS);
         let mut min_window = PREFETCH_BLOCKS;
         let mut renewing =
-            RenewingView { cx, view: Arc::clone(view), renewed_at: cx.now().mono, renewed: false };
+            RenewingView { cx: cx.clone(), renewed_at: cx.now().mono, renewed: false };
         // The pieces after the current one. The window loads the first of them; the others have no memory yet.
         let mut ahead = VecDeque::new();
         loop {
@@ -79,13 +77,13 @@ impl BodyStream {
                 if renewing.is_old() {
                     window.run_during(renewing.renew()).await;
                 }
-                let view = Arc::clone(&renewing.view);
+                let cx = renewing.cx.clone();
                 if ahead.len() == window.len() {
-                    let next = match window.run_during(rest.next(cx, &view)).await {
+                    let next = match window.run_during(rest.next(&cx)).await {
                         // The layout has changed since the last renewal of the view.
                         Err(PeerError::Outdated) => {
                             window.run_during(renewing.renew()).await;
-                            window.run_during(rest.next(cx, &renewing.view)).await?
+                            window.run_during(rest.next(&renewing.cx)).await?
                         }
                         found => found?,
                     };
@@ -95,14 +93,15 @@ impl BodyStream {
                 if !window.run_during(cx.reserve_memory(slice.block_len, true, is_unsigned)).await {
                     break;
                 }
+                let view = cx.view();
                 let holders = view.ring.replicas(Position::of_block(slice.block)).nodes;
-                let for_lines = quorum::size_load_window(&view, holders, view.config.block_size);
+                let for_lines = quorum::size_load_window(view, holders, view.config.block_size);
                 // Shrinks slowly, because the next block may have other holders.
                 min_window =
                     for_lines.max(min_window - 1).clamp(PREFETCH_BLOCKS, BLOCKS_IN_FLIGHT_MAX);
                 window.resize(window.max().max(min_window));
-                let timing = BlockTiming::begin(cx, quorum::load_rtt(&view, slice.block));
-                window.push(async move { (timing, load_slice(cx, &view, slice, decryptor).await) });
+                let timing = BlockTiming::begin(&cx, quorum::load_rtt(view, slice.block));
+                window.push(async move { (timing, load_slice(&cx, slice, decryptor).await) });
             }
             let mut unsent = window.run_during(renewing.wait_for_send(cx.send(ready))).await?;
             if !unsent.is_empty() {
@@ -119,21 +118,21 @@ impl BodyStream {
             let Some(slice) = ahead.pop_front() else { return Ok(()) };
             current = slice;
             ready = if let Some((timing, bytes)) = window.next().await {
-                timing.adapt_window(cx, &renewing.view, &mut window, min_window);
+                timing.adapt_window(&renewing.cx, &mut window, min_window);
                 bytes?
             } else {
                 reserve_memory(cx, &slice, is_unsigned).await?;
                 if renewing.is_old() {
                     renewing.renew().await;
                 }
-                load_slice(cx, &renewing.view, slice, decryptor).await?
+                load_slice(&renewing.cx, slice, decryptor).await?
             };
         }
     }
 }
 
 /// Reserves memory for the block of a piece.
-async fn reserve_memory(cx: Cx, slice: &BlockSlice, is_unsigned: bool) -> Result<(), S3Error> {
+async fn reserve_memory(cx: &Cx, slice: &BlockSlice, is_unsigned: bool) -> Result<(), S3Error> {
     match either(cx.reserve_memory(slice.block_len, false, is_unsigned), cx.wait_for_disconnect())
         .await
     {
@@ -146,7 +145,6 @@ async fn reserve_memory(cx: Cx, slice: &BlockSlice, is_unsigned: bool) -> Result
 /// have moved.
 struct RenewingView {
     cx: Cx,
-    view: Arc<View>,
     renewed_at: Instant,
     /// Whether new layouts no longer wait for this request.
     renewed: bool,
@@ -154,9 +152,9 @@ struct RenewingView {
 
 impl RenewingView {
     async fn renew(&mut self) {
-        let view = self.cx.renew_view().await;
-        self.view =
-            if self.view.is_for_stale_reads() { Arc::new(view.for_stale_reads()) } else { view };
+        let newest = self.cx.renew_view().await;
+        self.cx =
+            if self.cx.view().is_for_stale_reads() { newest.for_stale_reads() } else { newest };
         self.renewed_at = self.cx.now().mono;
         self.renewed = true;
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mews_base::{checksum::Algorithm, id::Position, time::Timestamp};
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     bucket::find::ResolvedBucket,
     data::Target,
@@ -28,8 +28,6 @@ use crate::{
 /// A request with its access key and its bucket. Handlers get it once it is authorised.
 #[derive(Clone, Debug)]
 pub struct S3Call {
-    /// The cluster and the configuration at the start of the request.
-    pub view: Arc<View>,
     pub request: Request,
     /// `None` for unsigned requests.
     pub signer: Option<Signer>,
@@ -57,9 +55,9 @@ pub struct Signer {
 }
 
 impl S3Call {
-    pub(crate) fn new(view: Arc<View>, request: Request) -> Self {
+    pub(crate) fn new(request: Request) -> Self {
         let allowed = AccessGrant::Nothing;
-        Self { view, request, signer: None, bucket: None, allowed, object: None }
+        Self { request, signer: None, bucket: None, allowed, object: None }
     }
 
     /// Whether the operation completes the authorisation, once it has read the document in the body.
@@ -78,9 +76,9 @@ impl S3Call {
     }
 
     /// The request's access to its bucket and object.
-    pub(super) fn access(&self, cx: Cx) -> AccessCheck<'_> {
+    pub(super) fn access<'a>(&'a self, cx: &'a Cx) -> AccessCheck<'a> {
         AccessCheck {
-            view: &self.view,
+            view: cx.view(),
             now: cx.now().wall,
             request: &self.request,
             sender: self.signer.as_ref().map(|signer| &*signer.id),
@@ -95,7 +93,7 @@ impl S3Call {
     /// Authorises the request again with the values of its document as `headers`, which policy conditions test.
     pub(super) fn authorize_as_headers(
         &self,
-        cx: Cx,
+        cx: &Cx,
         headers: &[(&str, &str)],
     ) -> Result<Self, S3Error> {
         let mut call = self.clone();
@@ -140,7 +138,7 @@ impl S3Call {
     }
 
     /// Tells the shell how to decode and check the request's body. Call it once, before the first pull.
-    pub fn open_body(&self, cx: Cx) -> Result<(), S3Error> {
+    pub fn open_body(&self, cx: &Cx) -> Result<(), S3Error> {
         cx.open_body(self.body_decoder()?);
         Ok(())
     }
@@ -149,15 +147,15 @@ impl S3Call {
     /// algorithm, or else of the request's, or else of the default one.
     pub(super) fn open_object_body(
         &self,
-        cx: Cx,
+        cx: &Cx,
         encryptor: Option<&Encryptor>,
         checksum: Option<Algorithm>,
         room: u64,
     ) -> Result<(), S3Error> {
         let mut decoder = self.body_decoder()?;
         // A body that only just exceeds its quota is received whole, so that the refusal has the figures.
-        decoder.limit_to_quota(room.saturating_add(self.view.config.block_size.into()));
-        let default = || default_checksum_algorithm(&self.view, encryptor);
+        decoder.limit_to_quota(room.saturating_add(cx.view().config.block_size.into()));
+        let default = || default_checksum_algorithm(cx.view(), encryptor);
         if let Some(algorithm) = checksum.or_else(|| decoder.algorithm()).or_else(default) {
             decoder.require_checksum(algorithm)?;
         }
@@ -169,14 +167,14 @@ impl S3Call {
     }
 
     /// Delays the `100 Continue` of a patient client while earlier uploads fill a slow uplink.
-    pub(super) async fn wait_for_uplink(&self, cx: Cx, position: Position) {
+    pub(super) async fn wait_for_uplink(&self, cx: &Cx, position: Position) {
         if is_patient(&self.request.head) {
-            Box::pin(quorum::wait_for_uplink(cx, &self.view, position)).await;
+            Box::pin(quorum::wait_for_uplink(cx, position)).await;
         }
     }
 
     /// Reads the XML document in the request's body.
-    pub async fn read_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
+    pub async fn read_document(&self, cx: &Cx) -> Result<Bytes, S3Error> {
         let document = self.read_optional_document(cx).await?;
         if document.is_empty() {
             return Err(empty_body_error());
@@ -185,7 +183,7 @@ impl S3Call {
     }
 
     /// Like [`S3Call::read_document`], but accepts an empty body.
-    pub async fn read_optional_document(&self, cx: Cx) -> Result<Bytes, S3Error> {
+    pub async fn read_optional_document(&self, cx: &Cx) -> Result<Bytes, S3Error> {
         self.open_body(cx)?;
         Ok(cx.collect_body(self.request.op.document_max()).await?)
     }

@@ -40,13 +40,13 @@ use crate::{
 type Handler<'a> = Pin<Box<dyn Future<Output = Result<Response, S3Error>> + Send + 'a>>;
 
 /// Boxes every handler, so that a request only needs memory for its own one.
-async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+async fn dispatch_operation(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let handler: Handler<'_> = match call.request.op {
         Operation::ListBuckets => Box::pin(bucket::list::list_buckets(cx, call)),
         Operation::CreateBucket => Box::pin(bucket::create::create_bucket(cx, call)),
-        Operation::HeadBucket => return Ok(bucket::head::head_bucket(call)),
+        Operation::HeadBucket => return Ok(bucket::head::head_bucket(cx, call)),
         Operation::DeleteBucket => Box::pin(bucket::delete::delete_bucket(cx, call)),
-        Operation::GetBucketLocation => return bucket::location::get_bucket_location(call),
+        Operation::GetBucketLocation => return bucket::location::get_bucket_location(cx, call),
         Operation::GetBucketVersioning => Box::pin(get::<BucketVersioning>(cx, call)),
         Operation::PutBucketVersioning => Box::pin(put::<BucketVersioning>(cx, call)),
         Operation::GetBucketNotificationConfiguration => Box::pin(get::<Notifications>(cx, call)),
@@ -124,9 +124,9 @@ async fn dispatch_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> 
 }
 
 /// Runs the operation of a call, wherever its keys are.
-pub(crate) async fn run_operation(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn run_operation(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let key = match (&call.bucket, &call.request.key) {
-        (Some(bucket), _) if call.request.op.is_listing() && bucket.may_move(cx, &call.view) => {
+        (Some(bucket), _) if call.request.op.is_listing() && bucket.may_move(cx) => {
             return Box::pin(run_listing(cx, call)).await;
         }
         (Some(_), Some(key)) if call.request.op != Operation::Options => key,
@@ -145,10 +145,9 @@ pub(crate) async fn run_operation(cx: Cx, call: &S3Call) -> Result<Response, S3E
     }
 }
 
-async fn run_listing(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+async fn run_listing(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let mut call = Cow::Borrowed(call);
-    let row: Option<BucketRow> =
-        quorum::get_confirmed_row(cx, &call.view, &call.bucket().id.0).await?;
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &call.bucket().id.0).await?;
     if let Some(row) = row {
         set_bucket_row(&mut call, row);
     }

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use mews_base::{id::Position, level::Feature, time::Timestamp};
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     bucket::find::ResolvedBucket,
     client::resolve_client,
@@ -24,8 +24,7 @@ use crate::{
 
 /// `None` unless the request writes to a bucket with event notifications.
 pub(super) fn build_context(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: &Request,
     sender: Option<&str>,
     bucket: &ResolvedBucket,
@@ -46,72 +45,60 @@ pub(super) fn build_context(
         bucket: bucket.name.clone(),
         created_event,
         removed_prefix: "s3:ObjectRemoved",
-        cause: build_cause(cx, view, request, sender),
-        supports_minio: view.supports(Feature::MinioEvents),
+        cause: build_cause(cx, request, sender),
+        supports_minio: cx.view().supports(Feature::MinioEvents),
     }))
 }
 
-pub(super) fn build_cause(
-    cx: Cx,
-    view: &View,
-    request: &Request,
-    sender: Option<&str>,
-) -> EventSource {
-    let address = resolve_client(&request.head, &view.config).0.map(|address| address.to_string());
+pub(super) fn build_cause(cx: &Cx, request: &Request, sender: Option<&str>) -> EventSource {
+    let address =
+        resolve_client(&request.head, &cx.view().config).0.map(|address| address.to_string());
     let request = cx.request_id().to_text();
     let sender = sender.map(str::to_owned);
-    EventSource { request, node: view.node, sender, address }
+    EventSource { request, node: cx.view().node, sender, address }
 }
 
 /// Queues the event of an earlier try of the same request, which may have reached too few replicas. Idempotent.
 pub(crate) async fn report_change(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     row: &ObjectRow,
 ) -> Result<(), S3Error> {
-    enqueue_event(cx, view, target, row.last_modified(), target.event_op(row)).await
+    enqueue_event(cx, target, row.last_modified(), target.event_op(row)).await
 }
 
 /// Queues the event of a change made `at` this time, in a batch of its own. Skips old changes: replicas have forgotten
 /// their delivery, and no client retries for so long.
 pub(crate) async fn enqueue_event(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     at: Timestamp,
     event: Option<Op>,
 ) -> Result<(), S3Error> {
     let event = event.filter(|_| is_recent(cx, at));
-    enqueue_all(cx, view, target.position, event.into_iter().collect()).await
+    enqueue_all(cx, target.position, event.into_iter().collect()).await
 }
 
-fn is_recent(cx: Cx, at: Timestamp) -> bool {
+fn is_recent(cx: &Cx, at: Timestamp) -> bool {
     cx.now().wall < at.after(DELIVERY_RETENTION / 2)
 }
 
 /// Like [`report_change`], for several objects at one position.
 pub(crate) async fn report_changes(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     changes: Vec<(&Target, ObjectRow)>,
 ) -> Result<(), S3Error> {
     let recent = changes.into_iter().filter(|(_, row)| is_recent(cx, row.last_modified()));
     let events = recent.filter_map(|(target, row)| target.event_op(&row)).collect();
-    enqueue_all(cx, view, position, events).await
+    enqueue_all(cx, position, events).await
 }
 
-async fn enqueue_all(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    events: Vec<Op>,
-) -> Result<(), S3Error> {
+async fn enqueue_all(cx: &Cx, position: Position, events: Vec<Op>) -> Result<(), S3Error> {
     if events.is_empty() {
         return Ok(());
     }
-    match quorum::write(cx, view, position, Batch::new(cx.now().wall, events)).await? {
+    match quorum::write(cx, position, Batch::new(cx.now().wall, events)).await? {
         Outcome::Applied(_) => Ok(()),
         Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
     }

@@ -1,7 +1,7 @@
 //! The health checks of MinIO, because compose files and load balancers were written for them. Also the refusal of its
 //! admin API.
 
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_http::RequestHead;
 use mews_store::Table;
 
@@ -14,11 +14,7 @@ use crate::{
 const MINIO_BUCKET: &[u8] = b"minio";
 
 /// `None` if the request is not a health check. A bucket named `minio` takes precedence.
-pub(super) async fn handle_check(
-    cx: Cx,
-    view: &View,
-    head: &RequestHead,
-) -> Option<Result<Response, S3Error>> {
+pub(super) async fn handle_check(cx: &Cx, head: &RequestHead) -> Option<Result<Response, S3Error>> {
     let check = head.path_and_query().0.strip_prefix(b"/minio/health/")?;
     let needs_quorum = match check {
         b"live" => false,
@@ -29,12 +25,11 @@ pub(super) async fn handle_check(
         return None;
     }
     let alias = || vec![(Table::Alias, MINIO_BUCKET.to_vec())];
-    let local_rows = quorum::get_local(cx, view, alias()).await;
+    let local_rows = quorum::get_local(cx, alias()).await;
     if local_rows.as_ref().is_ok_and(|rows| rows.iter().any(Option::is_some)) {
         return None;
     }
-    let result =
-        if needs_quorum { quorum::get_confirmed(cx, view, alias()).await } else { local_rows };
+    let result = if needs_quorum { quorum::get_confirmed(cx, alias()).await } else { local_rows };
     Some(match result {
         Ok(_) => Ok(Response::empty(200)),
         Err(error) => Err(S3Error::new(

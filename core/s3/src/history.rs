@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Names the bucket and the object in the request's entries and metrics.
-pub(crate) fn set_target(cx: Cx, call: &S3Call) {
+pub(crate) fn set_target(cx: &Cx, call: &S3Call) {
     let name = call.bucket.as_ref().map(|bucket| &bucket.name).or(call.request.bucket.as_ref());
     cx.with_facts(|facts| {
         facts.bucket_id = call.bucket.as_ref().map(|bucket| bucket.id);
@@ -50,7 +50,7 @@ fn name_failure(error: Option<&S3Error>) -> Option<&'static str> {
     })
 }
 
-pub(crate) fn record_call(cx: Cx, call: &S3Call, result: &Result<Response, S3Error>) {
+pub(crate) fn record_call(cx: &Cx, call: &S3Call, result: &Result<Response, S3Error>) {
     let (Some(kind), Some(failure)) = (find_kind(call), name_failure(result.as_ref().err())) else {
         return;
     };
@@ -67,7 +67,7 @@ pub(crate) fn record_call(cx: Cx, call: &S3Call, result: &Result<Response, S3Err
 }
 
 pub(crate) fn record_deletion(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     key: &str,
     version: Option<&str>,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use mews_base::{id::BucketId, time::Stamp};
-use mews_cluster::{flow::BoxFuture, task::Cx, view::View};
+use mews_cluster::{flow::BoxFuture, task::Cx};
 use mews_domain::{
     bucket::find::{RowSource, resolve_alias},
     key::OPERATOR_ID,
@@ -44,8 +44,7 @@ pub struct OperatorGrant {
 
 /// Runs the operation of a request that names `bucket` by its ID.
 pub fn handle_request(
-    cx: Cx,
-    view: &Arc<View>,
+    cx: &Cx,
     bucket: BucketId,
     grant: OperatorGrant,
     request: Request,
@@ -61,13 +60,13 @@ pub fn handle_request(
         request::check_duplicates(&request)?;
         let name = bucket.to_string();
         let key = temporary_key(bucket, grant.permissions);
-        let mut found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Local).await?;
-        if found.is_none() || view.may_lack_revocations() {
+        let mut found = resolve_alias(cx, Some(&key), &name, None, RowSource::Local).await?;
+        if found.is_none() || cx.view().may_lack_revocations() {
             // The bucket or its policy may be too new for this node's copy.
-            found = resolve_alias(cx, view, Some(&key), &name, None, RowSource::Quorum).await?;
+            found = resolve_alias(cx, Some(&key), &name, None, RowSource::Quorum).await?;
         }
         let owner = (&request, access::OWNER_HEADER);
-        access::check_owner(cx, view, owner, found.as_ref(), RowSource::Local).await?;
+        access::check_owner(cx, owner, found.as_ref(), RowSource::Local).await?;
         if let Some(bucket) = &mut found {
             // Other clients know the bucket by its name.
             bucket.name = bucket.row.global_aliases().next().map_or(name, str::to_owned);
@@ -75,7 +74,7 @@ pub fn handle_request(
         }
         let verified = VerifiedRequest::preauthorized(OPERATOR_ID);
         let signer = Some(Signer { id: OPERATOR_ID.to_owned(), verified, key: Arc::new(key) });
-        let mut call = S3Call { signer, bucket: found, ..S3Call::new(Arc::clone(view), request) };
+        let mut call = S3Call { signer, bucket: found, ..S3Call::new(request) };
         authorize_call(cx, &mut call).await?;
         run_call(cx, &call).await
     })

@@ -87,12 +87,11 @@ impl Quota {
         Some(Self { holder: QuotaHolder::Key(id.to_owned()), limits, key: Some(Arc::clone(key)) })
     }
 
-    async fn read_usage(&self, cx: Cx, call: &S3Call) -> Result<BucketUsage, PeerError> {
-        let view = &call.view;
+    async fn read_usage(&self, cx: &Cx, call: &S3Call) -> Result<BucketUsage, PeerError> {
         let bucket = call.bucket();
         match &self.key {
-            Some(key) => read_key_usage(cx, view, key).await,
-            None => quorum::read_usage_nearby(cx, view, bucket.id, &bucket.row.all_shards()).await,
+            Some(key) => read_key_usage(cx, key).await,
+            None => quorum::read_usage_nearby(cx, bucket.id, &bucket.row.all_shards()).await,
         }
     }
 
@@ -122,15 +121,14 @@ pub(crate) struct QuotaCheck<'a> {
 impl<'a> QuotaCheck<'a> {
     /// Finds the quota of the bucket, and those of the signer and of the bucket's creator if they own it. Without the
     /// latter, a key could open its bucket and fill it without a signature.
-    pub(crate) async fn load(cx: Cx, call: &'a S3Call) -> Result<Self, S3Error> {
+    pub(crate) async fn load(cx: &Cx, call: &'a S3Call) -> Result<Self, S3Error> {
         let bucket = call.bucket();
         let signer = call.signer.as_ref();
         let mut quotas = Vec::from_iter(signer.and_then(|it| Quota::of_key(&it.id, &it.key)));
         if let Some((id, _)) = &bucket.row.owner
             && signer.is_none_or(|signer| signer.id != *id)
         {
-            let row =
-                RowSource::Local.get(cx, &call.view, Table::AccessKey, id.clone().into()).await?;
+            let row = RowSource::Local.get(cx, Table::AccessKey, id.clone().into()).await?;
             quotas.extend(decode_live_key(row.as_deref())?.and_then(|key| Quota::of_key(id, &key)));
         }
         quotas.retain(|quota| quota.key.iter().all(|key| key.permissions(bucket.id).owner));
@@ -144,7 +142,7 @@ impl<'a> QuotaCheck<'a> {
     /// The first [check](Self::check) of a request, which also charges its turnover.
     pub(crate) async fn admit(
         &self,
-        cx: Cx,
+        cx: &Cx,
         target: &Target,
         added: Addition,
     ) -> Result<u64, S3Error> {
@@ -152,7 +150,7 @@ impl<'a> QuotaCheck<'a> {
         // Several replicas keep a replaced part until its upload ends.
         let kept = added
             .replaced_part()
-            .filter(|_| !quorum::has_single_replica(&self.call.view, target.position));
+            .filter(|_| !quorum::has_single_replica(cx.view(), target.position));
         self.charge(cx, added.size(), weigh_tombstone(target) + kept.unwrap_or(0)).await?;
         Ok(room)
     }
@@ -161,7 +159,7 @@ impl<'a> QuotaCheck<'a> {
     /// version. Returns the greatest size that would pass.
     pub(crate) async fn check(
         &self,
-        cx: Cx,
+        cx: &Cx,
         target: &Target,
         added: Addition,
     ) -> Result<u64, S3Error> {
@@ -169,7 +167,7 @@ impl<'a> QuotaCheck<'a> {
             return Ok(u64::MAX);
         }
         Box::pin(async {
-            let replaced = row::read(cx, &self.call.view, target, false).await?;
+            let replaced = row::read(cx, target, false).await?;
             let replaced = replaced.and_then(|stored| {
                 let is_kept = match self.call.bucket().row.versioning.value {
                     Versioning::Never => false,
@@ -190,7 +188,7 @@ impl<'a> QuotaCheck<'a> {
     }
 
     /// Fails if no more metadata may be stored.
-    pub(crate) async fn check_metadata(&self, cx: Cx) -> Result<(), S3Error> {
+    pub(crate) async fn check_metadata(&self, cx: &Cx) -> Result<(), S3Error> {
         for quota in &self.quotas {
             let Some(max) = quota.limits.max_size else { continue };
             let usage = Box::pin(quota.read_usage(cx, self.call)).await?;
@@ -204,7 +202,7 @@ impl<'a> QuotaCheck<'a> {
     /// the `room`.
     pub(crate) async fn charge_undeclared(
         &self,
-        cx: Cx,
+        cx: &Cx,
         declared: u64,
         room: u64,
         size: Option<u64>,
@@ -219,8 +217,8 @@ impl<'a> QuotaCheck<'a> {
     }
 
     /// Charges bytes whose garbage would stay as long as blocks do, and as long as tombstones do.
-    async fn charge(&self, cx: Cx, data: u64, rows: u64) -> Result<(), S3Error> {
-        let config = &self.call.view.config;
+    async fn charge(&self, cx: &Cx, data: u64, rows: u64) -> Result<(), S3Error> {
+        let config = &cx.view().config;
         let mut charges = Vec::new();
         for Quota { holder, limits, .. } in &self.quotas {
             let Some(max) = limits.max_size else { continue };
@@ -251,7 +249,7 @@ impl<'a> QuotaCheck<'a> {
 
 /// [`QuotaCheck::admit`] for a request without a body.
 pub(crate) async fn admit(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     added: Addition,
@@ -261,7 +259,7 @@ pub(crate) async fn admit(
 
 /// Whether there is room for tombstones or delete markers of this weight, even if they delete nothing. No deletion is
 /// refused: without room, or if that is unknown, it skips absent objects.
-pub(crate) async fn admit_tombstones(cx: Cx, call: &S3Call, weight: u64) -> bool {
+pub(crate) async fn admit_tombstones(cx: &Cx, call: &S3Call, weight: u64) -> bool {
     let Ok(quotas) = QuotaCheck::load(cx, call).await else { return false };
     let makes_markers = call.bucket().row.new_version_slot().is_some();
     (!makes_markers || quotas.check_metadata(cx).await.is_ok())
@@ -273,10 +271,10 @@ pub(crate) fn weigh_tombstone(target: &Target) -> u64 {
 }
 
 /// Fails if the signer's quota allows no new bucket.
-pub(crate) async fn admit_bucket(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
+pub(crate) async fn admit_bucket(cx: &Cx, call: &S3Call) -> Result<(), S3Error> {
     let signer = call.signer();
     let Some(quota) = Quota::of_key(&signer.id, &signer.key) else { return Ok(()) };
-    if list_owned(cx, &call.view, &signer.key).await?.len() >= BUCKETS_PER_QUOTA_MAX {
+    if list_owned(cx, &signer.key).await?.len() >= BUCKETS_PER_QUOTA_MAX {
         let message = format!(
             "An access key with a quota can own at most {BUCKETS_PER_QUOTA_MAX} buckets. Delete \
              some, or use another key."

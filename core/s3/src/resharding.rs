@@ -7,10 +7,7 @@
 use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use mews_base::backoff::Backoff;
-use mews_cluster::{
-    task::{Cx, Reason},
-    view::View,
-};
+use mews_cluster::task::{Cx, Reason};
 use mews_domain::{bucket::find::ResolvedBucket, index};
 use mews_store::table::access::BucketRow;
 
@@ -27,12 +24,12 @@ const TRANSIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until the key is not in transit. The call then has the bucket's newer row.
 pub(crate) async fn wait_for_key(
-    cx: Cx,
+    cx: &Cx,
     call: &mut Cow<'_, S3Call>,
     key: &[u8],
 ) -> Result<(), S3Error> {
     if call.bucket().is_in_transit(key) {
-        let row = Box::pin(wait_until_moved(cx, &call.view, call.bucket(), key)).await?;
+        let row = Box::pin(wait_until_moved(cx, call.bucket(), key)).await?;
         set_bucket_row(call, row);
     }
     Ok(())
@@ -40,14 +37,14 @@ pub(crate) async fn wait_for_key(
 
 /// Whether the outcome of an operation on a key counts. If not, the call has the bucket's newer row.
 pub(crate) async fn passes_freeze_check(
-    cx: Cx,
+    cx: &Cx,
     call: &mut Cow<'_, S3Call>,
     key: &[u8],
 ) -> Result<bool, S3Error> {
-    if !call.bucket().may_move(cx, &call.view) {
+    if !call.bucket().may_move(cx) {
         return Ok(true);
     }
-    let frozen = Box::pin(find_row_if_frozen(cx, &call.view, call.bucket(), key)).await?;
+    let frozen = Box::pin(find_row_if_frozen(cx, call.bucket(), key)).await?;
     Ok(frozen.map(|row| set_bucket_row(call, row)).is_none())
 }
 
@@ -60,8 +57,7 @@ pub(super) fn set_bucket_row(call: &mut Cow<'_, S3Call>, row: BucketRow) {
 
 /// Waits until a key in transit has moved, and returns the bucket's newer row.
 pub(super) async fn wait_until_moved(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: &ResolvedBucket,
     key: &[u8],
 ) -> Result<BucketRow, S3Error> {
@@ -70,7 +66,7 @@ pub(super) async fn wait_until_moved(
     for retry in (0..).take_while(|_| cx.now().mono < end) {
         let pause = TRANSIT_BACKOFF.delay(retry);
         cx.sleep(pause, Reason("waiting for a key to reach its new shard")).await;
-        let row = index::read_row_at_shard(cx, view, (bucket.id, &bucket.row), shard).await?;
+        let row = index::read_row_at_shard(cx, (bucket.id, &bucket.row), shard).await?;
         if row.active_reshard().is_none_or(|reshard| reshard.moved.covers(key)) {
             return Ok(row);
         }
@@ -80,32 +76,27 @@ pub(super) async fn wait_until_moved(
 
 /// The bucket's newer row, if a request has used the old shard of a key that is frozen by now.
 pub(super) async fn find_row_if_frozen(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: &ResolvedBucket,
     key: &[u8],
 ) -> Result<Option<BucketRow>, S3Error> {
     let shard = index::old_shard(&bucket.row, key);
-    if bucket.row.shard_of(key) != shard || !is_moving(cx, view, bucket).await? {
+    if bucket.row.shard_of(key) != shard || !is_moving(cx, bucket).await? {
         return Ok(None);
     }
-    let row = index::read_row_at_shard(cx, view, (bucket.id, &bucket.row), shard).await?;
+    let row = index::read_row_at_shard(cx, (bucket.id, &bucket.row), shard).await?;
     Ok((!row.is_active_shard(shard, key)).then_some(row))
 }
 
 /// Like [`ResolvedBucket::may_move`], but a long request first re-reads the local bucket row.
-pub(super) async fn is_moving(
-    cx: Cx,
-    view: &View,
-    bucket: &ResolvedBucket,
-) -> Result<bool, S3Error> {
-    if !bucket.may_move(cx, view) {
+pub(super) async fn is_moving(cx: &Cx, bucket: &ResolvedBucket) -> Result<bool, S3Error> {
+    if !bucket.may_move(cx) {
         return Ok(false);
     }
-    if bucket.row.reshard.is_some() || index::may_have_missed_reshard(view) {
+    if bucket.row.reshard.is_some() || index::may_have_missed_reshard(cx.view()) {
         return Ok(true);
     }
-    Ok(index::read_local_row(cx, view, bucket.id).await?.is_none_or(|row| row.reshard.is_some()))
+    Ok(index::read_local_row(cx, bucket.id).await?.is_none_or(|row| row.reshard.is_some()))
 }
 
 pub(super) fn in_transit_error() -> S3Error {

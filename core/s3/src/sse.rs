@@ -4,7 +4,7 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/serv-side-encryption.html>
 
 use mews_base::id::VersionId;
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::{
     bucket::find::ResolvedBucket,
     encryption::{Decryptor, Encryptor, cluster_decryptor, cluster_encryptor},
@@ -31,8 +31,7 @@ use crate::{
 /// Whether the upload of a part is encrypted with a key of the cluster. A policy that requires encryption also applies to
 /// the parts, which do not have the header. Without such a policy, nothing is read.
 pub(super) async fn has_encrypted_upload(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: &Request,
     bucket: Option<&ResolvedBucket>,
 ) -> Result<bool, S3Error> {
@@ -46,13 +45,13 @@ pub(super) async fn has_encrypted_upload(
     let id = request.query.get("uploadId").and_then(VersionId::from_hex);
     let (Some(bucket), Some(key), Some(id)) = (bucket, &request.key, id) else { return Ok(false) };
     let upload = Upload { target: bucket.target(key), id };
-    let row = upload.read_row(cx, view).await?;
+    let row = upload.read_row(cx).await?;
     let sse = if let UploadRow::Open(options) = row { options.sse } else { None };
     Ok(sse.is_some_and(|sse| matches!(sse.key, SseKey::Cluster(_))))
 }
 
 /// The encryption of the object or the upload that a request creates.
-pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, S3Error> {
+pub(super) fn new_encryptor(cx: &Cx, call: &S3Call) -> Result<Option<Encryptor>, S3Error> {
     match parse_headers(&call.request)? {
         Some(RequestedSse::Customer(_))
             if call.bucket().row.encryption_options.value.blocks_customer_keys == Some(true) =>
@@ -65,7 +64,7 @@ pub(super) fn new_encryptor(cx: Cx, call: &S3Call) -> Result<Option<Encryptor>, 
         Some(RequestedSse::Customer(secret)) => Ok(Some(Encryptor::for_customer(cx, secret))),
         None if !call.bucket().row.encryption.value => Ok(None),
         Some(RequestedSse::Cluster) | None => {
-            cluster_encryptor(cx, &call.view.config).map(Some).ok_or_else(no_key_error)
+            cluster_encryptor(cx, &cx.view().config).map(Some).ok_or_else(no_key_error)
         }
     }
 }
@@ -79,7 +78,7 @@ pub(super) fn no_key_error() -> S3Error {
 
 /// The encryption of a part. The request must have the key with which the upload was created.
 pub(super) fn part_encryptor(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     upload: Option<&Sse>,
 ) -> Result<Option<Encryptor>, S3Error> {
@@ -91,7 +90,7 @@ pub(super) fn part_encryptor(
             )),
         };
     };
-    let decryptor = decryptor_if_encrypted(call, Some(upload), CUSTOMER_PREFIX)?;
+    let decryptor = decryptor_if_encrypted(cx, call, Some(upload), CUSTOMER_PREFIX)?;
     Ok(decryptor.map(|decryptor| decryptor.to_encryptor(*upload).with_new_salt(cx)))
 }
 
@@ -111,27 +110,37 @@ pub(super) fn check_repeated_method(
 }
 
 /// `None` if the object is not encrypted. Fails if the request lacks the key, or has a wrong one.
-pub(super) fn object_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decryptor>, S3Error> {
-    decryptor_if_encrypted(call, meta.sse.as_ref(), CUSTOMER_PREFIX)
+pub(super) fn object_decryptor(
+    cx: &Cx,
+    call: &S3Call,
+    meta: &Meta,
+) -> Result<Option<Decryptor>, S3Error> {
+    decryptor_if_encrypted(cx, call, meta.sse.as_ref(), CUSTOMER_PREFIX)
 }
 
 /// The client's key in a request that completes or lists an upload, if any. Only the checksums need it.
 pub(super) fn find_sent_key(
+    cx: &Cx,
     call: &S3Call,
     upload: Option<&Sse>,
 ) -> Result<Option<Decryptor>, S3Error> {
     match parse_customer_key(&call.request, CUSTOMER_PREFIX)? {
-        Some(_) => decryptor_if_encrypted(call, upload, CUSTOMER_PREFIX),
+        Some(_) => decryptor_if_encrypted(cx, call, upload, CUSTOMER_PREFIX),
         None => Ok(None),
     }
 }
 
 /// Like [`object_decryptor`], for the source of a copy.
-pub(super) fn source_decryptor(call: &S3Call, meta: &Meta) -> Result<Option<Decryptor>, S3Error> {
-    decryptor_if_encrypted(call, meta.sse.as_ref(), COPY_SOURCE_PREFIX)
+pub(super) fn source_decryptor(
+    cx: &Cx,
+    call: &S3Call,
+    meta: &Meta,
+) -> Result<Option<Decryptor>, S3Error> {
+    decryptor_if_encrypted(cx, call, meta.sse.as_ref(), COPY_SOURCE_PREFIX)
 }
 
 pub(super) fn decryptor_if_encrypted(
+    cx: &Cx,
     call: &S3Call,
     sse: Option<&Sse>,
     prefix: &str,
@@ -153,7 +162,7 @@ pub(super) fn decryptor_if_encrypted(
         (Some((SseKey::Cluster(_), _)) | None, Some(_)) => Err(S3Error::invalid_request(
             "The encryption parameters are not applicable to this object.",
         )),
-        (Some((SseKey::Cluster(id), _)), None) => cluster_decryptor(&call.view.config, id)
+        (Some((SseKey::Cluster(id), _)), None) => cluster_decryptor(&cx.view().config, id)
             .map(Some)
             .map_err(|message| S3Error::new(Code::InternalError, message)),
     }

@@ -21,16 +21,16 @@ pub fn create_api_task(
     match refusal.map(refusal_error) {
         // A request of an ACME authority, or one for an object with such a key.
         None if challenge::find_token(&head, &view).is_some() => {
-            Task::new("challenge", seed, |cx| async move {
+            Task::new("challenge", seed, view, |cx| async move {
                 let operation = (Api::S3, "AcmeChallenge");
-                if !challenge::try_respond(cx, &view, &head, operation).await {
-                    Box::pin(serve::serve_request(cx, view, head)).await;
+                if !challenge::try_respond(&cx, &head, operation).await {
+                    Box::pin(serve::serve_request(cx, head)).await;
                 }
             })
         }
-        None => Task::new("request", seed, |cx| serve::serve_request(cx, view, head)),
-        Some(error) => Task::new("refusal", seed, |cx| async move {
-            refuse_request(cx, &view, &head, &error);
+        None => Task::new("request", seed, view, |cx| serve::serve_request(cx, head)),
+        Some(error) => Task::new("refusal", seed, view, |cx| async move {
+            refuse_request(&cx, &head, &error);
         }),
     }
 }
@@ -43,15 +43,15 @@ pub fn create_website_task(
 ) -> Task {
     match refusal.map(refusal_error) {
         None if challenge::find_token(&head, &view).is_some() => {
-            Task::new("challenge", seed, |cx| async move {
-                if !challenge::try_respond(cx, &view, &head, (Api::Web, "GET")).await {
-                    Box::pin(web::serve::serve(cx, view, head)).await;
+            Task::new("challenge", seed, view, |cx| async move {
+                if !challenge::try_respond(&cx, &head, (Api::Web, "GET")).await {
+                    Box::pin(web::serve::serve(cx, head)).await;
                 }
             })
         }
-        None => Task::new("page", seed, |cx| web::serve::serve(cx, view, head)),
+        None => Task::new("page", seed, view, |cx| web::serve::serve(cx, head)),
         Some(error) => {
-            Task::new("refusal", seed, |cx| web::serve::refuse_request(cx, view, head, error))
+            Task::new("refusal", seed, view, |cx| web::serve::refuse_request(cx, head, error))
         }
     }
 }

@@ -25,9 +25,9 @@ use crate::{
 pub fn serve(view: Arc<View>, peer: NodeId, message: Message, seed: Seed) -> (Task, ReplySlot) {
     let slot = ReplySlot::default();
     let result = Arc::clone(&slot);
-    let task = Task::new("peer's request", seed, |cx| async move {
+    let task = Task::new("peer's request", seed, view, |cx| async move {
         let answered = match decode_request(&message) {
-            Ok(request) => handle_and_log(cx, &view, peer, request, message.payload).await,
+            Ok(request) => handle_and_log(&cx, peer, request, message.payload).await,
             Err(error) => Err(error),
         };
         let (reply, payload) =
@@ -42,8 +42,7 @@ pub const PEER_LOG: &str = "peers";
 
 /// Answers a request. All log lines meanwhile contain the ID of the client's request behind it.
 async fn handle_and_log(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     peer: NodeId,
     request: Request,
     payload: Bytes,
@@ -54,9 +53,9 @@ async fn handle_and_log(
     if let Some(id) = client_request {
         cx.set_request(id);
     }
-    let result = handle_request(cx, view, request, payload).await;
+    let result = handle_request(cx, request, payload).await;
     if client_request.is_none() && matches!(result, Ok((Reply::Block(_), _))) {
-        view.metrics.blocks_sent.with_label(peer).increment();
+        cx.view().metrics.blocks_sent.with_label(peer).increment();
     }
     let failure = result.as_ref().err();
     log::debug!(
@@ -81,16 +80,16 @@ fn adjust_for_recovery(view: &View, outcome: Outcome, ops: &[Op]) -> Outcome {
 
 /// Sets the batch's time to this node's clock, which decides when queued jobs are due and whether the batch meets its
 /// deadline.
-fn with_local_time(cx: Cx, batch: Batch) -> Batch {
+fn with_local_time(cx: &Cx, batch: Batch) -> Batch {
     Batch { at: cx.now().wall, ..batch }
 }
 
 async fn handle_request(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     request: Request,
     payload: Bytes,
 ) -> Result<(Reply, Bytes), PeerError> {
+    let view = cx.view();
     let at = view.node;
     let reply = match request {
         Request::Read { layout, vouched, read, .. } => {
@@ -129,12 +128,12 @@ async fn handle_request(
             Reply::Outcome(adjust_for_recovery(view, outcome, &ops))
         }
         Request::LoadBlock { hash, .. } => {
-            let block = load_block(cx, view, hash).await?;
+            let block = load_block(cx, hash).await?;
             let (head, bytes) = BlockHead::split_block(&block);
             return Ok((Reply::Block(head), bytes));
         }
         Request::Holds { blocks, .. } => Reply::Held(cx.has_blocks(at, blocks).await?),
-        Request::Admin(call) => Reply::Admin(admin::handle_peer_call(cx, view, &call).await),
+        Request::Admin(call) => Reply::Admin(admin::handle_peer_call(cx, &call).await),
         // The node's machine answers these without a task.
         Request::Gossip(_) | Request::Meet(_) | Request::Join(_) | Request::Probe(_) => {
             return Err(PeerError::Malformed);
@@ -143,11 +142,11 @@ async fn handle_request(
     Ok((reply, Bytes::new()))
 }
 
-async fn load_block(cx: Cx, view: &View, hash: Hash) -> Result<Payload, PeerError> {
-    let loaded = cx.load_block(view.node, hash).await;
+async fn load_block(cx: &Cx, hash: Hash) -> Result<Payload, PeerError> {
+    let loaded = cx.load_block(cx.view().node, hash).await;
     if let Err(PeerError::Missing | PeerError::Corrupt | PeerError::Disk(_)) = loaded {
         // The peer expects the block here, so its loss needs a repair.
-        quorum::queue_block_repair(cx, view, hash).await;
+        quorum::queue_block_repair(cx, hash).await;
     }
     loaded
 }

@@ -95,7 +95,7 @@ fn build_object_request(
 
 fn admin_task(seed: crate::seed::Seed, view: Arc<View>, head: RequestHead) -> Task {
     let tokens = Arc::new(Tokens::new(Some(TOKEN), None));
-    Task::new("admin", seed, |cx| admin::serve(cx, view, head, tokens))
+    Task::new("admin", seed, view, |cx| admin::serve(cx, head, tokens))
 }
 
 impl Host {

@@ -260,7 +260,7 @@ impl Cluster {
         let (head, body, cut) = req.into_head(self.now.wall);
         let view = Arc::clone(&self.hosts[at].view);
         let origin = rpc::Origin::from_ring(&view.ring);
-        let task = Task::new("s3", self.seed.child(), |cx| serve::serve_request(cx, view, head));
+        let task = Task::new("s3", self.seed.child(), view, |cx| serve::serve_request(cx, head));
         self.start_task(at, task, BodyReader::new(body, cut), origin)
     }
 
@@ -269,7 +269,7 @@ impl Cluster {
         let (head, body, cut) = req.anonymous().into_head(self.now.wall);
         let view = Arc::clone(&self.hosts[at].view);
         let origin = rpc::Origin::from_ring(&view.ring);
-        let task = Task::new("page", self.seed.child(), |cx| web::serve::serve(cx, view, head));
+        let task = Task::new("page", self.seed.child(), view, |cx| web::serve::serve(cx, head));
         let mut session = self.start_task(at, task, BodyReader::new(body, cut), origin);
         session.run(self);
         session.running.reply

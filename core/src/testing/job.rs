@@ -20,7 +20,7 @@ use crate::{
 fn flow_task<F>(
     view: &Arc<View>,
     seed: Seed,
-    flow: impl FnOnce(Cx, Arc<View>) -> F,
+    flow: impl FnOnce(Cx) -> F,
 ) -> (Task, Arc<OnceLock<F::Output>>)
 where
     F: Future + Send + 'static,
@@ -28,8 +28,8 @@ where
 {
     let slot = Arc::new(OnceLock::new());
     let result = Arc::clone(&slot);
-    let task = Task::new("flow", seed, |cx| {
-        let flow = flow(cx, Arc::clone(view));
+    let task = Task::new("flow", seed, Arc::clone(view), |cx| {
+        let flow = flow(cx);
         async move { drop(result.set(flow.await)) }
     });
     (task, slot)
@@ -50,7 +50,7 @@ impl Host {
     }
 
     /// Runs any flow to its end.
-    pub fn run_flow<F>(&mut self, flow: impl FnOnce(Cx, Arc<View>) -> F) -> F::Output
+    pub fn run_flow<F>(&mut self, flow: impl FnOnce(Cx) -> F) -> F::Output
     where
         F: Future + Send + 'static,
         F::Output: Send + Sync + 'static,
@@ -83,7 +83,7 @@ impl Host {
 
 impl Cluster {
     /// Runs any flow on a node to its end.
-    pub fn run_flow<F>(&mut self, at: usize, flow: impl FnOnce(Cx, Arc<View>) -> F) -> F::Output
+    pub fn run_flow<F>(&mut self, at: usize, flow: impl FnOnce(Cx) -> F) -> F::Output
     where
         F: Future + Send + 'static,
         F::Output: Send + Sync + 'static,

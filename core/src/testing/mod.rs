@@ -203,7 +203,7 @@ impl Host {
     pub fn begin(&mut self, req: Req) -> RunningTask {
         let (head, body, cut) = req.into_head(self.now.wall);
         let view = self.view.clone();
-        let task = Task::new("s3", self.seed.child(), |cx| serve::serve_request(cx, view, head));
+        let task = Task::new("s3", self.seed.child(), view, |cx| serve::serve_request(cx, head));
         RunningTask::start(self, task, BodyReader::new(body, cut))
     }
 
@@ -211,7 +211,7 @@ impl Host {
     pub fn send_web(&mut self, req: Req) -> Reply {
         let (head, body, cut) = req.anonymous().into_head(self.now.wall);
         let view = self.view.clone();
-        let task = Task::new("page", self.seed.child(), |cx| web::serve::serve(cx, view, head));
+        let task = Task::new("page", self.seed.child(), view, |cx| web::serve::serve(cx, head));
         let mut running = RunningTask::start(self, task, BodyReader::new(body, cut));
         while running.step(self) {}
         running.reply
@@ -233,9 +233,9 @@ impl Host {
     }
 
     /// Provides the `Cx` that handlers take, without running a task.
-    pub fn with_cx(&self, f: impl FnOnce(Cx)) {
-        drop(Task::new("none", Seed::new([0; 32]), |cx| {
-            f(cx);
+    pub fn with_cx(&self, f: impl FnOnce(&Cx)) {
+        drop(Task::new("none", Seed::new([0; 32]), Arc::clone(&self.view), |cx| {
+            f(&cx);
             std::future::ready(())
         }));
     }

@@ -163,9 +163,9 @@ fn guard_refusal_needs_to_prevent_a_quorum_to_fail_write() {
         cluster.hosts[refusing].add_key("only there", "secret", true);
         let absent = Guard::Absent { table, key: key.clone() };
         let outcome = |cluster: &mut Cluster, guard: Guard| {
-            cluster.run_flow(0, |cx, view| async move {
+            cluster.run_flow(0, |cx| async move {
                 let batch = Batch::new(cx.now().wall, Vec::<Op>::new()).with_guard(guard);
-                quorum::write(cx, &view, Position(0), batch).await
+                quorum::write(&cx, Position(0), batch).await
             })
         };
         assert!(matches!(outcome(&mut cluster, absent), Ok(Outcome::Applied(_))));

@@ -171,7 +171,7 @@ proptest! {
         let after = after.as_deref();
         let list = build_list(table, &prefix, delimiter, after, limit);
         let expected = expected_listing(&live, &list, after);
-        let listing = cluster.run_flow(at, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
+        let listing = cluster.run_flow(at, |cx| async move { quorum::list_bucket(&cx, list).await });
         prop_assert_eq!(listed_names(listing.expect("a quorum is there")), expected);
     }
 }
@@ -187,8 +187,7 @@ fn listing_skips_long_runs_of_tombstones() {
     apply_changes(&mut cluster, Table::Object, &changes);
     for limit in [1, 2, 3] {
         let list = build_list(Table::Object, "", true, None, limit);
-        let listing = cluster
-            .run_flow(1, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
+        let listing = cluster.run_flow(1, |cx| async move { quorum::list_bucket(&cx, list).await });
         let expected = ["b", "c/"].map(str::to_owned);
         let expected = (expected[..limit.min(2)].to_vec(), limit == 1);
         assert_eq!(listed_names(listing.expect("all answer")), expected);
@@ -208,8 +207,7 @@ fn listing_asks_each_node_once() {
         Delivery::Answered
     });
     let list = build_list(Table::Object, "", false, None, 100);
-    let listing =
-        cluster.run_flow(0, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
+    let listing = cluster.run_flow(0, |cx| async move { quorum::list_bucket(&cx, list).await });
     assert_eq!(listing.expect("all answer").entries.len(), 40);
 }
 
@@ -225,8 +223,7 @@ fn nodes_with_few_shards_send_their_share_of_a_page() {
     let mut listed = |delimiter, limit| {
         let list = build_list(Table::Object, "", delimiter, None, limit);
         let expected = expected_listing(&live, &list, None);
-        let listing = cluster
-            .run_flow(0, |cx, view| async move { quorum::list_bucket(cx, &view, list).await });
+        let listing = cluster.run_flow(0, |cx| async move { quorum::list_bucket(&cx, list).await });
         assert_eq!(listed_names(listing.expect("all answer")), expected);
         std::mem::take(&mut cluster.traffic)
     };

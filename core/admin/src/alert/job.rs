@@ -39,8 +39,8 @@ const RETRY: Backoff =
 pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     let slot = ResultSlot::default();
     let result = Arc::clone(&slot);
-    let task = Task::new(Job::Alerts.name(), seed, |cx| async move {
-        let error = run(cx, &view).await.err().map(|error| error.message);
+    let task = Task::new(Job::Alerts.name(), seed, view, |cx| async move {
+        let error = run(&cx).await.err().map(|error| error.message);
         let outcome = if error.is_some() { JobOutcome::Failed } else { JobOutcome::Done };
         let ended = JobResult { outcome, error, missing: None, offloaded: None };
         slot.set(ended).expect("a job ends once");
@@ -48,7 +48,8 @@ pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     (task, result)
 }
 
-async fn run(cx: Cx, view: &View) -> Result<(), AdminError> {
+async fn run(cx: &Cx) -> Result<(), AdminError> {
+    let view = cx.view();
     let Report::Alerts(old) = cx.control(Command::RecallAlerts).await? else {
         unreachable!("the node answers with the memory")
     };
@@ -59,7 +60,7 @@ async fn run(cx: Cx, view: &View) -> Result<(), AdminError> {
     let mut failures = Vec::new();
     // A node without a role would not learn that a target is removed.
     if !targets.is_empty() && view.has_role() {
-        let survey = &Survey::new(backup::read_status_with_backups(cx, view).await?.0);
+        let survey = &Survey::new(backup::read_status_with_backups(cx).await?.0);
         memory.sightings = old.sightings;
         survey.update_sightings(&mut memory.sightings);
         let sightings = &memory.sightings;
@@ -68,7 +69,7 @@ async fn run(cx: Cx, view: &View) -> Result<(), AdminError> {
             let name = target.describe();
             let mut channel = channels.get(&name.id).cloned().unwrap_or_default();
             if !matches!(target, Target::Url(it) if it.format == AlertFormat::Heartbeat) {
-                send_due_message(cx, view, survey, sightings, target, &mut channel).await;
+                send_due_message(cx, survey, sightings, target, &mut channel).await;
             } else if may_send(survey, &channel) && survey.has_quorum() {
                 deliver_message(cx, target, &Message::for_test(&survey.status), &mut channel).await;
                 channel.quiet_until = survey.status.now.mono.after(HEARTBEAT_INTERVAL);
@@ -99,15 +100,14 @@ fn may_send(survey: &Survey, channel: &Channel) -> bool {
 }
 
 async fn send_due_message(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     survey: &Survey,
     sightings: &Sightings,
     target: &Target<'_>,
     channel: &mut Channel,
 ) {
     let key = sent_key(&target.describe().id);
-    learn_sent(cx, &[view.node], &key, channel).await;
+    learn_sent(cx, &[cx.view().node], &key, channel).await;
     if !may_send(survey, channel) {
         return;
     }
@@ -116,7 +116,7 @@ async fn send_due_message(
     let Some((message, open)) = survey.plan_message(sightings, sent.unwrap_or_default()) else {
         return;
     };
-    let nodes = if view.supports(Feature::Alerts) { &survey.senders[..] } else { &[] };
+    let nodes = if cx.view().supports(Feature::Alerts) { &survey.senders[..] } else { &[] };
     learn_sent(cx, nodes, &key, channel).await;
     if !may_send(survey, channel) || !deliver_message(cx, target, &message, channel).await {
         return;
@@ -135,7 +135,7 @@ async fn send_due_message(
 
 /// Returns whether the target has accepted it.
 async fn deliver_message(
-    cx: Cx,
+    cx: &Cx,
     target: &Target<'_>,
     message: &Message,
     channel: &mut Channel,
@@ -149,7 +149,7 @@ async fn deliver_message(
 }
 
 /// Adopts the newest of these nodes' rows. A repeated message is better than none, so a failed read stops nothing.
-async fn learn_sent(cx: Cx, nodes: &[NodeId], key: &[u8], channel: &mut Channel) {
+async fn learn_sent(cx: &Cx, nodes: &[NodeId], key: &[u8], channel: &mut Channel) {
     let reads = nodes.iter().map(|node| read_row(cx, *node, key.to_vec()));
     for read in join_all(reads.collect()).await {
         let known = &channel.sent.document;
@@ -164,14 +164,14 @@ async fn learn_sent(cx: Cx, nodes: &[NodeId], key: &[u8], channel: &mut Channel)
     }
 }
 
-pub(super) async fn read_row(cx: Cx, node: NodeId, key: Vec<u8>) -> Result<SettingRow, PeerError> {
+pub(super) async fn read_row(cx: &Cx, node: NodeId, key: Vec<u8>) -> Result<SettingRow, PeerError> {
     let answer = limit_wait(cx, cx.read(node, Read::Get(vec![(Table::Setting, key)]))).await?;
     Ok(table::decode_optional(Table::Setting, answer.into_values().pop().flatten())?
         .unwrap_or_default())
 }
 
 async fn limit_wait<T>(
-    cx: Cx,
+    cx: &Cx,
     call: impl Future<Output = Result<T, PeerError>>,
 ) -> Result<T, PeerError> {
     match either(call, cx.sleep(ROW_TIMEOUT, Reason("a row of alerts"))).await {

@@ -50,7 +50,7 @@ impl Target<'_> {
         api::AlertTargetResp { id, format: format.to_owned(), address }
     }
 
-    async fn send_message(&self, cx: Cx, message: &Message) -> Result<(), String> {
+    async fn send_message(&self, cx: &Cx, message: &Message) -> Result<(), String> {
         let delivery = match self {
             Self::Url(target) => message.build_request(target),
             Self::Command(words) => Delivery::Command {
@@ -76,7 +76,8 @@ fn parse_targets<'a>(view: &'a View, row: &SettingRow) -> Result<Vec<Target<'a>>
 }
 
 /// The targets to which this node sends. Needs no quorum.
-async fn read_targets(cx: Cx, view: &View) -> Result<Vec<Target<'_>>, AdminError> {
+async fn read_targets(cx: &Cx) -> Result<Vec<Target<'_>>, AdminError> {
+    let view = cx.view();
     if !view.has_role() {
         return Err(AdminError::invalid("a node without a role sends no alerts; ask another one"));
     }
@@ -93,12 +94,12 @@ async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
     outputs
 }
 
-pub(super) async fn list(cx: Cx, view: &View) -> Result<Vec<api::AlertTargetResp>, AdminError> {
-    Ok(read_targets(cx, view).await?.iter().map(Target::describe).collect())
+pub(super) async fn list(cx: &Cx) -> Result<Vec<api::AlertTargetResp>, AdminError> {
+    Ok(read_targets(cx).await?.iter().map(Target::describe).collect())
 }
 
-pub(super) async fn send_test(cx: Cx, view: &View) -> Result<Vec<api::AlertTestResp>, AdminError> {
-    let targets = read_targets(cx, view).await?;
+pub(super) async fn send_test(cx: &Cx) -> Result<Vec<api::AlertTestResp>, AdminError> {
+    let targets = read_targets(cx).await?;
     if targets.is_empty() {
         return Err(AdminError::invalid(
             "alerts have no target; add one with `mews alert add URL`",
@@ -130,7 +131,7 @@ fn guess_format(url: &Url) -> AlertFormat {
     }
 }
 
-fn parse_request(cx: Cx, request: api::AddAlertTargetRequest) -> Result<AlertTarget, AdminError> {
+fn parse_request(cx: &Cx, request: api::AddAlertTargetRequest) -> Result<AlertTarget, AdminError> {
     let api::AddAlertTargetRequest { url, format, auth } = request;
     let parsed = url.parse::<Url>().ok().filter(|_| url.len() <= TEXT_MAX).ok_or_else(|| {
         AdminError::invalid(format!(
@@ -166,8 +167,7 @@ fn parse_request(cx: Cx, request: api::AddAlertTargetRequest) -> Result<AlertTar
 }
 
 pub(super) async fn add(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     request: api::AddAlertTargetRequest,
 ) -> Result<api::AlertTargetResp, AdminError> {
@@ -181,13 +181,12 @@ pub(super) async fn add(
             }
             None => targets.push(target.clone()),
         };
-    edit_targets(cx, view, principal, change).await?;
+    edit_targets(cx, principal, change).await?;
     Ok(Target::Url(target).describe())
 }
 
 pub(super) async fn remove(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     id: &str,
 ) -> Result<api::Nothing, AdminError> {
@@ -196,7 +195,7 @@ pub(super) async fn remove(
         is_known |= targets.iter().any(|target| target.id == id);
         targets.retain(|target| target.id != id);
     };
-    edit_targets(cx, view, principal, change).await?;
+    edit_targets(cx, principal, change).await?;
     let message = "no URL has this ID; see `mews alert list`. To remove a command, edit the \
          configuration file";
     is_known
@@ -205,8 +204,7 @@ pub(super) async fn remove(
 }
 
 async fn edit_targets(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     principal: &AdminPrincipal,
     mut change: impl FnMut(&mut Vec<AlertTarget>),
 ) -> Result<(), AdminError> {
@@ -227,6 +225,6 @@ async fn edit_targets(
         Ok(())
     };
     let or_empty = |row: Option<SettingRow>| Ok(row.unwrap_or_default());
-    let edited = quorum::edit_row(cx, view, &targets_key(), or_empty, change).await?;
+    let edited = quorum::edit_row(cx, &targets_key(), or_empty, change).await?;
     edited.map(drop).ok_or_else(|| domain::Error::Contended("alert targets".to_owned()).into())
 }

@@ -7,7 +7,6 @@ use mews_base::id::BucketId;
 use mews_cluster::{
     history::{Action, ActorKind, EntryKind},
     task::Cx,
-    view::View,
 };
 use mews_domain::request_log::record_change;
 use serde_json::Value;
@@ -30,7 +29,7 @@ const SHOWN_CALLS: [Call; 4] =
     [Call::ConnectClusterNodes, Call::PurgeBlocks, Call::ReplaceNode, Call::SetWorkerVariable];
 
 /// Names the token in the request's entries and log lines.
-pub(crate) fn set_actor(cx: Cx, principal: &AdminPrincipal) {
+pub(crate) fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
     let kind = if principal.has_full_access() { ActorKind::Admin } else { ActorKind::Token };
     match principal {
         AdminPrincipal::ConfigToken => cx.set_actor(kind, "config", ""),
@@ -58,8 +57,7 @@ pub(crate) struct PendingChange {
 impl PendingChange {
     /// Comes before the call, which may remove the bucket's name.
     pub(crate) async fn begin(
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         call: Call,
         query: &AdminQuery,
         body: &[u8],
@@ -77,7 +75,7 @@ impl PendingChange {
         let bucket_id = in_query.or(in_body.as_deref()).and_then(BucketId::from_hex);
         let mut bucket = String::new();
         if let Some(id) = bucket_id {
-            let names = read_names(cx, view, vec![id]).await;
+            let names = read_names(cx, vec![id]).await;
             let names = names
                 .inspect_err(|error| log::warn!("cannot read the name of bucket {id}: {error}"));
             bucket = names.unwrap_or_default().remove(&id).unwrap_or_default();
@@ -94,7 +92,7 @@ impl PendingChange {
         Some(Self { call, bucket_id, bucket, key, details })
     }
 
-    pub(crate) fn record(self, cx: Cx, result: &Result<Value, AdminError>) {
+    pub(crate) fn record(self, cx: &Cx, result: &Result<Value, AdminError>) {
         let Self { call, mut bucket_id, bucket, key, mut details } = self;
         let (answer, failure) = match result {
             Ok(answer) if answer["error"].as_object().is_some_and(|nodes| !nodes.is_empty()) => {

@@ -23,7 +23,6 @@ use mews_cluster::{
     problem::format_id,
     rpc::RPC_TIMEOUT,
     task::{Cx, Reason},
-    view::View,
 };
 use mews_domain::bucket::find::find_bucket_locally;
 use serde_json::Value;
@@ -89,14 +88,13 @@ fn parse_filter(body: &[u8], own: NodeId) -> Result<Filter, AdminError> {
 
 /// ListNodeHistory. Needs no quorum.
 pub(super) async fn list_own_entries(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     body: &[u8],
 ) -> Result<ListHistoryResponse, AdminError> {
-    let mut filter = parse_filter(body, view.node)?;
-    let node = view.node.to_string();
+    let mut filter = parse_filter(body, cx.view().node)?;
+    let node = cx.view().node.to_string();
     if let (Some(name), None) = (&filter.bucket, filter.bucket_id) {
-        filter.bucket_id = find_bucket_locally(cx, view, name).await?.map(|bucket| bucket.id);
+        filter.bucket_id = find_bucket_locally(cx, name).await?.map(|bucket| bucket.id);
     }
     let timeout = cx.sleep(RPC_TIMEOUT, Reason("the history's files"));
     let Either::Left(found) = either(cx.search_history(filter), timeout).await else {
@@ -144,13 +142,9 @@ fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEn
 }
 
 /// ListHistory.
-pub(super) async fn list_entries(
-    cx: Cx,
-    view: &View,
-    body: &[u8],
-) -> Result<ListHistoryResponse, AdminError> {
-    let limit = parse_filter(body, view.node)?.limit;
-    let answers = per_node::fan_out(cx, view, Call::ListNodeHistory, Some("*"), body).await?;
+pub(super) async fn list_entries(cx: &Cx, body: &[u8]) -> Result<ListHistoryResponse, AdminError> {
+    let limit = parse_filter(body, cx.view().node)?.limit;
+    let answers = per_node::fan_out(cx, Call::ListNodeHistory, Some("*"), body).await?;
     let names = NodeNames::from_status(&cluster::read_status(cx).await?);
     Ok(merge_answers(answers, limit, &names))
 }

@@ -149,8 +149,8 @@ fn dangling_alias_of_a_deleted_bucket_is_reusable() {
     let id = info["id"].as_str().expect("an id").to_owned();
     cluster.admin(0, &format!("DeleteBucket?id={id}"), &Value::Null).ok();
     let bucket = BucketId::from_hex(&id).expect("an id");
-    let settled = cluster.run_flow(0, |cx, view| async move {
-        quorum::change_alias(cx, &view, "photos", |current| {
+    let settled = cluster.run_flow(0, |cx| async move {
+        quorum::change_alias(&cx, "photos", |current| {
             let at = Stamp(current.bucket.at.0 + 1);
             let alias = AliasRow { bucket: Lww { at, value: Some(bucket) } };
             Some(quorum::NameChange { alias, rows: Vec::new() })

@@ -108,7 +108,7 @@ fn reports_are_bounded_and_need_level_4() {
 fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
     let mut host = Host::new();
     let read_metrics = |host: &mut Host| {
-        host.run_flow(|cx, view| async move { metrics::get_page(cx, &view, false).await }).unwrap()
+        host.run_flow(|cx| async move { metrics::get_page(&cx, false).await }).unwrap()
     };
     let done = host.admin("ReportBackup", &build_run("usb", None, Some(2 * DAY))).ok();
     let success = date::parse_iso8601(done["lastSuccess"].as_str().unwrap().as_bytes()).unwrap();

@@ -38,10 +38,15 @@ impl DialingNode {
         let result = Arc::clone(&slot);
         let places = places.iter().map(|it| (*it).to_owned());
         let places: Vec<String> = places.collect();
-        let mut task = Task::new("connect", Seed::new([2; 32]), |cx| async move {
-            let answer = cluster::connect_nodes(cx, places).await;
-            result.set(answer.map(|answer| serde_json::json!(answer))).expect("it ends once");
-        });
+        let mut task = Task::new(
+            "connect",
+            Seed::new([2; 32]),
+            Arc::clone(self.node.view()),
+            |cx| async move {
+                let answer = cluster::connect_nodes(&cx, places).await;
+                result.set(answer.map(|answer| serde_json::json!(answer))).expect("it ends once");
+            },
+        );
         let begun = self.now.mono;
         task.start(self.now);
         loop {

@@ -90,9 +90,9 @@ fn purge_is_refused_while_a_node_may_have_the_block_and_names_its_objects() {
     assert_eq!(cluster.send(0, Req::put("/bucket/k", "x".repeat(500))).status, 200);
     let block = *cluster.hosts[0].blocks().first().expect("a block");
     let call = |cluster: &mut Cluster, call: Call| {
-        cluster.run_flow(0, move |cx, view| async move {
+        cluster.run_flow(0, move |cx| async move {
             let body = json!([block.to_string()]).to_string();
-            run_locally(cx, &view, call, body.as_bytes()).await.map_err(|error| error.message)
+            run_locally(&cx, call, body.as_bytes()).await.map_err(|error| error.message)
         })
     };
     cluster.hosts[..2].iter().for_each(|host| host.lose_block(block));

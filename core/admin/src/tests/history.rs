@@ -179,11 +179,10 @@ fn bucket_metrics_are_bounded_and_hide_names_from_strangers() {
         let mut task = host.start_task(mews_cluster::task::Task::new(
             "metrics",
             Seed::new([0; 32]),
+            view,
             |cx| async move {
-                slot.set(
-                    crate::bucket_metrics::format_samples(cx, &view, shows_names).await.unwrap(),
-                )
-                .unwrap();
+                slot.set(crate::bucket_metrics::format_samples(&cx, shows_names).await.unwrap())
+                    .unwrap();
             },
         ));
         while task.step(host) {}

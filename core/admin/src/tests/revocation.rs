@@ -161,8 +161,8 @@ fn session_ends_when_the_configured_token_changes() {
     for configured in ["token", "another"] {
         let tokens = Tokens::new(Some(configured), None);
         let header = format!("Bearer {session}");
-        let is_valid = cluster.run_flow(0, |cx, view| async move {
-            authorize_request(cx, &view, &tokens, Some(header.as_bytes()), "ListKeys").await.is_ok()
+        let is_valid = cluster.run_flow(0, |cx| async move {
+            authorize_request(&cx, &tokens, Some(header.as_bytes()), "ListKeys").await.is_ok()
         });
         assert_eq!(is_valid, configured == "token");
     }

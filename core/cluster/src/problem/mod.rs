@@ -212,7 +212,7 @@ pub fn format_duration(seconds: u64) -> String {
 }
 
 /// Replaces this node's problems of one code. They last until the next report, or the end of the process.
-pub async fn report(cx: Cx, code: Code, problems: impl IntoIterator<Item = Problem>) {
+pub async fn report(cx: &Cx, code: Code, problems: impl IntoIterator<Item = Problem>) {
     let command = Command::Problems(code, problems.into_iter().collect());
     cx.control(command).await.expect("the node refuses no report");
 }

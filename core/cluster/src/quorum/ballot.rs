@@ -34,7 +34,7 @@ use super::{
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},
-    view::{Replicas, View},
+    view::Replicas,
 };
 
 /// The maximum number of rounds lost to other proposers. Each wait is longer than the last, with random jitter, so that
@@ -62,8 +62,7 @@ pub struct NameChange {
 /// # Errors
 /// [`PeerError`] if no majority answers, or others keep changing the name. The change may still take effect later.
 pub async fn change_alias(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     name: &str,
     decide: impl Fn(&AliasRow) -> Option<NameChange>,
 ) -> Result<AliasRow, PeerError> {
@@ -74,7 +73,7 @@ pub async fn change_alias(
             let pause = ROUND_BACKOFF.random_delay(round, cx.random());
             cx.sleep(pause, Reason("letting another proposer finish")).await;
         }
-        match Proposer::new(cx, view, name).run_round(&decide, finished.as_ref()).await {
+        match Proposer::new(cx, name).run_round(&decide, finished.as_ref()).await {
             Ok(RoundOutcome::Decided(settled)) => return Ok(settled),
             Ok(RoundOutcome::FinishedOther(ballot)) => finished = Some(ballot),
             Ok(RoundOutcome::Lost) => {}
@@ -95,22 +94,22 @@ pub async fn change_alias(
 ///
 /// # Errors
 /// As [`change_alias`].
-pub async fn finish_alias_change(cx: Cx, view: &View, name: &str) -> Result<bool, PeerError> {
-    let proposer = Proposer::new(cx, view, name);
+pub async fn finish_alias_change(cx: &Cx, name: &str) -> Result<bool, PeerError> {
+    let proposer = Proposer::new(cx, name);
     let acceptors = proposer.read_acceptors().await?;
     let (_, Some(accepted)) = proposer.current_value(&acceptors) else { return Ok(false) };
-    if !is_half_done(&accepted, &acceptors) && has_rows_locally(cx, view, &accepted).await? {
+    if !is_half_done(&accepted, &acceptors) && has_rows_locally(cx, &accepted).await? {
         return Ok(false);
     }
-    change_alias(cx, view, name, |_| None).await?;
+    change_alias(cx, name, |_| None).await?;
     Ok(true)
 }
 
 /// Whether this node has the rows of a proposal. Its alias proves nothing: anti-entropy copies one table after the other.
-async fn has_rows_locally(cx: Cx, view: &View, accepted: &Accepted) -> Result<bool, PeerError> {
+async fn has_rows_locally(cx: &Cx, accepted: &Accepted) -> Result<bool, PeerError> {
     for row in &accepted.rows {
         let table = row.table().ok_or(PeerError::Malformed)?;
-        let local = get_local(cx, view, vec![(table, row.key.clone())]).await?;
+        let local = get_local(cx, vec![(table, row.key.clone())]).await?;
         let Some(local) = local.into_iter().next().flatten() else { return Ok(false) };
         let merged = merge::merge_encoded(table, local.clone(), row.value.clone());
         if merged.map_err(PeerError::Store)? != local {
@@ -147,16 +146,15 @@ enum RoundOutcome {
 }
 
 struct Proposer<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     key: Vec<u8>,
     sets: Vec<Replicas<'a>>,
 }
 
 impl<'a> Proposer<'a> {
-    fn new(cx: Cx, view: &'a View, name: &str) -> Self {
-        let sets = view.ring.full_copy_write_sets();
-        Self { cx, view, key: name.as_bytes().to_vec(), sets }
+    fn new(cx: &'a Cx, name: &str) -> Self {
+        let sets = cx.view().ring.full_copy_write_sets();
+        Self { cx, key: name.as_bytes().to_vec(), sets }
     }
 
     /// `finished` is the value that earlier rounds have written to the tables.
@@ -169,7 +167,7 @@ impl<'a> Proposer<'a> {
         let highest = acceptors.iter().map(|(_, acceptor)| acceptor.row.promised).max();
         let ballot = Ballot {
             counter: highest.unwrap_or_default().counter.saturating_add(1),
-            node: self.view.node,
+            node: self.cx.view().node,
             random: u64::from_be_bytes(self.cx.random()),
         };
         let promised: Vec<(NodeId, Option<Vec<u8>>, BallotRow)> = acceptors
@@ -267,7 +265,7 @@ impl<'a> Proposer<'a> {
             let batch = Batch::new(self.cx.now().wall, vec![op]).with_guard(guard);
             pending.push((node, row), self.cx.commit(node, batch));
         }
-        let mut timer = WriteTimer::for_commit(self.cx, self.view, &self.sets);
+        let mut timer = WriteTimer::for_commit(self.cx, &self.sets);
         let mut swapped = Vec::new();
         let mut failure = None;
         while !self.is_majority(&swapped, |(node, _)| *node) {
@@ -295,7 +293,7 @@ impl<'a> Proposer<'a> {
             ops.push(Op::Merge { table, key, value, inline: None });
         }
         let batch = Batch::new(self.cx.now().wall, ops);
-        match write_full_copy_to_majority(self.cx, self.view, batch).await? {
+        match write_full_copy_to_majority(self.cx, batch).await? {
             Outcome::Applied(_) => Ok(()),
             Outcome::Refused { guard } => panic!("guard {guard} of a batch without guards"),
         }
@@ -304,7 +302,7 @@ impl<'a> Proposer<'a> {
     fn nodes(&self) -> Vec<NodeId> {
         let members = self.sets.iter().flat_map(|set| set.nodes).copied();
         // A recovering node has lost its promises, and would promise anything.
-        let lost = self.view.recovering.then_some(self.view.node);
+        let lost = self.cx.view().recovering.then_some(self.cx.view().node);
         let mut nodes: Vec<NodeId> = members.filter(|node| Some(*node) != lost).collect();
         nodes.sort_unstable();
         nodes.dedup();
@@ -340,14 +338,9 @@ fn decode_acceptor(values: Vec<Option<Vec<u8>>>) -> Result<Acceptor, PeerError> 
 }
 
 /// Removes the alias `name` of `bucket`. Does nothing if the name belongs to something else by now.
-pub async fn release_alias(
-    cx: Cx,
-    view: &View,
-    name: &str,
-    bucket: BucketId,
-) -> Result<AliasRow, PeerError> {
+pub async fn release_alias(cx: &Cx, name: &str, bucket: BucketId) -> Result<AliasRow, PeerError> {
     let now = cx.now().wall;
-    change_alias(cx, view, name, |current| {
+    change_alias(cx, name, |current| {
         let at = Stamp::later_than(now, current.bucket.at);
         let alias = AliasRow { bucket: Lww { at, value: None } };
         let is_ours = current.bucket.value == Some(bucket);

@@ -30,28 +30,22 @@ const SLOW_CHECK_TIME: Duration = Duration::from_millis(500);
 
 /// Stores a block on a write quorum of its position, together with the rows of `then`, which must belong to the same
 /// replica set (see [`have_same_replicas`](super::have_same_replicas)). Outcome and errors as in [`write`](super::write()).
-pub async fn store_block(
-    cx: Cx,
-    view: &View,
-    block: Payload,
-    then: Batch,
-) -> Result<Outcome, PeerError> {
+pub async fn store_block(cx: &Cx, block: Payload, then: Batch) -> Result<Outcome, PeerError> {
     let position = Position::of_block(block.hash());
-    let sets = view.ring.write_sets(position);
-    let timer = &mut WriteTimer::for_block(cx, view, &sets);
-    let slow = slow_lines::list_slow_holders(cx, view, &block);
+    let sets = cx.view().ring.write_sets(position);
+    let timer = &mut WriteTimer::for_block(cx, &sets);
+    let slow = slow_lines::list_slow_holders(cx, &block);
     let outcome = if slow.is_empty() {
         let call = |node| cx.store_block(node, block.clone(), then.clone());
         write_to_sets(timer, &sets, &[], call).await?
     } else {
         let spare = slow.into_iter().map(|(node, _)| node).collect();
-        Box::pin(slow_lines::store_on_quorum(cx, view, timer, block.clone(), then.clone(), spare))
-            .await?
+        Box::pin(slow_lines::store_on_quorum(cx, timer, block.clone(), then.clone(), spare)).await?
     };
     drop(block);
     if matches!(outcome, Outcome::Applied(_)) && timer.has_expired_ack() {
         // A replica that has lost the rows meanwhile gets them again, and then fetches the block.
-        return Box::pin(write(cx, view, position, then)).await;
+        return Box::pin(write(cx, position, then)).await;
     }
     Ok(outcome)
 }
@@ -76,12 +70,12 @@ pub fn load_rtt(view: &View, hash: Hash) -> Duration {
 /// The replicas check the files while they commit, so this takes no longer than the write. A replica without a file
 /// queues the block to be fetched.
 pub async fn write_references(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     batch: Batch,
     blocks: &[Hash],
 ) -> Result<(Outcome, Vec<Hash>), PeerError> {
+    let view = cx.view();
     let sets = view.ring.write_sets(position);
     let holders = view.ring.holders(position);
     let checks = holders.into_iter().map(|node| (node, cx.has_blocks(node, blocks.to_vec())));
@@ -90,7 +84,7 @@ pub async fn write_references(
     let call = |node| cx.commit(node, batch.clone());
     // If one replica lacks a block and another is late, storing the block again is faster than waiting.
     let late: Vec<NodeId> = view.late_nodes.iter().copied().collect();
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
     let outcome = write_or_give_up(timer, &sets, &[], call, |_| true, &late, &mut applied).await?;
     if let Outcome::Refused { .. } = outcome {
         return Ok((outcome, Vec::new()));
@@ -150,13 +144,13 @@ pub async fn write_references(
 /// another node. Call this when the own node's [`PeerEffect::LoadBlock`](crate::effect::PeerEffect::LoadBlock) failed with
 /// [`PeerError::Missing`], [`PeerError::Corrupt`] or [`PeerError::Disk`]. Does nothing while the block is queued or
 /// waits for a retry.
-pub async fn queue_block_repair(cx: Cx, view: &View, block: Hash) {
+pub async fn queue_block_repair(cx: &Cx, block: Hash) {
     let rows = [Table::Fetch, Table::BlockError].map(|table| (table, key::block_count(block)));
-    let queued = get_local(cx, view, rows.to_vec()).await;
+    let queued = get_local(cx, rows.to_vec()).await;
     if queued.is_ok_and(|rows| rows.iter().all(Option::is_none)) {
         let due = cx.now().wall;
         let batch = Batch::new(due, vec![Op::Enqueue { due, job: QueueItem::Fetch { block } }]);
-        let committed = cx.commit(view.node, batch.with_guard(Guard::Held { block })).await;
+        let committed = cx.commit(cx.view().node, batch.with_guard(Guard::Held { block })).await;
         if let Err(error) = committed {
             log::error!("cannot queue block {block} for fetching: {error}");
         }

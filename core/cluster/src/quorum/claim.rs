@@ -22,7 +22,7 @@ use super::{
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
-    view::{Replicas, View},
+    view::Replicas,
 };
 
 /// The outcome of a claim.
@@ -89,18 +89,17 @@ pub enum ClaimQuorum {
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
 pub async fn claim_key(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     key: &[u8],
     ballot: VersionId,
     grant: ClaimQuorum,
     guards: Vec<Guard>,
 ) -> Result<ClaimOutcome, PeerError> {
-    let sets = view.ring.write_sets(position);
+    let sets = cx.view().ring.write_sets(position);
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: None, writer: None };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
-    let answers = collect_grants(cx, view, &sets, batch, grant).await;
+    let answers = collect_grants(cx, &sets, batch, grant).await;
     if !answers.are_enough(&sets, grant) {
         if let Some(guard) = answers.failed_guard {
             return Ok(ClaimOutcome::GuardFailed { guard });
@@ -154,8 +153,7 @@ pub async fn claim_key(
 /// # Errors
 /// [`PeerError`] if too few replicas answer.
 pub async fn write_back_latest(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     key: &[u8],
     rows: Vec<(NodeId, Option<ObjectReply>)>,
@@ -167,22 +165,21 @@ pub async fn write_back_latest(
     let merged = merge_replica_answers(&read, &answers)?;
     let responses = (&nodes[..], &answers[..]);
     let terms = RepairConditions { guards, collected: None };
-    let repaired =
-        repair::repair_sharded(cx, view, position, &read, responses, &merged, terms).await?;
+    let repaired = repair::repair_sharded(cx, position, &read, responses, &merged, terms).await?;
     Ok(repaired == RepairOutcome::Done)
 }
 
 /// Proposes a row under a ballot that was granted. Once it is accepted, only this row or a later one can follow the one
 /// on which its condition held. A replica accepts it only if the guards hold.
 pub async fn propose_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     key: &[u8],
     ballot: VersionId,
     Proposal { row, payload, manifest }: &Proposal,
     guards: Vec<Guard>,
 ) -> ProposalOutcome {
+    let view = cx.view();
     let sets = view.ring.write_sets(position);
     let proposal =
         ObjectReply { row: table::encode(row), inline: payload.clone(), blocks: manifest.clone() };
@@ -190,7 +187,7 @@ pub async fn propose_row(
     let writer = is_understood.then(|| Box::new(ProcessId { node: view.node, boot: view.boot }));
     let op = Op::Claim { key: key.to_vec(), ballot, proposal: Some(proposal), writer };
     let batch = Batch { guards, ..Batch::new(cx.now().wall, vec![op]) };
-    let answers = collect_grants(cx, view, &sets, batch, ClaimQuorum::Majority).await;
+    let answers = collect_grants(cx, &sets, batch, ClaimQuorum::Majority).await;
     if answers.is_majority(&sets) {
         return ProposalOutcome::Accepted;
     }
@@ -233,17 +230,17 @@ impl ClaimResponses {
 
 /// Asks all replicas, until enough have granted it or all have answered.
 async fn collect_grants(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     sets: &[Replicas<'_>],
     batch: Batch,
     grant: ClaimQuorum,
 ) -> ClaimResponses {
+    let view = cx.view();
     let mut pending = PendingCalls::new();
     let mut nodes: Vec<NodeId> = sets.iter().flat_map(|set| set.nodes).copied().collect();
     nodes.sort_unstable();
     nodes.dedup();
-    let mut timer = WriteTimer::for_claim(cx, view, sets);
+    let mut timer = WriteTimer::for_claim(cx, sets);
     let mut answers = ClaimResponses::default();
     for node in nodes {
         if node == view.node && view.recovering {

@@ -37,7 +37,7 @@ impl<'a> DigestPlan<'a> {
         !self.digest_nodes.is_empty()
     }
 
-    pub(super) fn ask(&self, cx: Cx, node: NodeId) -> Wait<Result<Answer, PeerError>> {
+    pub(super) fn ask(&self, cx: &Cx, node: NodeId) -> Wait<Result<Answer, PeerError>> {
         let read = match self.read {
             Read::Object { key, .. } if self.digest_nodes.contains(&node) => {
                 Read::ObjectDigest(key.clone())

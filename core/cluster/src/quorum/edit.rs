@@ -13,7 +13,6 @@ use super::{
 use crate::{
     effect::PeerError,
     task::{Cx, Reason},
-    view::View,
 };
 
 /// The maximum number of attempts when others change the same row.
@@ -26,22 +25,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// [`PeerError`] if too few nodes answer, or the row cannot be read.
-pub async fn get_confirmed_row<R: Row>(
-    cx: Cx,
-    view: &View,
-    row_key: &[u8],
-) -> Result<Option<R>, PeerError> {
-    Ok(get_row_with_bytes(cx, view, row_key).await?.map(|(row, _)| row))
+pub async fn get_confirmed_row<R: Row>(cx: &Cx, row_key: &[u8]) -> Result<Option<R>, PeerError> {
+    Ok(get_row_with_bytes(cx, row_key).await?.map(|(row, _)| row))
 }
 
 /// The same, with its encoded bytes.
 async fn get_row_with_bytes<R: Row>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: &[u8],
 ) -> Result<Option<(R, Vec<u8>)>, PeerError> {
     let keys = vec![(R::TABLE, row_key.to_vec())];
-    let Some(value) = get_confirmed(cx, view, keys).await?.pop().flatten() else { return Ok(None) };
+    let Some(value) = get_confirmed(cx, keys).await?.pop().flatten() else { return Ok(None) };
     let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;
     Ok(Some((row, value)))
 }
@@ -51,14 +45,13 @@ async fn get_row_with_bytes<R: Row>(
 /// # Errors
 /// [`PeerError`] if too few nodes answer, or a row cannot be read.
 pub async fn list_confirmed_rows<R: Row>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     keep: impl Fn(&R) -> bool,
 ) -> Result<Vec<(Vec<u8>, R)>, PeerError> {
     let mut all = Vec::new();
     let mut from = Vec::new();
     loop {
-        let rows = scan_confirmed(cx, view, R::TABLE, from, FULL_COPY_PAGE).await?;
+        let rows = scan_confirmed(cx, R::TABLE, from, FULL_COPY_PAGE).await?;
         let last = rows.last().map(|(key, _)| key.clone()).filter(|_| rows.len() == FULL_COPY_PAGE);
         for (key, value) in rows {
             let row = table::decode(R::TABLE, &value).map_err(PeerError::Store)?;
@@ -76,8 +69,7 @@ pub async fn list_confirmed_rows<R: Row>(
 /// Changes a row as a majority of the nodes has it. The first callback maps the stored row, if any, to the one to
 /// change. Returns the final row once every reachable node has it; `None` if concurrent writers undo every attempt.
 pub async fn edit_row<R: Row, E: From<PeerError>>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: &[u8],
     require_live: impl Fn(Option<R>) -> Result<R, E>,
     mut change: impl FnMut(&mut R) -> Result<(), E>,
@@ -90,7 +82,7 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
             let pause = cx.now().mono.since(began).min(PAUSE_MAX) * u32::from(byte) / 256;
             cx.sleep(pause, Reason("letting another change of the row finish")).await;
         }
-        let (row, stored) = get_row_with_bytes(cx, view, row_key).await?.unzip();
+        let (row, stored) = get_row_with_bytes(cx, row_key).await?.unzip();
         let row = require_live(row)?;
         let mut new = row.clone();
         change(&mut new)?;
@@ -98,12 +90,12 @@ pub async fn edit_row<R: Row, E: From<PeerError>>(
             return Ok(Some(row));
         }
         let mut batch = Batch::new(cx.now().wall, vec![Op::merge(row_key, &new)]);
-        if let Some(value) = stored.filter(|_| has_single_full_copy(view)) {
+        if let Some(value) = stored.filter(|_| has_single_full_copy(cx.view())) {
             let key = row_key.to_vec();
             batch = batch.with_guard(Guard::Unchanged { table: R::TABLE, key, value });
         }
         // The next read of the row tells whether the change was refused or overwritten.
-        write_full_copy_everywhere(cx, view, batch).await?;
+        write_full_copy_everywhere(cx, batch).await?;
     }
     Ok(None)
 }

@@ -15,7 +15,7 @@ use super::{
     timer::WriteTimer,
     write::{write_to_sets, write_until_decided},
 };
-use crate::{effect::PeerError, node::control::Command, task::Cx, view::View};
+use crate::{effect::PeerError, node::control::Command, task::Cx};
 
 /// The maximum number of rows to read in one message. A bucket's row has at most about 260 KiB, with all possible
 /// settings and the space for its names. Twice as many rows fit into a message
@@ -24,18 +24,13 @@ pub const FULL_COPY_PAGE: usize = 128;
 
 /// Reads from the own node, which has a full copy of the tables that are not sharded. It may lag behind: before telling
 /// a client that something does not exist, call [`get_confirmed`].
-pub async fn read_local(cx: Cx, view: &View, read: Read) -> Result<Answer, PeerError> {
-    cx.read(view.node, read).await
+pub async fn read_local(cx: &Cx, read: Read) -> Result<Answer, PeerError> {
+    cx.read(cx.view().node, read).await
 }
 
 /// Reads from one holder, which may be this node. While this node recovers, its own rows prove nothing.
-pub async fn read_holder(
-    cx: Cx,
-    view: &View,
-    holder: NodeId,
-    read: Read,
-) -> Result<Answer, PeerError> {
-    if holder == view.node && view.recovering {
+pub async fn read_holder(cx: &Cx, holder: NodeId, read: Read) -> Result<Answer, PeerError> {
+    if holder == cx.view().node && cx.view().recovering {
         return Err(PeerError::Syncing);
     }
     cx.read(holder, read).await
@@ -44,18 +39,17 @@ pub async fn read_holder(
 /// The rows at these keys of the full-copy tables, in order, as the own node has them. If one is damaged here, as a
 /// quorum has them.
 pub async fn get_local(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
 ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
-    if has_single_full_copy(view) {
-        return Ok(read_local(cx, view, Read::Get(keys)).await?.into_values());
+    if has_single_full_copy(cx.view()) {
+        return Ok(read_local(cx, Read::Get(keys)).await?.into_values());
     }
-    let answer = read_local(cx, view, Read::Get(keys.clone())).await;
+    let answer = read_local(cx, Read::Get(keys.clone())).await;
     let replicated = |(table, _): &(Table, Vec<u8>)| FULL_COPY_TABLES.contains(table);
     match answer {
         Err(PeerError::Store(error)) if is_damage(&error) && keys.iter().all(replicated) => {
-            Box::pin(get_confirmed(cx, view, keys)).await
+            Box::pin(get_confirmed(cx, keys)).await
         }
         answer => Ok(answer?.into_values()),
     }
@@ -70,32 +64,30 @@ pub(super) fn is_damage(error: &StoreError) -> bool {
 /// # Errors
 /// [`PeerError`] if too few nodes answer.
 pub async fn get_confirmed(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
 ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
-    if has_single_full_copy(view) {
-        return Ok(read_local(cx, view, Read::Get(keys)).await?.into_values());
+    if has_single_full_copy(cx.view()) {
+        return Ok(read_local(cx, Read::Get(keys)).await?.into_values());
     }
     let mut values = Vec::with_capacity(keys.len());
     for page in keys.chunks(FULL_COPY_PAGE) {
-        values.extend(get_confirmed_page(cx, view, page.to_vec()).await?);
+        values.extend(get_confirmed_page(cx, page.to_vec()).await?);
     }
     Ok(values)
 }
 
 async fn get_confirmed_page(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     keys: Vec<(Table, Vec<u8>)>,
 ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
     let read = Read::Get(keys);
-    let answers = read_from_quorum(cx, view, &read).await?;
+    let answers = read_from_quorum(cx, &read).await?;
     let merged = merge_replica_answers(&read, &answers)?;
-    repair::repair_full_copy(cx, view, &read, &answers, &merged).await?;
+    repair::repair_full_copy(cx, &read, &answers, &merged).await?;
     let values = merged.into_values();
     let Read::Get(keys) = read else { unreachable!("it was a Get a moment ago") };
-    copy_to_gateway(cx, view, keys, &values);
+    copy_to_gateway(cx, keys, &values);
     Ok(values)
 }
 
@@ -104,44 +96,42 @@ async fn get_confirmed_page(
 /// # Errors
 /// [`PeerError`] if too few nodes answer.
 pub async fn scan_confirmed(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     table: Table,
     from: Vec<u8>,
     limit: usize,
 ) -> Result<Rows, PeerError> {
     let read = Read::Scan { table, from, until: None, limit };
-    if has_single_full_copy(view) {
-        return Ok(read_local(cx, view, read).await?.into_rows());
+    if has_single_full_copy(cx.view()) {
+        return Ok(read_local(cx, read).await?.into_rows());
     }
-    let answers = read_from_quorum(cx, view, &read).await?;
+    let answers = read_from_quorum(cx, &read).await?;
     Ok(merge_replica_answers(&read, &answers)?.into_rows())
 }
 
-async fn read_from_quorum(cx: Cx, view: &View, read: &Read) -> Result<Vec<Answer>, PeerError> {
-    let replicas = view.ring.full_copy();
+async fn read_from_quorum(cx: &Cx, read: &Read) -> Result<Vec<Answer>, PeerError> {
+    let replicas = cx.view().ring.full_copy();
     let mut damaged = Vec::new();
     let failed =
         |node, error: &PeerError| damaged.extend(is_damaged_row_error(error).then_some(node));
     let call =
         |node| Box::pin(async move { check_intact(read, cx.read(node, read.clone()).await?) });
     let answers =
-        hedged_read_of_sets(cx, view, (replicas, replicas.read_quorum()), &[], call, failed)
-            .await?;
+        hedged_read_of_sets(cx, (replicas, replicas.read_quorum()), &[], call, failed).await?;
     let answers: Vec<Answer> = answers
         .into_iter()
         .map(|(_, answer)| check_answer(read, answer))
         .collect::<Result<_, _>>()?;
     if !damaged.is_empty() {
-        Box::pin(restore_rows(cx, view, &damaged, (read, &merge_replica_answers(read, &answers)?)))
-            .await;
+        Box::pin(restore_rows(cx, &damaged, (read, &merge_replica_answers(read, &answers)?))).await;
     }
     Ok(answers)
 }
 
 /// Writes rows of the other nodes to the own one, without waiting. The own node may be a gateway, which does not count
 /// for quorums.
-fn copy_to_gateway(cx: Cx, view: &View, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Vec<u8>>]) {
+fn copy_to_gateway(cx: &Cx, keys: Vec<(Table, Vec<u8>)>, values: &[Option<Vec<u8>>]) {
+    let view = cx.view();
     let rows = keys.into_iter().zip(values);
     let ops: Vec<Op> = rows
         .filter_map(|((table, key), value)| {
@@ -156,26 +146,20 @@ fn copy_to_gateway(cx: Cx, view: &View, keys: Vec<(Table, Vec<u8>)>, values: &[O
 
 /// Applies a batch to the full-copy tables on every node with a role. Returns once a majority of the storage nodes has
 /// it, in each layout in force. Outcome and errors as in [`write`](super::write()).
-pub async fn write_full_copy_to_majority(
-    cx: Cx,
-    view: &View,
-    batch: Batch,
-) -> Result<Outcome, PeerError> {
-    let sets = view.ring.full_copy_write_sets();
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
-    write_to_sets(timer, &sets, view.ring.members(), |node| cx.commit(node, batch.clone())).await
+pub async fn write_full_copy_to_majority(cx: &Cx, batch: Batch) -> Result<Outcome, PeerError> {
+    let sets = cx.view().ring.full_copy_write_sets();
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
+    write_to_sets(timer, &sets, cx.view().ring.members(), |node| cx.commit(node, batch.clone()))
+        .await
 }
 
 /// [`write_full_copy_to_majority`], but returns only once each other node has applied it too or is unreachable. So a revoked
 /// permission is revoked on all reachable nodes by then.
-pub async fn write_full_copy_everywhere(
-    cx: Cx,
-    view: &View,
-    batch: Batch,
-) -> Result<Outcome, PeerError> {
+pub async fn write_full_copy_everywhere(cx: &Cx, batch: Batch) -> Result<Outcome, PeerError> {
+    let view = cx.view();
     let sets = view.ring.full_copy_write_sets();
     let call = |node| cx.commit(node, batch.clone());
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
     let mut applied = Vec::new();
     let outcome =
         write_until_decided(timer, &sets, view.ring.members(), call, |_| false, &mut applied)
@@ -188,7 +172,7 @@ pub async fn write_full_copy_everywhere(
 }
 
 /// Reports that the own node has failed to commit rows of the full-copy tables, which may have revoked a permission.
-pub async fn distrust_full_copies(cx: Cx) {
+pub async fn distrust_full_copies(cx: &Cx) {
     cx.control(Command::DistrustFullCopies).await.expect("a report is never refused");
 }
 
@@ -196,11 +180,11 @@ pub async fn distrust_full_copies(cx: Cx) {
 /// to these positions passes a guard that the new rows cause to fail. Returns the nodes that have applied it by then,
 /// including those quorums. For batches without guards.
 pub async fn write_full_copy_at(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     positions: &[Position],
     batch: Batch,
 ) -> Result<Vec<NodeId>, PeerError> {
+    let view = cx.view();
     let mut sets = view.ring.full_copy_write_sets();
     for position in positions {
         for set in view.ring.write_sets(*position) {
@@ -211,7 +195,7 @@ pub async fn write_full_copy_at(
     }
     let mut applied = Vec::new();
     let call = |node| cx.commit(node, batch.clone());
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
     match write_until_decided(timer, &sets, view.ring.members(), call, |_| true, &mut applied)
         .await?
     {

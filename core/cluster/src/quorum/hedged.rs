@@ -173,8 +173,7 @@ where
 /// # Errors
 /// [`PeerError`] if fewer answer than needed.
 pub(super) async fn hedged_read_of_sets<T, F>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (replicas, need): (Replicas<'_>, usize),
     extra_sets: &[Replicas<'_>],
     call: impl Fn(NodeId) -> F,
@@ -183,6 +182,7 @@ pub(super) async fn hedged_read_of_sets<T, F>(
 where
     F: Future<Output = Result<T, PeerError>> + Unpin,
 {
+    let view = cx.view();
     let group = |set: &Replicas<'_>, wanted| ReadGroup {
         order: order_for_read(view, set.nodes),
         tried: 0,

@@ -63,14 +63,13 @@ pub fn has_late_replica(view: &View, position: Position) -> bool {
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or a row does not decode.
 pub async fn read_stamps(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_keys: Vec<Vec<u8>>,
 ) -> Result<Vec<Stamp>, PeerError> {
     let read = Read::Get(row_keys.into_iter().map(|key| (Table::Object, key)).collect());
-    let needed = count_overlap(view.ring.replicas(position));
-    let answer = read_and_repair(cx, view, position, read, needed, &[]).await?;
+    let needed = count_overlap(cx.view().ring.replicas(position));
+    let answer = read_and_repair(cx, position, read, needed, &[]).await?;
     let decode_stamp = |value: Option<Vec<u8>>| match value {
         Some(value) => Ok(table::decode::<ObjectRow>(Table::Object, &value)?.stamp()),
         None => Ok(Stamp(0)),
@@ -93,12 +92,11 @@ fn count_overlap(set: Replicas<'_>) -> usize {
 /// # Errors
 /// As [`write()`](super::write())'s.
 pub async fn write_as_latest(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     batch: Batch,
 ) -> Result<LatestWrite, PeerError> {
-    let mut each = write_each_as_latest(cx, view, position, batch).await?;
+    let mut each = write_each_as_latest(cx, position, batch).await?;
     Ok(each.pop().expect("a batch with an object row"))
 }
 
@@ -107,22 +105,21 @@ pub async fn write_as_latest(
 /// # Errors
 /// As [`write()`](super::write())'s.
 pub async fn write_each_as_latest(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     batch: Batch,
 ) -> Result<Vec<LatestWrite>, PeerError> {
-    let sets = view.ring.write_sets(position);
+    let sets = cx.view().ring.write_sets(position);
     let rows = list_object_indices(&batch.ops);
     let of_each = |answers: &[(NodeId, Applied)]| -> Vec<LatestWrite> {
-        rows.iter().map(|row| decide_outcome(view, &sets, answers, *row)).collect()
+        rows.iter().map(|row| decide_outcome(cx.view(), &sets, answers, *row)).collect()
     };
     let is_decided =
         |answers: &[(NodeId, Applied)]| !of_each(answers).contains(&LatestWrite::Undecided);
     let mut answers = Vec::new();
     let began = cx.now().mono;
     let call = |node| cx.commit(node, batch.clone());
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
     Ok(match write_until_decided(timer, &sets, &[], call, is_decided, &mut answers).await? {
         Outcome::Refused { guard } => vec![LatestWrite::Refused { guard }; rows.len()],
         Outcome::Applied(_) => {

@@ -32,12 +32,12 @@ const PAGE_MAX: usize = 1001;
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas of a shard answer.
-pub async fn list_bucket(cx: Cx, view: &View, list: ListQuery) -> Result<Listing, PeerError> {
-    if let Some([node]) = find_common_replicas(view, &list).map(|replicas| replicas.nodes) {
+pub async fn list_bucket(cx: &Cx, list: ListQuery) -> Result<Listing, PeerError> {
+    if let Some([node]) = find_common_replicas(cx.view(), &list).map(|replicas| replicas.nodes) {
         let read = Read::List(ListQuery { merged: false, ..list });
         return Ok(check_answer(&read, cx.read(*node, read.clone()).await?)?.into_listing());
     }
-    Box::pin(list_replicated(cx, view, list, None)).await
+    Box::pin(list_replicated(cx, list, None)).await
 }
 
 /// The replicas of the listing's shards, if all have the same.
@@ -49,20 +49,16 @@ fn find_common_replicas<'a>(view: &'a View, list: &ListQuery) -> Option<Replicas
 
 /// The page on which a read quorum agrees, for which all replicas but one send only a digest. `None` if they differ, or
 /// if the shards have different replicas.
-async fn read_agreed_page(
-    cx: Cx,
-    view: &View,
-    list: &ListQuery,
-) -> Result<Option<Listing>, PeerError> {
-    let Some(replicas) = find_common_replicas(view, list) else { return Ok(None) };
+async fn read_agreed_page(cx: &Cx, list: &ListQuery) -> Result<Option<Listing>, PeerError> {
+    let Some(replicas) = find_common_replicas(cx.view(), list) else { return Ok(None) };
     let read = Read::List(list.clone());
     let need = replicas.read_quorum();
-    let plan = DigestPlan::new(view, &read, replicas, need);
+    let plan = DigestPlan::new(cx.view(), &read, replicas, need);
     if !plan.has_digests() {
         return Ok(None);
     }
     let ask = |node| plan.ask(cx, node);
-    let answers = hedged_read_of_sets(cx, view, (replicas, need), &[], ask, |_, _| ()).await?;
+    let answers = hedged_read_of_sets(cx, (replicas, need), &[], ask, |_, _| ()).await?;
     let mut answers: Vec<Answer> = answers.into_iter().map(|(_, answer)| answer).collect();
     let Some(agreed) = find_agreed(&answers) else { return Ok(None) };
     let page = check_answer(&read, answers.swap_remove(agreed))?.into_listing();
@@ -76,20 +72,14 @@ async fn read_agreed_page(
 ///
 /// # Errors
 /// [`PeerError`] if these are too few, or too few of them answer.
-pub async fn list_among(
-    cx: Cx,
-    view: &View,
-    list: ListQuery,
-    nodes: &[NodeId],
-) -> Result<Listing, PeerError> {
-    Box::pin(list_replicated(cx, view, list, Some(nodes))).await
+pub async fn list_among(cx: &Cx, list: ListQuery, nodes: &[NodeId]) -> Result<Listing, PeerError> {
+    Box::pin(list_replicated(cx, list, Some(nodes))).await
 }
 
 /// Builds the listing page by page. Merging shrinks the replicas' pages, because one replica may know of deletions that
 /// others have missed.
 async fn list_replicated(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     list: ListQuery,
     among: Option<&[NodeId]>,
 ) -> Result<Listing, PeerError> {
@@ -101,12 +91,12 @@ async fn list_replicated(
     let mut is_first = true;
     let mut tries_digests = among.is_none();
     loop {
-        let agreed = if tries_digests { read_agreed_page(cx, view, &query).await? } else { None };
+        let agreed = if tries_digests { read_agreed_page(cx, &query).await? } else { None };
         tries_digests = agreed.is_some();
         let merged = match agreed {
             Some(page) => pages::merge_pages(&query, vec![page], |_| 1),
             None => {
-                let mut reader = ShardReader::new(cx, view, &query, among, is_first)?;
+                let mut reader = ShardReader::new(cx, &query, among, is_first)?;
                 let answered = reader.read_pages().await?;
                 pages::merge_pages(&query, answered, |shard| reader.quorum_of(shard))
             }
@@ -121,7 +111,7 @@ async fn list_replicated(
             if candidates.is_empty() {
                 break;
             }
-            entries.extend(verify_prefixes(cx, view, &query, among, candidates).await?);
+            entries.extend(verify_prefixes(cx, &query, among, candidates).await?);
         }
         let more = entries.len() > limit;
         match merged.next {
@@ -139,8 +129,7 @@ async fn list_replicated(
 
 /// The entries that exist. If the replicas disagree on a prefix, it exists if it has a live key.
 async fn verify_prefixes(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     list: &ListQuery,
     among: Option<&[NodeId]>,
     lines: Vec<pages::MergedEntry>,
@@ -169,7 +158,7 @@ async fn verify_prefixes(
                 from: list.from.clone(),
                 ..*list
             };
-            let found = list_replicated(cx, view, under, among).await?;
+            let found = list_replicated(cx, under, among).await?;
             Ok::<_, PeerError>((!found.entries.is_empty()).then_some(line.entry))
         }));
     }
@@ -258,8 +247,7 @@ type PendingPage = Wait<Result<Answer, PeerError>>;
 
 /// Reads pages until every shard is covered.
 struct ShardReader<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     list: &'a ListQuery,
     shards: Vec<ShardProgress>,
     /// Whether nodes are asked only for their [`estimate_page_share`] of the page.
@@ -270,16 +258,16 @@ struct ShardReader<'a> {
 
 impl<'a> ShardReader<'a> {
     fn new(
-        cx: Cx,
-        view: &'a View,
+        cx: &'a Cx,
         list: &'a ListQuery,
         among: Option<&[NodeId]>,
         by_share: bool,
     ) -> Result<Self, PeerError> {
         let numbers = list.shards.iter();
-        let shards = numbers.map(|number| ShardProgress::new(view, *number, list.bucket, among));
+        let shards =
+            numbers.map(|number| ShardProgress::new(cx.view(), *number, list.bucket, among));
         let shards = shards.collect::<Result<_, _>>()?;
-        Ok(Self { cx, view, list, shards, by_share, pending: PendingCalls::new() })
+        Ok(Self { cx, list, shards, by_share, pending: PendingCalls::new() })
     }
 
     fn quorum_of(&self, number: u16) -> usize {
@@ -357,7 +345,7 @@ impl<'a> ShardReader<'a> {
         if !others || self.pending.is_empty() {
             return Some(self.pending.next().await);
         }
-        let delay = hedge_delay(self.view, self.pending.keys().map(|(node, _)| *node));
+        let delay = hedge_delay(self.cx.view(), self.pending.keys().map(|(node, _)| *node));
         let slow = self.cx.sleep(delay, Reason("asking another replica beside a slow one"));
         match either(self.pending.next(), slow).await {
             Either::Left(answer) => Some(answer),

@@ -77,14 +77,13 @@ pub fn size_load_window(view: &View, holders: &[NodeId], len: u32) -> usize {
 /// Loads a block of about `bytes` bytes. Asks another source in place of one that fails, and beside one that it would
 /// overtake. `None` once all have failed.
 pub async fn load_from_sources(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (block, bytes, lane): (Hash, u32, Lane),
     mut sources: Vec<NodeId>,
     mut on_failure: impl FnMut(NodeId, PeerError),
 ) -> Option<Payload> {
-    let holders = view.ring.replicas(Position::of_block(block)).nodes;
-    let cost = |node: &NodeId| assess_source(view, holders, *node);
+    let holders = cx.view().ring.replicas(Position::of_block(block)).nodes;
+    let cost = |node: &NodeId| assess_source(cx.view(), holders, *node);
     let is_job = lane == Lane::Background;
     let interval = if is_job { BACKGROUND_REVIEW_INTERVAL } else { REVIEW_INTERVAL };
     let mut pending = PendingCalls::new();
@@ -132,7 +131,8 @@ pub async fn load_from_sources(
 ///
 /// # Errors
 /// [`PeerError`] of the sources, once all have failed. A temporary error takes precedence over a permanent one.
-pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Payload, PeerError> {
+pub async fn load_block(cx: &Cx, hash: Hash, len: u32) -> Result<Payload, PeerError> {
+    let view = cx.view();
     let sources = view.ring.sources(Position::of_block(hash));
     let mut failure = None;
     let mut is_lost_here = false;
@@ -152,10 +152,10 @@ pub async fn load_block(cx: Cx, view: &View, hash: Hash, len: u32) -> Result<Pay
             on_failure(*node, PeerError::Unreachable);
         }
         let lane = if len as usize <= MEDIUM_MESSAGE_MAX { Lane::Short } else { Lane::Long };
-        load_from_sources(cx, view, (hash, len, lane), order, on_failure).await
+        load_from_sources(cx, (hash, len, lane), order, on_failure).await
     };
     if is_lost_here {
-        queue_block_repair(cx, view, hash).await;
+        queue_block_repair(cx, hash).await;
     }
     loaded.ok_or_else(|| failure.unwrap_or(PeerError::Unreachable))
 }

@@ -9,7 +9,7 @@ use super::{
     repair::{self, RepairConditions, RepairOutcome},
     restore::{check_intact, is_damaged_row_error, record_damage, restore_rows},
 };
-use crate::{effect::PeerError, task::Cx, view::View};
+use crate::{effect::PeerError, task::Cx};
 
 /// The maximum number of attempts when a later version arrives between the answers and their repair. Each attempt fails
 /// only if the key was written meanwhile. So this is reached only if it is written faster than replicas get the writes.
@@ -33,14 +33,9 @@ const ATTEMPTS_MAX: usize = 8;
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or too few accept a repair; [`PeerError::Busy`] if others write too fast.
-pub async fn read(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    read: Read,
-) -> Result<Answer, PeerError> {
-    let need = view.ring.replicas(position).read_quorum();
-    let answer = read_and_repair(cx, view, position, read, need, &[]).await?;
+pub async fn read(cx: &Cx, position: Position, read: Read) -> Result<Answer, PeerError> {
+    let need = cx.view().ring.replicas(position).read_quorum();
+    let answer = read_and_repair(cx, position, read, need, &[]).await?;
     Ok(answer.expect("no guards, so none is refused"))
 }
 
@@ -50,13 +45,12 @@ pub async fn read(
 /// # Errors
 /// As [`read`]'s.
 pub async fn read_from_write_quorum(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     read: Read,
 ) -> Result<Answer, PeerError> {
-    let need = view.ring.replicas(position).write_quorum();
-    let answer = read_and_repair(cx, view, position, read, need, &[]).await?;
+    let need = cx.view().ring.replicas(position).write_quorum();
+    let answer = read_and_repair(cx, position, read, need, &[]).await?;
     Ok(answer.expect("no guards, so none is refused"))
 }
 
@@ -66,33 +60,32 @@ pub async fn read_from_write_quorum(
 /// # Errors
 /// As [`read`]'s.
 pub fn read_guarded(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     read: Read,
     needs_write_quorum: bool,
     guards: &[Guard],
 ) -> impl Future<Output = Result<Option<Answer>, PeerError>> {
-    let replicas = view.ring.replicas(position);
+    let replicas = cx.view().ring.replicas(position);
     let need = if needs_write_quorum { replicas.write_quorum() } else { replicas.read_quorum() };
-    read_and_repair(cx, view, position, read, need, guards)
+    read_and_repair(cx, position, read, need, guards)
 }
 
 pub(super) async fn read_and_repair(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     read: Read,
     need: usize,
     guards: &[Guard],
 ) -> Result<Option<Answer>, PeerError> {
+    let view = cx.view();
     let replicas = view.ring.replicas(position);
     let sets =
         if repair::is_written_back(&read) { view.ring.write_sets(position) } else { Vec::new() };
     if let ([node], [] | [_]) = (replicas.nodes, &sets[..]) {
         let answer = cx.read(*node, read.clone()).await;
         if *node == view.node && answer.as_ref().is_err_and(is_damaged_row_error) {
-            Box::pin(record_damage(cx, view)).await;
+            Box::pin(record_damage(cx)).await;
         }
         return check_answer(&read, answer?).map(Some);
     }
@@ -101,7 +94,7 @@ pub(super) async fn read_and_repair(
     // The attempt with digests does not count: it fails whenever the replicas differ.
     for _ in 0..ATTEMPTS_MAX + usize::from(plan.has_digests()) {
         let collected = if old {
-            Some(Box::pin(repair::read_collected_counts(cx, view, position)).await)
+            Some(Box::pin(repair::read_collected_counts(cx, position)).await)
         } else {
             None
         };
@@ -114,9 +107,9 @@ pub(super) async fn read_and_repair(
             let call = |node| {
                 Box::pin(async move { check_intact(read, cx.read(node, read.clone()).await?) })
             };
-            Box::pin(hedged_read_of_sets(cx, view, asked, &sets, call, failed)).await?
+            Box::pin(hedged_read_of_sets(cx, asked, &sets, call, failed)).await?
         } else {
-            hedged_read_of_sets(cx, view, asked, &sets, |node| plan.ask(cx, node), failed).await?
+            hedged_read_of_sets(cx, asked, &sets, |node| plan.ask(cx, node), failed).await?
         };
         plan = DigestPlan::without_digests(&read);
         let (nodes, mut answers): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
@@ -134,11 +127,11 @@ pub(super) async fn read_and_repair(
         let merged = merge_replica_answers(&read, &answers)?;
         let responses = (&nodes[..], &answers[..]);
         let terms = RepairConditions { guards, collected: collected.as_ref() };
-        let repair = repair::repair_sharded(cx, view, position, &read, responses, &merged, terms);
+        let repair = repair::repair_sharded(cx, position, &read, responses, &merged, terms);
         match Box::pin(repair).await? {
             RepairOutcome::Done => {
                 if !damaged.is_empty() {
-                    Box::pin(restore_rows(cx, view, &damaged, (&read, &merged))).await;
+                    Box::pin(restore_rows(cx, &damaged, (&read, &merged))).await;
                 }
                 return Ok(Some(merged));
             }

@@ -65,15 +65,11 @@ impl CollectedCounts {
 
 /// Reads from the replicas of `position` how many tombstones they have collected, until a write quorum of each set has
 /// answered.
-pub(super) async fn read_collected_counts(
-    cx: Cx,
-    view: &View,
-    position: Position,
-) -> CollectedCounts {
-    let sets = view.ring.write_sets(position);
+pub(super) async fn read_collected_counts(cx: &Cx, position: Position) -> CollectedCounts {
+    let sets = cx.view().ring.write_sets(position);
     let read = Read::Get(vec![(Table::Meta, COLLECTED_COUNT_KEY.to_vec())]);
     let mut pending = PendingCalls::new();
-    for node in view.ring.holders(position) {
+    for node in cx.view().ring.holders(position) {
         pending.push(node, cx.read(node, read.clone()));
     }
     let mut responded = Vec::new();
@@ -93,8 +89,7 @@ pub(super) async fn read_collected_counts(
 /// go along, because a replica must not have only some of them. Rows of scans and listings are left to anti-entropy:
 /// their readers do not expect a page to be complete.
 pub(super) async fn repair_sharded(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     read: &Read,
     responses: (&[NodeId], &[Answer]),
@@ -103,9 +98,9 @@ pub(super) async fn repair_sharded(
 ) -> Result<RepairOutcome, PeerError> {
     let is_object = matches!(read, Read::Object { .. });
     let ops = if is_object {
-        plan_object_repair(cx, view, position, read, responses, merged, collected).await?
+        plan_object_repair(cx, position, read, responses, merged, collected).await?
     } else {
-        plan_upload_repair(cx, view, position, read, responses, merged, collected).await?
+        plan_upload_repair(cx, position, read, responses, merged, collected).await?
     };
     let ops = match ops {
         Ok(ops) if ops.is_empty() => return Ok(RepairOutcome::Done),
@@ -114,15 +109,15 @@ pub(super) async fn repair_sharded(
     };
     let guards = if is_object && !is_deleted(merged)? { guards } else { &[] };
     let batch = Batch { guards: guards.to_vec(), ..Batch::new(cx.now().wall, ops) };
-    let sets = view.ring.write_sets(position);
+    let sets = cx.view().ring.write_sets(position);
     let guarded = |node| match collected {
         Some(collected) => batch.clone().with_guard(collected.guard(node)),
         None => batch.clone(),
     };
     let call = |node| cx.commit(node, guarded(node));
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
     let written = if is_object {
-        write_back_objects(timer, view, &sets, &batch.ops, call).await
+        write_back_objects(timer, cx.view(), &sets, &batch.ops, call).await
     } else {
         write_to_sets(timer, &sets, &[], call).await.map(|outcome| match outcome {
             Outcome::Applied(_) => LatestWrite::Done,
@@ -150,14 +145,14 @@ fn is_deleted(answer: &Answer) -> Result<bool, PeerError> {
 
 /// The changes that repair an object row, or the outcome if there are none.
 async fn plan_object_repair(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     read: &Read,
     (nodes, answers): (&[NodeId], &[Answer]),
     merged: &Answer,
     collected: Option<&CollectedCounts>,
 ) -> Result<Result<Vec<Op>, RepairOutcome>, PeerError> {
+    let view = cx.view();
     let (Read::Object { key, .. }, Answer::Object(Some(found))) = (read, merged) else {
         return Ok(Err(RepairOutcome::Done));
     };
@@ -188,20 +183,20 @@ async fn plan_object_repair(
 
 /// The changes that repair rows of uploads, or the outcome if there are none.
 async fn plan_upload_repair(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     read: &Read,
     (nodes, answers): (&[NodeId], &[Answer]),
     merged: &Answer,
     collected: Option<&CollectedCounts>,
 ) -> Result<Result<Vec<Op>, RepairOutcome>, PeerError> {
-    let has_quorums = has_read_quorums(view, position, nodes);
+    let has_quorums = has_read_quorums(cx.view(), position, nodes);
     let rows = collect_differing_rows(read, (answers, has_quorums), merged, is_repairable);
     let is_old = |op: &Op| {
         let Op::Merge { key, .. } = op else { return false };
-        key::parse_key_and_id(key)
-            .is_some_and(|(_, upload)| may_be_collected(view, upload.stamp().wall(), cx.now().wall))
+        key::parse_key_and_id(key).is_some_and(|(_, upload)| {
+            may_be_collected(cx.view(), upload.stamp().wall(), cx.now().wall)
+        })
     };
     if collected.is_none() && rows.iter().any(is_old) {
         return Ok(Err(RepairOutcome::MaybeCollected));
@@ -221,8 +216,7 @@ pub(super) fn has_read_quorums(view: &View, position: Position, nodes: &[NodeId]
 
 /// Writes rows of the full-copy tables in which `answers` differ back to a write quorum.
 pub(super) async fn repair_full_copy(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     read: &Read,
     answers: &[Answer],
     merged: &Answer,
@@ -234,7 +228,7 @@ pub(super) async fn repair_full_copy(
         return Ok(());
     }
     let batch = Batch::new(cx.now().wall, ops);
-    match full_copy::write_full_copy_to_majority(cx, view, batch).await {
+    match full_copy::write_full_copy_to_majority(cx, batch).await {
         Ok(Outcome::Applied(_)) => Ok(()),
         Ok(Outcome::Refused { guard }) => panic!("guard {guard} of a batch without guards"),
         Err(error) => ignore_full_disk(error),
@@ -315,13 +309,13 @@ fn may_be_collected(view: &View, written: Timestamp, now: Timestamp) -> bool {
 }
 
 /// The node from which to read a row.
-struct RowSource {
-    cx: Cx,
+struct RowSource<'a> {
+    cx: &'a Cx,
     position: Position,
     node: NodeId,
 }
 
-impl RowSource {
+impl RowSource<'_> {
     /// The present object row, with its payload. It may be later than the row found before.
     async fn read_object(&self, row_key: &[u8]) -> Result<Option<ObjectReply>, PeerError> {
         let read = Read::Object { key: row_key.to_vec(), payload: true };
@@ -353,8 +347,7 @@ impl RowSource {
 /// # Errors
 /// [`PeerError`] if too few replicas answer, or a row does not decode.
 pub async fn build_object_ops(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     found: &ObjectReply,
@@ -362,7 +355,7 @@ pub async fn build_object_ops(
     let row: ObjectRow = table::decode(Table::Object, &found.row).map_err(PeerError::Store)?;
     let mut ops = Vec::new();
     if let Some(read) = build_parts_read(position, row_key, &row) {
-        ops = answer_to_ops(read.clone(), super::read(cx, view, position, read).await?);
+        ops = answer_to_ops(read.clone(), super::read(cx, position, read).await?);
     }
     ops.extend(object_ops(position, row_key, found, &row));
     Ok(ops)
@@ -415,7 +408,7 @@ fn mark_intent_done(position: Position, data: VersionId) -> Op {
 /// The changes for an object row on which replicas differ, with all rows that belong to it. None if no reader can see
 /// the difference.
 async fn plan_full_repair(
-    source: &RowSource,
+    source: &RowSource<'_>,
     view: &View,
     row_key: &[u8],
     (nodes, answers): (&[NodeId], &[Answer]),
@@ -452,7 +445,7 @@ async fn plan_full_repair(
 
 /// The answers of the replicas that were not asked before; `None` unless all of them answer.
 async fn read_other_replicas(
-    source: &RowSource,
+    source: &RowSource<'_>,
     view: &View,
     row_key: &[u8],
     asked: &[NodeId],
@@ -477,7 +470,7 @@ async fn read_other_replicas(
 
 /// If `op` completes an upload on other replicas: the changes for the resulting object, from a node that knows it.
 async fn plan_upload_completion(
-    cx: Cx,
+    cx: &Cx,
     position: Position,
     (nodes, answers): (&[NodeId], &[Answer]),
     op: &Op,

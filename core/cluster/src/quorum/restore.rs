@@ -9,7 +9,7 @@ use mews_store::{
     },
 };
 
-use crate::{effect::PeerError, task::Cx, view::View};
+use crate::{effect::PeerError, task::Cx};
 
 /// Whether a node has failed because of a damaged row.
 pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
@@ -18,9 +18,9 @@ pub(super) fn is_damaged_row_error(error: &PeerError) -> bool {
 
 /// Records that a row is damaged on this node, unless that is known. Damaged rows are rarely alone, so the repair of
 /// tables then verifies all.
-pub async fn record_damage(cx: Cx, view: &View) {
+pub async fn record_damage(cx: &Cx) {
     for batch in Batch::record_damage(cx.now().wall) {
-        if let Err(error) = cx.commit(view.node, batch).await {
+        if let Err(error) = cx.commit(cx.view().node, batch).await {
             return log::error!("cannot record a damaged row: {error}");
         }
     }
@@ -39,20 +39,15 @@ pub(super) fn check_intact(read: &Read, answer: Answer) -> Result<Answer, PeerEr
 
 /// Gives nodes with a damaged row the rows of a read quorum of the others. Sound rows merge as usual. Failures are
 /// ignored, because the next read and the repair of tables try again.
-pub(super) async fn restore_rows(
-    cx: Cx,
-    view: &View,
-    nodes: &[NodeId],
-    (read, merged): (&Read, &Answer),
-) {
+pub(super) async fn restore_rows(cx: &Cx, nodes: &[NodeId], (read, merged): (&Read, &Answer)) {
     let ops = build_restore_ops(read, merged);
-    if nodes.contains(&view.node) {
-        record_damage(cx, view).await;
+    if nodes.contains(&cx.view().node) {
+        record_damage(cx).await;
     }
     for node in nodes.iter().filter(|_| !ops.is_empty()) {
         log::warn!("repaired a damaged row of node {node} from other replicas");
         let commit = cx.commit(*node, Batch::new(cx.now().wall, ops.clone()));
-        if *node != view.node {
+        if *node != cx.view().node {
             commit.detach();
         } else if let Err(error) = commit.await {
             log::error!("cannot repair a damaged row: {error}");
@@ -61,10 +56,10 @@ pub(super) async fn restore_rows(
 }
 
 /// Restores rows of the own node from the others' answers, if it cannot answer itself because of a damaged row.
-pub async fn restore_local_rows(cx: Cx, view: &View, read: &Read, merged: &Answer) {
-    let answer = cx.read(view.node, read.clone()).await;
+pub async fn restore_local_rows(cx: &Cx, read: &Read, merged: &Answer) {
+    let answer = cx.read(cx.view().node, read.clone()).await;
     if answer.is_err_and(|error| is_damaged_row_error(&error)) {
-        restore_rows(cx, view, &[view.node], (read, merged)).await;
+        restore_rows(cx, &[cx.view().node], (read, merged)).await;
     }
 }
 

@@ -45,16 +45,19 @@ pub(super) fn is_large_block(view: &View, len: u32) -> bool {
 }
 
 /// A number that counts up with the blocks of an upload. Random ones would leave each line idle now and then.
-fn count_turn(cx: Cx, view: &View, hash: Hash) -> u64 {
+fn count_turn(cx: &Cx, hash: Hash) -> u64 {
     match cx.transferred().received {
         0 => u64::from(hash.0[31]),
-        received => u64::from(cx.request_id().0[0]) + received / u64::from(view.config.block_size),
+        received => {
+            u64::from(cx.request_id().0[0]) + received / u64::from(cx.view().config.block_size)
+        }
     }
 }
 
-/// A copy of `view` with the present rates of its lines, if these have changed. An upload may outlast the measurements
+/// The same task with the present rates of its lines, if these have changed. An upload may outlast the measurements
 /// that it began with, but must keep its layouts.
-pub async fn refresh_line_rates(cx: Cx, view: &View) -> Option<Box<View>> {
+pub async fn refresh_line_rates(cx: &Cx) -> Option<Cx> {
+    let view = cx.view();
     if view.peers.is_empty() {
         return None;
     }
@@ -71,11 +74,12 @@ pub async fn refresh_line_rates(cx: Cx, view: &View) -> Option<Box<View>> {
             copy.peers.insert(*node, Peer { slow_rates: now.slow_rates, ..*before });
         }
     }
-    refreshed
+    refreshed.map(|view| cx.with_view(*view))
 }
 
 /// The holders behind slow lines, with their rates, in the order in which a block goes to them.
-pub(super) fn list_slow_holders(cx: Cx, view: &View, block: &Payload) -> Vec<(NodeId, u64)> {
+pub(super) fn list_slow_holders(cx: &Cx, block: &Payload) -> Vec<(NodeId, u64)> {
+    let view = cx.view();
     let is_any_slow = view.peers.values().any(|peer| peer.slow_rates.outgoing.is_some());
     if !is_any_slow || !view.supports(Feature::FollowingCopies) {
         return Vec::new();
@@ -86,7 +90,7 @@ pub(super) fn list_slow_holders(cx: Cx, view: &View, block: &Payload) -> Vec<(No
     if is_large_block(view, block.len()) && !slow.is_empty() {
         // Similar lines take turns, so that their holders share the work of passing the blocks on.
         let best = slow.iter().map(|(_, rate)| *rate).fold(0, u64::max);
-        let first = count_turn(cx, view, block.hash()) % slow.len() as u64;
+        let first = count_turn(cx, block.hash()) % slow.len() as u64;
         slow.rotate_left(usize::try_from(first).unwrap_or(0));
         let keeps_up = |node| view.slow_rates(node).uplink >= Some(best / 3 * 2);
         slow.sort_by_key(|(node, rate)| (Reverse((*rate).min(best / 3)), !keeps_up(*node)));
@@ -102,7 +106,8 @@ pub struct UplinkFull;
 const UPLINK_BUSY: Reason = Reason("other uploads have the uplink");
 
 /// The turn for `len` bytes at `position`. `None` if its quorum needs no slow line.
-fn plan_turn(cx: Cx, view: &View, position: Position, len: usize) -> Option<UplinkTurn> {
+fn plan_turn(cx: &Cx, position: Position, len: usize) -> Option<UplinkTurn> {
+    let view = cx.view();
     view.peers.values().find_map(|peer| peer.slow_rates.outgoing)?;
     let holders = view.ring.holders(position).into_iter();
     let rate = holders.filter_map(|node| view.slow_rates(node).outgoing).max()?;
@@ -123,21 +128,21 @@ fn plan_turn(cx: Cx, view: &View, position: Position, len: usize) -> Option<Upli
 
 /// Waits until an upload that has not begun would soon get its turns. Its blocks are still unknown, so the `position` of
 /// its rows stands in for theirs.
-pub async fn wait_for_uplink(cx: Cx, view: &View, position: Position) {
-    let block_size = view.config.block_size;
+pub async fn wait_for_uplink(cx: &Cx, position: Position) {
+    let block_size = cx.view().config.block_size;
     if cx.count_unread().is_none_or(|unread| unread <= block_size.into()) {
         return;
     }
-    let mut refreshed: Option<Box<View>> = None;
+    let mut refreshed: Option<Cx> = None;
     loop {
-        let view = refreshed.as_deref().unwrap_or(view);
-        let Some(turn) = plan_turn(cx, view, position, block_size as usize) else { return };
+        let cx = refreshed.as_ref().unwrap_or(cx);
+        let Some(turn) = plan_turn(cx, position, block_size as usize) else { return };
         match cx.control(Command::AdmitUpload(turn)).await {
             Ok(Report::Admission(Admission::Now)) => return,
             Ok(Report::Admission(Admission::After(wait))) => cx.sleep(wait, UPLINK_BUSY).await,
             other => panic!("asked to admit an upload, the node answered {other:?}"),
         }
-        refreshed = refresh_line_rates(cx, view).await.or(refreshed);
+        refreshed = refresh_line_rates(cx).await.or(refreshed);
     }
 }
 
@@ -146,13 +151,11 @@ pub async fn wait_for_uplink(cx: Cx, view: &View, position: Position) {
 ///
 /// # Errors
 /// Only for the first block of a request.
-pub async fn take_uplink_turn(
-    cx: Cx,
-    view: &View,
-    block: &Payload,
-) -> Result<Option<UplinkTurn>, UplinkFull> {
-    let turn = plan_turn(cx, view, Position::of_block(block.hash()), block.stored_bytes().1.len());
-    let Some(turn) = turn.filter(|_| is_large_block(view, block.len())) else { return Ok(None) };
+pub async fn take_uplink_turn(cx: &Cx, block: &Payload) -> Result<Option<UplinkTurn>, UplinkFull> {
+    let turn = plan_turn(cx, Position::of_block(block.hash()), block.stored_bytes().1.len());
+    let Some(turn) = turn.filter(|_| is_large_block(cx.view(), block.len())) else {
+        return Ok(None);
+    };
     loop {
         match cx.control(Command::TakeTurn(turn)).await {
             Ok(Report::Admission(Admission::Now)) => return Ok(Some(turn)),
@@ -163,11 +166,11 @@ pub async fn take_uplink_turn(
     }
 }
 
-pub async fn end_uplink_turn(cx: Cx, turn: UplinkTurn) {
+pub async fn end_uplink_turn(cx: &Cx, turn: UplinkTurn) {
     cx.control(Command::EndTurn(turn)).await.expect("the end of a turn is never refused");
 }
 
-async fn record_step(cx: Cx, step: DeliveryStep) -> Vec<NodeId> {
+async fn record_step(cx: &Cx, step: DeliveryStep) -> Vec<NodeId> {
     match cx.control(Command::Deliver(step)).await {
         Ok(Report::Stalled(holders)) => holders,
         other => panic!("asked for stalled holders, the node answered {other:?}"),
@@ -176,7 +179,7 @@ async fn record_step(cx: Cx, step: DeliveryStep) -> Vec<NodeId> {
 
 /// A block on its way to a write quorum.
 struct BlockDelivery<'a> {
-    cx: Cx,
+    cx: &'a Cx,
     sets: Vec<Replicas<'a>>,
     block: Payload,
     then: Batch,
@@ -225,13 +228,13 @@ impl BlockDelivery<'_> {
 
 /// [`store_block`](super::store_block), where the holders in `spare` get the block only if the quorum needs them.
 pub(super) async fn store_on_quorum(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     timer: &mut WriteTimer<'_>,
     block: Payload,
     then: Batch,
     mut spare: Vec<NodeId>,
 ) -> Result<Outcome, PeerError> {
+    let view = cx.view();
     let avoided = record_step(cx, DeliveryStep::Begin).await;
     spare.sort_by_key(|node| avoided.contains(node));
     let hash = block.hash();

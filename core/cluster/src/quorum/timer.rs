@@ -18,14 +18,14 @@ use crate::{
     flow::{Either, either},
     rpc::{ACK_LIFETIME, BLOCK_STALL_TIMEOUT, RPC_TIMEOUT},
     task::{Cx, Reason},
-    view::{Replicas, View},
+    view::Replicas,
 };
 
 type CommitAnswer = Result<Outcome, PeerError>;
 
 /// The time limit of one write.
 pub(super) struct WriteTimer<'a> {
-    cx: Cx,
+    cx: &'a Cx,
     own: &'a NodeId,
     /// `None` for a single replica.
     deadline: Option<Instant>,
@@ -35,23 +35,23 @@ pub(super) struct WriteTimer<'a> {
 }
 
 impl<'a> WriteTimer<'a> {
-    pub(super) fn for_commit(cx: Cx, view: &'a View, sets: &[Replicas<'_>]) -> Self {
-        Self::start(cx, view, sets, ACK_LIFETIME)
+    pub(super) fn for_commit(cx: &'a Cx, sets: &[Replicas<'_>]) -> Self {
+        Self::start(cx, sets, ACK_LIFETIME)
     }
 
     /// The promises of conditional writes expire, so their limit is shorter.
-    pub(super) fn for_claim(cx: Cx, view: &'a View, sets: &[Replicas<'_>]) -> Self {
-        Self::start(cx, view, sets, RPC_TIMEOUT)
+    pub(super) fn for_claim(cx: &'a Cx, sets: &[Replicas<'_>]) -> Self {
+        Self::start(cx, sets, RPC_TIMEOUT)
     }
 
     /// Limits only the own node. The caller checks [`Self::has_expired_ack`] afterwards.
-    pub(super) fn for_block(cx: Cx, view: &'a View, sets: &[Replicas<'_>]) -> Self {
-        Self { is_block: true, ..Self::start(cx, view, sets, BLOCK_STALL_TIMEOUT) }
+    pub(super) fn for_block(cx: &'a Cx, sets: &[Replicas<'_>]) -> Self {
+        Self { is_block: true, ..Self::start(cx, sets, BLOCK_STALL_TIMEOUT) }
     }
 
-    fn start(cx: Cx, view: &'a View, sets: &[Replicas<'_>], limit: Duration) -> Self {
+    fn start(cx: &'a Cx, sets: &[Replicas<'_>], limit: Duration) -> Self {
         let deadline = (!is_single_node(sets)).then(|| cx.now().mono.after(limit));
-        Self { cx, own: &view.node, deadline, is_block: false, first_peer_ack_at: None }
+        Self { cx, own: &cx.view().node, deadline, is_block: false, first_peer_ack_at: None }
     }
 
     /// Whether another node may have lost its rows and recovered since its acknowledgement. That may have spent the other
@@ -88,7 +88,7 @@ impl<'a> WriteTimer<'a> {
 }
 
 async fn wait_until<K>(
-    cx: Cx,
+    cx: &Cx,
     pending: &mut PendingCalls<K, PendingCommit>,
     deadline: Instant,
 ) -> (K, CommitAnswer) {

@@ -38,13 +38,12 @@ fn count_shards_per_node(view: &View, bucket: BucketId, shards: &[u16]) -> BTree
 /// # Errors
 /// [`PeerError`] if no node answers.
 pub async fn read_usage(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     shards: &[u16],
 ) -> Result<BucketUsage, PeerError> {
-    let holders = count_shards_per_node(view, bucket, shards);
-    let asked = holders.iter().filter(|(node, _)| view.is_up(**node));
+    let holders = count_shards_per_node(cx.view(), bucket, shards);
+    let asked = holders.iter().filter(|(node, _)| cx.view().is_up(**node));
     let asked: Vec<_> =
         asked.map(|(node, held)| (*held, cx.read(*node, build_counter_read(bucket)))).collect();
     let mut counts = Vec::new();
@@ -63,18 +62,18 @@ pub async fn read_usage(
 /// # Errors
 /// As [`read_usage`]'s.
 pub async fn read_usage_nearby(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
     shards: &[u16],
 ) -> Result<BucketUsage, PeerError> {
+    let view = cx.view();
     let here = count_shards_per_node(view, bucket, shards).get(&view.node).copied();
     if here != Some(shards.len()) || view.recovering {
-        return read_usage(cx, view, bucket, shards).await;
+        return read_usage(cx, bucket, shards).await;
     }
     match cx.read(view.node, build_counter_read(bucket)).await {
         Err(PeerError::Store(error)) if super::full_copy::is_damage(&error) => {
-            read_usage(cx, view, bucket, shards).await
+            read_usage(cx, bucket, shards).await
         }
         answer => decode_counter(answer?),
     }

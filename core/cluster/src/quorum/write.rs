@@ -7,7 +7,7 @@ use super::{hedged::PendingCalls, prefer_temporary, timer::WriteTimer};
 use crate::{
     effect::PeerError,
     task::{Cx, Wait},
-    view::{Replicas, View, collect_distinct},
+    view::{Replicas, collect_distinct},
 };
 
 pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
@@ -21,14 +21,9 @@ pub(super) type PendingCommit = Wait<Result<Outcome, PeerError>>;
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer in time. Any of them may have applied the batch, or apply it later.
-pub async fn write(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    batch: Batch,
-) -> Result<Outcome, PeerError> {
-    let sets = view.ring.write_sets(position);
-    let timer = &mut WriteTimer::for_commit(cx, view, &sets);
+pub async fn write(cx: &Cx, position: Position, batch: Batch) -> Result<Outcome, PeerError> {
+    let sets = cx.view().ring.write_sets(position);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
     write_to_sets(timer, &sets, &[], |node| cx.commit(node, batch.clone())).await
 }
 

@@ -32,12 +32,12 @@ pub fn list_log_fields() -> Vec<(&'static str, String)> {
 
 impl Cx {
     /// Reads or changes the facts of the task's request. `access` must not use the `Cx`.
-    pub fn with_facts<T>(self, access: impl FnOnce(&mut RequestFacts) -> T) -> T {
+    pub fn with_facts<T>(&self, access: impl FnOnce(&mut RequestFacts) -> T) -> T {
         with_context(|a| access(&mut a.facts))
     }
 
     /// Names the sender in the history and in all further log lines.
-    pub fn set_actor(self, kind: ActorKind, id: &str, name: &str) {
+    pub fn set_actor(&self, kind: ActorKind, id: &str, name: &str) {
         self.with_facts(|facts| {
             facts.actor = kind;
             facts.actor_id = id.to_owned();
@@ -46,13 +46,13 @@ impl Cx {
     }
 
     /// See [`Effect::Record`].
-    pub fn record_action(self, action: Action<'_>) {
+    pub fn record_action(&self, action: Action<'_>) {
         let record = with_context(|a| Record::encode(a.now.wall, a.request, &a.facts, action));
         self.emit(Effect::Record(record));
     }
 
     /// Reports to the node that the request was slow. Returns where it has spent this time.
-    pub fn report_slowness(self, elapsed: Duration) -> String {
+    pub fn report_slowness(&self, elapsed: Duration) -> String {
         with_context(|a| {
             a.held_up_by = a.wait_times.find_main_cause(elapsed);
             a.wait_times.describe(elapsed)
@@ -60,7 +60,7 @@ impl Cx {
     }
 
     /// See [`LocalEffect::SearchHistory`].
-    pub fn search_history(self, filter: Filter) -> Wait<Result<SearchResult, String>> {
+    pub fn search_history(&self, filter: Filter) -> Wait<Result<SearchResult, String>> {
         self.issue(Effect::Local(LocalEffect::SearchHistory(Box::new(filter))))
     }
 }

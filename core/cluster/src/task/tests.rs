@@ -1,7 +1,11 @@
 //! A task's effects, timers and client.
 
+use mews_base::time::Stamp;
+use mews_store::{Answer, Read};
+
 use super::*;
 use crate::{
+    effect::{PeerEffect, PeerError, PulledChunk},
     flow::{Either, either},
     node::pace::Waits,
 };
@@ -9,16 +13,20 @@ use crate::{
 const NODE: NodeId = NodeId([1; 32]);
 
 fn start_task<F: Future<Output = ()> + Send + 'static>(flow: impl FnOnce(Cx) -> F) -> Task {
-    let mut task = Task::new("test", Seed::new([0; 32]), flow);
+    let mut task = Task::new("test", Seed::new([0; 32]), single_view(), flow);
     task.start(Now::default());
     task
+}
+
+fn single_view() -> Arc<View> {
+    Arc::new(View::single(NODE, 1, crate::view::Config::default()))
 }
 
 fn at_nanos(nanos: u64) -> Now {
     Now { mono: Instant(nanos), ..Now::default() }
 }
 
-fn read_nothing(cx: Cx) -> Wait<Result<Answer, PeerError>> {
+fn read_nothing(cx: &Cx) -> Wait<Result<Answer, PeerError>> {
     cx.read(NODE, Read::Get(Vec::new()))
 }
 
@@ -29,7 +37,7 @@ fn empty_completion() -> Completion {
 #[test]
 fn a_dropped_wait_cancels_its_effect_and_its_late_answer_is_ignored() {
     let mut task = start_task(|cx| async move {
-        match either(read_nothing(cx), cx.sleep(Duration::from_nanos(5), Reason("patience"))).await
+        match either(read_nothing(&cx), cx.sleep(Duration::from_nanos(5), Reason("patience"))).await
         {
             Either::Left(_) => panic!("nobody answered"),
             Either::Right(()) => cx.sleep(Duration::from_nanos(5), Reason("more")).await,
@@ -64,7 +72,7 @@ fn timeouts_that_come_too_early_do_nothing() {
 fn task_is_notified_of_a_client_disconnect() {
     let mut task = start_task(|cx| async move {
         assert!(matches!(
-            either(read_nothing(cx), cx.wait_for_disconnect()).await,
+            either(read_nothing(&cx), cx.wait_for_disconnect()).await,
             Either::Right(())
         ));
     });
@@ -85,7 +93,7 @@ fn panic_in_a_task_does_not_affect_the_next_on_its_thread() {
     let bad = std::panic::catch_unwind(|| start_task(|_| async { panic!("on purpose") }));
     assert!(bad.is_err());
     let mut good = start_task(|cx| async move {
-        assert!(read_nothing(cx).await.is_ok());
+        assert!(read_nothing(&cx).await.is_ok());
     });
     let (id, _) = good.poll_effect().expect("the read");
     good.handle_event(at_nanos(1), id, empty_completion());
@@ -115,12 +123,12 @@ fn tasks_may_move_between_threads() {
 /// Runs a task with reads of these durations, in the foreground or background. Returns its reports of waits.
 fn collect_wait_reports(serves: bool, reads: &[u64]) -> Vec<(u64, Waits)> {
     let count = reads.len();
-    let mut task = Task::new("test", Seed::new([0; 32]), |cx| async move {
+    let mut task = Task::new("test", Seed::new([0; 32]), single_view(), |cx| async move {
         if serves {
             cx.set_request(RequestId([1; 8]));
         }
         for _ in 0..count {
-            read_nothing(cx).await.expect("rows");
+            read_nothing(&cx).await.expect("rows");
         }
     });
     task = task.with_metrics(NODE, Arc::default());
@@ -166,7 +174,7 @@ fn request_task_reports_its_waits_every_second_and_at_its_end() {
 fn a_slow_request_blames_only_the_waits_that_held_it_up() {
     let needed = NodeId([2; 32]);
     let unneeded = NodeId([3; 32]);
-    let task = Task::new("test", Seed::new([0; 32]), |cx| async move {
+    let task = Task::new("test", Seed::new([0; 32]), single_view(), |cx| async move {
         cx.pull_chunk(1, 1).await.expect("a chunk");
         let [own, second, third] =
             [NODE, needed, unneeded].map(|at| cx.read(at, Read::Get(Vec::new())));

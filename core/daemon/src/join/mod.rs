@@ -12,6 +12,7 @@ use mews_cluster::{
     rpc::AdminCall,
     task::{Cx, Reason, Task},
     trust::JoinToken,
+    view::View,
 };
 use mews_wire::WireError;
 
@@ -82,12 +83,13 @@ pub type RoleSlot = Arc<OnceLock<Result<String, String>>>;
 
 /// A task that asks the inviting node for the role of this one.
 pub fn create_role_task(
-    me: NodeId,
+    view: Arc<View>,
     inviter: NodeId,
     options: &JoinOptions,
     seed: Seed,
 ) -> (Task, RoleSlot) {
-    let body = serde_json::json!({ "id": me.to_string(), "zone": options.zone, "capacity": options.capacity });
+    let id = view.node.to_string();
+    let body = serde_json::json!({ "id": id, "zone": options.zone, "capacity": options.capacity });
     let call = AdminCall {
         call: "AssignJoinedNode".to_owned(),
         parameters: body.to_string(),
@@ -95,8 +97,8 @@ pub fn create_role_task(
     };
     let slot = RoleSlot::default();
     let result = Arc::clone(&slot);
-    let task = Task::new("join", seed, |cx| async move {
-        let text = match request_role(cx, inviter, call).await {
+    let task = Task::new("join", seed, view, |cx| async move {
+        let text = match request_role(&cx, inviter, call).await {
             Ok(lines) => Ok(format!("This node has joined the cluster.\n{}\n\n", lines.join("\n"))),
             Err(reason) => Err(format!(
                 "the inviting node has not confirmed a role for this one: {reason}. Run the same \
@@ -108,7 +110,7 @@ pub fn create_role_task(
     (task, result)
 }
 
-async fn request_role(cx: Cx, inviter: NodeId, call: AdminCall) -> Result<Vec<String>, String> {
+async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<Vec<String>, String> {
     let deadline = cx.now().mono.after(STEP_TIMEOUT);
     loop {
         match cx.call_admin(inviter, call.clone()).await {

@@ -2,7 +2,7 @@
 //! bucket, a majority of the nodes decides which bucket gets a global alias.
 
 use mews_base::{id::BucketId, time::Stamp};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Batch, Guard, Op, Outcome, Refusable, Table,
     table::{
@@ -64,14 +64,14 @@ fn check_alias_limit<'a>(names: impl Iterator<Item = &'a str>, new: &str) -> Res
 }
 
 /// The caller has validated the name.
-pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
-    let row = &get(cx, view, id).await?;
+pub async fn add_global(cx: &Cx, id: BucketId, name: &str) -> Result<(), Error> {
+    let row = &get(cx, id).await?;
     let now = cx.now().wall;
     let taken = || Err(Error::NameTaken(name.to_owned()));
     check_alias_limit(row.global_aliases(), name)?;
     let gone = || Err(Error::NoSuchBucket(id.to_string()));
-    if quorum::has_single_full_copy(view) {
-        let alias = read_alias(cx, view, name).await?.unwrap_or_default();
+    if quorum::has_single_full_copy(cx.view()) {
+        let alias = read_alias(cx, name).await?.unwrap_or_default();
         match alias.value {
             Some(other) if other == id => return Ok(()),
             Some(_) => return taken(),
@@ -85,17 +85,14 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
         ];
         let batch =
             Batch { guards: guards.to_vec(), ..Batch::new(now, build_alias_ops(id, name, &rows)) };
-        return match quorum::write_full_copy_to_majority(cx, view, batch)
-            .await?
-            .find_refusal(&guards)?
-        {
+        return match quorum::write_full_copy_to_majority(cx, batch).await?.find_refusal(&guards)? {
             None => Ok(()),
             Some(Guard::Live { .. }) => gone(),
             Some(_) => taken(),
         };
     }
     let propose = || {
-        quorum::change_alias(cx, view, name, |current| {
+        quorum::change_alias(cx, name, |current| {
             let at = Stamp::later_than(now, latest_stamp(row, name, current.bucket.at));
             let free = current.bucket.value.is_none();
             free.then(|| build_change(id, row, name, at, true))
@@ -103,18 +100,18 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
     };
     let mut decided = propose().await?;
     if let Some(other) = decided.bucket.value.filter(|other| *other != id)
-        && is_deleted(cx, view, other).await?
+        && is_deleted(cx, other).await?
     {
         // The other bucket got this alias during its deletion.
-        quorum::release_alias(cx, view, name, other).await?;
+        quorum::release_alias(cx, name, other).await?;
         decided = propose().await?;
     }
     if decided.bucket.value != Some(id) {
         return taken();
     }
     // A concurrent deletion does not know the new alias, and would not release it.
-    if is_deleted(cx, view, id).await? {
-        quorum::release_alias(cx, view, name, id).await?;
+    if is_deleted(cx, id).await? {
+        quorum::release_alias(cx, name, id).await?;
         return gone();
     }
     Ok(())
@@ -122,33 +119,25 @@ pub async fn add_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result
 
 /// The bucket with this local alias, unless it is deleted.
 pub async fn resolve_local(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: &AccessKeyRow,
     name: &str,
 ) -> Result<Option<BucketId>, PeerError> {
-    let buckets =
-        get_existing(cx, view, key.resolve_local_alias(name).into_iter().collect()).await?;
+    let buckets = get_existing(cx, key.resolve_local_alias(name).into_iter().collect()).await?;
     Ok(buckets.into_keys().next())
 }
 
 /// The caller has validated the name.
-pub async fn add_local(
-    cx: Cx,
-    view: &View,
-    id: BucketId,
-    key_id: &str,
-    name: &str,
-) -> Result<(), Error> {
-    get(cx, view, id).await?;
-    let key = key::get(cx, view, key_id).await?;
+pub async fn add_local(cx: &Cx, id: BucketId, key_id: &str, name: &str) -> Result<(), Error> {
+    get(cx, id).await?;
+    let key = key::get(cx, key_id).await?;
     let now = cx.now().wall;
     let taken = || Err(Error::NameTaken(name.to_owned()));
-    if resolve_local(cx, view, &key, name).await?.is_some_and(|other| other != id) {
+    if resolve_local(cx, &key, name).await?.is_some_and(|other| other != id) {
         return taken();
     }
     check_alias_limit(key.local_aliases(id), name)?;
-    key::check_bucket_limit(cx, view, &key, Some(id)).await?;
+    key::check_bucket_limit(cx, &key, Some(id)).await?;
     let before = key.resolve_local_alias(name);
     let change = |key: &mut AccessKeyRow| match key.resolve_local_alias(name) {
         Some(other) if other != id && Some(other) != before => taken(),
@@ -157,18 +146,12 @@ pub async fn add_local(
             Ok(())
         }
     };
-    key::edit_row(cx, view, key_id, change).await.map(drop)
+    key::edit_row(cx, key_id, change).await.map(drop)
 }
 
-pub async fn remove_local(
-    cx: Cx,
-    view: &View,
-    id: BucketId,
-    key_id: &str,
-    name: &str,
-) -> Result<(), Error> {
-    check_not_last_alias(cx, view, id).await?;
-    if key::get(cx, view, key_id).await?.resolve_local_alias(name) != Some(id) {
+pub async fn remove_local(cx: &Cx, id: BucketId, key_id: &str, name: &str) -> Result<(), Error> {
+    check_not_last_alias(cx, id).await?;
+    if key::get(cx, key_id).await?.resolve_local_alias(name) != Some(id) {
         return Err(Error::NoSuchAlias(name.to_owned()));
     }
     let now = cx.now().wall;
@@ -177,43 +160,40 @@ pub async fn remove_local(
         alias.into_iter().for_each(|alias| alias.set(None, now));
         Ok(())
     };
-    key::edit_row(cx, view, key_id, change).await.map(drop)
+    key::edit_row(cx, key_id, change).await.map(drop)
 }
 
 /// Returns the bucket's row. Fails unless the bucket has several aliases, global or local.
-async fn check_not_last_alias(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> {
-    let row = get(cx, view, id).await?;
-    let keys = key::list_all(cx, view).await?;
+async fn check_not_last_alias(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
+    let row = get(cx, id).await?;
+    let keys = key::list_all(cx).await?;
     let local: usize = keys.values().map(|key| key.local_aliases(id).count()).sum();
     if row.global_aliases().count() + local > 1 { Ok(row) } else { Err(Error::LastAlias) }
 }
 
 /// On return, no reachable node resolves the alias any more.
-pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Result<(), Error> {
-    let row = &check_not_last_alias(cx, view, id).await?;
+pub async fn remove_global(cx: &Cx, id: BucketId, name: &str) -> Result<(), Error> {
+    let row = &check_not_last_alias(cx, id).await?;
     let other = || Err(Error::NoSuchAlias(name.to_owned()));
     let now = cx.now().wall;
     let key = name.as_bytes().to_vec();
-    let value =
-        quorum::get_confirmed(cx, view, vec![(Table::Alias, key.clone())]).await?.pop().flatten();
+    let value = quorum::get_confirmed(cx, vec![(Table::Alias, key.clone())]).await?.pop().flatten();
     let Some(value) = value else { return other() };
     let alias: AliasRow = table::decode(Table::Alias, &value)?;
     if alias.bucket.value != Some(id) {
         return other();
     }
-    if quorum::has_single_full_copy(view) {
+    if quorum::has_single_full_copy(cx.view()) {
         let at = Stamp::later_than(now, latest_stamp(row, name, alias.bucket.at));
         let rows = build_rows(id, row, name, at, false);
         let batch = Batch::new(now, build_alias_ops(id, name, &rows));
         let unchanged = Guard::Unchanged { table: Table::Alias, key, value };
-        return match quorum::write_full_copy_to_majority(cx, view, batch.with_guard(unchanged))
-            .await?
-        {
+        return match quorum::write_full_copy_to_majority(cx, batch.with_guard(unchanged)).await? {
             Outcome::Applied(_) => Ok(()),
             Outcome::Refused { .. } => other(),
         };
     }
-    let decided = quorum::change_alias(cx, view, name, |current| {
+    let decided = quorum::change_alias(cx, name, |current| {
         let at = Stamp::later_than(now, latest_stamp(row, name, current.bucket.at));
         let is_ours = current.bucket.value == Some(id);
         is_ours.then(|| build_change(id, row, name, at, false))
@@ -222,7 +202,7 @@ pub async fn remove_global(cx: Cx, view: &View, id: BucketId, name: &str) -> Res
     if decided.bucket.value.is_none() {
         let row = build_rows(id, row, name, decided.bucket.at, false).1;
         let batch = Batch::new(now, build_alias_ops(id, name, &(decided, row)));
-        quorum::write_full_copy_everywhere(cx, view, batch).await?;
+        quorum::write_full_copy_everywhere(cx, batch).await?;
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use mews_base::{
     id::BucketId,
     time::{Stamp, Timestamp},
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Batch, Guard, Op, Outcome, Table,
     table::{
@@ -61,41 +61,38 @@ pub struct NewOwner<'a> {
 }
 
 /// Creates a bucket: in one commit on a single node, otherwise by a majority's consensus on its name.
-pub async fn create_bucket(
-    cx: Cx,
-    view: &View,
-    spec: NewBucket<'_>,
-) -> Result<CreateOutcome, PeerError> {
-    match (try_create(cx, view, spec).await?, spec.name) {
+pub async fn create_bucket(cx: &Cx, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerError> {
+    match (try_create(cx, spec).await?, spec.name) {
         (CreateOutcome::NameTaken(Some(other)), Some(name))
-            if is_deleted(cx, view, other).await? || is_lost(cx, view, other).await? =>
+            if is_deleted(cx, other).await? || is_lost(cx, other).await? =>
         {
             // The other bucket got this alias during its deletion, or a salvage has kept only the alias.
-            quorum::release_alias(cx, view, name, other).await?;
-            try_create(cx, view, spec).await
+            quorum::release_alias(cx, name, other).await?;
+            try_create(cx, spec).await
         }
         (created, _) => Ok(created),
     }
 }
 
 /// False for a bucket without a row.
-pub(super) async fn is_deleted(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
-    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+pub(super) async fn is_deleted(cx: &Cx, id: BucketId) -> Result<bool, PeerError> {
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
     Ok(row.is_some_and(|row| row.deleted))
 }
 
 /// A single node writes a bucket together with its alias, so only damage leaves the alias alone.
-async fn is_lost(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
-    if !quorum::has_single_full_copy(view) {
+async fn is_lost(cx: &Cx, id: BucketId) -> Result<bool, PeerError> {
+    if !quorum::has_single_full_copy(cx.view()) {
         return Ok(false);
     }
-    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
     Ok(row.is_none())
 }
 
-async fn try_create(cx: Cx, view: &View, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerError> {
+async fn try_create(cx: &Cx, spec: NewBucket<'_>) -> Result<CreateOutcome, PeerError> {
+    let view = cx.view();
     let alias = match spec.name {
-        Some(name) if quorum::has_single_full_copy(view) => read_alias(cx, view, name).await?,
+        Some(name) if quorum::has_single_full_copy(view) => read_alias(cx, name).await?,
         Some(_) | None => None,
     };
     if let Some(Lww { value: Some(bucket), .. }) = alias {
@@ -114,12 +111,12 @@ async fn try_create(cx: Cx, view: &View, spec: NewBucket<'_>) -> Result<CreateOu
     let Some(name) = spec.name else {
         // Without a global alias, no creation can conflict, so no consensus is needed.
         let ops = merges(creation.bucket_and_key_rows(Stamp(0))).collect();
-        quorum::write_full_copy_to_majority(cx, view, Batch::new(creation.created, ops)).await?;
+        quorum::write_full_copy_to_majority(cx, Batch::new(creation.created, ops)).await?;
         return Ok(CreateOutcome::New(creation.id));
     };
     if !quorum::has_single_full_copy(view) {
         // Even if the name is taken: this finishes an interrupted creation of its bucket.
-        return creation.create_by_consensus(cx, view, name).await;
+        return creation.create_by_consensus(cx, name).await;
     }
     // Must be later than an earlier removal of the alias.
     let at = Stamp::later_than(creation.created, alias.map_or(Stamp(0), |alias| alias.at));
@@ -128,14 +125,13 @@ async fn try_create(cx: Cx, view: &View, spec: NewBucket<'_>) -> Result<CreateOu
     let absent = Guard::Absent { table: Table::Alias, key: name.as_bytes().to_vec() };
     match quorum::write_full_copy_to_majority(
         cx,
-        view,
         Batch::new(creation.created, ops).with_guard(absent),
     )
     .await?
     {
         Outcome::Applied(_) => Ok(CreateOutcome::New(creation.id)),
         Outcome::Refused { .. } => {
-            let alias = read_alias(cx, view, name).await?;
+            let alias = read_alias(cx, name).await?;
             Ok(CreateOutcome::NameTaken(alias.and_then(|alias| alias.value)))
         }
     }
@@ -207,13 +203,8 @@ impl BucketCreation<'_> {
     }
 
     /// Creates the bucket if a majority of the nodes agrees that the name is free.
-    async fn create_by_consensus(
-        &self,
-        cx: Cx,
-        view: &View,
-        name: &str,
-    ) -> Result<CreateOutcome, PeerError> {
-        let decided = quorum::change_alias(cx, view, name, |current| {
+    async fn create_by_consensus(&self, cx: &Cx, name: &str) -> Result<CreateOutcome, PeerError> {
+        let decided = quorum::change_alias(cx, name, |current| {
             if current.bucket.value.is_some() {
                 return None;
             }
@@ -231,13 +222,9 @@ impl BucketCreation<'_> {
 }
 
 /// Reads a global alias from this node's copy.
-pub async fn read_alias(
-    cx: Cx,
-    view: &View,
-    name: &str,
-) -> Result<Option<Lww<Option<BucketId>>>, PeerError> {
+pub async fn read_alias(cx: &Cx, name: &str) -> Result<Option<Lww<Option<BucketId>>>, PeerError> {
     let keys = vec![(Table::Alias, name.as_bytes().to_vec())];
-    let Some(value) = quorum::get_local(cx, view, keys).await?.pop().flatten() else {
+    let Some(value) = quorum::get_local(cx, keys).await?.pop().flatten() else {
         return Ok(None);
     };
     let row: AliasRow = table::decode(Table::Alias, &value).map_err(PeerError::Store)?;

@@ -6,7 +6,7 @@ use mews_base::{
     id::{BucketId, NodeId},
     time::{Stamp, Timestamp},
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Batch, Guard, ListQuery, ListStart, Op, Refusable, Table,
     table::{
@@ -39,20 +39,19 @@ pub enum DeleteOutcome {
 }
 
 /// Deletes a bucket, if it has no objects.
-pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOutcome, PeerError> {
-    let view = &view.for_deletion();
-    if Box::pin(has_held_objects(cx, view, id)).await? {
+pub async fn delete_bucket(cx: &Cx, id: BucketId) -> Result<DeleteOutcome, PeerError> {
+    let cx = &cx.for_deletion();
+    if Box::pin(has_held_objects(cx, id)).await? {
         return Ok(DeleteOutcome::HasHeldObjects);
     }
-    if !quorum::has_single_full_copy(view) {
-        return Box::pin(delete_replicated(cx, view, id)).await;
+    if !quorum::has_single_full_copy(cx.view()) {
+        return Box::pin(delete_replicated(cx, id)).await;
     }
     for _ in 0..ATTEMPTS_MAX {
         let now = cx.now().wall;
         let table = Table::Bucket;
         let key = id.0.to_vec();
-        let Some(value) = quorum::get_local(cx, view, vec![(table, key.clone())]).await?.remove(0)
-        else {
+        let Some(value) = quorum::get_local(cx, vec![(table, key.clone())]).await?.remove(0) else {
             return Ok(DeleteOutcome::NotFound);
         };
         let row: BucketRow = table::decode(table, &value).map_err(PeerError::Store)?;
@@ -62,7 +61,7 @@ pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOu
         let guards = [Guard::Unchanged { table, key, value }, Guard::Empty { bucket: id }];
         let batch =
             Batch { guards: guards.to_vec(), ..Batch::new(now, deletion_ops(id, &row, now)) };
-        match quorum::write_full_copy_to_majority(cx, view, batch).await?.find_refusal(&guards)? {
+        match quorum::write_full_copy_to_majority(cx, batch).await?.find_refusal(&guards)? {
             None => return Ok(DeleteOutcome::Done),
             Some(Guard::Empty { .. }) => return Ok(DeleteOutcome::NotEmpty),
             Some(_changed) => {}
@@ -71,16 +70,15 @@ pub async fn delete_bucket(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOu
     Ok(DeleteOutcome::Contended)
 }
 
-async fn has_held_objects(cx: Cx, view: &View, id: BucketId) -> Result<bool, PeerError> {
+async fn has_held_objects(cx: &Cx, id: BucketId) -> Result<bool, PeerError> {
     let has_rows = |node, prefix: &[u8]| {
-        Pager::new(cx, view, ScanSource::Node(node), Table::Meta, key::held_range(prefix))
-            .has_rows()
+        Pager::new(cx, ScanSource::Node(node), Table::Meta, key::held_range(prefix)).has_rows()
     };
-    for node in view.list_keepers() {
+    for node in cx.view().list_keepers() {
         if !has_rows(node, &[]).await? {
             continue;
         }
-        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
         for shard in row.iter().flat_map(BucketRow::all_shards) {
             if has_rows(node, &key::shard_prefix(id, shard)).await? {
                 return Ok(true);
@@ -93,34 +91,35 @@ async fn has_held_objects(cx: Cx, view: &View, id: BucketId) -> Result<bool, Pee
 /// No node counts all objects and versions of a bucket, so listings check that it is empty: one before sealing, so that
 /// a bucket with objects is never sealed, and one after. Consensus on one alias then deletes the bucket. Its other
 /// aliases are released last, so it keeps them all if a writer cancels the deletion.
-async fn delete_replicated(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOutcome, PeerError> {
+async fn delete_replicated(cx: &Cx, id: BucketId) -> Result<DeleteOutcome, PeerError> {
     for _ in 0..ATTEMPTS_MAX {
         let read_at = cx.now().mono;
-        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
         let Some(row) = row.filter(|row| !row.deleted) else { return Ok(DeleteOutcome::NotFound) };
-        if has_objects(cx, view, id, &row, None).await? {
+        if has_objects(cx, id, &row, None).await? {
             return Ok(DeleteOutcome::NotEmpty);
         }
-        let Some((name, alias_stamp)) = choose_ballot_alias(cx, view, id, &row).await? else {
+        let Some((name, alias_stamp)) = choose_ballot_alias(cx, id, &row).await? else {
             continue;
         };
-        let nodes = seal::seal_bucket(cx, view, id, &row, &name, alias_stamp).await?;
-        if has_objects(cx, view, id, &row, Some(&nodes)).await? {
+        let nodes = seal::seal_bucket(cx, id, &row, &name, alias_stamp).await?;
+        if has_objects(cx, id, &row, Some(&nodes)).await? {
             // If this fails, the next writer lifts the seal.
-            drop(seal::lift_seal(cx, view, id, &[]).await);
+            drop(seal::lift_seal(cx, id, &[]).await);
             return Ok(DeleteOutcome::NotEmpty);
         }
-        if row.reshard.is_none() && index::may_reshard_have_begun(view, read_at, cx.now().mono) {
+        if row.reshard.is_none() && index::may_reshard_have_begun(cx.view(), read_at, cx.now().mono)
+        {
             // Objects may be in shards that have no seal.
-            let now: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+            let now: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
             if now.is_some_and(|row| row.reshard.is_some()) {
                 continue;
             }
         }
-        if delete_by_consensus(cx, view, id, &name, &row, alias_stamp).await? {
+        if delete_by_consensus(cx, id, &name, &row, alias_stamp).await? {
             let others = row.aliases.iter().filter(|(other, used)| **other != name && used.value);
             for (other, _) in others {
-                if let Err(error) = quorum::release_alias(cx, view, other, id).await {
+                if let Err(error) = quorum::release_alias(cx, other, id).await {
                     // The next user of the alias finds the bucket deleted, and releases it.
                     log::info!("cannot remove the alias {other} of a deleted bucket: {error}");
                 }
@@ -135,15 +134,14 @@ async fn delete_replicated(cx: Cx, view: &View, id: BucketId) -> Result<DeleteOu
 /// The alias whose ballot decides the deletion, with its stamp. A bucket without a global alias gets a hidden one.
 /// `None` if another request is changing that alias.
 async fn choose_ballot_alias(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     row: &BucketRow,
 ) -> Result<Option<(String, Stamp)>, PeerError> {
     let used = row.aliases.iter().filter(|(_, used)| used.value);
     let names: Vec<String> = used.map(|(name, _)| name.clone()).collect();
     let keys = names.iter().map(|name| (Table::Alias, name.as_bytes().to_vec())).collect();
-    for (name, value) in names.into_iter().zip(quorum::get_confirmed(cx, view, keys).await?) {
+    for (name, value) in names.into_iter().zip(quorum::get_confirmed(cx, keys).await?) {
         let Some(value) = value else { continue };
         let alias: AliasRow = table::decode(Table::Alias, &value).map_err(PeerError::Store)?;
         if alias.bucket.value == Some(id) {
@@ -152,7 +150,7 @@ async fn choose_ballot_alias(
     }
     let name = internal_alias(id);
     let now = cx.now().wall;
-    let decided = quorum::change_alias(cx, view, &name, |current| {
+    let decided = quorum::change_alias(cx, &name, |current| {
         let at = Stamp::later_than(now, current.bucket.at);
         (current.bucket.value != Some(id)).then(|| build_change(id, row, &name, at, true))
     })
@@ -163,8 +161,7 @@ async fn choose_ballot_alias(
 /// Whether the bucket has objects or versions, according to read quorums or to the nodes `among`. Rows that moved keys
 /// have left in their old shards do not count.
 async fn has_objects(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     row: &BucketRow,
     among: Option<&[NodeId]>,
@@ -185,8 +182,8 @@ async fn has_objects(
     lists.extend(row.reshard.as_ref().map(|new| list(new.new_shards(), &both, ListStart::Start)));
     for list in lists {
         let listing = match among {
-            Some(nodes) => quorum::list_among(cx, view, list, nodes).await?,
-            None => quorum::list_bucket(cx, view, list).await?,
+            Some(nodes) => quorum::list_among(cx, list, nodes).await?,
+            None => quorum::list_bucket(cx, list).await?,
         };
         if !listing.entries.is_empty() {
             return Ok(true);
@@ -197,15 +194,14 @@ async fn has_objects(
 
 /// Deletes the bucket with its alias, unless the alias has a newer stamp. Returns whether the bucket is deleted.
 async fn delete_by_consensus(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     name: &str,
     row: &BucketRow,
     alias_stamp: Stamp,
 ) -> Result<bool, PeerError> {
     let now = cx.now().wall;
-    let decided = quorum::change_alias(cx, view, name, |current| {
+    let decided = quorum::change_alias(cx, name, |current| {
         if current.bucket != (Lww { at: alias_stamp, value: Some(id) }) {
             return None;
         }

@@ -63,10 +63,10 @@ impl ResolvedBucket {
     }
 
     /// Whether keys may leave the shards in which this request finds them.
-    pub fn may_move(&self, cx: Cx, view: &View) -> bool {
+    pub fn may_move(&self, cx: &Cx) -> bool {
         match &self.row.reshard {
             Some(_) => self.row.active_reshard().is_some(),
-            None => index::may_reshard_have_begun(view, self.read_at, cx.now().mono),
+            None => index::may_reshard_have_begun(cx.view(), self.read_at, cx.now().mono),
         }
     }
 
@@ -128,31 +128,28 @@ pub enum RowSource {
 impl RowSource {
     pub async fn get(
         self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         table: Table,
         key: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, PeerError> {
-        Ok(self.get_all(cx, view, vec![(table, key)]).await?.into_iter().next().flatten())
+        Ok(self.get_all(cx, vec![(table, key)]).await?.into_iter().next().flatten())
     }
 
     pub(crate) async fn get_all(
         self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         keys: Vec<(Table, Vec<u8>)>,
     ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
         match self {
-            Self::Local => quorum::get_local(cx, view, keys).await,
-            Self::Quorum => quorum::get_confirmed(cx, view, keys).await,
+            Self::Local => quorum::get_local(cx, keys).await,
+            Self::Quorum => quorum::get_confirmed(cx, keys).await,
         }
     }
 }
 
 /// Reads a bucket, with the permissions of `key`; `None` if it is deleted.
 async fn read_bucket(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: Option<&AccessKeyRow>,
     name: &str,
     id: BucketId,
@@ -162,7 +159,7 @@ async fn read_bucket(
         static BUCKETS: RowCache<BucketRow> = const { RefCell::new(RecentCache::new()) };
     }
     let read_at = cx.now().mono;
-    let Some(value) = source.get(cx, view, Table::Bucket, id.0.to_vec()).await? else {
+    let Some(value) = source.get(cx, Table::Bucket, id.0.to_vec()).await? else {
         return Ok(None);
     };
     let row = decode_cached(&BUCKETS, Table::Bucket, &value)?;
@@ -185,82 +182,74 @@ async fn read_bucket(
 
 /// Resolves a bucket name for a key: first its local alias, then the global alias. `alias` is the row of the latter.
 pub async fn resolve_alias(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: Option<&AccessKeyRow>,
     name: &str,
     alias: Option<&[u8]>,
     source: RowSource,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     if let Some(id) = key.and_then(|key| key.resolve_local_alias(name)) {
-        let found = read_bucket(cx, view, key, name, id, source).await?;
+        let found = read_bucket(cx, key, name, id, source).await?;
         if found.is_some() {
             return Ok(found);
         }
     }
     match decode_alias(alias)? {
-        Some(id) if !is_internal_alias(name) => read_bucket(cx, view, key, name, id, source).await,
+        Some(id) if !is_internal_alias(name) => read_bucket(cx, key, name, id, source).await,
         Some(_) | None => Ok(None),
     }
 }
 
 /// Finds a website by the global alias of its bucket. Asks other nodes unless this node's copy passes `is_usable`.
 pub(crate) async fn find_website(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     name: &str,
     is_usable: impl Fn(&ResolvedBucket) -> bool,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     let is_website = |bucket: &ResolvedBucket| has_open_website(&bucket.row);
     let is_usable = |bucket: &ResolvedBucket| is_website(bucket) && is_usable(bucket);
-    let found = find_or_confirm(cx, view, None, name, is_usable).await?;
+    let found = find_or_confirm(cx, None, name, is_usable).await?;
     Ok(found.filter(is_website))
 }
 
 /// Finds a bucket with public objects or a website by its global alias.
 pub(crate) async fn find_public_bucket(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     name: &str,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
     let is_public = |bucket: &ResolvedBucket| {
-        PublicAccess::of(&bucket.row, &view.config).is_public() || has_open_website(&bucket.row)
+        PublicAccess::of(&bucket.row, &cx.view().config).is_public()
+            || has_open_website(&bucket.row)
     };
-    Ok(find_or_confirm(cx, view, None, name, is_public).await?.filter(is_public))
+    Ok(find_or_confirm(cx, None, name, is_public).await?.filter(is_public))
 }
 
 /// Finds a bucket by its global alias in this node's copy.
-pub async fn find_bucket_locally(
-    cx: Cx,
-    view: &View,
-    name: &str,
-) -> Result<Option<ResolvedBucket>, PeerError> {
-    find_by_name(cx, view, None, name, RowSource::Local).await
+pub async fn find_bucket_locally(cx: &Cx, name: &str) -> Result<Option<ResolvedBucket>, PeerError> {
+    find_by_name(cx, None, name, RowSource::Local).await
 }
 
 /// Resolves a name with this node's copy, which may lag behind. Asks other nodes unless the result passes `is_usable`.
 pub async fn find_or_confirm(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: Option<&AccessKeyRow>,
     name: &str,
     is_usable: impl Fn(&ResolvedBucket) -> bool,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
-    let found = find_by_name(cx, view, key, name, RowSource::Local).await?;
-    let is_trusted = found.as_ref().is_some_and(is_usable) && !view.may_lack_revocations();
-    if is_trusted || quorum::has_single_full_copy(view) {
+    let found = find_by_name(cx, key, name, RowSource::Local).await?;
+    let is_trusted = found.as_ref().is_some_and(is_usable) && !cx.view().may_lack_revocations();
+    if is_trusted || quorum::has_single_full_copy(cx.view()) {
         return Ok(found);
     }
-    find_by_name(cx, view, key, name, RowSource::Quorum).await
+    find_by_name(cx, key, name, RowSource::Quorum).await
 }
 
 async fn find_by_name(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     key: Option<&AccessKeyRow>,
     name: &str,
     source: RowSource,
 ) -> Result<Option<ResolvedBucket>, PeerError> {
-    let value = source.get(cx, view, Table::Alias, name.as_bytes().to_vec()).await?;
-    resolve_alias(cx, view, key, name, value.as_deref(), source).await
+    let value = source.get(cx, Table::Alias, name.as_bytes().to_vec()).await?;
+    resolve_alias(cx, key, name, value.as_deref(), source).await
 }

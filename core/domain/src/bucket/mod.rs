@@ -11,7 +11,7 @@ pub mod seal;
 use std::collections::BTreeMap;
 
 use mews_base::id::BucketId;
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Batch, Op, Table,
     table::{
@@ -23,20 +23,19 @@ use mews_store::{
 
 use crate::{Error, key};
 
-pub async fn list_all(cx: Cx, view: &View) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
-    let rows = quorum::list_confirmed_rows(cx, view, |bucket: &BucketRow| !bucket.deleted).await?;
+pub async fn list_all(cx: &Cx) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
+    let rows = quorum::list_confirmed_rows(cx, |bucket: &BucketRow| !bucket.deleted).await?;
     Ok(rows.into_iter().filter_map(|(id, row)| Some((BucketId::from_slice(&id)?, row))).collect())
 }
 
 /// Omits missing and deleted buckets.
 pub async fn get_existing(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     ids: Vec<BucketId>,
 ) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
     let keys = ids.iter().map(|id| (Table::Bucket, id.0.to_vec())).collect();
     let mut buckets = BTreeMap::new();
-    for (id, value) in ids.into_iter().zip(quorum::get_confirmed(cx, view, keys).await?) {
+    for (id, value) in ids.into_iter().zip(quorum::get_confirmed(cx, keys).await?) {
         let Some(value) = value else { continue };
         let row: BucketRow = table::decode(Table::Bucket, &value).map_err(PeerError::Store)?;
         if !row.deleted {
@@ -46,22 +45,21 @@ pub async fn get_existing(
     Ok(buckets)
 }
 
-pub async fn get(cx: Cx, view: &View, id: BucketId) -> Result<BucketRow, Error> {
-    require_live(id, quorum::get_confirmed_row(cx, view, &id.0).await?)
+pub async fn get(cx: &Cx, id: BucketId) -> Result<BucketRow, Error> {
+    require_live(id, quorum::get_confirmed_row(cx, &id.0).await?)
 }
 
 /// Writes changed rules for object writes to a write quorum of each shard. From then on, no write that follows
 /// the earlier rules is acknowledged ([`Guard::Rules`](mews_store::Guard::Rules)).
 pub async fn enforce_rules<R: Row>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (id, bucket): (BucketId, &BucketRow),
     row_key: Vec<u8>,
     row: &R,
 ) -> Result<(), PeerError> {
     let positions = seal::shard_positions(id, bucket);
     let batch = Batch::new(cx.now().wall, vec![Op::merge(row_key, row)]);
-    quorum::write_full_copy_at(cx, view, &positions, batch).await.map(drop)
+    quorum::write_full_copy_at(cx, &positions, batch).await.map(drop)
 }
 
 /// A bucket with object lock must keep versioning enabled.
@@ -73,20 +71,20 @@ fn require_live(id: BucketId, row: Option<BucketRow>) -> Result<BucketRow, Error
     row.filter(|row| !row.deleted).ok_or_else(|| Error::NoSuchBucket(id.to_string()))
 }
 
-pub async fn resolve_alias(cx: Cx, view: &View, name: &str) -> Result<BucketId, Error> {
-    let alias: Option<AliasRow> = quorum::get_confirmed_row(cx, view, name.as_bytes()).await?;
+pub async fn resolve_alias(cx: &Cx, name: &str) -> Result<BucketId, Error> {
+    let alias: Option<AliasRow> = quorum::get_confirmed_row(cx, name.as_bytes()).await?;
     let id = alias.and_then(|alias| alias.bucket.value).filter(|_| !is_internal_alias(name));
     id.ok_or_else(|| Error::NoSuchBucket(name.to_owned()))
 }
 
 /// Finds a bucket by its global alias, or else by a unique local alias or ID prefix.
-pub async fn find(cx: Cx, view: &View, text: &str) -> Result<BucketId, Error> {
-    match resolve_alias(cx, view, text).await {
+pub async fn find(cx: &Cx, text: &str) -> Result<BucketId, Error> {
+    match resolve_alias(cx, text).await {
         Err(Error::NoSuchBucket(_)) => {}
         found => return found,
     }
-    let buckets = list_all(cx, view).await?;
-    let keys = key::list_all(cx, view).await?;
+    let buckets = list_all(cx).await?;
+    let keys = key::list_all(cx).await?;
     let is_match = |id: &BucketId| {
         id.to_string().starts_with(text)
             || keys.values().any(|key| key.resolve_local_alias(text) == Some(*id))
@@ -102,12 +100,11 @@ pub async fn find(cx: Cx, view: &View, text: &str) -> Result<BucketId, Error> {
 
 /// Changes the row of a bucket. On return, every reachable node has the change.
 pub async fn edit<E: From<Error> + From<PeerError>>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     change: impl Fn(&mut BucketRow) -> Result<(), E>,
 ) -> Result<BucketRow, E> {
     let live = |row| require_live(id, row).map_err(E::from);
-    let edited = quorum::edit_row(cx, view, &id.0, live, change).await?;
+    let edited = quorum::edit_row(cx, &id.0, live, change).await?;
     edited.ok_or_else(|| Error::Contended(id.to_string()).into())
 }

@@ -14,7 +14,7 @@ use mews_base::{
     id::{BucketId, NodeId, Position},
     time::Stamp,
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Batch, Op,
     table::access::{AliasRow, BucketRow, Lww, is_internal_alias},
@@ -24,8 +24,7 @@ use super::alias::build_change;
 
 /// Seals a bucket under the alias with this stamp. Returns the nodes that have stored the seal.
 pub(super) async fn seal_bucket(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     row: &BucketRow,
     name: &str,
@@ -35,7 +34,7 @@ pub(super) async fn seal_bucket(
     row.seals.insert(name.to_owned(), at);
     let op = Op::merge(id.0, &row);
     let batch = Batch::new(cx.now().wall, vec![op]);
-    quorum::write_full_copy_at(cx, view, &shard_positions(id, &row), batch).await
+    quorum::write_full_copy_at(cx, &shard_positions(id, &row), batch).await
 }
 
 pub fn shard_positions(id: BucketId, row: &BucketRow) -> Vec<Position> {
@@ -62,13 +61,8 @@ impl From<PeerError> for LiftError {
 ///
 /// # Errors
 /// The bucket is deleted; or too few nodes answer.
-pub async fn lift_seal(
-    cx: Cx,
-    view: &View,
-    id: BucketId,
-    positions: &[Position],
-) -> Result<(), LiftError> {
-    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+pub async fn lift_seal(cx: &Cx, id: BucketId, positions: &[Position]) -> Result<(), LiftError> {
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
     let row = row.ok_or(PeerError::Busy)?;
     let used: Vec<_> = row.aliases.iter().filter(|(_, used)| used.value && !row.deleted).collect();
     if used.is_empty() && !row.deleted {
@@ -77,7 +71,7 @@ pub async fn lift_seal(
     }
     let mut renewed = BucketRow { aliases: Default::default(), ..row.clone() };
     for (name, used) in used {
-        let decided = renew_alias(cx, view, id, &row, name, used).await?;
+        let decided = renew_alias(cx, id, &row, name, used).await?;
         if decided.bucket.value == Some(id) {
             let at = decided.bucket.at;
             renewed.aliases.insert(name.clone(), Lww { at, value: true });
@@ -90,14 +84,13 @@ pub async fn lift_seal(
     // A majority of all nodes has the renewal, but the replicas that refused the write may not.
     let op = Op::merge(id.0, &renewed);
     let batch = Batch::new(cx.now().wall, vec![op]);
-    quorum::write_full_copy_at(cx, view, positions, batch).await?;
+    quorum::write_full_copy_at(cx, positions, batch).await?;
     Ok(())
 }
 
 /// Gives an alias a later stamp if it still points to this bucket.
 async fn renew_alias(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     id: BucketId,
     row: &BucketRow,
     name: &str,
@@ -105,7 +98,7 @@ async fn renew_alias(
 ) -> Result<AliasRow, PeerError> {
     let now = cx.now().wall;
     let seen = row.seals.get(name).copied().unwrap_or(Stamp(0)).max(used.at);
-    quorum::change_alias(cx, view, name, |current| {
+    quorum::change_alias(cx, name, |current| {
         let at = Stamp::later_than(now, seen.max(current.bucket.at));
         (current.bucket.value == Some(id)).then(|| build_change(id, row, name, at, true))
     })

@@ -17,17 +17,17 @@ pub struct Encryptor {
 }
 
 impl Encryptor {
-    fn new(cx: Cx, secret: Secret, key: impl Fn(&Salt) -> SseKey) -> Self {
+    fn new(cx: &Cx, secret: Secret, key: impl Fn(&Salt) -> SseKey) -> Self {
         let salt: Salt = cx.random();
         Self { stored: Sse { key: key(&salt), salt }, secret }
     }
 
-    pub fn for_customer(cx: Cx, secret: Secret) -> Self {
+    pub fn for_customer(cx: &Cx, secret: Secret) -> Self {
         Self::new(cx, secret.clone(), |salt| SseKey::Customer(secret.key_fingerprint(salt)))
     }
 
     /// Each part of an upload has its own salt.
-    pub fn with_new_salt(&self, cx: Cx) -> Self {
+    pub fn with_new_salt(&self, cx: &Cx) -> Self {
         Self { stored: Sse { salt: cx.random(), ..self.stored }, secret: self.secret.clone() }
     }
 
@@ -62,7 +62,7 @@ pub fn decrypt(decryptor: Option<&Decryptor>, place: Option<(Salt, u64)>, bytes:
 }
 
 /// `None` if this node's configuration has no key.
-pub fn cluster_encryptor(cx: Cx, config: &Config) -> Option<Encryptor> {
+pub fn cluster_encryptor(cx: &Cx, config: &Config) -> Option<Encryptor> {
     let key = config.encryption_keys.first()?;
     Some(Encryptor::new(cx, Secret::new(key.bytes()), |_| SseKey::Cluster(key.id())))
 }

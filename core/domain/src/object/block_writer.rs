@@ -80,13 +80,13 @@ pub fn not_dropped_guards(view: &View, position: Position, data: VersionId) -> [
 /// On failure, queues the stored data to be dropped. The data ID is later than `seen`. The row `named_by` will name the
 /// data.
 pub async fn store_body(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     named_by: RowRef,
     first: PulledChunk,
     seen: Stamp,
 ) -> Result<StoredBody, ObjectError> {
+    let view = cx.view();
     let data = cx.new_version_after(seen);
     match (chunk_to_block(first.chunk, view), first.end) {
         (None, Some(summary)) => {
@@ -104,7 +104,7 @@ pub async fn store_body(
             Ok(StoredBody { data, summary, block_max, intent: None, pending_block })
         }
         (block, end) => {
-            let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
+            let writer = BlockWriter::new(cx, position, data, new_intent(view, named_by));
             Box::pin(store_with_intent(writer, block, end)).await
         }
     }
@@ -114,8 +114,7 @@ pub async fn store_body(
 /// refusal or a failure where one replica decides, the caller retries or calls [`discard_body`]. A failed commit may have
 /// been applied, or arrive later. Among several replicas, so may a refused one.
 pub async fn commit_body(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     body: &StoredBody,
     guards: Vec<Guard>,
@@ -129,20 +128,20 @@ pub async fn commit_body(
             // Readers of the batch expect lists and references before the row that depends on them.
             let ops = rows.iter().cloned().chain(ops).collect();
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops) };
-            quorum::store_block(cx, view, block.clone(), batch).await
+            quorum::store_block(cx, block.clone(), batch).await
         }
         None => {
             let batch = Batch { guards, ..Batch::new(cx.now().wall, ops) };
-            quorum::write(cx, view, position, batch).await
+            quorum::write(cx, position, batch).await
         }
     }
 }
 
 /// Queues the data to be dropped, unless the batch that names it has closed the intent: a failed commit may still have
 /// been applied. If queueing fails, the collection of intents finds the data later.
-pub async fn discard_body(cx: Cx, view: &View, position: Position, body: &StoredBody) {
+pub async fn discard_body(cx: &Cx, position: Position, body: &StoredBody) {
     if let Some(intent) = &body.intent {
-        drop_data(cx, view, position, body.data, intent).await;
+        drop_data(cx, position, body.data, intent).await;
     }
 }
 
@@ -153,22 +152,16 @@ pub fn new_intent(view: &View, named_by: RowRef) -> IntentRow {
 
 /// Drops data, unless its intent is closed. Among several replicas, only for data whose final batch was never sent: this
 /// proves that no row names it. A single replica may still get that batch, and then refuses it ([`Guard::Wanted`]).
-pub async fn drop_data(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    data: VersionId,
-    intent: &IntentRow,
-) {
+pub async fn drop_data(cx: &Cx, position: Position, data: VersionId, intent: &IntentRow) {
     let mut batch = Batch::new(cx.now().wall, vec![intent_op(position, data, IntentRow::Dropped)]);
-    if quorum::has_single_replica(view, position) {
+    if quorum::has_single_replica(cx.view(), position) {
         batch = batch.with_guard(Guard::Unchanged {
             table: Table::Intent,
             key: key::intent(position, data),
             value: table::encode(intent),
         });
     }
-    if let Err(error) = quorum::write(cx, view, position, batch).await {
+    if let Err(error) = quorum::write(cx, position, batch).await {
         let level = choose_log_level(&error);
         log::log!(level, "cannot drop data {data:?}, left to the intents job: {error}");
     }
@@ -206,15 +199,14 @@ pub struct ReceivedBody<'a> {
 
 /// Like [`store_body`], but returns before the last blocks are stored. They always get an intent.
 pub async fn receive_body<'a>(
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     position: Position,
     named_by: RowRef,
     first: PulledChunk,
 ) -> Result<ReceivedBody<'a>, ObjectError> {
     let data = cx.new_version_after(Stamp(0));
-    let writer = BlockWriter::new(cx, view, position, data, new_intent(view, named_by));
-    receive_or_discard(writer, chunk_to_block(first.chunk, view), first.end).await
+    let writer = BlockWriter::new(cx, position, data, new_intent(cx.view(), named_by));
+    receive_or_discard(writer, chunk_to_block(first.chunk, cx.view()), first.end).await
 }
 
 async fn receive_or_discard(
@@ -237,8 +229,7 @@ type StoreFuture<'a> =
 /// Stores several blocks concurrently. While waiting for the next block, it holds only blocks that are being
 /// stored. Otherwise, uploads could deadlock over the bounded memory pool.
 pub struct BlockWriter<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     position: Position,
     data: VersionId,
     intent: IntentRow,
@@ -250,11 +241,10 @@ pub struct BlockWriter<'a> {
 }
 
 impl<'a> BlockWriter<'a> {
-    fn new(cx: Cx, view: &'a View, position: Position, data: VersionId, intent: IntentRow) -> Self {
+    fn new(cx: &'a Cx, position: Position, data: VersionId, intent: IntentRow) -> Self {
         let window = Window::new(BLOCKS_IN_FLIGHT);
         Self {
             cx,
-            view,
             position,
             data,
             intent,
@@ -280,28 +270,27 @@ impl<'a> BlockWriter<'a> {
             if let Some(summary) = end {
                 return Ok(summary);
             }
-            let pull = self.cx.pull_chunk(self.view.config.block_size, 0);
+            let pull = self.cx.pull_chunk(self.cx.view().config.block_size, 0);
             let pulled = self.window.run_during(pull).await.map_err(ObjectError::Body)?;
-            block = chunk_to_block(pulled.chunk, self.view);
+            block = chunk_to_block(pulled.chunk, self.cx.view());
             end = pulled.end;
         }
     }
 
     async fn push(&mut self, block: Payload) -> Result<(), ObjectError> {
-        let is_single_node = quorum::has_single_full_copy(self.view);
+        let is_single_node = quorum::has_single_full_copy(self.cx.view());
         let mut rows = vec![block_list_op(self.position, self.data, self.offset, &block)];
         if self.offset == 0 || !is_single_node {
             rows.insert(0, intent_op(self.position, self.data, self.intent.clone()));
         }
         let cx = self.cx;
-        let old_view = self.view;
         let refreshed = if self.offset > 0 {
-            self.window.run_during(quorum::refresh_line_rates(cx, old_view)).await
+            self.window.run_during(quorum::refresh_line_rates(cx)).await
         } else {
             None
         };
-        let view = refreshed.as_deref().unwrap_or(old_view);
-        let turn = self.window.run_during(quorum::take_uplink_turn(cx, view, &block)).await;
+        let turn = quorum::take_uplink_turn(refreshed.as_ref().unwrap_or(cx), &block);
+        let turn = self.window.run_during(turn).await;
         let turn = turn.map_err(|quorum::UplinkFull| ObjectError::UplinkFull)?;
         let min_window = if turn.is_some() { SLOW_LINE_BLOCKS_IN_FLIGHT } else { BLOCKS_IN_FLIGHT };
         self.window.resize(self.window.max().max(min_window));
@@ -311,17 +300,17 @@ impl<'a> BlockWriter<'a> {
             let (timing, stored) =
                 self.window.next().await.expect("the first is under way, or all places are taken");
             stored?;
-            timing.adapt_window(self.cx, self.view, &mut self.window, min_window);
+            timing.adapt_window(self.cx, &mut self.window, min_window);
             self.is_intent_stored = true;
         }
         let reference = block_ref_op(self.position, self.data, block.hash());
         self.offset += u64::from(block.len());
         self.block_max = self.block_max.max(block.len());
-        let timing = BlockTiming::begin(self.cx, quorum::store_rtt(self.view, block.hash()));
+        let timing = BlockTiming::begin(self.cx, quorum::store_rtt(self.cx.view(), block.hash()));
         let list = (self.position, self.data);
         self.window.push(Box::pin(async move {
-            let view = refreshed.as_deref().unwrap_or(old_view);
-            let stored = store_listed_block(cx, view, list, block, rows, reference).await;
+            let cx = refreshed.as_ref().unwrap_or(cx);
+            let stored = store_listed_block(cx, list, block, rows, reference).await;
             if let Some(turn) = turn {
                 quorum::end_uplink_turn(cx, turn).await;
             }
@@ -348,14 +337,13 @@ impl<'a> BlockWriter<'a> {
     pub async fn discard(mut self) {
         // A block stored after its data was dropped would never be found again. Whether it was stored does not matter.
         let _ = self.flush().await;
-        drop_data(self.cx, self.view, self.position, self.data, &self.intent).await;
+        drop_data(self.cx, self.position, self.data, &self.intent).await;
     }
 }
 
 /// `rows` belong to the replicas of `position`, `reference` to those of the block.
 async fn store_listed_block(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (position, data): (Position, VersionId),
     block: Payload,
     mut rows: Vec<Op>,
@@ -363,18 +351,18 @@ async fn store_listed_block(
 ) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let hash = block.hash();
-    if quorum::have_same_replicas(view, position, Position::of_block(hash)) {
+    if quorum::have_same_replicas(cx.view(), position, Position::of_block(hash)) {
         rows.push(reference);
-        quorum::store_block(cx, view, block, Batch::new(now, rows)).await?;
+        quorum::store_block(cx, block, Batch::new(now, rows)).await?;
         return Ok(());
     }
-    let listed = quorum::write(cx, view, position, Batch::new(now, rows));
-    let stored = quorum::store_block(cx, view, block, Batch::new(now, vec![reference]));
+    let listed = quorum::write(cx, position, Batch::new(now, rows));
+    let stored = quorum::store_block(cx, block, Batch::new(now, vec![reference]));
     let (listed, stored) = flow::join(listed, stored).await;
     if listed.is_err() {
         // The data is dropped by its block list, which lacks this reference.
-        let batch = Batch::new(now, vec![drop_reference_op(view, hash, data)]);
-        if let Err(error) = quorum::write(cx, view, Position::of_block(hash), batch).await {
+        let batch = Batch::new(now, vec![drop_reference_op(cx.view(), hash, data)]);
+        if let Err(error) = quorum::write(cx, Position::of_block(hash), batch).await {
             log::warn!(
                 "cannot drop a reference to block {hash}, left to the block-refs repair: {error}"
             );

@@ -14,7 +14,7 @@ use mews_base::{
     id::{Hash, Position, VersionId},
     time::Stamp,
 };
-use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx};
 use mews_store::{
     Batch, Guard, Op, Outcome,
     block::{Payload, encoding::encode_block},
@@ -137,8 +137,7 @@ impl Reencryption {
 
 #[derive(Clone, Copy)]
 struct CopyDestination<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     position: Position,
     data: VersionId,
 }
@@ -146,8 +145,7 @@ struct CopyDestination<'a> {
 /// Copies `slices` to data listed at `position`, protected by an intent. The row `named_by` will name the data. On
 /// failure, queues the copied data to be dropped.
 pub async fn copy_data(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (position, named_by): (Position, RowRef),
     slices: BlockSlices,
     options: DigestOptions,
@@ -155,15 +153,15 @@ pub async fn copy_data(
     recode: &Reencryption,
 ) -> Result<CopiedData, PeerError> {
     let data = cx.new_version_after(seen);
-    let intent = block_writer::new_intent(view, named_by);
+    let intent = block_writer::new_intent(cx.view(), named_by);
     let row = intent_op(position, data, intent.clone());
     let batch = Batch::new(cx.now().wall, vec![row]);
-    quorum::write(cx, view, position, batch).await?;
-    let dest = CopyDestination { cx, view, position, data };
+    quorum::write(cx, position, batch).await?;
+    let dest = CopyDestination { cx, position, data };
     match Box::pin(copy_slices(dest, slices, options, recode)).await {
         Ok((list, len, digests)) => Ok(CopiedData { list, len, digests, intent }),
         Err(error) => {
-            block_writer::drop_data(cx, view, position, data, &intent).await;
+            block_writer::drop_data(cx, position, data, &intent).await;
             Err(error)
         }
     }
@@ -181,7 +179,7 @@ async fn copy_slices(
     options: DigestOptions,
     recode: &Reencryption,
 ) -> Result<(BlockListRef, u64, DigestValues), PeerError> {
-    let CopyDestination { cx, view, data, .. } = dest;
+    let CopyDestination { cx, data, .. } = dest;
     let read_all = options.md5 || options.checksum.is_some() || recode.is_needed();
     let decryptor = recode.decryptor.as_ref();
     let mut digests = DigestHashers::new(options);
@@ -194,8 +192,8 @@ async fn copy_slices(
         // A commit may load a block again, and copies that held others meanwhile could deadlock over memory. So it
         // starts only when no other block is held.
         while !ended && !window.is_full() && page.blocks.len() + window.len() < BLOCKS_PER_COMMIT {
-            match window.run_during(slices.next(cx, view)).await? {
-                Some(slice) => window.push(load_if_needed(cx, view, slice, read_all, decryptor)),
+            match window.run_during(slices.next(cx)).await? {
+                Some(slice) => window.push(load_if_needed(cx, slice, read_all, decryptor)),
                 None => ended = true,
             }
         }
@@ -223,14 +221,13 @@ async fn copy_slices(
 
 /// Reads a piece. Loads its bytes only if needed: for a digest, or because the block is cut.
 async fn load_if_needed(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     slice: BlockSlice,
     always: bool,
     decryptor: Option<&Decryptor>,
 ) -> Result<(BlockSlice, Option<Bytes>), PeerError> {
     let bytes = if always || slice.take < slice.block_len {
-        Some(load_slice(cx, view, slice, decryptor).await?)
+        Some(load_slice(cx, slice, decryptor).await?)
     } else {
         None
     };
@@ -242,7 +239,7 @@ async fn store_new_block(
     offset: u64,
     bytes: Bytes,
 ) -> Result<(), PeerError> {
-    let block = encode_block(bytes, dest.view.config.compression);
+    let block = encode_block(bytes, dest.cx.view().config.compression);
     let entry = BlockEntry { offset, block: block.hash(), len: block.len() };
     store_block(dest, block, entry).await
 }
@@ -265,7 +262,7 @@ impl BlockEntry {
     }
 
     fn has_same_replicas(self, dest: CopyDestination<'_>) -> bool {
-        quorum::have_same_replicas(dest.view, dest.position, Position::of_block(self.block))
+        quorum::have_same_replicas(dest.cx.view(), dest.position, Position::of_block(self.block))
     }
 }
 
@@ -293,8 +290,8 @@ impl PendingEntries {
             let ops =
                 entries.iter().flat_map(|entry| [entry.list_op(dest), entry.reference_op(dest)]);
             let batch = Batch { guards, ..Batch::new(dest.cx.now().wall, ops.collect()) };
-            let CopyDestination { cx, view, position, .. } = dest;
-            let written = quorum::write_references(cx, view, position, batch, &blocks).await?;
+            let CopyDestination { cx, position, .. } = dest;
+            let written = quorum::write_references(cx, position, batch, &blocks).await?;
             if let (Outcome::Applied(_), underreplicated) = written {
                 for block in underreplicated {
                     let entry = entries.iter().find(|entry| entry.block == block);
@@ -315,16 +312,16 @@ async fn add_reference(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(
     let batch =
         prepare_reference_batch(dest, entry).await?.with_guard(Guard::Held { block: entry.block });
     let at = Position::of_block(entry.block);
-    match quorum::write_references(dest.cx, dest.view, at, batch, &[entry.block]).await? {
+    match quorum::write_references(dest.cx, at, batch, &[entry.block]).await? {
         (Outcome::Applied(_), underreplicated) if underreplicated.is_empty() => Ok(()),
         (Outcome::Applied(_) | Outcome::Refused { .. }, _) => store_again(dest, entry).await,
     }
 }
 
 async fn store_again(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(), PeerError> {
-    let block = quorum::load_block(dest.cx, dest.view, entry.block, entry.len).await?;
+    let block = quorum::load_block(dest.cx, entry.block, entry.len).await?;
     // A load decompresses the block.
-    let encode = |plain| encode_block(plain, dest.view.config.compression);
+    let encode = |plain| encode_block(plain, dest.cx.view().config.compression);
     store_block(dest, block.plain_bytes().map_or(block, encode), entry).await
 }
 
@@ -334,9 +331,9 @@ async fn store_block(
     entry: BlockEntry,
 ) -> Result<(), PeerError> {
     let batch = prepare_reference_batch(dest, entry).await?;
-    let refreshed = quorum::refresh_line_rates(dest.cx, dest.view).await;
+    let refreshed = quorum::refresh_line_rates(dest.cx).await;
     // The batch has no guards, so it cannot be refused.
-    quorum::store_block(dest.cx, refreshed.as_deref().unwrap_or(dest.view), block, batch).await?;
+    quorum::store_block(refreshed.as_ref().unwrap_or(dest.cx), block, batch).await?;
     Ok(())
 }
 
@@ -346,11 +343,11 @@ async fn prepare_reference_batch(
     dest: CopyDestination<'_>,
     entry: BlockEntry,
 ) -> Result<Batch, PeerError> {
-    let CopyDestination { cx, view, position, .. } = dest;
+    let CopyDestination { cx, position, .. } = dest;
     let now = cx.now().wall;
     if entry.has_same_replicas(dest) {
         return Ok(Batch::new(now, vec![entry.list_op(dest), entry.reference_op(dest)]));
     }
-    quorum::write(cx, view, position, Batch::new(now, vec![entry.list_op(dest)])).await?;
+    quorum::write(cx, position, Batch::new(now, vec![entry.list_op(dest)])).await?;
     Ok(Batch::new(now, vec![entry.reference_op(dest)]))
 }

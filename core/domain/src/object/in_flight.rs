@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mews_base::time::Instant;
-use mews_cluster::{flow::Window, task::Cx, view::View};
+use mews_cluster::{flow::Window, task::Cx};
 use mews_wire::{Priority, limits::WINDOW_BYTES};
 
 /// The longest round trip that needs more blocks: halfway around the earth. A longer one is due to full queues in the
@@ -23,21 +23,15 @@ pub struct BlockTiming {
 }
 
 impl BlockTiming {
-    pub fn begin(cx: Cx, rtt: Duration) -> Self {
+    pub fn begin(cx: &Cx, rtt: Duration) -> Self {
         Self { began: cx.now().mono, rtt }
     }
 
     /// Adapts the `window` of a stream that has just taken this block from it. `min_window` blocks keep a near disk busy.
-    pub fn adapt_window<F: Future>(
-        &self,
-        cx: Cx,
-        view: &View,
-        window: &mut Window<F>,
-        min_window: usize,
-    ) {
+    pub fn adapt_window<F: Future>(&self, cx: &Cx, window: &mut Window<F>, min_window: usize) {
         let took = cx.now().mono.since(self.began);
         // The connection to a node has no room for more blocks, of all streams together.
-        let max_window = WINDOW_BYTES[Priority::Bulk as usize] / view.config.block_size.max(1);
+        let max_window = WINDOW_BYTES[Priority::Bulk as usize] / cx.view().config.block_size.max(1);
         let max_window = usize::try_from(max_window)
             .unwrap_or(BLOCKS_IN_FLIGHT_MAX)
             .min(BLOCKS_IN_FLIGHT_MAX)

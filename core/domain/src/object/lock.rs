@@ -9,7 +9,6 @@ use mews_cluster::{
     effect::PeerError,
     quorum::{self, ClaimQuorum, Proposal, ProposalOutcome},
     task::Cx,
-    view::View,
 };
 use mews_store::{
     Guard, ObjectReply,
@@ -45,18 +44,17 @@ pub enum LockChange {
 ///
 /// `stored` is the row that keeps the version, with its payload, if the caller has read it.
 pub async fn apply_change(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     version: Version,
     stored: Option<StoredObject>,
     change: LockChange,
     bypass: bool,
 ) -> Result<bool, ObjectError> {
-    let view = &view.for_deletion();
+    let cx = &cx.for_deletion();
     let bucket = target.bucket.to_string();
     let version_target = target.version_row(version);
-    let register = RowRegister { cx, view, target: &version_target, bucket: &bucket };
+    let register = RowRegister { cx, target: &version_target, bucket: &bucket };
     let stored = match stored {
         Some(stored) => Some(stored),
         None => ensure_version_row(register, target, version).await?,
@@ -105,9 +103,7 @@ pub async fn apply_change(
             }
             ProposalOutcome::Refused(promised) => seen = seen.max(promised.stamp()),
             ProposalOutcome::GuardFailed { guard } => {
-                return Err(
-                    row::guard_error(cx, view, target, Guard::at(&conditions, guard)?).await
-                );
+                return Err(row::guard_error(cx, target, Guard::at(&conditions, guard)?).await);
             }
             ProposalOutcome::Uncertain => {}
         }
@@ -117,12 +113,11 @@ pub async fn apply_change(
 
 /// Deletes a version for a job, if its lock allows it. Returns whether it did.
 pub async fn delete_if_unlocked(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     version: Version,
 ) -> Result<bool, PeerError> {
-    match apply_change(cx, view, target, version, None, LockChange::Delete, false).await {
+    match apply_change(cx, target, version, None, LockChange::Delete, false).await {
         Ok(deleted) => Ok(deleted),
         Err(ObjectError::Locked) => Ok(false),
         Err(error) => {
@@ -138,13 +133,13 @@ async fn ensure_version_row(
     target: &Target,
     version: Version,
 ) -> Result<Option<StoredObject>, ObjectError> {
-    let RowRegister { cx, view, target: version_target, .. } = register;
+    let RowRegister { cx, target: version_target, .. } = register;
     // Read the object row first, because a concurrent write moves the null version from there to its version row.
     let current = match version {
-        Version::Null => row::read(cx, view, target, true).await?,
+        Version::Null => row::read(cx, target, true).await?,
         Version::Id(_) => None,
     };
-    let found = row::read(cx, view, version_target, true).await?;
+    let found = row::read(cx, version_target, true).await?;
     let found = found.filter(|stored| stored.row.content != Content::Deleted);
     let is_null =
         |row: &ObjectRow| row.content.meta().is_some() && Version::of(row) == Version::Null;
@@ -155,7 +150,7 @@ async fn ensure_version_row(
     let row = ObjectRow { slot: Some(VersionSlot::Null), lock, ..current.row.clone() };
     let found =
         ObjectReply { row: table::encode(&row), inline: current.inline.clone(), blocks: vec![] };
-    let ops = quorum::build_object_ops(cx, view, target.position, &target.row_key, &found).await?;
+    let ops = quorum::build_object_ops(cx, target.position, &target.row_key, &found).await?;
     register.write_accepted(&row.content, ops).await?;
     Ok(row.to_version_row(&target.row_key, true).map(|(_, row)| StoredObject { row, ..current }))
 }
@@ -219,10 +214,10 @@ async fn write_accepted_row(
     row: ObjectRow,
     stored: &StoredObject,
 ) -> Result<(), ObjectError> {
-    let RowRegister { cx, view, target, .. } = register;
+    let RowRegister { cx, target, .. } = register;
     let found =
         ObjectReply { row: table::encode(&row), inline: stored.inline.clone(), blocks: vec![] };
-    let ops = quorum::build_object_ops(cx, view, target.position, &target.row_key, &found).await?;
+    let ops = quorum::build_object_ops(cx, target.position, &target.row_key, &found).await?;
     register.write_accepted(&row.content, ops).await
 }
 

@@ -1,7 +1,7 @@
 //! Reads the manifest of an object: the list of its parts.
 
 use mews_base::id::Position;
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{
     Answer, Read, Table,
     table::{
@@ -28,13 +28,12 @@ impl Manifest {
     /// Reads the parts of one page.
     pub async fn read_page(
         &self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         position: Position,
         page: u16,
     ) -> Result<Vec<ManifestPart>, PeerError> {
         let read = Read::Get(vec![(Table::Manifest, self.parts.page_key(position, page))]);
-        let rows = decode_pages(quorum::read(cx, view, position, read).await?)?;
+        let rows = decode_pages(quorum::read(cx, position, read).await?)?;
         let is_ours = |row: &ManifestRow| {
             self.parts.completion.is_none() || row.completion == self.parts.completion
         };
@@ -44,7 +43,7 @@ impl Manifest {
         // An unacknowledged completion may be known to only one of two replicas, and the other one answered. Or the pages
         // are shared, and another completion has replaced them.
         let keys = self.parts.page_keys(position).map(|key| (Table::Manifest, key));
-        let read = quorum::read_from_write_quorum(cx, view, position, Read::Get(keys.collect()));
+        let read = quorum::read_from_write_quorum(cx, position, Read::Get(keys.collect()));
         let mut rows = decode_pages(Box::pin(read).await?)?;
         if rows.len() != self.parts.pages.len() || usize::from(page) >= rows.len() {
             return Err(damaged_error(Table::Manifest, "a page of the manifest is missing"));
@@ -63,13 +62,12 @@ impl Manifest {
     /// Reads all parts: 10,000 at most.
     pub async fn read_all(
         &self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         position: Position,
     ) -> Result<Vec<ManifestPart>, PeerError> {
         let mut all = Vec::with_capacity(usize::from(self.parts.count));
         for page in (0..).take(self.parts.pages.len()) {
-            all.extend(self.read_page(cx, view, position, page).await?);
+            all.extend(self.read_page(cx, position, page).await?);
         }
         Ok(all)
     }

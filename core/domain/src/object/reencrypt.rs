@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_base::{checksum::Scope, id::VersionId, time::Stamp};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_store::{
     Guard, Table, key_use,
     table::{
@@ -50,13 +50,10 @@ impl From<ObjectError> for ReencryptError {
 ///
 /// The copy keeps entity tag, metadata, tags, ACL and lock. It has no parts. It replaces the original and keeps its time, or is
 /// a new version: lifecycle rules count the days of the original from then on.
-pub async fn reencrypt_object(
-    cx: Cx,
-    view: &View,
-    target: &Target,
-) -> Result<bool, ReencryptError> {
+pub async fn reencrypt_object(cx: &Cx, target: &Target) -> Result<bool, ReencryptError> {
+    let view = cx.view();
     let read_at = cx.now().wall;
-    let Some(stored) = row::read(cx, view, target, true).await? else { return Ok(false) };
+    let Some(stored) = row::read(cx, target, true).await? else { return Ok(false) };
     let source = &stored.row;
     let Some(meta) = source.content.meta() else { return Ok(false) };
     let encryptor = cluster_encryptor(cx, &view.config)
@@ -72,7 +69,7 @@ pub async fn reencrypt_object(
     let decryptor =
         cluster_decryptor(&view.config, old_key_id).map_err(ReencryptError::Permanent)?;
     let recode = Reencryption { decryptor: Some(decryptor), encryptor: Some(encryptor) };
-    let write = copy_content(cx, view, target, &stored, new, &recode).await?;
+    let write = copy_content(cx, target, &stored, new, &recode).await?;
     let seen = source.version.stamp().max(source.write_order().stamp());
     let version = VersionId::new(Stamp::later_than(read_at.before(BACKDATE_BY), seen), cx.random());
     // While versioning is suspended, the copy of a version with an ID must not replace the null version.
@@ -81,7 +78,7 @@ pub async fn reencrypt_object(
     let version_row = if is_new_version {
         // Only the row that keeps the version has its present lock, or its tombstone.
         let key = target.version_key(Version::of(source));
-        let found = read_row(cx, view, target.position, key, false).await;
+        let found = read_row(cx, target.position, key, false).await;
         found.map_err(ObjectError::Peer)?.map(|(row, _)| row)
     } else {
         None
@@ -103,14 +100,13 @@ pub async fn reencrypt_object(
         },
         ..ObjectRow::self_copy(source, version, write.content.clone())
     };
-    let written = row::commit_self_copy(cx, view, target, &copy, write, read_at).await?;
+    let written = row::commit_self_copy(cx, target, &copy, write, read_at).await?;
     Ok(matches!(written, WriteOutcome::Done(..)))
 }
 
 /// Stores the bytes with their new encryption. The collection of intents drops them if no row names them in the end.
 async fn copy_content(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     stored: &StoredObject,
     new: Meta,
@@ -126,7 +122,7 @@ async fn copy_content(
         return Ok(ObjectWrite { inline: Some(bytes), ..write(Content::Inline(new)) });
     };
     let dest = (position, target.row_ref());
-    let copied = copy::copy_data(cx, view, dest, slices, options, Stamp(0), recode).await?;
+    let copied = copy::copy_data(cx, dest, slices, options, Stamp(0), recode).await?;
     let ops = vec![copy::close_intent_op(position, copied.list.data)];
     Ok(ObjectWrite { ops, ..write(Content::Blocks(new, copied.list)) })
 }

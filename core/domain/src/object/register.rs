@@ -12,7 +12,6 @@ use mews_cluster::{
     effect::PeerError,
     quorum::{self, ClaimOutcome, ClaimQuorum, Proposal, ProposalOutcome},
     task::{Cx, Reason},
-    view::View,
 };
 use mews_store::{
     Guard, Op, Read, Table,
@@ -39,9 +38,8 @@ pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
 pub struct RowRegister<'a> {
-    pub cx: Cx,
+    pub cx: &'a Cx,
     /// Its quorums overlap ([`View::for_deletion`]).
-    pub view: &'a View,
     pub target: &'a Target,
     /// The bucket's name, for errors.
     pub bucket: &'a str,
@@ -67,7 +65,7 @@ impl RowRegister<'_> {
 
     /// See [`ObjectRow::conditional`].
     pub fn oldest_place_time(&self, ballot: VersionId) -> Timestamp {
-        version::oldest_place_time(self.view, ballot)
+        version::oldest_place_time(self.cx.view(), ballot)
     }
 
     /// `None` if the claim has to be repeated with a ballot past `seen`.
@@ -89,12 +87,12 @@ impl RowRegister<'_> {
         seen: &mut Stamp,
         guards: Vec<Guard>,
     ) -> Result<Option<ClaimResult>, ObjectError> {
-        let Self { cx, view, target, .. } = *self;
+        let Self { cx, target, .. } = *self;
         let position = target.position;
         let key = &target.row_key;
         // Reads on a crowded line may take longer than a promise is relied on. Then the writer claims again.
         let deadline = cx.now().mono.after(WRITE_DURATION_MAX / 2);
-        let claim = quorum::claim_key(cx, view, position, key, ballot, grant, guards.clone());
+        let claim = quorum::claim_key(cx, position, key, ballot, grant, guards.clone());
         let granted = match claim.await? {
             ClaimOutcome::Granted(granted) => *granted,
             ClaimOutcome::Refused(promised) => {
@@ -102,7 +100,7 @@ impl RowRegister<'_> {
                 return Ok(None);
             }
             ClaimOutcome::GuardFailed { guard } => {
-                return Err(row::guard_error(cx, view, target, Guard::at(&guards, guard)?).await);
+                return Err(row::guard_error(cx, target, Guard::at(&guards, guard)?).await);
             }
         };
         let quorum::GrantedClaim { row, row_stands, rows, proposal, abandoned } = granted;
@@ -116,7 +114,7 @@ impl RowRegister<'_> {
         let guards = row::write_back_guards(target.bucket);
         if proposal.is_some()
             || row_stands
-            || Box::pin(quorum::write_back_latest(cx, view, position, key, rows, &guards)).await?
+            || Box::pin(quorum::write_back_latest(cx, position, key, rows, &guards)).await?
         {
             return Ok((cx.now().mono <= deadline).then_some(ClaimResult {
                 current: row,
@@ -125,7 +123,7 @@ impl RowRegister<'_> {
             }));
         }
         // The row is replaced, the bucket is sealed, or the row is so old that a tombstone may have replaced it.
-        let current = Box::pin(row::read(cx, view, target, false)).await?.map(|stored| stored.row);
+        let current = Box::pin(row::read(cx, target, false)).await?.map(|stored| stored.row);
         let place = |row: &Option<ObjectRow>| row.as_ref().map(ObjectRow::write_order);
         let is_same = place(&current) == place(&row);
         Ok((is_same && cx.now().mono <= deadline).then_some(ClaimResult {
@@ -141,9 +139,8 @@ impl RowRegister<'_> {
         proposal: &Proposal,
         guards: Vec<Guard>,
     ) -> ProposalOutcome {
-        let Self { cx, view, target, .. } = *self;
-        quorum::propose_row(cx, view, target.position, &target.row_key, ballot, proposal, guards)
-            .await
+        let Self { cx, target, .. } = *self;
+        quorum::propose_row(cx, target.position, &target.row_key, ballot, proposal, guards).await
     }
 
     /// Writes a proposal that some replicas have accepted. Returns whether a majority has accepted it by now.
@@ -188,22 +185,22 @@ impl RowRegister<'_> {
         content: &Content,
         ops: Vec<Op>,
     ) -> Result<(), ObjectError> {
-        let Self { cx, view, target, .. } = *self;
+        let Self { cx, target, .. } = *self;
         let alive = Guard::NotDeleted { table: Table::Bucket, key: target.bucket.0.to_vec() };
         // The bucket's rules were checked when the replicas accepted the row.
         let target = &Target { rules_stamp: None, ..target.clone() };
-        let written = row::write_lifting_seal(cx, view, target, content, vec![alive], &ops).await?;
+        let written = row::write_lifting_seal(cx, target, content, vec![alive], &ops).await?;
         written.map_err(|_| ObjectError::BucketDeleted(self.bucket.to_owned()))
     }
 }
 
 /// Whether several replicas have to agree on conditional writes of this object, or had to until a moment ago.
-pub async fn needs_consensus(cx: Cx, view: &View, target: &Target) -> Result<bool, PeerError> {
-    if !quorum::has_single_replica(view, target.position) {
+pub async fn needs_consensus(cx: &Cx, target: &Target) -> Result<bool, PeerError> {
+    if !quorum::has_single_replica(cx.view(), target.position) {
         return Ok(true);
     }
     let read = Read::Get(vec![(Table::Claim, target.row_key.clone())]);
-    let claims = quorum::read(cx, view, target.position, read).await?.into_values();
+    let claims = quorum::read(cx, target.position, read).await?.into_values();
     Ok(claims.into_iter().any(|claim| claim.is_some()))
 }
 
@@ -213,17 +210,16 @@ pub async fn needs_consensus(cx: Cx, view: &View, target: &Target) -> Result<boo
 /// # Errors
 /// A necessary replica does not answer, the writer of a proposal may still be at work, or the bucket is deleted.
 pub async fn complete_proposals(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     grant: ClaimQuorum,
 ) -> Result<(), ObjectError> {
-    let view = view.for_deletion();
-    if !needs_consensus(cx, &view, target).await? {
+    let cx = &cx.for_deletion();
+    if !needs_consensus(cx, target).await? {
         return Ok(());
     }
     let bucket = target.bucket.to_string();
-    let register = RowRegister { cx, view: &view, target, bucket: &bucket };
+    let register = RowRegister { cx, target, bucket: &bucket };
     let mut seen = Stamp(0);
     for round in 0..ROUNDS_MAX {
         register.back_off(round).await;

@@ -11,7 +11,6 @@ use mews_cluster::{
     effect::PeerError,
     quorum::{self, LatestWrite},
     task::Cx,
-    view::View,
 };
 use mews_store::{
     Answer, Applied, Batch, Guard, ObjectReply, Op, Outcome, Read, Refusable, StoreError, Table,
@@ -71,28 +70,25 @@ impl StoredObject {
 
 /// Reads the current version of an object, which may be a tombstone.
 pub async fn read(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     payload: bool,
 ) -> Result<Option<StoredObject>, ObjectError> {
-    read_with_repair(cx, view, target, payload, false).await
+    read_with_repair(cx, target, payload, false).await
 }
 
 /// Like [`read`], but without the payload, and for callers that acknowledge the version: it is on a write quorum.
 pub async fn read_from_write_quorum(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
 ) -> Result<Option<StoredObject>, ObjectError> {
-    read_with_repair(cx, view, target, false, true).await
+    read_with_repair(cx, target, false, true).await
 }
 
 /// Read repair may give replicas an object whose writer reached too few of them. While the bucket is being deleted,
 /// these replicas may already have reported that it is empty. So a reader lifts the bucket's seal first, like a writer.
 async fn read_with_repair(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     payload: bool,
     needs_write_quorum: bool,
@@ -102,12 +98,11 @@ async fn read_with_repair(
     for _ in 0..RETRIES_MAX {
         let read = Read::Object { key: target.row_key.clone(), payload };
         let answer =
-            quorum::read_guarded(cx, view, target.position, read, needs_write_quorum, &guards)
-                .await?;
+            quorum::read_guarded(cx, target.position, read, needs_write_quorum, &guards).await?;
         if let Some(answer) = answer {
             return Ok(decode_object(answer).map_err(PeerError::Store)?);
         }
-        Box::pin(seal::lift_seal(cx, view, bucket, &[target.position])).await?;
+        Box::pin(seal::lift_seal(cx, bucket, &[target.position])).await?;
     }
     Err(ObjectError::Sealed)
 }
@@ -168,21 +163,20 @@ impl WriteOutcome {
 }
 
 /// The stamp of the current version, tombstones included; 0 if there is none.
-pub async fn read_stamp(cx: Cx, view: &View, target: &Target) -> Result<Stamp, ObjectError> {
-    let current = read(cx, view, target, false).await?;
+pub async fn read_stamp(cx: &Cx, target: &Target) -> Result<Stamp, ObjectError> {
+    let current = read(cx, target, false).await?;
     Ok(current.map_or(Stamp(0), |stored| stored.row.stamp()))
 }
 
 /// For [`write_after`]: runs while the data arrives. `None` with a single replica, which needs no stamp.
 pub async fn read_stamp_if_replicated(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
 ) -> Result<Option<Stamp>, ObjectError> {
-    if quorum::has_single_replica(view, target.position) {
+    if quorum::has_single_replica(cx.view(), target.position) {
         return Ok(None);
     }
-    read_stamp(cx, view, target).await.map(Some)
+    read_stamp(cx, target).await.map(Some)
 }
 
 /// Makes `write` the current version. It commits under a new version ID, and retries while it finds a later version. So
@@ -192,36 +186,34 @@ pub async fn read_stamp_if_replicated(
 /// discards it where one replica decides. Among several replicas, nobody does: a row may still name it, and the
 /// collection of intents finds it.
 pub async fn write(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     write: ObjectWrite,
     body: Option<&StoredBody>,
 ) -> Result<WriteOutcome, ObjectError> {
-    write_after(cx, view, target, write, body, None).await
+    write_after(cx, target, write, body, None).await
 }
 
 /// Like [`write()`], for callers that know the stamp of the current version. They must have read it during the request
 /// ([`read_stamp_if_replicated`]).
 pub async fn write_after(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     write: ObjectWrite,
     body: Option<&StoredBody>,
     seen: Option<Stamp>,
 ) -> Result<WriteOutcome, ObjectError> {
-    if quorum::has_single_replica(view, target.position) {
-        return write_single_replica(cx, view, target, write, body).await;
+    if quorum::has_single_replica(cx.view(), target.position) {
+        return write_single_replica(cx, target, write, body).await;
     }
     if owns_data(&write.content) {
-        Box::pin(write_replicated_once(cx, view, target, write, body, seen)).await
-    } else if quorum::has_late_replica(view, target.position) {
-        let stamps = quorum::read_stamps(cx, view, target.position, vec![target.row_key.clone()]);
+        Box::pin(write_replicated_once(cx, target, write, body, seen)).await
+    } else if quorum::has_late_replica(cx.view(), target.position) {
+        let stamps = quorum::read_stamps(cx, target.position, vec![target.row_key.clone()]);
         let seen = Box::pin(stamps).await?.pop();
-        Box::pin(write_replicated_once(cx, view, target, write, None, seen)).await
+        Box::pin(write_replicated_once(cx, target, write, None, seen)).await
     } else {
-        Box::pin(write_replicated_until_latest(cx, view, target, write)).await
+        Box::pin(write_replicated_until_latest(cx, target, write)).await
     }
 }
 
@@ -239,8 +231,7 @@ pub struct SelfCopyBase {
 /// The batch has a deadline, because a tombstone that replaced the base may be collected a day later. The copy would
 /// then restore the deleted object.
 pub async fn write_self_copy(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     write: ObjectWrite,
     base: &SelfCopyBase,
@@ -248,15 +239,14 @@ pub async fn write_self_copy(
     // A concurrent expiration takes the next stamp if that is ahead of the clock, and must lose.
     let version = cx.new_version_after(Stamp(base.row.stamp().0.saturating_add(1)));
     let mut row = ObjectRow::self_copy(&base.row, version, write.content.clone());
-    row.date = view.choose_date(version.stamp(), cx.now());
+    row.date = cx.view().choose_date(version.stamp(), cx.now());
     row.marks.set(write.marks.clone(), cx.now().wall);
-    commit_self_copy(cx, view, target, &row, write, base.read_at).await
+    commit_self_copy(cx, target, &row, write, base.read_at).await
 }
 
 /// Commits the row of a copy onto itself, with the payload, guards and changes of `write`. Its source was read after `read_at`.
 pub async fn commit_self_copy(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     row: &ObjectRow,
     write: ObjectWrite,
@@ -266,10 +256,10 @@ pub async fn commit_self_copy(
     if let Content::Blocks(_, data) = &row.content {
         guards.push(Guard::Wanted { position: target.position, data: data.data });
     }
-    guards.push(Guard::Before { deadline: read_at.after(view.config.tombstone_delay / 2) });
+    guards.push(Guard::Before { deadline: read_at.after(cx.view().config.tombstone_delay / 2) });
     let mut ops = write.ops;
     ops.extend(object_row_ops(&target.row_key, row, write.inline).chain(target.event_op(row)));
-    match write_lifting_seal(cx, view, target, &row.content, guards, &ops).await? {
+    match write_lifting_seal(cx, target, &row.content, guards, &ops).await? {
         Ok(()) => Ok(WriteOutcome::of(row)),
         Err(guard) => refusal_outcome(&write.guards, guard),
     }
@@ -295,8 +285,7 @@ fn owns_data(content: &Content) -> bool {
 /// Writes where one replica decides. A losing row would take its blocks or parts with it. So a guard refuses such a
 /// row, and the next attempt names the same data.
 async fn write_single_replica(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     write: ObjectWrite,
     body: Option<&StoredBody>,
@@ -304,7 +293,7 @@ async fn write_single_replica(
     let mut seen = Stamp(0);
     let mut tried = None;
     for _ in 0..RETRIES_MAX {
-        let attempt = WriteAttempt::next(cx, view, tried, seen);
+        let attempt = WriteAttempt::next(cx, tried, seen);
         let mut guards = write.guards.clone();
         if owns_data(&write.content) {
             guards.push(Guard::Newest { key: target.row_key.clone(), version: attempt.version });
@@ -315,13 +304,13 @@ async fn write_single_replica(
         {
             guards.push(Guard::Wanted { position: target.position, data: data.data });
         }
-        match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
+        match commit_attempt(cx, target, attempt, guards, &write, body).await? {
             Ok(Outcome::Applied(Applied { superseded_by: Some(stamp), .. })) => {
                 seen = stamp;
                 tried = Some(attempt);
             }
             Ok(_) => return Ok(attempt.outcome()),
-            Err(Guard::Newest { .. }) => seen = seen.max(read_stamp(cx, view, target).await?),
+            Err(Guard::Newest { .. }) => seen = seen.max(read_stamp(cx, target).await?),
             Err(guard) => return refusal_outcome(&write.guards, guard),
         }
     }
@@ -333,8 +322,7 @@ async fn write_single_replica(
 /// a quorum, so it comes after every version acknowledged before the request. A version that still supersedes it is
 /// concurrent, and may count as the later one. Other rows are written in this way while a replica is late.
 async fn write_replicated_once(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     write: ObjectWrite,
     body: Option<&StoredBody>,
@@ -342,25 +330,25 @@ async fn write_replicated_once(
 ) -> Result<WriteOutcome, ObjectError> {
     let seen = match seen {
         Some(seen) => seen,
-        None => read_stamp(cx, view, target).await?,
+        None => read_stamp(cx, target).await?,
     };
-    let attempt = WriteAttempt::next(cx, view, None, seen);
+    let attempt = WriteAttempt::next(cx, None, seen);
     let mut guards = write.guards.clone();
     match &write.content {
         Content::Blocks(_, data) => {
-            guards.extend(block_writer::not_dropped_guards(view, target.position, data.data));
+            guards.extend(block_writer::not_dropped_guards(cx.view(), target.position, data.data));
         }
         // An upload has no maximum age: only an abort ends it, and it was open a moment ago. But the batch must not be
         // applied after the record of an abort is collected.
         Content::Parts(_, parts) => {
-            let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
+            let deadline = cx.now().wall.after(cx.view().config.tombstone_delay / 2);
             let data = parts.upload;
             guards.push(Guard::Wanted { position: target.position, data });
             guards.push(Guard::Before { deadline });
         }
         Content::Deleted | Content::Marker | Content::Inline(_) => {}
     }
-    match commit_attempt(cx, view, target, attempt, guards, &write, body).await? {
+    match commit_attempt(cx, target, attempt, guards, &write, body).await? {
         Ok(_) => Ok(attempt.outcome()),
         Err(guard) => refusal_outcome(&write.guards, guard),
     }
@@ -370,28 +358,25 @@ async fn write_replicated_once(
 /// have seen it. If too few replicas answer to decide that, the client has to retry, and finds the same row on a
 /// quorum.
 async fn write_replicated_until_latest(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     write: ObjectWrite,
 ) -> Result<WriteOutcome, ObjectError> {
     let mut seen = Stamp(0);
     let mut tried = None;
     for _ in 0..RETRIES_MAX {
-        let attempt = WriteAttempt::next(cx, view, tried, seen);
+        let attempt = WriteAttempt::next(cx, tried, seen);
         tried = Some(attempt);
         let send = |guards| {
             let batch = build_batch(cx, target, attempt, guards, &write);
-            quorum::write_as_latest(cx, view, target.position, batch)
+            quorum::write_as_latest(cx, target.position, batch)
         };
-        match send_lifting_seal(cx, view, target, &write.content, write.guards.clone(), send)
-            .await?
-        {
+        match send_lifting_seal(cx, target, &write.content, write.guards.clone(), send).await? {
             Err(guard) => return refusal_outcome(&write.guards, guard),
             Ok(LatestWrite::Done) => return Ok(attempt.outcome()),
             Ok(LatestWrite::Superseded(stamp)) => seen = stamp,
             Ok(_undecided) => {
-                read(cx, view, target, false).await?;
+                read(cx, target, false).await?;
                 break;
             }
         }
@@ -411,9 +396,9 @@ pub struct WriteAttempt {
 
 impl WriteAttempt {
     /// Returns an attempt past the stamp of the version that superseded the last one.
-    pub fn next(cx: Cx, view: &View, tried: Option<Self>, seen: Stamp) -> Self {
+    pub fn next(cx: &Cx, tried: Option<Self>, seen: Stamp) -> Self {
         let version = cx.new_version_after(seen);
-        let date = view.choose_date(version.stamp(), cx.now());
+        let date = cx.view().choose_date(version.stamp(), cx.now());
         Self { version, date, superseded: tried.map(|tried| tried.version) }
     }
 
@@ -455,7 +440,7 @@ impl WriteAttempt {
 }
 
 fn build_batch(
-    cx: Cx,
+    cx: &Cx,
     target: &Target,
     attempt: WriteAttempt,
     guards: Vec<Guard>,
@@ -480,8 +465,7 @@ pub(super) fn manifest_page_op((key, value): (Vec<u8>, Vec<u8>)) -> Op {
 }
 
 async fn commit_attempt(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     attempt: WriteAttempt,
     guards: Vec<Guard>,
@@ -494,19 +478,18 @@ async fn commit_attempt(
             match body {
                 Some(data) => {
                     let Batch { guards, ops, .. } = batch;
-                    block_writer::commit_body(cx, view, target.position, data, guards, ops).await
+                    block_writer::commit_body(cx, target.position, data, guards, ops).await
                 }
-                None => quorum::write(cx, view, target.position, batch).await,
+                None => quorum::write(cx, target.position, batch).await,
             }
         }
     };
-    send_lifting_seal(cx, view, target, &write.content, guards, send).await
+    send_lifting_seal(cx, target, &write.content, guards, send).await
 }
 
 /// Writes `ops`, which hold a row with this content, like `send_lifting_seal`.
 pub async fn write_lifting_seal(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     content: &Content,
     guards: Vec<Guard>,
@@ -514,16 +497,15 @@ pub async fn write_lifting_seal(
 ) -> Result<Result<(), Guard>, ObjectError> {
     let send = |guards| {
         let batch = Batch { guards, ..Batch::new(cx.now().wall, ops.to_vec()) };
-        quorum::write(cx, view, target.position, batch)
+        quorum::write(cx, target.position, batch)
     };
-    Ok(send_lifting_seal(cx, view, target, content, guards, send).await?.map(drop))
+    Ok(send_lifting_seal(cx, target, content, guards, send).await?.map(drop))
 }
 
 /// Sends a row with these guards, and one against outdated bucket rules. If the bucket's seal refuses it, lifts the
 /// seal and retries. The inner error is the one of `guards` that has refused it.
 async fn send_lifting_seal<T: Refusable, F: Future<Output = Result<T, PeerError>>>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     content: &Content,
     mut guards: Vec<Guard>,
@@ -540,20 +522,20 @@ async fn send_lifting_seal<T: Refusable, F: Future<Output = Result<T, PeerError>
             None => return Ok(Ok(outcome)),
             Some(Guard::Unsealed { .. }) => {}
             Some(Guard::Rules { .. }) => {
-                return Err(Box::pin(outdated_rules_error(cx, view, target)).await);
+                return Err(Box::pin(outdated_rules_error(cx, target)).await);
             }
             Some(guard) => return Ok(Err(guard.clone())),
         }
         // Sending the row again is idempotent.
-        Box::pin(seal::lift_seal(cx, view, target.bucket, &[target.position])).await?;
+        Box::pin(seal::lift_seal(cx, target.bucket, &[target.position])).await?;
     }
     Err(ObjectError::Sealed)
 }
 
 /// The error for a write that this guard has refused.
-pub async fn guard_error(cx: Cx, view: &View, target: &Target, guard: &Guard) -> ObjectError {
+pub async fn guard_error(cx: &Cx, target: &Target, guard: &Guard) -> ObjectError {
     if let Guard::Rules { .. } = guard {
-        outdated_rules_error(cx, view, target).await
+        outdated_rules_error(cx, target).await
     } else if let Guard::After { .. } = guard {
         ObjectError::Locked
     } else {
@@ -562,26 +544,26 @@ pub async fn guard_error(cx: Cx, view: &View, target: &Target, guard: &Guard) ->
 }
 
 /// Also fetches the bucket's new rules, so that a retry succeeds.
-pub async fn outdated_rules_error(cx: Cx, view: &View, target: &Target) -> ObjectError {
-    match refresh_rules(cx, view, target).await {
+pub async fn outdated_rules_error(cx: &Cx, target: &Target) -> ObjectError {
+    match refresh_rules(cx, target).await {
         Ok(()) => ObjectError::RulesChanged,
         Err(error) => error.into(),
     }
 }
 
-async fn refresh_rules(cx: Cx, view: &View, target: &Target) -> Result<(), PeerError> {
+async fn refresh_rules(cx: &Cx, target: &Target) -> Result<(), PeerError> {
     let key = target.bucket.0.to_vec();
-    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &key).await?;
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &key).await?;
     if row.is_some_and(|row| Some(row.rules_changed_at()) > target.rules_stamp) {
         return Ok(());
     }
     // The change of the rules has failed halfway, and only this shard's replicas have the new ones.
     let read = Read::Get(vec![(Table::Bucket, key.clone())]);
-    let known = quorum::read_from_write_quorum(cx, view, target.position, read).await?;
+    let known = quorum::read_from_write_quorum(cx, target.position, read).await?;
     let merge = |value| Op::Merge { table: Table::Bucket, key, value, inline: None };
     let ops = known.into_values().into_iter().flatten().next().map(merge);
     let batch = Batch::new(cx.now().wall, ops.into_iter().collect());
-    quorum::write_full_copy_to_majority(cx, view, batch).await.map(drop)
+    quorum::write_full_copy_to_majority(cx, batch).await.map(drop)
 }
 
 /// The error for a row whose data is missing.

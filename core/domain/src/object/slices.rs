@@ -8,7 +8,6 @@ use mews_cluster::{
     effect::{PeerError, choose_log_level},
     quorum,
     task::Cx,
-    view::View,
 };
 use mews_store::{
     Read, Table,
@@ -128,25 +127,25 @@ impl BlockSlices {
 
     /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
     /// was overwritten and its data dropped, or the database is damaged.
-    pub async fn next(&mut self, cx: Cx, view: &View) -> Result<Option<BlockSlice>, PeerError> {
+    pub async fn next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
         while self.from < self.until {
             match &mut self.current {
                 Some(cursor) if self.from < cursor.end => {
                     if cursor.rows.is_empty() {
-                        cursor.read_page(cx, view, self.position).await?;
+                        cursor.read_page(cx, self.position).await?;
                     }
                     if let Some(slice) = cursor.next_slice(self.from, self.until)? {
                         self.from += u64::from(slice.take);
                         return Ok(Some(slice));
                     }
                 }
-                Some(_) | None => self.current = Some(self.next_part(cx, view).await?),
+                Some(_) | None => self.current = Some(self.next_part(cx).await?),
             }
         }
         Ok(None)
     }
 
-    async fn next_part(&mut self, cx: Cx, view: &View) -> Result<BlockListCursor, PeerError> {
+    async fn next_part(&mut self, cx: &Cx) -> Result<BlockListCursor, PeerError> {
         let truncated_error =
             || damaged_error(Table::Manifest, "the parts end before the object does");
         let list = self.parts.as_mut().ok_or_else(truncated_error)?;
@@ -155,7 +154,7 @@ impl BlockSlices {
                 if list.next_page >= list.page_count {
                     return Err(truncated_error());
                 }
-                let page = list.manifest.read_page(cx, view, self.position, list.next_page);
+                let page = list.manifest.read_page(cx, self.position, list.next_page);
                 list.parts = page.await?.into();
                 list.next_page += 1;
             }
@@ -213,16 +212,11 @@ impl BlockListCursor {
         }
     }
 
-    async fn read_page(
-        &mut self,
-        cx: Cx,
-        view: &View,
-        position: Position,
-    ) -> Result<(), PeerError> {
+    async fn read_page(&mut self, cx: &Cx, position: Position) -> Result<(), PeerError> {
         let (_, until) = key::data_range(position, self.data);
         let from = key::block_list(position, self.data, self.next_offset);
         let read = Read::Scan { table: Table::BlockList, from, until, limit: BLOCK_LIST_PAGE };
-        for (row_key, value) in quorum::read(cx, view, position, read).await?.into_rows() {
+        for (row_key, value) in quorum::read(cx, position, read).await?.into_rows() {
             let offset = key::parse_block_list_offset(&row_key)
                 .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
             let row: BlockListRow =
@@ -265,12 +259,11 @@ struct ManifestCursor {
 
 /// Loads a piece, and decrypts it if necessary.
 pub async fn load_slice(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     slice: BlockSlice,
     decryptor: Option<&Decryptor>,
 ) -> Result<Bytes, PeerError> {
-    let block = quorum::load_block(cx, view, slice.block, slice.block_len).await;
+    let block = quorum::load_block(cx, slice.block, slice.block_len).await;
     let bytes = block.and_then(|block| slice_block(&block, slice));
     let bytes = bytes.map(|bytes| decrypt(decryptor, slice.salt, bytes));
     // The client only learns that a block is damaged. The log also names it.

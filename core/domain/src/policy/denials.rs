@@ -7,7 +7,6 @@ use mews_cluster::{
     problem::{self, Problem, Subject, code::BUCKET_POLICY},
     quorum,
     task::Cx,
-    view::View,
 };
 use mews_store::{
     Table,
@@ -55,8 +54,7 @@ fn list_denied(policy: &BucketPolicy) -> DeniedPrincipals {
 
 /// Describes a denial of an unknown principal, if any. A deleted key counts as known: its ID is never used again.
 pub async fn find_ineffective_deny(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     policy: &BucketPolicy,
     source: RowSource,
 ) -> Result<Option<String>, PeerError> {
@@ -64,7 +62,7 @@ pub async fn find_ineffective_deny(
     keys.remove(OPERATOR_ID);
     if foreign.is_empty() && !keys.is_empty() {
         let row_keys = keys.iter().map(|id| (Table::AccessKey, id.as_bytes().to_vec())).collect();
-        let rows = source.get_all(cx, view, row_keys).await?;
+        let rows = source.get_all(cx, row_keys).await?;
         foreign
             .extend(keys.into_iter().zip(rows).filter(|(_, row)| row.is_none()).map(|(id, _)| id));
     }
@@ -74,9 +72,9 @@ pub async fn find_ineffective_deny(
 }
 
 /// Reports each bucket whose policy is unreadable or has an ineffective denial. Reads this node's copy only.
-pub async fn report_policy_problems(cx: Cx, view: &View) {
+pub async fn report_policy_problems(cx: &Cx) {
     // The status is needed most when the database fails.
-    let problems = list_policy_problems(cx, view).await.unwrap_or_else(|error| {
+    let problems = list_policy_problems(cx).await.unwrap_or_else(|error| {
         let seen = format!("Cannot check bucket policies: {error}.");
         vec![BUCKET_POLICY.report(Subject::Node, seen, "See the log of this node.")]
     });
@@ -84,17 +82,17 @@ pub async fn report_policy_problems(cx: Cx, view: &View) {
     problem::report(cx, BUCKET_POLICY, problems).await;
 }
 
-async fn list_policy_problems(cx: Cx, view: &View) -> Result<Vec<Problem>, PeerError> {
+async fn list_policy_problems(cx: &Cx) -> Result<Vec<Problem>, PeerError> {
     let mut problems = Vec::new();
     let mut more = 0;
-    let mut pager = Pager::local(cx, view, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
+    let mut pager = Pager::local(cx, Table::Bucket, key::ALL).limit(quorum::FULL_COPY_PAGE);
     while let Some(rows) = pager.next_page().await? {
         for (id, value) in &rows {
             // The status reports damaged rows by themselves.
             let Ok(row) = table::decode::<BucketRow>(Table::Bucket, value) else { continue };
             let Some(text) = row.policy.value.as_ref().filter(|_| !row.deleted) else { continue };
             let fault = match BucketPolicy::parse(text, |_| true) {
-                Ok(policy) => find_ineffective_deny(cx, view, &policy, RowSource::Local).await?,
+                Ok(policy) => find_ineffective_deny(cx, &policy, RowSource::Local).await?,
                 Err(error) => Some(format!("it cannot be read, so it denies everything: {error}")),
             };
             let Some(fault) = fault else { continue };

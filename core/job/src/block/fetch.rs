@@ -76,8 +76,7 @@ mews_store::impl_decode!(FetchedRow);
 
 /// State that all fetches of one run share.
 struct FetchRun<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     slice: TimeSlice,
     /// It is not specific to any block, so the remaining ones stay in the queue.
     stop_reason: OnceLock<PeerError>,
@@ -87,55 +86,56 @@ struct FetchRun<'a> {
 
 /// Checks the queued blocks for one time slice. Once the disk is full or no other node is reachable, it fetches nothing
 /// more, and only dequeues the blocks that are present or not needed. Then the run fails with that reason.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // A check that fails must not hold up the queue.
-    let checked = presence::run_due_check(cx, view).await;
-    let slice = TimeSlice::begin(cx, view);
-    requeue_failed(cx, view).await?;
+    let checked = presence::run_due_check(cx).await;
+    let slice = TimeSlice::begin(cx);
+    requeue_failed(cx).await?;
     let (stop_reason, failed_folders) = Default::default();
-    let run = FetchRun { cx, view, slice, stop_reason, failed_folders };
+    let run = FetchRun { cx, slice, stop_reason, failed_folders };
     let (Either::Left(worked) | Either::Right(worked)) =
-        either(feed::process_queue(&run), report_counts(cx, view)).await;
+        either(feed::process_queue(&run), report_counts(cx)).await;
     worked?;
     let rejection = run.failed_folders[0].get().map(|(_, error)| error);
     if let Some(obstacle) = run.stop_reason.get().or(rejection) {
         return Err(obstacle.clone());
     }
-    reset_progress_if_done(cx, view).await?;
+    reset_progress_if_done(cx).await?;
     let outcome = checked?;
     Ok(if slice.is_over(cx) { JobOutcome::Paused } else { outcome })
 }
 
 /// Keeps the status current during a long run. Ends only with an error.
-async fn report_counts(cx: Cx, view: &View) -> Result<(), PeerError> {
+async fn report_counts(cx: &Cx) -> Result<(), PeerError> {
     loop {
         cx.sleep(REPORT_INTERVAL, Reason("counting the missing blocks")).await;
-        let missing = inspect::read_resync_progress(cx, view).await?;
+        let missing = inspect::read_resync_progress(cx).await?;
         cx.control(Command::Missing(missing)).await.expect("a count is never refused");
     }
 }
 
 /// Once the queue is empty, logs the counts and resets them.
-async fn reset_progress_if_done(cx: Cx, view: &View) -> Result<(), PeerError> {
-    let FetchedRow { checked, fetched, bytes, .. } = load_progress(cx, view).await?;
+async fn reset_progress_if_done(cx: &Cx) -> Result<(), PeerError> {
+    let FetchedRow { checked, fetched, bytes, .. } = load_progress(cx).await?;
     let counts = Read::Count(vec![Table::Fetch]);
-    if checked == 0 || quorum::read_local(cx, view, counts).await?.into_counts() != [0] {
+    if checked == 0 || quorum::read_local(cx, counts).await?.into_counts() != [0] {
         return Ok(());
     }
     log::info!("fetch: checked {checked} blocks, fetched {fetched} ({bytes} bytes)");
-    commit_local(cx, view, vec![remove_op(Table::Meta, PROGRESS_KEY.to_vec())]).await
+    commit_local(cx, vec![remove_op(Table::Meta, PROGRESS_KEY.to_vec())]).await
 }
 
 /// All zeros while nothing is queued.
-pub(crate) async fn load_progress(cx: Cx, view: &View) -> Result<FetchedRow, PeerError> {
+pub(crate) async fn load_progress(cx: &Cx) -> Result<FetchedRow, PeerError> {
     let warning = "fetch: cannot read the saved progress, starting at 0";
-    Ok(load_progress_row(cx, view, PROGRESS_KEY, warning).await?.unwrap_or_default())
+    Ok(load_progress_row(cx, PROGRESS_KEY, warning).await?.unwrap_or_default())
 }
 
 /// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their
 /// rows, of some 200 bytes each, with a rest after each page.
-async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
-    let mut pager = Pager::local(cx, view, Table::BlockError, key::ALL);
+async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
+    let view = cx.view();
+    let mut pager = Pager::local(cx, Table::BlockError, key::ALL);
     while let Some(rows) = pager.next_page().await? {
         let now = cx.now().wall;
         let mut ops = Vec::new();
@@ -173,7 +173,7 @@ async fn requeue_failed(cx: Cx, view: &View) -> Result<(), PeerError> {
             ops.push(merge_op(Table::BlockError, row_key, table::encode(&row)));
             ops.push(enqueue);
         }
-        commit_local(cx, view, ops).await?;
+        commit_local(cx, ops).await?;
         rest_after_page(&pager, WorkKind::Recovery).await;
     }
     Ok(())
@@ -198,27 +198,27 @@ impl FetchRun<'_> {
         value: Vec<u8>,
         expected_bytes: u32,
     ) -> Result<FetchOutcome, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let row_key = key::block_count(block);
         let folder = block.0[0];
         if self.failed_folders.iter().filter_map(OnceLock::get).any(|it| it.0 == folder)
-            && is_referenced(cx, view, block).await?
+            && is_referenced(cx, block).await?
         {
             return Ok(FetchOutcome::Postponed);
         }
         let began = cx.now().mono;
         let outcome = self.verify_or_fetch(block, &value, expected_bytes).await?;
-        record_metrics(view, &outcome, cx.now().mono.since(began));
+        record_metrics(cx.view(), &outcome, cx.now().mono.since(began));
         match &outcome {
             FetchOutcome::NotNeeded | FetchOutcome::Sound => {
-                cx.commit(view.node, dequeue_batch(cx, block, value)).await?;
+                cx.commit(cx.view().node, dequeue_batch(cx, block, value)).await?;
             }
             FetchOutcome::Fetched { .. } | FetchOutcome::Postponed => {}
             FetchOutcome::Failed { reason } => self.record_failure(block, value, reason).await?,
             FetchOutcome::StoreFailed { error } => {
                 // A node has provided it, so an earlier error is obsolete.
-                if get_value(cx, view, Table::BlockError, &row_key).await?.is_some() {
-                    commit_local(cx, view, vec![remove_op(Table::BlockError, row_key)]).await?;
+                if get_value(cx, Table::BlockError, &row_key).await?.is_some() {
+                    commit_local(cx, vec![remove_op(Table::BlockError, row_key)]).await?;
                 }
                 if *error == PeerError::Full {
                     return Ok(self.postpone_rest(PeerError::Full));
@@ -238,8 +238,8 @@ impl FetchRun<'_> {
         value: &[u8],
         expected_bytes: u32,
     ) -> Result<FetchOutcome, PeerError> {
-        let Self { cx, view, .. } = *self;
-        if !is_referenced(cx, view, block).await? {
+        let Self { cx, .. } = *self;
+        if !is_referenced(cx, block).await? {
             return Ok(FetchOutcome::NotNeeded);
         }
         let mut damaged = false;
@@ -251,14 +251,14 @@ impl FetchRun<'_> {
             Err(PeerError::Disk(reason)) => log::debug!("block {block}: {reason}"),
             Err(error) => return Err(error),
         }
-        if !inspect::is_held(view, block) {
+        if !inspect::is_held(cx.view(), block) {
             // Keep an error row: a layout may return the partition before the reference is offloaded.
             return Ok(FetchOutcome::Failed { reason: MOVED.to_owned() });
         }
         if self.stop_reason.get().is_some() {
             return Ok(FetchOutcome::Postponed);
         }
-        let payload = match sources::load_block(cx, view, (block, expected_bytes)).await {
+        let payload = match sources::load_block(cx, (block, expected_bytes)).await {
             Ok(payload) => payload,
             Err(FetchError::Busy) => {
                 cx.sleep(BUSY_WAIT, Reason("the holders are busy")).await;
@@ -273,7 +273,8 @@ impl FetchRun<'_> {
         // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
         let held = Guard::Held { block };
         let then = dequeue_batch(cx, block, value.to_vec()).with_guard(held);
-        match cx.store_block(view.node, compress_if_configured(view, payload), then).await {
+        match cx.store_block(cx.view().node, compress_if_configured(cx.view(), payload), then).await
+        {
             Ok(Outcome::Applied(_)) => {
                 if damaged && let Err(error) = cx.run_chore(BlockChore::Verify(block)).await {
                     // The verification removes the damaged file. The next scrub does that, too.
@@ -296,18 +297,18 @@ impl FetchRun<'_> {
         value: Vec<u8>,
         reason: &str,
     ) -> Result<(), PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let row_key = key::block_count(block);
         // A damaged row is replaced.
-        let before = get_value(cx, view, Table::BlockError, &row_key).await?;
+        let before = get_value(cx, Table::BlockError, &row_key).await?;
         let before: Option<BlockErrorRow> =
             before.and_then(|value| table::decode(Table::BlockError, &value).ok());
         let now = cx.now().wall;
         let errors = before.as_ref().map_or(0, |row| row.errors).saturating_add(1);
         let wait = retry_delay(errors);
         // The log has one line for a node that is down, and needs none for each of its blocks.
-        let level = if inspect::is_held(view, block)
-            && sources::list_unreached(view, block, reason).is_empty()
+        let level = if inspect::is_held(cx.view(), block)
+            && sources::list_unreached(cx.view(), block, reason).is_empty()
         {
             log::Level::Error
         } else {
@@ -328,7 +329,7 @@ impl FetchRun<'_> {
         let error = merge_op(Table::BlockError, row_key.clone(), table::encode(&row));
         let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
         let unchanged = Guard::Unchanged { table: Table::Fetch, key: row_key, value };
-        cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
+        cx.commit(cx.view().node, Batch::new(now, ops).with_guard(unchanged)).await?;
         Ok(())
     }
 }
@@ -362,7 +363,7 @@ fn record_metrics(view: &View, outcome: &FetchOutcome, took: Duration) {
 }
 
 /// Removes a block from the queue and from the list of errors, unless it has been queued again meanwhile.
-fn dequeue_batch(cx: Cx, block: Hash, value: Vec<u8>) -> Batch {
+fn dequeue_batch(cx: &Cx, block: Hash, value: Vec<u8>) -> Batch {
     let key = key::block_count(block);
     let ops = vec![remove_op(Table::Fetch, key.clone()), remove_op(Table::BlockError, key.clone())];
     let unchanged = Guard::Unchanged { table: Table::Fetch, key, value };

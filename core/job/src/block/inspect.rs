@@ -56,7 +56,7 @@ pub fn is_held(view: &View, block: Hash) -> bool {
 
 /// Whether a node has a file of each block; `None` if only a disk that fails may have it.
 pub(crate) async fn ask_for_files(
-    cx: Cx,
+    cx: &Cx,
     node: NodeId,
     blocks: &[Hash],
 ) -> Result<Vec<Option<bool>>, PeerError> {
@@ -80,16 +80,16 @@ pub(crate) async fn ask_for_files(
 }
 
 /// The state of a block on this node.
-pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, PeerError> {
+pub async fn read_info(cx: &Cx, block: Hash) -> Result<BlockInfo, PeerError> {
     let block_key = key::block_count(block);
     let tables = [Table::BlockCount, Table::Fetch, Table::BlockError];
     let keys = tables.map(|table| (table, block_key.clone())).to_vec();
-    let mut rows = quorum::get_local(cx, view, keys).await?.into_iter();
+    let mut rows = quorum::get_local(cx, keys).await?.into_iter();
     let mut next = || rows.next().expect("an answer for each key");
     let count = next();
     let queued = next();
     let error = next();
-    let pager = Pager::local(cx, view, Table::BlockRef, key::prefix_range(block_key));
+    let pager = Pager::local(cx, Table::BlockRef, key::prefix_range(block_key));
     let rows = pager.limit(REFS_MAX).first_page().await?.rows;
     let referrers = rows.into_iter().map(|(row_key, value)| {
         let (_, data) = parse_block_ref(&row_key)?;
@@ -101,7 +101,7 @@ pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, Pe
         refs: table::decode_optional::<BlockCountRow>(Table::BlockCount, count)?
             .map(|row| row.refs),
         referrers: referrers.collect::<Result<_, PeerError>>()?,
-        has_file: ask_for_files(cx, view.node, &[block]).await? == [Some(true)],
+        has_file: ask_for_files(cx, cx.view().node, &[block]).await? == [Some(true)],
         queued: queued.is_some(),
         error: table::decode_optional(Table::BlockError, error)?,
     })
@@ -109,12 +109,11 @@ pub async fn read_info(cx: Cx, view: &View, block: Hash) -> Result<BlockInfo, Pe
 
 /// Blocks that could not be fetched, after `after` in order of hash: at most [`ERRORS_PER_PAGE`].
 pub async fn list_errors(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     after: Option<Hash>,
 ) -> Result<Vec<(Hash, BlockErrorRow)>, PeerError> {
     let from = after.map_or_else(Vec::new, |after| key::successor(&after.0));
-    let pager = Pager::local(cx, view, Table::BlockError, (from, None)).limit(ERRORS_PER_PAGE);
+    let pager = Pager::local(cx, Table::BlockError, (from, None)).limit(ERRORS_PER_PAGE);
     let decode = |(row_key, value): (Vec<u8>, Vec<u8>)| {
         Ok((parse_block(Table::BlockError, &row_key)?, table::decode(Table::BlockError, &value)?))
     };
@@ -122,24 +121,24 @@ pub async fn list_errors(
 }
 
 /// Queues these blocks to be checked at once, and fetched if necessary.
-pub async fn queue_retry(cx: Cx, view: &View, blocks: &[Hash]) -> Result<(), PeerError> {
+pub async fn queue_retry(cx: &Cx, blocks: &[Hash]) -> Result<(), PeerError> {
     let due = cx.now().wall;
     for page in blocks.chunks(crate::PAGE_ROWS) {
         let ops =
             page.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
-        commit_local(cx, view, ops.collect()).await?;
+        commit_local(cx, ops.collect()).await?;
     }
     Ok(())
 }
 
 /// Queues every block that could not be fetched. Returns their number.
-pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
+pub async fn retry_all(cx: &Cx) -> Result<u64, PeerError> {
     let mut after = None;
     let mut count = 0;
     loop {
-        let page = list_errors(cx, view, after).await?;
+        let page = list_errors(cx, after).await?;
         let blocks: Vec<Hash> = page.iter().map(|(block, _)| *block).collect();
-        queue_retry(cx, view, &blocks).await?;
+        queue_retry(cx, &blocks).await?;
         count += blocks.len() as u64;
         match blocks.last() {
             Some(last) => after = Some(*last),
@@ -149,18 +148,18 @@ pub async fn retry_all(cx: Cx, view: &View) -> Result<u64, PeerError> {
 }
 
 /// The progress of fetching this node's missing blocks, with estimates of the bytes and the time left.
-pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, PeerError> {
+pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
     // First, so that the counts include all blocks that a passed check has queued.
-    let check = super::presence::read_state(cx, view).await?;
+    let check = super::presence::read_state(cx).await?;
     let counts = Read::Count(vec![Table::Fetch, Table::BlockError]);
-    let counts = quorum::read_local(cx, view, counts).await?.into_counts();
+    let counts = quorum::read_local(cx, counts).await?.into_counts();
     let [queued, errors] = counts[..] else { panic!("two counts were asked for: {counts:?}") };
-    let moved = if errors > 0 { count_moved(cx, view).await? } else { 0 };
+    let moved = if errors > 0 { count_moved(cx).await? } else { 0 };
     let errors = errors.saturating_sub(moved);
-    let FetchedRow { since, checked, fetched, bytes } = fetch::load_progress(cx, view).await?;
+    let FetchedRow { since, checked, fetched, bytes } = fetch::load_progress(cx).await?;
     let extrapolate = |of: u64| (u128::from(of) * u128::from(queued)).checked_div(checked.into());
     let bytes_left =
-        extrapolate(bytes).unwrap_or(u128::from(queued) * u128::from(view.config.block_size));
+        extrapolate(bytes).unwrap_or(u128::from(queued) * u128::from(cx.view().config.block_size));
     let elapsed = cx.now().wall.0.saturating_sub(since.0);
     let saturated = |number: u128| u64::try_from(number).unwrap_or(u64::MAX);
     Ok(FetchProgress {
@@ -172,15 +171,15 @@ pub async fn read_resync_progress(cx: Cx, view: &View) -> Result<FetchProgress, 
         bytes_left: saturated(bytes_left),
         time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
         check,
-        damaged_rows: repair::read_damage_count(cx, view).await?.unwrap_or(0),
+        damaged_rows: repair::read_damage_count(cx).await?.unwrap_or(0),
     })
 }
 
 /// The rows of [`Table::BlockError`] in partitions that have moved to other nodes. This node does not lack their blocks.
-async fn count_moved(cx: Cx, view: &View) -> Result<u64, PeerError> {
+async fn count_moved(cx: &Cx) -> Result<u64, PeerError> {
     let mut count = 0;
-    for range in offload::list_released_ranges(view) {
-        let mut pager = Pager::local(cx, view, Table::BlockError, key::partition_range(range));
+    for range in offload::list_released_ranges(cx.view()) {
+        let mut pager = Pager::local(cx, Table::BlockError, key::partition_range(range));
         while let Some(rows) = pager.next_page().await? {
             count += rows.len() as u64;
         }

@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use mews_base::id::{Hash, NodeId, Position};
-use mews_cluster::{effect::PeerError, flow::Window, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, flow::Window, task::Cx};
 use mews_domain::{
     object::{
         manifest::Manifest,
@@ -60,18 +60,18 @@ pub struct LostPage {
 }
 
 /// Checks the rows of objects from the key `from` on, for about `CALL_TIME`.
-pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPage, PeerError> {
+pub async fn list_lost(cx: &Cx, mut from: Vec<u8>) -> Result<LostPage, PeerError> {
     let began = cx.now().mono;
     let mut found = LostPage::default();
-    let by_quorum = view.for_deletion();
-    let by_nearest = view.for_stale_reads();
-    for partition in view.ring.partitions() {
+    let by_quorum = cx.for_deletion();
+    let by_nearest = cx.for_stale_reads();
+    for partition in cx.view().ring.partitions() {
         let (start, until) = key::partition_range(partition);
         from = from.max(start);
         while until.as_ref().is_none_or(|until| from < *until) {
-            let read_page = |view| {
+            let read_page = |cx| {
                 let range = (from.clone(), until.clone());
-                Pager::quorum(cx, view, partition.0, Table::Object, range).first_page()
+                Pager::quorum(cx, partition.0, Table::Object, range).first_page()
             };
             let (page, best) = match read_page(&by_quorum).await {
                 Ok(page) => (Ok(page), &by_quorum),
@@ -80,7 +80,7 @@ pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPag
             let next = match page {
                 Ok(page) => {
                     found.lacks_quorum |= std::ptr::eq(best, &by_nearest);
-                    check_rows(cx, [&by_nearest, best], page.rows, &mut found).await?;
+                    check_rows([&by_nearest, best], page.rows, &mut found).await?;
                     page.next
                 }
                 Err(error) => {
@@ -99,12 +99,7 @@ pub async fn list_lost(cx: Cx, view: &View, mut from: Vec<u8>) -> Result<LostPag
 }
 
 /// `views`: one that reads from the nearest replica, and the best that works.
-async fn check_rows(
-    cx: Cx,
-    views: [&View; 2],
-    rows: Rows,
-    found: &mut LostPage,
-) -> Result<(), PeerError> {
+async fn check_rows(views: [&Cx; 2], rows: Rows, found: &mut LostPage) -> Result<(), PeerError> {
     let mut window = Window::new(CHECKS_IN_FLIGHT);
     let mut results = Vec::new();
     for (row_key, value) in rows {
@@ -113,7 +108,7 @@ async fn check_rows(
         }
         window.push(async move {
             let mut failed_nodes = BTreeSet::new();
-            let checked = check_row(cx, views, &row_key, &value, &mut failed_nodes).await;
+            let checked = check_row(views, &row_key, &value, &mut failed_nodes).await;
             (row_key, checked, failed_nodes)
         });
     }
@@ -126,7 +121,7 @@ async fn check_rows(
             Ok(Verdict::NoObject) => {}
             Ok(Verdict::Complete) => found.checked += 1,
             Ok(Verdict::Lost(loss)) => {
-                let name = name_version(cx, views[1], Table::Object, &row_key).await?;
+                let name = name_version(views[1], Table::Object, &row_key).await?;
                 found.has_unnamed |= name.is_none();
                 found.checked += u64::from(name.is_some());
                 found.objects.extend(name.map(|name| (name, loss)));
@@ -144,8 +139,7 @@ enum Verdict {
 }
 
 async fn check_row(
-    cx: Cx,
-    [nearest, best]: [&View; 2],
+    [nearest, best]: [&Cx; 2],
     row_key: &[u8],
     value: &[u8],
     failed_nodes: &mut BTreeSet<NodeId>,
@@ -164,15 +158,15 @@ async fn check_row(
     let position = parse_position(Table::Object, row_key)?;
     let slices = || BlockSlices::new(position, &source, size, 0..size, &[]);
     // One replica's lists usually prove the object complete, which saves the round trips to a quorum.
-    if let Ok(None) = find_loss(cx, nearest, slices(), failed_nodes).await {
+    if let Ok(None) = find_loss(nearest, slices(), failed_nodes).await {
         return Ok(Verdict::Complete);
     }
-    let Some(loss) = find_loss(cx, best, slices(), failed_nodes).await? else {
+    let Some(loss) = find_loss(best, slices(), failed_nodes).await? else {
         return Ok(Verdict::Complete);
     };
     // A client may have replaced the object meanwhile.
     let range = (row_key.to_vec(), Some(key::successor(row_key)));
-    let again = Pager::quorum(cx, best, position, Table::Object, range).first_page().await?;
+    let again = Pager::quorum(best, position, Table::Object, range).first_page().await?;
     let again = again.rows.into_iter().next().map(|(_, value)| value);
     let again = table::decode_optional::<ObjectRow>(Table::Object, again)?;
     let is_same = again.is_some_and(|it| it.version == row.version && it.content.meta().is_some());
@@ -180,15 +174,14 @@ async fn check_row(
 }
 
 async fn find_loss(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     mut slices: BlockSlices,
     failed_nodes: &mut BTreeSet<NodeId>,
 ) -> Result<Option<Loss>, PeerError> {
     loop {
         let mut blocks = Vec::new();
         while blocks.len() < PAGE_ROWS {
-            match slices.next(cx, view).await {
+            match slices.next(cx).await {
                 Ok(Some(slice)) => blocks.push(slice.block),
                 Ok(None) => break,
                 Err(PeerError::Store(StoreError::Damaged { .. })) => return Ok(Some(Loss::List)),
@@ -198,19 +191,15 @@ async fn find_loss(
         if blocks.is_empty() {
             return Ok(None);
         }
-        if !find_files(cx, view, blocks, failed_nodes).await {
+        if !find_files(cx, blocks, failed_nodes).await {
             return Ok(Some(Loss::Blocks));
         }
     }
 }
 
 /// Whether each block has a file on a connected node. Asks its holders first, and then all others, as a fetch does.
-async fn find_files(
-    cx: Cx,
-    view: &View,
-    mut missing: Vec<Hash>,
-    failed_nodes: &mut BTreeSet<NodeId>,
-) -> bool {
+async fn find_files(cx: &Cx, mut missing: Vec<Hash>, failed_nodes: &mut BTreeSet<NodeId>) -> bool {
+    let view = cx.view();
     let mut nodes = vec![view.node];
     nodes.extend(view.peers.iter().filter(|(_, peer)| peer.up).map(|(node, _)| *node));
     let turns: Vec<(NodeId, bool)> =

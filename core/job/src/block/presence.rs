@@ -48,17 +48,17 @@ const FOLDER_COUNT: usize = 256;
 const REQUEST_KEY: &[u8] = b"block-check-due";
 
 /// Makes or continues the check that is due.
-pub(super) async fn run_due_check(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub(super) async fn run_due_check(cx: &Cx) -> Result<JobOutcome, PeerError> {
     // Its blocks would all count as missing. The check stays due.
-    if view.faulty_dirs.values().any(|state| *state == DiskState::Hung) {
+    if cx.view().faulty_dirs.values().any(|state| *state == DiskState::Hung) {
         return Ok(JobOutcome::Done);
     }
-    let mut row = load_row(cx, view).await?;
-    if !is_current(&row, view) {
+    let mut row = load_row(cx).await?;
+    if !is_current(&row, cx.view()) {
         // A disk with the only copies may be back.
-        inspect::retry_all(cx, view).await?;
-        row = begin_check(cx, view, row).await?;
-        save_meta(cx, view, CHECK_KEY, &row).await?;
+        inspect::retry_all(cx).await?;
+        row = begin_check(cx, row).await?;
+        save_meta(cx, CHECK_KEY, &row).await?;
     }
     let end = cx.now().mono.after(TURN_LENGTH);
     while let Some(full) = row.full.take() {
@@ -66,8 +66,8 @@ pub(super) async fn run_due_check(cx: Cx, view: &View) -> Result<JobOutcome, Pee
         if began >= end {
             return Ok(JobOutcome::Paused);
         }
-        row.full = continue_full_check(cx, view, full).await?;
-        save_meta(cx, view, CHECK_KEY, &row).await?;
+        row.full = continue_full_check(cx, full).await?;
+        save_meta(cx, CHECK_KEY, &row).await?;
         if row.full.is_some() {
             yield_to_requests(cx, WorkKind::Recovery, began, 1).await;
         }
@@ -75,11 +75,11 @@ pub(super) async fn run_due_check(cx: Cx, view: &View) -> Result<JobOutcome, Pee
     Ok(JobOutcome::Done)
 }
 
-pub(super) async fn read_state(cx: Cx, view: &View) -> Result<BlockCheck, PeerError> {
-    let row = load_row(cx, view).await?;
+pub(super) async fn read_state(cx: &Cx) -> Result<BlockCheck, PeerError> {
+    let row = load_row(cx).await?;
     Ok(match &row.full {
         Some(full) => BlockCheck::Full { percent: key::thousandths_before(&full.from) / 10 },
-        None if is_current(&row, view) => BlockCheck::Passed,
+        None if is_current(&row, cx.view()) => BlockCheck::Passed,
         None => BlockCheck::Due,
     })
 }
@@ -90,24 +90,24 @@ pub(super) fn request_check_op() -> Op {
 }
 
 /// Makes the quick check that was requested, unless another check is due.
-pub(super) async fn run_requested_check(cx: Cx, view: &View) -> Result<(), PeerError> {
-    if get_value(cx, view, Table::Meta, REQUEST_KEY).await?.is_none() {
+pub(super) async fn run_requested_check(cx: &Cx) -> Result<(), PeerError> {
+    if get_value(cx, Table::Meta, REQUEST_KEY).await?.is_none() {
         return Ok(());
     }
-    let row = load_row(cx, view).await?;
-    if !is_current(&row, view) || row.full.is_some() {
+    let row = load_row(cx).await?;
+    if !is_current(&row, cx.view()) || row.full.is_some() {
         return Ok(());
     }
     let mut ops = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
-    if !passes_quick_check(cx, view, &row.dirs).await? {
+    if !passes_quick_check(cx, &row.dirs).await? {
         ops.push(set_meta_op(CHECK_KEY, &CheckRow::unchecked()));
     }
-    commit_local(cx, view, ops).await
+    commit_local(cx, ops).await
 }
 
 /// A damaged row proves nothing.
-async fn load_row(cx: Cx, view: &View) -> Result<CheckRow, PeerError> {
-    Ok(read_meta(cx, view, CHECK_KEY).await?.flatten().unwrap_or_else(CheckRow::unchecked))
+async fn load_row(cx: &Cx) -> Result<CheckRow, PeerError> {
+    Ok(read_meta(cx, CHECK_KEY).await?.flatten().unwrap_or_else(CheckRow::unchecked))
 }
 
 fn is_current(row: &CheckRow, view: &View) -> bool {
@@ -115,11 +115,12 @@ fn is_current(row: &CheckRow, view: &View) -> bool {
 }
 
 /// Keeps the result or the progress of the last check, if the directories are the same and pass the quick check.
-async fn begin_check(cx: Cx, view: &View, last: CheckRow) -> Result<CheckRow, PeerError> {
+async fn begin_check(cx: &Cx, last: CheckRow) -> Result<CheckRow, PeerError> {
+    let view = cx.view();
     let dirs = cx.run_chore(BlockChore::IdentifyDirs).await?.into_dirs();
     let known_returns = if last.boot == view.boot { last.dirs.returns } else { 0 };
     let is_same = dirs.markers == last.dirs.markers && dirs.returns == known_returns;
-    let full = if is_same && passes_quick_check(cx, view, &dirs).await? {
+    let full = if is_same && passes_quick_check(cx, &dirs).await? {
         last.full
     } else {
         Some(FullCheck::default())
@@ -129,12 +130,11 @@ async fn begin_check(cx: Cx, view: &View, last: CheckRow) -> Result<CheckRow, Pe
 
 /// Checks the next page. Returns `None` after the last one.
 async fn continue_full_check(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     mut check: FullCheck,
 ) -> Result<Option<FullCheck>, PeerError> {
     let started = *check.started.get_or_insert(cx.now().wall);
-    let page = check_page(cx, view, &check.from, Some(started)).await?;
+    let page = check_page(cx, &check.from, Some(started)).await?;
     check.checked += page.checked;
     check.missing += page.missing;
     let FullCheck { checked, missing, .. } = check;
@@ -153,33 +153,32 @@ pub(crate) struct CheckedPage {
 
 /// Checks a page of referenced blocks, and queues the missing ones. See [`BlockChore::Search`] for `copied_before`.
 pub(crate) async fn check_page(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     from: &[u8],
     copied_before: Option<Timestamp>,
 ) -> Result<CheckedPage, PeerError> {
-    let page = scan_from(cx, view, Table::BlockCount, from).await?;
+    let page = scan_from(cx, Table::BlockCount, from).await?;
     let mut blocks = Vec::new();
     for (row_key, value) in page.rows {
         blocks.extend(parse_referenced(&row_key, &value)?);
     }
     let checked = blocks.len() as u64;
     let missing = search_files(cx, blocks, copied_before).await?;
-    inspect::queue_retry(cx, view, &missing).await?;
+    inspect::queue_retry(cx, &missing).await?;
     Ok(CheckedPage { checked, missing: missing.len() as u64, next: page.next })
 }
 
 /// False if a block has no file, and is not known to be missing.
-async fn passes_quick_check(cx: Cx, view: &View, dirs: &DirIdentities) -> Result<bool, PeerError> {
-    let mut blocks = list_first_blocks(cx, view, BLOCKS_PER_FOLDER * dirs.markers.len()).await?;
+async fn passes_quick_check(cx: &Cx, dirs: &DirIdentities) -> Result<bool, PeerError> {
+    let mut blocks = list_first_blocks(cx, BLOCKS_PER_FOLDER * dirs.markers.len()).await?;
     // An older copy of a directory lacks these.
-    let newest = scan_meta(cx, view, NEWEST_PREFIX, FOLDER_COUNT).await?.rows;
+    let newest = scan_meta(cx, NEWEST_PREFIX, FOLDER_COUNT).await?.rows;
     blocks.extend(
         newest.iter().filter_map(|(_, value)| table::decode::<Hash>(Table::Meta, value).ok()),
     );
     for page in Vec::from_iter(blocks).chunks(PAGE_ROWS) {
         for block in search_files(cx, page.to_vec(), None).await? {
-            if is_unknown_loss(cx, view, block).await? {
+            if is_unknown_loss(cx, block).await? {
                 log::error!(
                     "block {block} is in use but has no file. Check for a new data directory or a \
                      failed disk. Checking all blocks now and fetching missing ones from other \
@@ -193,22 +192,22 @@ async fn passes_quick_check(cx: Cx, view: &View, dirs: &DirIdentities) -> Result
 }
 
 /// Whether a block that had no file is still referenced, is not queued to be fetched, and has not arrived since.
-async fn is_unknown_loss(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
-    if !is_referenced(cx, view, block).await? {
+async fn is_unknown_loss(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
+    if !is_referenced(cx, block).await? {
         return Ok(false);
     }
     let keys = [Table::Fetch, Table::BlockError].map(|table| (table, key::block_count(block)));
-    let is_queued = quorum::get_local(cx, view, keys.to_vec()).await?.iter().any(Option::is_some);
+    let is_queued = quorum::get_local(cx, keys.to_vec()).await?.iter().any(Option::is_some);
     Ok(!is_queued && !search_files(cx, vec![block], None).await?.is_empty())
 }
 
 /// The first `count` referenced blocks of each folder.
-async fn list_first_blocks(cx: Cx, view: &View, count: usize) -> Result<BTreeSet<Hash>, PeerError> {
+async fn list_first_blocks(cx: &Cx, count: usize) -> Result<BTreeSet<Hash>, PeerError> {
     let mut blocks = BTreeSet::new();
     let mut taken = [0; FOLDER_COUNT];
     let mut next = Some(Vec::new());
     while let Some(from) = next {
-        let pager = Pager::local(cx, view, Table::BlockCount, (from, None));
+        let pager = Pager::local(cx, Table::BlockCount, (from, None));
         let page = pager.limit(FOLDER_PAGE_ROWS).first_page().await?;
         next = page.next;
         for (row_key, value) in page.rows {
@@ -235,7 +234,7 @@ fn parse_referenced(row_key: &[u8], value: &[u8]) -> Result<Option<Hash>, PeerEr
 }
 
 async fn search_files(
-    cx: Cx,
+    cx: &Cx,
     blocks: Vec<Hash>,
     copied_before: Option<Timestamp>,
 ) -> Result<Vec<Hash>, PeerError> {

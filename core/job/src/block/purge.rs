@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     object::lock,
@@ -63,16 +63,16 @@ pub enum Survival {
 }
 
 /// Asks each node that may have the block for it. `None` if all of them say that they have no sound copy.
-pub async fn find_survival(cx: Cx, view: &View, block: Hash) -> Option<Survival> {
+pub async fn find_survival(cx: &Cx, block: Hash) -> Option<Survival> {
     let mut unknown = None;
-    for node in view.ring.sources(Position::of_block(block)) {
+    for node in cx.view().ring.sources(Position::of_block(block)) {
         match cx.load_block(node, block).await {
             Ok(_) => return Some(Survival::Sound(node)),
             Err(PeerError::Missing | PeerError::Corrupt) => {}
             // A former holder without a role may be gone for good.
             Err(error)
-                if !matches!(error, PeerError::Disk(_)) && !view.ring.members().contains(&node) => {
-            }
+                if !matches!(error, PeerError::Disk(_))
+                    && !cx.view().ring.members().contains(&node) => {}
             Err(error) => unknown = unknown.or(Some(Survival::Unknown(node, error))),
         }
     }
@@ -81,25 +81,24 @@ pub async fn find_survival(cx: Cx, view: &View, block: Hash) -> Option<Survival>
 
 /// What [`purge_block`] would delete, with the names of the first objects and uploads.
 pub async fn preview_purge(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     block: Hash,
 ) -> Result<(PurgeCounts, Vec<VersionName>), PeerError> {
     let preview = Purge { names: Some(Vec::new()), ..Purge::default() };
-    let Purge { counts, names } = run_purge(cx, view, block, preview).await?;
+    let Purge { counts, names } = run_purge(cx, block, preview).await?;
     Ok((counts, names.unwrap_or_default()))
 }
 
 /// Deletes every object that contains this block, and aborts every open upload that does. Reads all index rows of the
 /// shards that these are in. After an error, what was purged stays purged, and the purge may be repeated.
-pub async fn purge_block(cx: Cx, view: &View, block: Hash) -> Result<PurgeCounts, PeerError> {
-    Ok(run_purge(cx, view, block, Purge::default()).await?.counts)
+pub async fn purge_block(cx: &Cx, block: Hash) -> Result<PurgeCounts, PeerError> {
+    Ok(run_purge(cx, block, Purge::default()).await?.counts)
 }
 
-async fn run_purge(cx: Cx, view: &View, block: Hash, mut purge: Purge) -> Result<Purge, PeerError> {
-    let view = &view.for_deletion();
+async fn run_purge(cx: &Cx, block: Hash, mut purge: Purge) -> Result<Purge, PeerError> {
+    let cx = &cx.for_deletion();
     let references = key::prefix_range(key::block_count(block));
-    let pager = Pager::quorum(cx, view, Position::of_block(block), Table::BlockRef, references);
+    let pager = Pager::quorum(cx, Position::of_block(block), Table::BlockRef, references);
     let rows = pager.limit(REFS_MAX).first_page().await?.rows;
     purge.counts.more = rows.len() >= REFS_MAX;
     let mut by_owner: BTreeMap<Position, BTreeSet<VersionId>> = BTreeMap::new();
@@ -114,21 +113,19 @@ async fn run_purge(cx: Cx, view: &View, block: Hash, mut purge: Purge) -> Result
         }
     }
     for (position, data) in by_owner {
-        purge_position(cx, view, position, &data, &mut purge).await?;
+        purge_position(cx, position, &data, &mut purge).await?;
     }
     Ok(purge)
 }
 
 async fn purge_position(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     data: &BTreeSet<VersionId>,
     Purge { counts: purged, names }: &mut Purge,
 ) -> Result<(), PeerError> {
     let scan = |table| {
-        Pager::quorum(cx, view, position, table, key::position_range(position))
-            .limit(page_limit(table))
+        Pager::quorum(cx, position, table, key::position_range(position)).limit(page_limit(table))
     };
     let mut uploads = BTreeSet::new();
     for table in [Table::Manifest, Table::Part] {
@@ -156,10 +153,10 @@ async fn purge_position(
         if let Some(names) = names {
             purged.objects += 1;
             if names.len() < NAMES_MAX {
-                names.extend(name_version(cx, view, Table::Object, &row_key).await?);
+                names.extend(name_version(cx, Table::Object, &row_key).await?);
             }
         } else {
-            let deleted = delete_version(cx, view, position, row_key, value, &row).await?;
+            let deleted = delete_version(cx, position, row_key, value, &row).await?;
             purged.objects += u64::from(deleted);
         }
     }
@@ -174,19 +171,18 @@ async fn purge_position(
         if let Some(names) = names {
             purged.uploads += 1;
             if names.len() < NAMES_MAX {
-                names.extend(name_version(cx, view, Table::Upload, &row_key).await?);
+                names.extend(name_version(cx, Table::Upload, &row_key).await?);
             }
         } else {
             let closed = table::encode(&UploadRow::Closed { etag: None });
-            let changed =
-                replace_if_unchanged(cx, view, position, Table::Upload, row_key, value, closed);
+            let changed = replace_if_unchanged(cx, position, Table::Upload, row_key, value, closed);
             purged.uploads += u64::from(changed.await?);
         }
     }
     Ok(())
 }
 
-fn may_delete(cx: Cx, row_key: &[u8], row: &ObjectRow) -> bool {
+fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> bool {
     if !key::is_version(row_key) && row.slot.is_some() {
         // The row that keeps this version follows. Once it is deleted, an older version may become current again.
         return false;
@@ -200,8 +196,7 @@ fn may_delete(cx: Cx, row_key: &[u8], row: &ObjectRow) -> bool {
 
 /// Deletes the version in this row, unless it was locked or has changed meanwhile. Returns whether it did.
 async fn delete_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: Vec<u8>,
     value: Vec<u8>,
@@ -212,7 +207,7 @@ async fn delete_version(
     let is_deleted = if let (Some(current), Some(_)) = (&version_of, row.lock) {
         let target = Target::from_row_key(current.clone());
         let target = target.ok_or_else(|| malformed_key(Table::Object, &row_key))?;
-        lock::delete_if_unlocked(cx, view, &target, Version::of(row)).await?
+        lock::delete_if_unlocked(cx, &target, Version::of(row)).await?
     } else {
         let id = cx.new_version_after(row.stamp());
         // A plain tombstone would keep the object as a version if the bucket has versioning by now.
@@ -220,20 +215,19 @@ async fn delete_version(
             None => ObjectRow::self_copy(row, id, Content::Deleted),
             Some(_) => ObjectRow::new(id, Content::Deleted),
         };
-        let date = view.choose_date(id.stamp(), cx.now());
+        let date = cx.view().choose_date(id.stamp(), cx.now());
         let tombstone = table::encode(&ObjectRow { date, ..tombstone });
-        replace_if_unchanged(cx, view, position, Table::Object, row_key, value, tombstone).await?
+        replace_if_unchanged(cx, position, Table::Object, row_key, value, tombstone).await?
     };
     if let Some(current) = version_of {
-        version::promote_newest_version(cx, view, position, &current).await?;
+        version::promote_newest_version(cx, position, &current).await?;
     }
     Ok(is_deleted)
 }
 
 /// Replaces a row unless it has changed since it was read. A newer row has other blocks.
 async fn replace_if_unchanged(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     table: Table,
     key: Vec<u8>,
@@ -243,6 +237,6 @@ async fn replace_if_unchanged(
     let unchanged = Guard::Unchanged { table, key: key.clone(), value: before };
     let op = Op::Merge { table, key, value, inline: None };
     let batch = Batch::new(cx.now().wall, vec![op]).with_guard(unchanged);
-    let outcome = quorum::write(cx, view, position, batch).await?;
+    let outcome = quorum::write(cx, position, batch).await?;
     Ok(matches!(outcome, Outcome::Applied(_)))
 }

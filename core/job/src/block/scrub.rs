@@ -192,8 +192,8 @@ impl ScrubControl {
 }
 
 /// Stores a command. The scrub follows it within a minute.
-pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result<(), PeerError> {
-    let mut control = load_control(cx, view).await?;
+pub async fn store_command(cx: &Cx, command: ScrubRequest) -> Result<(), PeerError> {
+    let mut control = load_control(cx).await?;
     let now = cx.now().wall;
     let unset = ScrubControl::default();
     match command {
@@ -202,13 +202,13 @@ pub async fn store_command(cx: Cx, view: &View, command: ScrubRequest) -> Result
         ScrubRequest::Resume => control.paused_until = None,
         ScrubRequest::Cancel => control = ScrubControl { cancel: Some(now), ..unset },
     }
-    save_meta(cx, view, CONTROL_KEY, &control).await
+    save_meta(cx, CONTROL_KEY, &control).await
 }
 
-pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> {
+pub async fn read_status(cx: &Cx) -> Result<ScrubStatus, PeerError> {
     // In this order, because the end of a pass removes its request.
-    let control = load_control(cx, view).await?;
-    let row = load_progress(cx, view).await?.filter(|row| !control.wants_new_pass(row));
+    let control = load_control(cx).await?;
+    let row = load_progress(cx).await?.filter(|row| !control.wants_new_pass(row));
     let row = row.or(control.start.map(ScrubRow::new));
     let started = row.map(|row| row.started);
     let row = row.unwrap_or_else(|| ScrubRow::new(Timestamp(0)));
@@ -222,7 +222,7 @@ pub async fn read_status(cx: Cx, view: &View) -> Result<ScrubStatus, PeerError> 
         thousandths,
         checked: row.checked,
         bad_blocks: row.bad_blocks,
-        time_left: time_left(&row, thousandths.into(), control, view, cx.now().wall),
+        time_left: time_left(&row, thousandths.into(), control, cx.view(), cx.now().wall),
         paused_until: control.paused_until.filter(|_| control.is_paused(cx.now().wall)),
     })
 }
@@ -244,66 +244,66 @@ fn time_left(
     Some(view.config.tuning.scrub_interval.saturating_sub(taken))
 }
 
-async fn load_control(cx: Cx, view: &View) -> Result<ScrubControl, PeerError> {
-    let stored: ScrubControl =
-        get_row(cx, view, Table::Meta, CONTROL_KEY).await?.unwrap_or_default();
+async fn load_control(cx: &Cx) -> Result<ScrubControl, PeerError> {
+    let stored: ScrubControl = get_row(cx, Table::Meta, CONTROL_KEY).await?.unwrap_or_default();
     let control = stored.without_misdated(cx.now().wall);
     // If this clock is the wrong one, the commands apply again after its correction.
-    if control != stored && assess_clock(cx, view).await? == ClockState::Trusted {
-        save_meta(cx, view, CONTROL_KEY, &control).await?;
+    if control != stored && assess_clock(cx).await? == ClockState::Trusted {
+        save_meta(cx, CONTROL_KEY, &control).await?;
     }
     Ok(control)
 }
 
 /// Checks the blocks that are due, for one time slice.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     if view.faulty_dirs.values().any(|state| *state == DiskState::Hung) {
         // Its blocks would all count as bad, and be fetched again.
         return Ok(JobOutcome::Stalled("a data disk does not answer"));
     }
-    super::presence::run_requested_check(cx, view).await?;
-    let slice = TimeSlice::begin(cx, view);
+    super::presence::run_requested_check(cx).await?;
+    let slice = TimeSlice::begin(cx);
     let interval = view.config.tuning.scrub_interval;
-    let control = load_control(cx, view).await?;
+    let control = load_control(cx).await?;
     if control.is_paused(cx.now().wall) {
         return Ok(JobOutcome::Done);
     }
-    if control.start.is_none() && assess_clock(cx, view).await? != ClockState::Trusted {
+    if control.start.is_none() && assess_clock(cx).await? != ClockState::Trusted {
         return Ok(JobOutcome::Stalled(CLOCK_IN_DOUBT));
     }
     let is_current = |row: &ScrubRow| {
         !row.is_new_pass_due(cx.now().wall, interval) && !control.wants_new_pass(row)
     };
-    let mut row = match load_progress(cx, view).await?.filter(is_current) {
+    let mut row = match load_progress(cx).await?.filter(is_current) {
         Some(row) => row,
         None => {
             log::info!("scrub: starting a new pass");
             let row = ScrubRow::new(cx.now().wall);
-            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            save_meta(cx, PROGRESS_KEY, &row).await?;
             row
         }
     };
     while !row.ended {
         let before = row;
-        let control = load_control(cx, view).await?;
+        let control = load_control(cx).await?;
         if control.is_paused(cx.now().wall) || control.wants_new_pass(&row) {
             return Ok(JobOutcome::Paused);
         }
         if control.has_cancelled(&row) {
             log::info!("scrub: cancelled");
             row.ended = true;
-            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            save_meta(cx, PROGRESS_KEY, &row).await?;
             break;
         }
         let is_requested = control.has_requested(&row);
         let target = match row.find_batch_time(cx.now().wall, view.config.tuning) {
             _ if is_requested => None,
             // The clock may jump during a run, too.
-            _ if assess_clock(cx, view).await? != ClockState::Trusted => break,
+            _ if assess_clock(cx).await? != ClockState::Trusted => break,
             Some(time) => row.scheduled_hash(time, interval),
             None => break,
         };
-        let page = list_next_blocks(cx, view, &row, target).await?;
+        let page = list_next_blocks(cx, &row, target).await?;
         let sorted = match page.len() {
             0 | 1 => page.clone(),
             _ => cx.run_chore(BlockChore::Sort(page.clone())).await?.into_files(),
@@ -311,21 +311,20 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         for block in sorted {
             let began = cx.now().mono;
             row.checked += 1;
-            row.bad_blocks += u64::from(!verify_block(cx, view, block).await?);
+            row.bad_blocks += u64::from(!verify_block(cx, block).await?);
             yield_to_requests(cx, WorkKind::Maintenance, began, REST_FACTOR).await;
         }
         row.after = page.last().copied().or(row.after);
         let caught_up = page.len() < PAGE_BLOCKS;
         row.ended = caught_up && target.is_none();
         if row != before {
-            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            save_meta(cx, PROGRESS_KEY, &row).await?;
             log_progress(&before, &row, cx.now().wall, interval);
         }
         if row.ended && is_requested {
             // The next pass runs on schedule. A command that arrived just now stays.
             let ops = vec![remove_op(Table::Meta, CONTROL_KEY.to_vec())];
-            commit_if(cx, view, ops, meta_guard(CONTROL_KEY, Some(table::encode(&control))))
-                .await?;
+            commit_if(cx, ops, meta_guard(CONTROL_KEY, Some(table::encode(&control)))).await?;
         }
         if caught_up {
             break;
@@ -338,27 +337,26 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 }
 
 /// The row has only progress, so starting over loses nothing.
-async fn load_progress(cx: Cx, view: &View) -> Result<Option<ScrubRow>, PeerError> {
+async fn load_progress(cx: &Cx) -> Result<Option<ScrubRow>, PeerError> {
     let warning = "scrub: cannot read the saved progress, starting over";
-    load_progress_row(cx, view, PROGRESS_KEY, warning).await
+    load_progress_row(cx, PROGRESS_KEY, warning).await
 }
 
 /// The next blocks with a reference count, in order of hash, up to the target.
 async fn list_next_blocks(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row: &ScrubRow,
     target: Option<Hash>,
 ) -> Result<Vec<Hash>, PeerError> {
     let from = row.after.map_or_else(Vec::new, |after| key::successor(&after.0));
     let until = target.map(|target| target.0.to_vec());
-    let pager = Pager::local(cx, view, Table::BlockCount, (from, until)).limit(PAGE_BLOCKS);
+    let pager = Pager::local(cx, Table::BlockCount, (from, until)).limit(PAGE_BLOCKS);
     let rows = pager.first_page().await?.rows;
     rows.iter().map(|(row_key, _)| parse_block(Table::BlockCount, row_key)).collect()
 }
 
 /// Whether the block is sound or no longer needed. Otherwise queues it to be fetched.
-async fn verify_block(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerError> {
+async fn verify_block(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
     let what = match cx.run_chore(BlockChore::Verify(block)).await.map(ChoreReport::into_health) {
         Ok(BlockHealth::Sound) => return Ok(true),
         Ok(BlockHealth::Damaged) => "damaged",
@@ -366,17 +364,17 @@ async fn verify_block(cx: Cx, view: &View, block: Hash) -> Result<bool, PeerErro
         // A read error counts as damage, and the scrub continues with the other blocks.
         Err(PeerError::Disk(reason)) => {
             log::error!("scrub: block {block}: {reason}");
-            super::inspect::queue_retry(cx, view, &[block]).await?;
+            super::inspect::queue_retry(cx, &[block]).await?;
             return Ok(false);
         }
         Err(error) => return Err(error),
     };
-    if !is_referenced(cx, view, block).await? {
+    if !is_referenced(cx, block).await? {
         // The block was dropped, and perhaps deleted, since the page was read.
         return Ok(true);
     }
     log::error!("scrub: block {block} is {what} and still in use");
-    super::inspect::queue_retry(cx, view, &[block]).await?;
+    super::inspect::queue_retry(cx, &[block]).await?;
     Ok(false)
 }
 

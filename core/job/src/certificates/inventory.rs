@@ -10,7 +10,6 @@ use mews_cluster::{
     acme::{Account, Authority, Certificate, Issuance, Validity},
     effect::PeerError,
     task::Cx,
-    view::View,
 };
 use mews_domain::{
     certificate::{
@@ -68,30 +67,30 @@ pub struct Inventory<'a> {
 }
 
 impl<'a> Inventory<'a> {
-    pub async fn read(cx: Cx, view: &View, authority: &'a Authority) -> Result<Self, PeerError> {
+    pub async fn read(cx: &Cx, authority: &'a Authority) -> Result<Self, PeerError> {
         let configured = authority.domains.iter();
         let mut domains: BTreeMap<String, DomainState> =
             configured.map(|name| (name.clone(), DomainState::default())).collect();
-        visit_settings(cx, view, CERTIFICATE_PREFIX, |name, found: Certificate| {
+        visit_settings(cx, CERTIFICATE_PREFIX, |name, found: Certificate| {
             domains.entry(name).or_default().certificate = Some((&found).into());
         })
         .await?;
-        visit_settings(cx, view, ACME_ORDER_KEY_PREFIX, |name, order| {
+        visit_settings(cx, ACME_ORDER_KEY_PREFIX, |name, order| {
             domains.entry(name).or_default().order = order;
         })
         .await?;
-        visit_settings(cx, view, RENEWAL_PREFIX, |name, plan| {
+        visit_settings(cx, RENEWAL_PREFIX, |name, plan| {
             domains.entry(name).or_default().plan = Some(plan);
         })
         .await?;
         let mut has_other_accounts = false;
-        visit_settings(cx, view, ACCOUNT_PREFIX, |directory, _: Account| {
+        visit_settings(cx, ACCOUNT_PREFIX, |directory, _: Account| {
             has_other_accounts |= directory != authority.directory;
         })
         .await?;
-        let has_level = view.supports(Feature::CertificateIssuance);
+        let has_level = cx.view().supports(Feature::CertificateIssuance);
         let started = cx.now().wall.before(cx.now().mono.since(Instant::default()));
-        let latest_time = view.latest_time(cx.now());
+        let latest_time = cx.view().latest_time(cx.now());
         Ok(Self { authority, domains, has_level, has_other_accounts, started, latest_time })
     }
 
@@ -145,12 +144,11 @@ impl<'a> Inventory<'a> {
 
 /// Reads this node's rows with a prefix. Those of a thousand websites have some 100 KiB without their certificates.
 async fn visit_settings<T: DeserializeOwned>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     prefix: &str,
     mut visit: impl FnMut(String, T),
 ) -> Result<(), PeerError> {
-    let mut pager = Pager::local(cx, view, Table::Setting, key::prefix_range(row_key(prefix, "")));
+    let mut pager = Pager::local(cx, Table::Setting, key::prefix_range(row_key(prefix, "")));
     while let Some((row_key, value)) = pager.next_row().await? {
         if let (Some(name), Some(contents)) =
             (name_from_key(prefix, &row_key), decode_value(Some(&value))?)

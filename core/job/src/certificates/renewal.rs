@@ -9,7 +9,6 @@ use mews_cluster::{
     effect::PeerError,
     problem::{self, Problem, Subject, code},
     task::Cx,
-    view::View,
 };
 use mews_domain::certificate::{
     ACME_ORDER_KEY_PREFIX, OrderState, RENEWAL_PREFIX, RenewalPlan, parse_row, row_key, to_json,
@@ -29,8 +28,7 @@ const CHECK_INTERVAL: Duration = HOUR.saturating_mul(6);
 
 /// Asks the authority about the certificates whose next check is due.
 pub(super) async fn check_renewal_info(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     inventory: &Inventory<'_>,
 ) -> Result<(), PeerError> {
     let now = cx.now().wall;
@@ -38,10 +36,10 @@ pub(super) async fn check_renewal_info(
         inventory.has_level
             && state.certificate.as_ref().is_some_and(|found| !inventory.is_foreign(found))
             && now < inventory.renewal_time(state)
-            && state.current_plan().is_none_or(|plan| needs_check(cx, view, plan))
+            && state.current_plan().is_none_or(|plan| needs_check(cx, plan))
     };
     for (name, _) in inventory.domains.iter().filter(is_due).take(CHECKS_PER_RUN) {
-        let Some(certificate) = read_certificate(cx, view, name).await? else { continue };
+        let Some(certificate) = read_certificate(cx, name).await? else { continue };
         let summary = CertificateSummary::from(&certificate);
         let directory = inventory.authority.directory.clone();
         let answer =
@@ -67,7 +65,7 @@ pub(super) async fn check_renewal_info(
         }
         let next_check = now.after(wait.clamp(MINUTE, DAY));
         let plan = RenewalPlan { certificate: summary.id, renew_at, next_check };
-        update_plan(cx, view, name, &plan).await?;
+        update_plan(cx, name, &plan).await?;
         // Each further check could wait for its timeout.
         if answer.is_err() {
             break;
@@ -77,7 +75,7 @@ pub(super) async fn check_renewal_info(
 }
 
 /// Reports the renewals that have failed for a day: weeks before a certificate of 90 days is about to expire.
-pub(super) async fn report_failures(cx: Cx, inventory: &Inventory<'_>) {
+pub(super) async fn report_failures(cx: &Cx, inventory: &Inventory<'_>) {
     let failing = inventory.domains.iter().filter_map(|(name, state)| {
         let error = state.certificate.as_ref().and(state.order.error.as_ref())?;
         let is_overdue = match inventory.renewal_time(state) {
@@ -106,16 +104,16 @@ pub(super) async fn report_failures(cx: Cx, inventory: &Inventory<'_>) {
 }
 
 /// Whether to ask the authority again. An operator's plan stays until its certificate is replaced.
-fn needs_check(cx: Cx, view: &View, plan: &RenewalPlan) -> bool {
-    plan.renew_at != Some(Timestamp(0)) && !view.is_pending(plan.next_check, cx.now(), DAY)
+fn needs_check(cx: &Cx, plan: &RenewalPlan) -> bool {
+    plan.renew_at != Some(Timestamp(0)) && !cx.view().is_pending(plan.next_check, cx.now(), DAY)
 }
 
 /// Stores the result of a check. A plan that an operator or another node has stored meanwhile stays.
-async fn update_plan(cx: Cx, view: &View, name: &str, plan: &RenewalPlan) -> Result<(), PeerError> {
+async fn update_plan(cx: &Cx, name: &str, plan: &RenewalPlan) -> Result<(), PeerError> {
     let key = row_key(RENEWAL_PREFIX, name);
-    let updated = edit_setting(cx, view, &key, |row| {
+    let updated = edit_setting(cx, &key, |row| {
         let old = parse_row::<RenewalPlan>(row)?.filter(|old| old.certificate == plan.certificate);
-        if old.as_ref().is_none_or(|old| needs_check(cx, view, old)) {
+        if old.as_ref().is_none_or(|old| needs_check(cx, old)) {
             let renew_at = plan.renew_at.or(old.and_then(|old| old.renew_at));
             row.document.set(to_json(&RenewalPlan { renew_at, ..plan.clone() }), cx.now().wall);
         }
@@ -137,29 +135,25 @@ fn choose_renewal_time(certificate: &CertificateSummary, info: &RenewalInfo) -> 
 }
 
 /// Makes a domain due now, and ends its delay after failures. An order that is under way continues.
-pub async fn request_renewal(
-    cx: Cx,
-    view: &View,
-    name: &str,
-) -> Result<Option<CertificateSummary>, PeerError> {
+pub async fn request_renewal(cx: &Cx, name: &str) -> Result<Option<CertificateSummary>, PeerError> {
     let now = cx.now().wall;
     let key = row_key(ACME_ORDER_KEY_PREFIX, name);
-    let reset = edit_setting(cx, view, &key, |row| {
+    let reset = edit_setting(cx, &key, |row| {
         let state = parse_row::<OrderState>(row)?.unwrap_or_default();
-        if !is_claimed(view, &state, cx.now()) && !state.is_claimed_by(view.node, now) {
+        if !is_claimed(cx.view(), &state, cx.now()) && !state.is_claimed_by(cx.view().node, now) {
             let reset = OrderState { began: state.began, ..OrderState::default() };
             row.document.set(to_json(&reset), now);
         }
         Ok(())
     });
     reset.await?;
-    let Some(certificate) = read_certificate(cx, view, name).await? else { return Ok(None) };
+    let Some(certificate) = read_certificate(cx, name).await? else { return Ok(None) };
     let summary = CertificateSummary::from(&certificate);
     let plan = RenewalPlan {
         certificate: summary.id.clone(),
         renew_at: Some(Timestamp(0)),
         next_check: summary.valid.until,
     };
-    write_setting(cx, view, &row_key(RENEWAL_PREFIX, name), Some(&plan)).await?;
+    write_setting(cx, &row_key(RENEWAL_PREFIX, name), Some(&plan)).await?;
     Ok(Some(summary))
 }

@@ -4,7 +4,6 @@ use mews_cluster::{
     acme::{AcmeCommand, AcmeError, AcmeErrorKind, Authority},
     quorum,
     task::Cx,
-    view::View,
 };
 use mews_domain::certificate::{ACCOUNT_PREFIX, parse_row, row_key};
 use mews_store::table::access::SettingRow;
@@ -14,12 +13,11 @@ use super::{OrderError, read_certificate, register_account, write_setting};
 /// Replaces the account, whose authorizations would get a thief new certificates. Returns the URL of the new one, and
 /// the authority's refusal to deactivate the old one: the thief may have changed its key.
 pub async fn replace_account(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     authority: &Authority,
 ) -> Result<(String, Option<AcmeError>), OrderError> {
     let key = row_key(ACCOUNT_PREFIX, &authority.directory);
-    let row = quorum::get_confirmed_row::<SettingRow>(cx, view, &key).await?.unwrap_or_default();
+    let row = quorum::get_confirmed_row::<SettingRow>(cx, &key).await?.unwrap_or_default();
     // Register first: an authority may refuse a second account.
     let created = register_account(cx, authority).await?;
     let mut refusal = None;
@@ -31,18 +29,17 @@ pub async fn replace_account(
     if let Some(error) = refusal.take_if(|error| is_temporary(error)) {
         return Err(error.into());
     }
-    write_setting(cx, view, &key, Some(&created)).await?;
+    write_setting(cx, &key, Some(&created)).await?;
     Ok((created.url, refusal))
 }
 
 /// Revokes the certificate of a domain, if it has a valid one. Returns the authority's refusal.
 pub async fn revoke_certificate(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     authority: &Authority,
     name: &str,
 ) -> Result<Option<AcmeError>, OrderError> {
-    let stored = read_certificate(cx, view, name).await?;
+    let stored = read_certificate(cx, name).await?;
     let Some(certificate) = stored.filter(|found| !found.valid.is_expired(cx.now().wall)) else {
         return Ok(None);
     };

@@ -38,8 +38,7 @@ use crate::{
 /// Data or an upload: both have rows under an id at a position, and an intent there.
 #[derive(Clone, Copy)]
 pub(crate) struct DataRef<'a> {
-    pub(crate) cx: Cx,
-    pub(crate) view: &'a View,
+    pub(crate) cx: &'a Cx,
     pub(crate) position: Position,
     pub(crate) id: VersionId,
 }
@@ -78,20 +77,20 @@ impl DataRef<'_> {
     /// If nothing is left under the id, it was dropped and collected long ago, and another mark would only have to be
     /// collected again.
     pub(crate) async fn mark_dropped(self) -> Result<(), PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         if !self.has_rows().await? {
             return Ok(());
         }
-        commit_quorum(cx, view, position, vec![intent_op(position, id, IntentRow::Dropped)]).await
+        commit_quorum(cx, position, vec![intent_op(position, id, IntentRow::Dropped)]).await
     }
 
     /// Whether this node or a read quorum has rows under an id.
     async fn has_rows(self) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         for table in [Table::Intent, Table::BlockList, Table::Part, Table::Manifest] {
             let range = key::data_range(position, id);
-            if Pager::local(cx, view, table, range.clone()).has_rows().await?
-                || Pager::quorum(cx, view, position, table, range).has_rows().await?
+            if Pager::local(cx, table, range.clone()).has_rows().await?
+                || Pager::quorum(cx, position, table, range).has_rows().await?
             {
                 return Ok(true);
             }
@@ -121,15 +120,15 @@ impl DataRef<'_> {
 
     /// The intent of an id on this node.
     pub(crate) async fn read_local_intent(self) -> Result<Option<IntentRow>, PeerError> {
-        let Self { cx, view, position, id } = self;
-        get_row(cx, view, Table::Intent, &key::intent(position, id)).await
+        let Self { cx, position, id } = self;
+        get_row(cx, Table::Intent, &key::intent(position, id)).await
     }
 
     /// Whether the object contains this data after all, because its writer has retried with a later version, or another
     /// version of it does. Several versions have the same data if a completed upload seemed to have failed and was completed
     /// again.
     async fn is_referenced(self, row_key: &[u8]) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let is_named = |value: &[u8]| -> Result<bool, PeerError> {
             Ok(table::decode::<ObjectRow>(Table::Object, value)?.content.data_id() == Some(id))
         };
@@ -146,7 +145,7 @@ impl DataRef<'_> {
             // Read as a client does. Then the row that has replaced this version is on a write quorum, and no client sees
             // this version again. Before, only this node may have known the replacement.
             let read = Read::Object { key, payload: false };
-            let found = quorum::read_from_write_quorum(cx, view, position, read).await?;
+            let found = quorum::read_from_write_quorum(cx, position, read).await?;
             if let Some(found) = found.into_object()
                 && is_named(&found.row)?
             {
@@ -154,7 +153,7 @@ impl DataRef<'_> {
             }
         }
         let mut has_versions = false;
-        let mut pager = Pager::quorum(cx, view, position, Table::Object, versions.clone());
+        let mut pager = Pager::quorum(cx, position, Table::Object, versions.clone());
         while let Some((_, value)) = pager.next_row().await? {
             has_versions = true;
             if is_named(&value)? {
@@ -166,8 +165,8 @@ impl DataRef<'_> {
             return Ok(false);
         }
         // A single replica may keep a null version: one that had it before versioning, or has given it an ID.
-        for holder in view.ring.possible_holders(position) {
-            let mut pager = Pager::holder(cx, view, holder, Table::Object, versions.clone());
+        for holder in cx.view().ring.possible_holders(position) {
+            let mut pager = Pager::holder(cx, holder, Table::Object, versions.clone());
             while let Some((_, value)) = pager.next_row().await? {
                 if is_named(&value)? {
                     return Ok(true);
@@ -179,10 +178,10 @@ impl DataRef<'_> {
 
     /// Removes this node's rows under an id that is dropped.
     async fn remove_local_rows(self) -> Result<(), PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         self.drop_all_rows(true).await?;
         let list = key::data_range(position, id);
-        let mut pager = Pager::local(cx, view, Table::BlockList, list).paging(Paging::Draining);
+        let mut pager = Pager::local(cx, Table::BlockList, list).paging(Paging::Draining);
         while let Some(rows) = pager.next_page().await? {
             let mut blocks = Vec::with_capacity(rows.len());
             let mut ops = Vec::with_capacity(rows.len());
@@ -191,7 +190,7 @@ impl DataRef<'_> {
                 ops.push(remove_op(Table::BlockList, row_key));
             }
             self.drop_references(blocks).await?;
-            commit_local(cx, view, ops).await?;
+            commit_local(cx, ops).await?;
             rest_after_page(&pager, WorkKind::Backlog).await;
         }
         Ok(())
@@ -200,12 +199,14 @@ impl DataRef<'_> {
     /// Drops the references of the data to these blocks, in one batch for each replica set. The other replicas of the list
     /// do the same, and the later ones find it done.
     async fn drop_references(self, blocks: Vec<Hash>) -> Result<(), PeerError> {
-        let Self { cx, view, id, .. } = self;
+        let Self { cx, id, .. } = self;
         // At most as many groups as a page has rows.
         let mut groups: Vec<(Position, Vec<Hash>)> = Vec::new();
         for block in blocks {
             let at = Position::of_block(block);
-            match groups.iter_mut().find(|(first, _)| quorum::have_same_replicas(view, *first, at))
+            match groups
+                .iter_mut()
+                .find(|(first, _)| quorum::have_same_replicas(cx.view(), *first, at))
             {
                 Some((_, blocks)) => blocks.push(block),
                 None => groups.push((at, vec![block])),
@@ -213,14 +214,14 @@ impl DataRef<'_> {
         }
         for (at, blocks) in groups {
             let keys = blocks.iter().map(|block| (Table::BlockRef, key::block_ref(*block, id)));
-            let rows = quorum::read(cx, view, at, Read::Get(keys.collect())).await?.into_values();
+            let rows = quorum::read(cx, at, Read::Get(keys.collect())).await?.into_values();
             let mut ops = Vec::new();
             for (block, value) in blocks.into_iter().zip(rows) {
                 if table::decode_optional(Table::BlockRef, value)? != Some(BlockRefRow::Dropped) {
-                    ops.push(drop_reference_op(view, block, id));
+                    ops.push(drop_reference_op(cx.view(), block, id));
                 }
             }
-            commit_quorum(cx, view, at, ops).await?;
+            commit_quorum(cx, at, ops).await?;
         }
         Ok(())
     }
@@ -238,8 +239,8 @@ impl DataRef<'_> {
     /// has been replaced since, and the replacement has not reached all holders. The intent is collected after a day. From
     /// then on, the row itself is the sign, and every replica that holds the current version has it.
     pub(crate) async fn drop_if_unused(self, kind: DataKind<'_>) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
-        let holders = view.ring.holders(position);
+        let Self { cx, position, id } = self;
+        let holders = cx.view().ring.holders(position);
         // If an old intent has come back, the first holder usually shows that its data is in use. Then no holder has to
         // refuse batches.
         let mut in_use = self.is_used_by_any(&holders[..holders.len().min(1)], kind).await?;
@@ -251,18 +252,18 @@ impl DataRef<'_> {
             self.complete_proposals(&holders, kind).await?;
             // An old snapshot may have the open intent of data whose object is held back.
             let hidden = match kind {
-                DataKind::Data(_) => held_rows::find_hidden_rows(cx, view, position).await?,
+                DataKind::Data(_) => held_rows::find_hidden_rows(cx, position).await?,
                 DataKind::Upload(_) => None,
             };
             in_use = hidden == Some(held_rows::HiddenRows::Held)
-                || self.is_used_by_any(&view.ring.possible_holders(position), kind).await?;
+                || self.is_used_by_any(&cx.view().ring.possible_holders(position), kind).await?;
             if !in_use && hidden.is_some() {
                 // The doubt ends with the salvage, but either verdict is final.
                 return Err(PeerError::Syncing);
             }
         }
         let verdict = if in_use { IntentRow::Done } else { IntentRow::Dropped };
-        commit_quorum(cx, view, position, vec![intent_op(position, id, verdict)]).await?;
+        commit_quorum(cx, position, vec![intent_op(position, id, verdict)]).await?;
         Ok(!in_use)
     }
 
@@ -272,7 +273,7 @@ impl DataRef<'_> {
         holders: &[NodeId],
         kind: DataKind<'_>,
     ) -> Result<(), PeerError> {
-        let Self { cx, view, id, .. } = self;
+        let Self { cx, id, .. } = self;
         let mut referrer = match kind {
             DataKind::Data(referrer) => referrer.cloned(),
             DataKind::Upload(None) => return Ok(()),
@@ -293,7 +294,7 @@ impl DataRef<'_> {
         let Some(target) = target.and_then(|row| Target::from_row_key(row.key)) else {
             return Ok(());
         };
-        match register::complete_proposals(cx, view, &target, ClaimQuorum::All).await {
+        match register::complete_proposals(cx, &target, ClaimQuorum::All).await {
             Ok(()) => Ok(()),
             // No object appears in a deleted bucket.
             Err(ObjectError::BucketDeleted(_)) => Ok(()),
@@ -309,7 +310,7 @@ impl DataRef<'_> {
         holders: &[NodeId],
         kind: DataKind<'_>,
     ) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         for holder in holders {
             let uses = match kind {
                 DataKind::Data(referrer) => {
@@ -320,7 +321,7 @@ impl DataRef<'_> {
                 DataKind::Upload(_) => {
                     let page = |number| key::manifest(position, id, number);
                     let range = (page(0), Some(page(u16::MAX)));
-                    Pager::holder(cx, view, *holder, Table::Manifest, range).has_rows().await?
+                    Pager::holder(cx, *holder, Table::Manifest, range).has_rows().await?
                 }
             };
             if uses {

@@ -22,26 +22,26 @@ impl DataRef<'_> {
     /// Drops everything listed under `data`. Idempotent, also after a crash: a block's reference is dropped in the same
     /// transaction as its line in the list, or before it.
     pub(crate) async fn drop_data(self) -> Result<(), PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let list = key::data_range(position, id);
         let mut pager =
-            Pager::quorum(cx, view, position, Table::BlockList, list).paging(Paging::Draining);
+            Pager::quorum(cx, position, Table::BlockList, list).paging(Paging::Draining);
         while let Some(rows) = pager.next_page().await? {
             let mut ops = Vec::with_capacity(2 * rows.len());
             let mut elsewhere = Vec::new();
             for (row_key, value) in rows {
                 let block = table::decode::<BlockListRow>(Table::BlockList, &value)?.block;
-                let reference = drop_reference_op(view, block, id);
+                let reference = drop_reference_op(cx.view(), block, id);
                 let at = Position::of_block(block);
-                if quorum::have_same_replicas(view, position, at) {
+                if quorum::have_same_replicas(cx.view(), position, at) {
                     ops.push(reference);
                 } else {
-                    elsewhere.push(commit_quorum(cx, view, at, vec![reference]));
+                    elsewhere.push(commit_quorum(cx, at, vec![reference]));
                 }
                 ops.push(remove_op(Table::BlockList, row_key));
             }
             run_concurrently(CONCURRENT_DROPS, elsewhere).await?;
-            commit_quorum(cx, view, position, ops).await?;
+            commit_quorum(cx, position, ops).await?;
             rest_after_page(&pager, WorkKind::Backlog).await;
         }
         Ok(())

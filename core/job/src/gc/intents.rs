@@ -19,13 +19,13 @@ use crate::{JobOutcome, is_database_failure, malformed_key, rest_after_page};
 
 /// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
 /// are alive and may take any time, or have panicked, and then the next start cleans up.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut dropped = 0_u64;
     let mut verdict = JobOutcome::Done;
-    let mut pager = Pager::local(cx, view, Table::Intent, key::ALL);
+    let mut pager = Pager::local(cx, Table::Intent, key::ALL);
     while let Some(rows) = pager.next_page().await? {
         for (row_key, value) in rows {
-            let stale = match find_stale(view, cx.now(), &row_key, &value) {
+            let stale = match find_stale(cx.view(), cx.now(), &row_key, &value) {
                 Ok(Some(stale)) => stale,
                 Ok(None) => continue,
                 Err(error) => {
@@ -35,7 +35,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
                     continue;
                 }
             };
-            let data = DataRef { cx, view, position: stale.position, id: stale.id };
+            let data = DataRef { cx, position: stale.position, id: stale.id };
             match data.drop_if_unused(DataKind::Data(stale.referrer.as_ref())).await {
                 Ok(gone) => dropped += u64::from(gone),
                 Err(error) if is_database_failure(&error) => return Err(error),

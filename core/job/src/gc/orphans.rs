@@ -47,13 +47,14 @@ struct OrphanScan {
 }
 
 /// Checks all block files in order of hash. Then sets orphans aside, or unlinks them.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    unlink::retry_pending(cx, view).await?;
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
+    unlink::retry_pending(cx).await?;
     if !view.vouches_for(view.ring.version()) {
         log::info!("orphans: skipped, because this node may still lack rows");
         return Ok(JobOutcome::Done);
     }
-    if repair::read_damage_count(cx, view).await?.is_some() {
+    if repair::read_damage_count(cx).await?.is_some() {
         log::warn!("orphans: skipped, because damaged rows may refer to them");
         return Ok(JobOutcome::Done);
     }
@@ -62,7 +63,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         log::warn!("orphans: skipped, because the clock of this node is behind");
         return Ok(JobOutcome::Done);
     }
-    let OrphanScan { blocks, orphans, found, expired } = scan_files(cx, view).await?;
+    let OrphanScan { blocks, orphans, found, expired } = scan_files(cx).await?;
     view.metrics.blocks.orphans.set(orphans);
     let share = orphans.saturating_mul(100) / blocks.max(1);
     let too_many = share > u64::from(view.config.tuning.orphans_max);
@@ -70,12 +71,12 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
     }
     // The operator may still restore a database that refers to them.
-    let has_loss = read_meta::<IgnoredAny>(cx, view, LOSS_KEY).await?.is_some();
+    let has_loss = read_meta::<IgnoredAny>(cx, LOSS_KEY).await?.is_some();
     let keeps_all = too_many || has_loss || view.agreed_time(cx.now()).is_none();
     let to_unlink = if keeps_all { 0 } else { expired.len() };
     let has_more = found.len() == ORPHANS_PER_RUN || to_unlink == ORPHANS_PER_RUN;
-    let failed = quarantine_or_unlink(cx, view, found).await
-        + quarantine_or_unlink(cx, view, expired.into_iter().take(to_unlink).collect()).await;
+    let failed = quarantine_or_unlink(cx, found).await
+        + quarantine_or_unlink(cx, expired.into_iter().take(to_unlink).collect()).await;
     if orphans > 0 {
         log::info!("orphans: found {orphans} among {blocks} blocks; deleted {to_unlink}");
     }
@@ -96,7 +97,7 @@ fn describe_too_many(view: &View, blocks: u64, orphans: u64) -> String {
     )
 }
 
-async fn scan_files(cx: Cx, view: &View) -> Result<OrphanScan, PeerError> {
+async fn scan_files(cx: &Cx) -> Result<OrphanScan, PeerError> {
     let mut after = None;
     let mut scan = OrphanScan::default();
     loop {
@@ -105,8 +106,8 @@ async fn scan_files(cx: Cx, view: &View) -> Result<OrphanScan, PeerError> {
         let Some(last) = page.last() else { return Ok(scan) };
         after = Some(*last);
         scan.blocks += page.len() as u64;
-        for block in find_unreferenced(cx, view, &page).await? {
-            let orphan = run_orphan_chore(cx, view, block, false).await?;
+        for block in find_unreferenced(cx, &page).await? {
+            let orphan = run_orphan_chore(cx, block, false).await?;
             scan.orphans += u64::from(orphan != OrphanState::No);
             let due = match orphan {
                 OrphanState::No | OrphanState::Kept => continue,
@@ -122,12 +123,12 @@ async fn scan_files(cx: Cx, view: &View) -> Result<OrphanScan, PeerError> {
 }
 
 /// Sets orphans aside, or unlinks them. Returns the number of failures.
-async fn quarantine_or_unlink(cx: Cx, view: &View, orphans: Vec<Hash>) -> usize {
+async fn quarantine_or_unlink(cx: &Cx, orphans: Vec<Hash>) -> usize {
     let mut failed = 0;
     for chunk in orphans.chunks(PAGE_ROWS) {
         let began = cx.now().mono;
         for block in chunk {
-            if let Err(error) = run_orphan_chore(cx, view, *block, true).await {
+            if let Err(error) = run_orphan_chore(cx, *block, true).await {
                 failed += 1;
                 log::warn!("cannot set aside orphaned block {block}: {error}");
             }
@@ -139,11 +140,11 @@ async fn quarantine_or_unlink(cx: Cx, view: &View, orphans: Vec<Hash>) -> usize 
 
 /// The blocks of the page that no row counts, and that wait for no unlink. The chore checks again at a moment when nobody
 /// can be storing the block.
-async fn find_unreferenced(cx: Cx, view: &View, page: &[Hash]) -> Result<Vec<Hash>, PeerError> {
+async fn find_unreferenced(cx: &Cx, page: &[Hash]) -> Result<Vec<Hash>, PeerError> {
     let keys = page.iter().flat_map(|block| {
         [(Table::BlockCount, key::block_count(*block)), (Table::Meta, key::pending_unlink(*block))]
     });
-    let rows = quorum::get_local(cx, view, keys.collect()).await?;
+    let rows = quorum::get_local(cx, keys.collect()).await?;
     let pairs = page.iter().zip(rows.chunks(2));
     Ok(pairs
         .filter(|(_, rows)| rows.iter().all(Option::is_none))
@@ -151,15 +152,10 @@ async fn find_unreferenced(cx: Cx, view: &View, page: &[Hash]) -> Result<Vec<Has
         .collect())
 }
 
-async fn run_orphan_chore(
-    cx: Cx,
-    view: &View,
-    block: Hash,
-    act: bool,
-) -> Result<OrphanState, PeerError> {
+async fn run_orphan_chore(cx: &Cx, block: Hash, act: bool) -> Result<OrphanState, PeerError> {
     // A snapshot that is newer than the database in use may refer to the block, and may be restored until its hold
     // ends.
-    let keep = QUARANTINE_MIN.max(view.config.tuning.snapshot_hold);
+    let keep = QUARANTINE_MIN.max(cx.view().config.tuning.snapshot_hold);
     let report = cx.run_chore(BlockChore::Orphan { block, now: cx.now().wall, keep, act }).await?;
     let ChoreReport::Orphan(orphan) = report else {
         panic!("the block store answered Orphan with {report:?}")

@@ -63,51 +63,50 @@ type QueueEntry = (Vec<u8>, QueueItem);
 
 /// Processes all jobs that are due. A job that fails is postponed, and does not block the others. If even that cannot
 /// be committed, the row stays as it is, and the run fails.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    resolve_claims(cx, view).await?;
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    resolve_claims(cx).await?;
     let now = cx.now().wall;
     let until = key::queue_from(now.after(Duration::from_millis(1)));
-    let due = process_range(cx, view, (Vec::new(), Some(until))).await?;
-    if matches!(watch::assess_clock(cx, view).await?, watch::ClockState::Behind(_)) {
+    let due = process_range(cx, (Vec::new(), Some(until))).await?;
+    if matches!(watch::assess_clock(cx).await?, watch::ClockState::Behind(_)) {
         // All jobs would look misdated, and get new dates that have passed once the clock is corrected.
         return Ok(due);
     }
     // No job is due later than this, unless it was queued under a wrong clock. It would wait for as long as that clock
     // was off.
-    let config = &view.config;
+    let config = &cx.view().config;
     let longest = config.tombstone_delay.max(config.block_delay).max(tombstones::BACKOFF.max);
     let longest = longest.max(config.tuning.snapshot_hold);
     let beyond = now.after(longest).after(CLOCK_SLACK);
-    Ok(due.and(process_range(cx, view, (key::queue_from(beyond), None)).await?))
+    Ok(due.and(process_range(cx, (key::queue_from(beyond), None)).await?))
 }
 
 /// Completes the conditional writes whose writers are gone, so that they do not take effect much later. Deletes the
 /// promises of those that have ended.
-async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
+async fn resolve_claims(cx: &Cx) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let mut is_reachable = true;
-    let mut pager = Pager::local(cx, view, Table::Claim, key::ALL);
+    let mut pager = Pager::local(cx, Table::Claim, key::ALL);
     while let Some(rows) = pager.next_page().await? {
-        let mut forgotten = if rows.is_empty() { None } else { read_forgotten(cx, view).await? };
+        let mut forgotten = if rows.is_empty() { None } else { read_forgotten(cx).await? };
         for (key, value) in rows {
             let mut ops = vec![remove_op(Table::Claim, key.clone())];
             if is_damaged(Table::Claim, &value) {
                 ops.push(claim::suspend_claims(now));
             } else {
-                match check_claim(cx, view, &key, &value).await {
+                match check_claim(cx, &key, &value).await {
                     Err(PeerError::Store(StoreError::Damaged { .. })) => {
                         // The claim stays until the repair of tables has restored the row.
-                        quorum::record_damage(cx, view).await;
+                        quorum::record_damage(cx).await;
                         continue;
                     }
                     Err(error) => return Err(error),
                     Ok(ClaimState::InProgress) => continue,
                     // If a quorum is missing, the queue need not wait for each key.
-                    Ok(ClaimState::Unfinished) if is_holder(view, &key) => {
+                    Ok(ClaimState::Unfinished) if is_holder(cx.view(), &key) => {
                         if is_reachable && let Some(target) = Target::from_row_key(key) {
                             let quorum = ClaimQuorum::Majority;
-                            let done =
-                                register::complete_proposals(cx, view, &target, quorum).await;
+                            let done = register::complete_proposals(cx, &target, quorum).await;
                             is_reachable = !done.is_err_and(|error| error.is_unavailable());
                         }
                         continue;
@@ -121,15 +120,15 @@ async fn resolve_claims(cx: Cx, view: &View) -> Result<(), PeerError> {
             }
             // A new claim may have replaced it meanwhile.
             let unchanged = Guard::Unchanged { table: Table::Claim, key, value };
-            cx.commit(view.node, Batch::new(now, ops).with_guard(unchanged)).await?;
+            cx.commit(cx.view().node, Batch::new(now, ops).with_guard(unchanged)).await?;
         }
     }
     Ok(())
 }
 
 /// The greatest ballot among the deleted promises. A damaged row counts as none, and is replaced.
-async fn read_forgotten(cx: Cx, view: &View) -> Result<Option<VersionId>, PeerError> {
-    let value = scan_meta(cx, view, claim::FORGOTTEN_BALLOT_KEY, 1).await?.rows.pop();
+async fn read_forgotten(cx: &Cx) -> Result<Option<VersionId>, PeerError> {
+    let value = scan_meta(cx, claim::FORGOTTEN_BALLOT_KEY, 1).await?.rows.pop();
     let value = value.map(|(_, value)| value);
     Ok(claim::decode_forgotten_ballot(value, cx.now().wall))
 }
@@ -139,23 +138,17 @@ fn is_holder(view: &View, row_key: &[u8]) -> bool {
 }
 
 /// The state of the conditional write that made this claim.
-async fn check_claim(
-    cx: Cx,
-    view: &View,
-    row_key: &[u8],
-    claim: &[u8],
-) -> Result<ClaimState, PeerError> {
+async fn check_claim(cx: &Cx, row_key: &[u8], claim: &[u8]) -> Result<ClaimState, PeerError> {
     let claim: ClaimRow = table::decode(Table::Claim, claim)?;
     if claim.at > cx.now().wall.after(claim::WRITE_DURATION_MAX) {
         // Its date is from a clock that has been corrected since. A greater promise is always safe, and dates it anew.
         let key = row_key.to_vec();
         let ballot = claim.promised.next(claim.promised);
-        commit_local(cx, view, vec![Op::Claim { key, ballot, proposal: None, writer: None }])
-            .await?;
+        commit_local(cx, vec![Op::Claim { key, ballot, proposal: None, writer: None }]).await?;
         return Ok(ClaimState::InProgress);
     }
-    let row = get_value(cx, view, Table::Object, row_key).await?;
-    Ok(claim.state_at(cx.now().wall, row.as_deref(), view.config.tombstone_delay)?)
+    let row = get_value(cx, Table::Object, row_key).await?;
+    Ok(claim.state_at(cx.now().wall, row.as_deref(), cx.view().config.tombstone_delay)?)
 }
 
 /// The next delay of something that has been waiting since `since`: half of the time until now. So it continues soon
@@ -167,10 +160,10 @@ pub(crate) fn backoff_since(now: Timestamp, since: Timestamp, backoff: Backoff) 
     backoff.delay_after_waiting(Duration::from_millis(now.0.saturating_sub(since.0)))
 }
 
-async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcome, PeerError> {
+async fn process_range(cx: &Cx, range: RowRange) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
     let mut seen = 0_u64;
-    let mut pager = Pager::local(cx, view, Table::Queue, range);
+    let mut pager = Pager::local(cx, Table::Queue, range);
     while let Some(rows) = pager.next_page().await? {
         let before = seen;
         seen += rows.len() as u64;
@@ -192,7 +185,7 @@ async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcom
                 Err(error) if is_damaged(Table::Queue, &value) => {
                     // Its data stays until a repair of versions, uploads or block-refs finds it.
                     log::error!("dropping damaged queue entry {}: {error}", hex::encode(&row_key));
-                    commit_local(cx, view, vec![remove_op(Table::Queue, row_key)]).await?;
+                    commit_local(cx, vec![remove_op(Table::Queue, row_key)]).await?;
                 }
                 Err(error) => {
                     // An entry that does not decode cannot be queued again, so it stays.
@@ -201,11 +194,11 @@ async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcom
                 }
             }
         }
-        reap_blocks(cx, view, reaps).await?;
-        let others = remove_repeated_promotions(cx, view, others).await?;
-        process_entries(cx, view, others).await?;
+        reap_blocks(cx, reaps).await?;
+        let others = remove_repeated_promotions(cx, others).await?;
+        process_entries(cx, others).await?;
         // Last, because a tombstone that waits for one of those jobs would be postponed by up to a day.
-        collect_tombstone_page(cx, view, tombstones).await?;
+        collect_tombstone_page(cx, tombstones).await?;
         rest_after_page(&pager, WorkKind::Backlog).await;
     }
     Ok(verdict)
@@ -213,8 +206,7 @@ async fn process_range(cx: Cx, view: &View, range: RowRange) -> Result<JobOutcom
 
 /// Leaves one promotion for each object. Each deletion of a current version queues one, and each reads all tombstones.
 async fn remove_repeated_promotions(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     entries: Vec<QueueEntry>,
 ) -> Result<Vec<QueueEntry>, PeerError> {
     let mut objects = BTreeSet::new();
@@ -222,24 +214,24 @@ async fn remove_repeated_promotions(
         |(_, job)| matches!(job, QueueItem::Promote { key } if !objects.insert(key.clone())),
     );
     let ops = repeated.into_iter().map(|(row_key, _)| remove_op(Table::Queue, row_key));
-    commit_local(cx, view, ops.collect()).await?;
+    commit_local(cx, ops.collect()).await?;
     Ok(others)
 }
 
 /// Deletes unreferenced blocks in one transaction. If a row is damaged, tries each block alone to find it.
-async fn reap_blocks(cx: Cx, view: &View, entries: Vec<(Vec<u8>, Hash)>) -> Result<(), PeerError> {
-    let entries = postpone_snapshot_blocks(cx, view, entries).await?;
+async fn reap_blocks(cx: &Cx, entries: Vec<(Vec<u8>, Hash)>) -> Result<(), PeerError> {
+    let entries = postpone_snapshot_blocks(cx, entries).await?;
     let ops = |(row_key, block): &(Vec<u8>, Hash)| {
         [Op::Reap { block: *block }, remove_op(Table::Queue, row_key.clone())]
     };
-    match commit_reaps(cx, view, entries.iter().flat_map(ops).collect()).await {
+    match commit_reaps(cx, entries.iter().flat_map(ops).collect()).await {
         Err(PeerError::Store(StoreError::Damaged { .. })) => {}
         done => return done,
     }
     for entry in entries {
-        if let Err(error) = commit_reaps(cx, view, ops(&entry).to_vec()).await {
+        if let Err(error) = commit_reaps(cx, ops(&entry).to_vec()).await {
             let (row_key, block) = entry;
-            postpone_entry(cx, view, row_key, QueueItem::Reap { block }, error).await?;
+            postpone_entry(cx, row_key, QueueItem::Reap { block }, error).await?;
         }
     }
     Ok(())
@@ -247,19 +239,18 @@ async fn reap_blocks(cx: Cx, view: &View, entries: Vec<(Vec<u8>, Hash)>) -> Resu
 
 /// The blocks that no snapshot may refer to. Postpones the others.
 async fn postpone_snapshot_blocks(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     entries: Vec<(Vec<u8>, Hash)>,
 ) -> Result<Vec<(Vec<u8>, Hash)>, PeerError> {
     if entries.is_empty() {
         return Ok(entries);
     }
-    let hold = SnapshotHold::load(cx, view).await?;
+    let hold = SnapshotHold::load(cx).await?;
     if hold.is_empty() {
         return Ok(entries);
     }
     let keys = entries.iter().map(|(_, block)| (Table::BlockCount, key::block_count(*block)));
-    let counts = quorum::get_local(cx, view, keys.collect()).await?;
+    let counts = quorum::get_local(cx, keys.collect()).await?;
     let mut free = Vec::new();
     let mut ops = Vec::new();
     for ((row_key, block), count) in entries.into_iter().zip(counts) {
@@ -273,31 +264,26 @@ async fn postpone_snapshot_blocks(
             None => free.push((row_key, block)),
         }
     }
-    commit_local(cx, view, ops).await?;
+    commit_local(cx, ops).await?;
     Ok(free)
 }
 
 /// Collects a page of tombstones. If a row is damaged, tries each tombstone alone to find it.
-async fn collect_tombstone_page(
-    cx: Cx,
-    view: &View,
-    tombstones: Vec<Tombstone>,
-) -> Result<(), PeerError> {
-    match tombstones::collect_tombstones(cx, view, tombstones.clone()).await {
+async fn collect_tombstone_page(cx: &Cx, tombstones: Vec<Tombstone>) -> Result<(), PeerError> {
+    match tombstones::collect_tombstones(cx, tombstones.clone()).await {
         Err(PeerError::Store(StoreError::Damaged { .. })) => {}
         done => return done,
     }
     for tombstone in tombstones {
-        if let Err(error) = tombstones::collect_tombstones(cx, view, vec![tombstone.clone()]).await
-        {
+        if let Err(error) = tombstones::collect_tombstones(cx, vec![tombstone.clone()]).await {
             let row_key = tombstone.queue_key.clone();
-            postpone_entry(cx, view, row_key, tombstone.into_queue_item(), error).await?;
+            postpone_entry(cx, row_key, tombstone.into_queue_item(), error).await?;
         }
     }
     Ok(())
 }
 
-async fn process_entries(cx: Cx, view: &View, entries: Vec<QueueEntry>) -> Result<(), PeerError> {
+async fn process_entries(cx: &Cx, entries: Vec<QueueEntry>) -> Result<(), PeerError> {
     let mut window = Window::new(CONCURRENT_ITEMS);
     for (row_key, job) in entries {
         let is_exclusive = upload_of(&job).is_some();
@@ -305,7 +291,7 @@ async fn process_entries(cx: Cx, view: &View, entries: Vec<QueueEntry>) -> Resul
         while window.is_full() || (is_exclusive && !window.is_empty()) {
             window.next().await.expect("not empty")?;
         }
-        window.push(Box::pin(process_entry(cx, view, row_key, job)));
+        window.push(Box::pin(process_entry(cx, row_key, job)));
         if is_exclusive {
             window.next().await.expect("just pushed")?;
         }
@@ -322,15 +308,10 @@ pub(crate) fn is_sole_holder(view: &View, position: Position) -> bool {
 }
 
 /// Runs a job and removes it from the queue, or postpones it. Fails only if the database does.
-async fn process_entry(
-    cx: Cx,
-    view: &View,
-    row_key: Vec<u8>,
-    mut job: QueueItem,
-) -> Result<(), PeerError> {
+async fn process_entry(cx: &Cx, row_key: Vec<u8>, mut job: QueueItem) -> Result<(), PeerError> {
+    let view = cx.view();
     let mut retry_delay = None;
-    let at =
-        |position: &Position, id: &VersionId| DataRef { cx, view, position: *position, id: *id };
+    let at = |position: &Position, id: &VersionId| DataRef { cx, position: *position, id: *id };
     let done = match &mut job {
         QueueItem::DropData { position, data: id, unless } if is_sole_holder(view, *position) => {
             at(position, id).drop_sole(unless.as_deref()).await
@@ -368,8 +349,7 @@ async fn process_entry(
             })
         }
         QueueItem::Promote { key } => {
-            version::promote_with_full_scan(cx, view, parse_position(Table::Object, key)?, key)
-                .await
+            version::promote_with_full_scan(cx, parse_position(Table::Object, key)?, key).await
         }
         QueueItem::Collect { .. } => panic!("tombstones are collected by the page"),
         QueueItem::Reap { .. } => panic!("blocks are reaped by the page"),
@@ -381,16 +361,15 @@ async fn process_entry(
         Ok(()) => {
             let mut ops = vec![remove_op(Table::Queue, row_key)];
             ops.extend(retry_delay.map(|wait| Op::Enqueue { due: cx.now().wall.after(wait), job }));
-            commit_local(cx, view, ops).await
+            commit_local(cx, ops).await
         }
-        Err(error) => postpone_entry(cx, view, row_key, job, error).await,
+        Err(error) => postpone_entry(cx, row_key, job, error).await,
     }
 }
 
 /// Postpones a failed job. If the database itself fails, the run fails.
 async fn postpone_entry(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     row_key: Vec<u8>,
     job: QueueItem,
     error: PeerError,
@@ -434,7 +413,7 @@ async fn postpone_entry(
     };
     let due = now.after(wait);
     let ops = vec![remove_op(Table::Queue, row_key), Op::Enqueue { due, job }];
-    commit_local(cx, view, ops).await
+    commit_local(cx, ops).await
 }
 
 fn upload_of(job: &QueueItem) -> Option<VersionId> {

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use mews_base::id::{NodeId, VersionId};
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Read, Table,
@@ -29,9 +29,9 @@ impl DataRef<'_> {
         self,
         holder: NodeId,
     ) -> Result<Option<IntentRow>, PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let read = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-        let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
+        let values = quorum::read_holder(cx, holder, read).await?.into_values();
         Ok(table::decode_optional(Table::Intent, values.into_iter().flatten().next())?)
     }
 
@@ -42,13 +42,13 @@ impl DataRef<'_> {
         holder: NodeId,
         referrer: Option<&RowRef>,
     ) -> Result<bool, PeerError> {
-        let Self { cx, view, position, .. } = self;
+        let Self { cx, position, .. } = self;
         let mut unreferenced = BTreeSet::from([self.id]);
         let mut ranges = Vec::new();
         match referrer {
             Some(RowRef { table: table @ (Table::Object | Table::Part), key: row_key }) => {
                 let read = Read::Get(vec![(*table, row_key.clone())]);
-                let values = quorum::read_holder(cx, view, holder, read).await?.into_values();
+                let values = quorum::read_holder(cx, holder, read).await?.into_values();
                 for value in values.into_iter().flatten() {
                     for id in list_referenced_ids(*table, row_key, &value, IdKind::Data)? {
                         unreferenced.remove(&id);
@@ -69,7 +69,7 @@ impl DataRef<'_> {
             }
         }
         for rows in ranges {
-            remove_referenced(cx, view, holder, rows, IdKind::Data, &mut unreferenced).await?;
+            remove_referenced(cx, holder, rows, IdKind::Data, &mut unreferenced).await?;
         }
         Ok(unreferenced.is_empty())
     }
@@ -84,14 +84,13 @@ pub(crate) enum IdKind {
 
 /// Removes from `ids` those that rows in this range refer to on this holder.
 pub(crate) async fn remove_referenced(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     holder: NodeId,
     (table, range): (Table, RowRange),
     kind: IdKind,
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
-    let mut pager = Pager::holder(cx, view, holder, table, range).limit(page_limit(table));
+    let mut pager = Pager::holder(cx, holder, table, range).limit(page_limit(table));
     while !ids.is_empty()
         && let Some(rows) = pager.next_page().await?
     {

@@ -12,7 +12,7 @@ use mews_base::{
     id::{NodeId, Position},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Op, Read, Table,
@@ -70,8 +70,7 @@ impl Tombstone {
 /// Collects the tombstones of a page that every holder has, removes the jobs of those that were replaced, and postpones
 /// the others. Fails only if this node's database does.
 pub(crate) async fn collect_tombstones(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     tombstones: Vec<Tombstone>,
 ) -> Result<(), PeerError> {
     let mut groups: BTreeMap<HolderGroup, Vec<Tombstone>> = BTreeMap::new();
@@ -79,8 +78,8 @@ pub(crate) async fn collect_tombstones(
     for tombstone in tombstones {
         match (tombstone.table(), tombstone.position()) {
             (Ok(_), Ok(position)) => {
-                let holders = view.ring.holders(position);
-                let former = view.ring.former_holders(position);
+                let holders = cx.view().ring.holders(position);
+                let former = cx.view().ring.former_holders(position);
                 groups.entry(HolderGroup { holders, former }).or_default().push(tombstone);
             }
             (Err(error), _) | (_, Err(error)) => {
@@ -89,10 +88,9 @@ pub(crate) async fn collect_tombstones(
             }
         }
     }
-    let groups =
-        groups.into_iter().map(|(nodes, group)| collect_group(cx, view, nodes, group)).collect();
+    let groups = groups.into_iter().map(|(nodes, group)| collect_group(cx, nodes, group)).collect();
     ops.extend(run_concurrently(CONCURRENT_GROUPS, groups).await?.into_iter().flatten());
-    commit_local(cx, view, ops).await
+    commit_local(cx, ops).await
 }
 
 /// The nodes that may have a deleted row.
@@ -104,12 +102,12 @@ struct HolderGroup {
 
 /// Collects tombstones with the same holders. Returns the changes to this node's rows.
 async fn collect_group(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     HolderGroup { holders, former }: HolderGroup,
     tombstones: Vec<Tombstone>,
 ) -> Result<Vec<Op>, PeerError> {
-    let is_current = are_current(cx, view, &tombstones).await?;
+    let view = cx.view();
+    let is_current = are_current(cx, &tombstones).await?;
     let (tombstones, gone) = split_by_flags(tombstones, is_current);
     let mut ops: Vec<Op> =
         gone.into_iter().map(|gone| remove_op(Table::Queue, gone.queue_key)).collect();
@@ -134,7 +132,7 @@ async fn collect_group(
     let asked =
         repeat(false).zip(&former).chain(repeat(true).zip(others.clone().chain([&view.node])));
     for (is_holder, node) in asked {
-        let (confirmed, rest) = split_collectable(cx, view, *node, collectable, is_holder).await?;
+        let (confirmed, rest) = split_collectable(cx, *node, collectable, is_holder).await?;
         collectable = confirmed;
         waiting.extend(rest);
     }
@@ -153,7 +151,7 @@ async fn collect_group(
     for tombstone in collectable {
         ops.extend([tombstone.collect_op()?, remove_op(Table::Queue, tombstone.queue_key)]);
     }
-    ops.extend(repeat_cleanups(cx, view, &waiting).await?);
+    ops.extend(repeat_cleanups(cx, &waiting).await?);
     let now = cx.now().wall;
     for mut tombstone in waiting {
         let since = *tombstone.waiting_since.get_or_insert(now);
@@ -166,16 +164,16 @@ async fn collect_group(
 
 /// Queues the cleanup of each ended intent again that still has rows on this node when it first has to wait. A damaged
 /// queue may have lost that job, and the intent would then stay on all nodes for good.
-async fn repeat_cleanups(cx: Cx, view: &View, waiting: &[Tombstone]) -> Result<Vec<Op>, PeerError> {
+async fn repeat_cleanups(cx: &Cx, waiting: &[Tombstone]) -> Result<Vec<Op>, PeerError> {
     let is_new_intent =
         |each: &&Tombstone| each.table == u8::from(Table::Intent) && each.waiting_since.is_none();
     let intents = waiting.iter().filter(is_new_intent).cloned().collect();
-    let (_, needed) = split_collectable(cx, view, view.node, intents, true).await?;
+    let (_, needed) = split_collectable(cx, cx.view().node, intents, true).await?;
     let mut ops = Vec::new();
     for intent in needed {
         let (position, id) = key::parse_intent(&intent.key)
             .ok_or_else(|| malformed_key(Table::Intent, &intent.key))?;
-        let parts = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+        let parts = Pager::local(cx, Table::Part, key::data_range(position, id));
         let job = match table::decode(Table::Intent, &intent.value)? {
             IntentRow::Dropped => QueueItem::DropData { position, data: id, unless: None },
             // Only parts prove that it is an upload. That job would drop other data, because it has no manifest.
@@ -191,8 +189,7 @@ async fn repeat_cleanups(cx: Cx, view: &View, waiting: &[Tombstone]) -> Result<V
 
 /// Separates the tombstones that `node` no longer needs from the others. Without an answer, it needs them.
 async fn split_collectable(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     node: NodeId,
     tombstones: Vec<Tombstone>,
     is_holder: bool,
@@ -211,7 +208,7 @@ async fn split_collectable(
             log::error!("unexpected answer of node {node} to a tombstone request");
             vec![false; tombstones.len()]
         }
-        Err(error) if node == view.node => return Err(error),
+        Err(error) if node == cx.view().node => return Err(error),
         Err(error) => {
             log::debug!("tombstone collection is waiting for {node}: {error}");
             vec![false; tombstones.len()]
@@ -228,7 +225,7 @@ fn split_by_flags<T>(items: Vec<T>, flags: Vec<bool>) -> (Vec<T>, Vec<T>) {
 
 /// For each tombstone, whether a holder has exactly this row, and none that it voids.
 async fn are_collectable(
-    cx: Cx,
+    cx: &Cx,
     node: NodeId,
     tombstones: &[Tombstone],
 ) -> Result<Vec<bool>, PeerError> {
@@ -242,7 +239,7 @@ async fn are_collectable(
 
 /// For each tombstone, whether a former holder has removed the deleted row.
 async fn are_removed(
-    cx: Cx,
+    cx: &Cx,
     node: NodeId,
     tombstones: &[Tombstone],
 ) -> Result<Vec<bool>, PeerError> {
@@ -256,12 +253,8 @@ fn list_row_keys(tombstones: &[Tombstone]) -> Result<Vec<(Table, Vec<u8>)>, Peer
 }
 
 /// For each tombstone, whether it is still the current row on this node.
-async fn are_current(
-    cx: Cx,
-    view: &View,
-    tombstones: &[Tombstone],
-) -> Result<Vec<bool>, PeerError> {
-    let values = mews_cluster::quorum::get_local(cx, view, list_row_keys(tombstones)?).await?;
+async fn are_current(cx: &Cx, tombstones: &[Tombstone]) -> Result<Vec<bool>, PeerError> {
+    let values = mews_cluster::quorum::get_local(cx, list_row_keys(tombstones)?).await?;
     let pairs = tombstones.iter().zip(values);
     Ok(pairs.map(|(each, value)| value.as_ref() == Some(&each.value)).collect())
 }

@@ -31,14 +31,13 @@ impl DataRef<'_> {
     /// The job may date from a time when several nodes held the upload, and this one knew of an abort and another of a
     /// completion.
     pub(crate) async fn drop_sole_upload(self) -> Result<(), PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let manifest = key::data_range(position, id);
-        let completed =
-            Pager::quorum(cx, view, position, Table::Manifest, manifest).has_rows().await?;
+        let completed = Pager::quorum(cx, position, Table::Manifest, manifest).has_rows().await?;
         let mut left = BTreeSet::from([id]);
         if completed {
             let rows = (Table::Object, key::position_range(position));
-            remove_referenced(cx, view, view.node, rows, IdKind::Uploads, &mut left).await?;
+            remove_referenced(cx, cx.view().node, rows, IdKind::Uploads, &mut left).await?;
         }
         if left.is_empty() {
             return Ok(());
@@ -56,16 +55,16 @@ impl DataRef<'_> {
     /// object has been deleted since, its manifest is removed too, now or soon, and all remaining parts are dropped.
     /// Returns false if this has to be retried later.
     pub(crate) async fn drop_unused_parts(self) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
-        if !view.ring.holds(view.node, position) {
+        let Self { cx, position, id } = self;
+        if !cx.view().ring.holds(cx.view().node, position) {
             // Other nodes hold the position now. They know of the completion themselves, and rows that are left here are
             // offloaded. Until then, another layout may return the position to this node, with these rows.
-            let left = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+            let left = Pager::local(cx, Table::Part, key::data_range(position, id));
             return Ok(!left.has_rows().await?);
         }
 
         let mut used = self.read_used_parts(ScanSource::Quorum(position)).await?;
-        let is_local = !quorum::has_single_source(view, position);
+        let is_local = !quorum::has_single_source(cx.view(), position);
         if is_local {
             let intent_state = self.read_local_intent().await?;
             if intent_state == Some(IntentRow::Dropped) {
@@ -75,7 +74,7 @@ impl DataRef<'_> {
             let has_unused_parts = !used.is_empty() && self.has_unused_part(&used).await?;
             if has_unused_parts {
                 // From now on, no holder accepts another completion, which might name these parts.
-                for holder in view.ring.holders(position) {
+                for holder in cx.view().ring.holders(position) {
                     let done = intent_op(position, id, IntentRow::Done);
                     cx.commit(holder, Batch::new(cx.now().wall, vec![done])).await?;
                 }
@@ -92,7 +91,7 @@ impl DataRef<'_> {
                 let job = QueueItem::TidyUpload { position, upload: id };
                 let tidy = Op::Enqueue { due: cx.now().wall, job };
                 let done = intent_op(position, id, IntentRow::Done);
-                commit_quorum(cx, view, position, vec![done, tidy]).await?;
+                commit_quorum(cx, position, vec![done, tidy]).await?;
             }
         }
         self.drop_rows(Table::Part, is_local, &used).await.map(|()| true)
@@ -112,8 +111,8 @@ impl DataRef<'_> {
 
     /// Whether this node has a part that the completed object does not use.
     async fn has_unused_part(self, used: &BTreeSet<VersionId>) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
-        let mut pager = Pager::local(cx, view, Table::Part, key::data_range(position, id));
+        let Self { cx, position, id } = self;
+        let mut pager = Pager::local(cx, Table::Part, key::data_range(position, id));
         while let Some((_, value)) = pager.next_row().await? {
             let row = table::decode::<PartRow>(Table::Part, &value)?;
             if !used.contains(&row.data) {
@@ -127,7 +126,7 @@ impl DataRef<'_> {
     /// knows.
     async fn read_used_parts_everywhere(self) -> Result<BTreeSet<VersionId>, PeerError> {
         let mut used = BTreeSet::new();
-        for node in self.view.ring.possible_holders(self.position) {
+        for node in self.cx.view().ring.possible_holders(self.position) {
             used.extend(self.read_used_parts(ScanSource::Node(node)).await?);
         }
         Ok(used)
@@ -135,10 +134,10 @@ impl DataRef<'_> {
 
     /// The data of the completed object; empty if there is no such object. At most 10,000 ids of 16 bytes.
     async fn read_used_parts(self, source: ScanSource) -> Result<BTreeSet<VersionId>, PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let table = Table::Manifest;
         let range = key::data_range(position, id);
-        let mut pager = Pager::new(cx, view, source, table, range).limit(page_limit(table));
+        let mut pager = Pager::new(cx, source, table, range).limit(page_limit(table));
         let mut used = BTreeSet::new();
         while let Some((row_key, value)) = pager.next_row().await? {
             used.extend(list_referenced_ids(table, &row_key, &value, IdKind::Data)?);
@@ -149,9 +148,9 @@ impl DataRef<'_> {
     /// Drops the data of a part that was uploaded again, where several nodes hold it. Returns false while the upload is
     /// open: until it is closed, a completion that has read the earlier part may still use it.
     pub(crate) async fn drop_part(self, data: VersionId) -> Result<bool, PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let intent = Read::Get(vec![(Table::Intent, key::intent(position, id))]);
-        let value = quorum::read(cx, view, position, intent).await?.into_values().pop().flatten();
+        let value = quorum::read(cx, position, intent).await?.into_values().pop().flatten();
         match table::decode_optional(Table::Intent, value)? {
             Some(IntentRow::Dropped) => {}
             Some(IntentRow::Done) => {
@@ -163,7 +162,7 @@ impl DataRef<'_> {
                 // An open upload has at least the part that replaced this one. Without it, the upload has ended, and its
                 // intent has been collected.
                 let parts = key::data_range(position, id);
-                let open = Pager::quorum(cx, view, position, Table::Part, parts).has_rows().await?;
+                let open = Pager::quorum(cx, position, Table::Part, parts).has_rows().await?;
                 // In this order: the last part is removed only after the manifest was read, so a manifest is visible by
                 // then.
                 if open {
@@ -201,10 +200,10 @@ impl DataRef<'_> {
         is_local: bool,
         spared: &BTreeSet<VersionId>,
     ) -> Result<(), PeerError> {
-        let Self { cx, view, position, id } = self;
+        let Self { cx, position, id } = self;
         let source =
-            if is_local { ScanSource::Node(view.node) } else { ScanSource::Quorum(position) };
-        let pager = Pager::new(cx, view, source, table, key::data_range(position, id));
+            if is_local { ScanSource::Node(cx.view().node) } else { ScanSource::Quorum(position) };
+        let pager = Pager::new(cx, source, table, key::data_range(position, id));
         let mut pager = pager.limit(page_limit(table)).paging(Paging::Draining);
         while let Some(rows) = pager.next_page().await? {
             let mut ops = Vec::new();
@@ -217,9 +216,9 @@ impl DataRef<'_> {
                 ops.push(remove_op(table, row_key));
             }
             if is_local {
-                commit_local(cx, view, ops).await?;
+                commit_local(cx, ops).await?;
             } else {
-                commit_quorum(cx, view, position, ops).await?;
+                commit_quorum(cx, position, ops).await?;
             }
             rest_after_page(&pager, WorkKind::Backlog).await;
         }

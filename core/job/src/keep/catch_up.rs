@@ -3,7 +3,7 @@
 //! One row goes from job to job. A sync that begins later pulls the rows from a read quorum. Then the fetch makes one
 //! pass over its queue, in order of hash. That pass ends even if the queue never becomes empty.
 
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_store::{Op, Read, Table, table};
 use serde::{Deserialize, Serialize};
 
@@ -29,11 +29,11 @@ pub(super) fn begin_op(round: u64) -> Op {
 }
 
 /// Whether the node has caught up. With `needs_all`, no block may have failed either.
-pub(super) async fn is_done(cx: Cx, view: &View, needs_all: bool) -> Result<bool, PeerError> {
-    if get_value(cx, view, Table::Meta, KEY).await?.is_some() {
+pub(super) async fn is_done(cx: &Cx, needs_all: bool) -> Result<bool, PeerError> {
+    if get_value(cx, Table::Meta, KEY).await?.is_some() {
         return Ok(false);
     }
-    let failed = quorum::read_local(cx, view, Read::Count(vec![Table::BlockError])).await?;
+    let failed = quorum::read_local(cx, Read::Count(vec![Table::BlockError])).await?;
     Ok(!needs_all || failed.into_counts() == [0])
 }
 
@@ -41,26 +41,26 @@ pub(super) async fn is_done(cx: Cx, view: &View, needs_all: bool) -> Result<bool
 pub(crate) struct Step(Option<(Vec<u8>, CatchUp)>);
 
 impl Step {
-    async fn read(cx: Cx, view: &View, is_fetch: bool) -> Result<Self, PeerError> {
+    async fn read(cx: &Cx, is_fetch: bool) -> Result<Self, PeerError> {
         // After damage, the proof begins again.
         let decode = |value: Vec<u8>| {
             let row: CatchUp = table::decode(Table::Meta, &value).unwrap_or_default();
             (row.next.is_some() == is_fetch).then_some((value, row))
         };
-        Ok(Self(get_value(cx, view, Table::Meta, KEY).await?.and_then(decode)))
+        Ok(Self(get_value(cx, Table::Meta, KEY).await?.and_then(decode)))
     }
 
-    pub(crate) async fn begin_sync(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        Self::read(cx, view, false).await
+    pub(crate) async fn begin_sync(cx: &Cx) -> Result<Self, PeerError> {
+        Self::read(cx, false).await
     }
 
     /// Records that the sync has pulled each partition from a read quorum.
-    pub(crate) async fn end_sync(mut self, cx: Cx, view: &View) -> Result<(), PeerError> {
-        self.save(cx, view, Some(Vec::new())).await
+    pub(crate) async fn end_sync(mut self, cx: &Cx) -> Result<(), PeerError> {
+        self.save(cx, Some(Vec::new())).await
     }
 
-    pub(crate) async fn begin_fetch(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        Self::read(cx, view, true).await
+    pub(crate) async fn begin_fetch(cx: &Cx) -> Result<Self, PeerError> {
+        Self::read(cx, true).await
     }
 
     /// The key at which the fetch begins. From the first key, it would never reach the last ones while the queue is long.
@@ -71,8 +71,7 @@ impl Step {
     /// Records the end of a page of the fetch. If one of its blocks is still queued, the next run begins there.
     pub(crate) async fn end_page(
         &mut self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         keys: Vec<Vec<u8>>,
         next: Option<Vec<u8>>,
     ) -> Result<(), PeerError> {
@@ -80,10 +79,10 @@ impl Step {
             return Ok(());
         }
         let lookups = keys.iter().map(|key| (Table::Fetch, key.clone())).collect();
-        let queued = keys.into_iter().zip(quorum::get_local(cx, view, lookups).await?);
+        let queued = keys.into_iter().zip(quorum::get_local(cx, lookups).await?);
         let left = queued.filter(|(_, row)| row.is_some()).map(|(key, _)| key).next();
         let is_left = left.is_some();
-        self.save(cx, view, left.or(next)).await?;
+        self.save(cx, left.or(next)).await?;
         if is_left {
             self.0 = None;
         }
@@ -91,7 +90,7 @@ impl Step {
     }
 
     /// Without `next`, the node has caught up.
-    async fn save(&mut self, cx: Cx, view: &View, next: Option<Vec<u8>>) -> Result<(), PeerError> {
+    async fn save(&mut self, cx: &Cx, next: Option<Vec<u8>>) -> Result<(), PeerError> {
         let Some((value, before)) = self.0.take() else { return Ok(()) };
         let row = next.map(|next| CatchUp { next: Some(next), ..before.clone() });
         let op = match &row {
@@ -99,7 +98,7 @@ impl Step {
             Some(row) => Some(set_meta_op(KEY, row)),
             None => Some(remove_op(Table::Meta, KEY.to_vec())),
         };
-        if commit_if_unchanged(cx, view, vec![(KEY.to_vec(), value)], Vec::from_iter(op)).await? {
+        if commit_if_unchanged(cx, vec![(KEY.to_vec(), value)], Vec::from_iter(op)).await? {
             self.0 = row.map(|row| (table::encode(&row), row));
         }
         Ok(())

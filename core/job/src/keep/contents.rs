@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::{
     digest::combine_etags,
     pager::{PAGE_ROWS, Pager},
@@ -52,14 +52,13 @@ impl ListCursor {
 /// Reads from these nodes, and needs the answer of each one that it asks.
 #[derive(Clone, Copy)]
 pub(super) struct Reader<'a> {
-    pub cx: Cx,
-    pub view: &'a View,
+    pub cx: &'a Cx,
     pub nodes: &'a [NodeId],
 }
 
 impl Reader<'_> {
     fn list_holders(self, position: Position) -> Vec<NodeId> {
-        let mut holders = self.view.ring.holders(position);
+        let mut holders = self.cx.view().ring.holders(position);
         holders.retain(|node| self.nodes.contains(node));
         holders
     }
@@ -67,8 +66,8 @@ impl Reader<'_> {
     /// Kept rows stay on this node when their position moves.
     fn list_sources(self, position: Position) -> Vec<NodeId> {
         let mut sources = self.list_holders(position);
-        sources.retain(|node| *node != self.view.node);
-        sources.insert(0, self.view.node);
+        sources.retain(|node| *node != self.cx.view().node);
+        sources.insert(0, self.cx.view().node);
         sources
     }
 
@@ -78,7 +77,7 @@ impl Reader<'_> {
         keys: Vec<(Table, Vec<u8>)>,
     ) -> Result<Vec<Option<Vec<u8>>>, PeerError> {
         let count = keys.len();
-        let answer = quorum::read_holder(self.cx, self.view, node, Read::Get(keys)).await?;
+        let answer = quorum::read_holder(self.cx, node, Read::Get(keys)).await?;
         Some(answer.into_values())
             .filter(|values| values.len() == count)
             .ok_or(PeerError::Malformed)
@@ -171,7 +170,7 @@ impl Reader<'_> {
                 let from = [prefix, &key::block_list(position, list.data, list.offset)].concat();
                 let until =
                     key::after_prefix(&[prefix, &key::intent(position, list.data)].concat());
-                let pager = Pager::holder(self.cx, self.view, node, table, (from, until));
+                let pager = Pager::holder(self.cx, node, table, (from, until));
                 for (row_key, mut value) in
                     pager.limit(PAGE_ROWS - page.len()).first_page().await?.rows
                 {

@@ -9,7 +9,6 @@ use mews_cluster::{
     placement::explain::BinarySize,
     problem::{self, Subject, code},
     task::Cx,
-    view::View,
 };
 use mews_domain::pager::{Pager, ScanSource};
 use mews_store::{
@@ -40,15 +39,15 @@ pub(super) struct KeptVersions<'a> {
 }
 
 impl<'a> KeptVersions<'a> {
-    pub(super) fn new(cx: Cx, view: &'a View, node: NodeId, range: RowRange) -> Self {
+    pub(super) fn new(cx: &'a Cx, node: NodeId, range: RowRange) -> Self {
         let source = ScanSource::Node(node);
-        let pager = Pager::new(cx, view, source, Table::Meta, range).limit(VERSIONS_PER_PAGE);
+        let pager = Pager::new(cx, source, Table::Meta, range).limit(VERSIONS_PER_PAGE);
         Self { pager, page: VecDeque::new() }
     }
 
     /// This node's versions of one object.
-    pub(super) fn of_object(cx: Cx, view: &'a View, row_key: &[u8]) -> Self {
-        Self::new(cx, view, view.node, key::prefix_range(kept::object_prefix(row_key)))
+    pub(super) fn of_object(cx: &'a Cx, row_key: &[u8]) -> Self {
+        Self::new(cx, cx.view().node, key::prefix_range(kept::object_prefix(row_key)))
     }
 
     pub(super) async fn next(&mut self) -> Result<Option<KeptVersion>, PeerError> {
@@ -86,9 +85,9 @@ pub struct KeptObjects<'a> {
 
 impl<'a> KeptObjects<'a> {
     /// `from` is empty, or the end of a [`KeptSummary::range`].
-    pub fn new(cx: Cx, view: &'a View, node: NodeId, from: Vec<u8>) -> Self {
+    pub fn new(cx: &'a Cx, node: NodeId, from: Vec<u8>) -> Self {
         let (first, until) = key::prefix_range(kept::OBJECT_PREFIX);
-        Self { versions: KeptVersions::new(cx, view, node, (first.max(from), until)), ahead: None }
+        Self { versions: KeptVersions::new(cx, node, (first.max(from), until)), ahead: None }
     }
 
     pub async fn next(&mut self) -> Result<Option<KeptSummary>, PeerError> {
@@ -121,7 +120,7 @@ impl<'a> KeptObjects<'a> {
 }
 
 /// The number of losses that a node has seen. It offers the objects with a smaller [`KeptObject::losses`].
-pub async fn count_losses(cx: Cx, node: NodeId) -> Result<u64, PeerError> {
+pub async fn count_losses(cx: &Cx, node: NodeId) -> Result<u64, PeerError> {
     let switch: Option<KeepSwitch> = read_meta_at(cx, node, kept::SWITCH_KEY).await?;
     Ok(switch.map_or(0, |switch| switch.losses))
 }
@@ -139,10 +138,10 @@ pub struct Inventory {
     pub(super) encryption_keys: BTreeSet<KeyId>,
 }
 
-pub async fn count_objects(cx: Cx, view: &View, node: NodeId) -> Result<Inventory, PeerError> {
+pub async fn count_objects(cx: &Cx, node: NodeId) -> Result<Inventory, PeerError> {
     let losses = count_losses(cx, node).await?;
     let mut all = Inventory::default();
-    let mut objects = KeptObjects::new(cx, view, node, Vec::new());
+    let mut objects = KeptObjects::new(cx, node, Vec::new());
     while let Some(object) = objects.next().await? {
         *(if object.is_deleted { &mut all.deleted } else { &mut all.overwritten }) += 1;
         all.bytes = all.bytes.saturating_add(object.bytes);
@@ -158,7 +157,7 @@ pub async fn count_objects(cx: Cx, view: &View, node: NodeId) -> Result<Inventor
 
 impl Inventory {
     /// Shows the kept space in the status, unless the site keeps up and frees it within minutes.
-    pub(super) async fn report(&self, cx: Cx, is_waiting: bool) {
+    pub(super) async fn report(&self, cx: &Cx, is_waiting: bool) {
         let (offered, offered_bytes) = self.offered;
         let offer =
             (offered > 0).then(|| {

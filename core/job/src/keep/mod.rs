@@ -92,17 +92,17 @@ mews_store::impl_decode!(KeepState, KeepRequest);
 
 /// One run of the job.
 struct Keeper<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     site: Site,
     switch: KeepSwitch,
     state: KeepState,
 }
 
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     let site = view.ring.find_site(view.node);
-    let state = read_meta::<KeepState>(cx, view, STATE_KEY).await?;
-    let switch = read_meta::<KeepSwitch>(cx, view, kept::SWITCH_KEY).await?.flatten();
+    let state = read_meta::<KeepState>(cx, STATE_KEY).await?;
+    let switch = read_meta::<KeepSwitch>(cx, kept::SWITCH_KEY).await?.flatten();
     if view.ring.version() == 0 || (state.is_none() && switch.is_none() && !site.may_lag) {
         return Ok(JobOutcome::Done);
     }
@@ -111,7 +111,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     let forced_version = if switch.is_some() { 0 } else { view.ring.forced_version() };
     let first = KeepState { forced_version, ..KeepState::default() };
     let state = saved.clone().unwrap_or(first);
-    let mut keeper = Keeper { cx, view, site, switch: switch.unwrap_or_default(), state };
+    let mut keeper = Keeper { cx, site, switch: switch.unwrap_or_default(), state };
     if saved.is_none() || switch.is_none_or(|it| it.keeps_objects != keeper.keeps_objects()) {
         keeper.save(Vec::new()).await?;
     }
@@ -147,7 +147,7 @@ enum Progress {
 impl Keeper<'_> {
     async fn work(&mut self) -> Result<Progress, PeerError> {
         let cx = self.cx;
-        let view = self.view;
+        let view = self.cx.view();
         if !self.site.nodes.contains(&view.node) {
             return self.stop().await;
         }
@@ -165,7 +165,7 @@ impl Keeper<'_> {
             return Ok(Progress::Waiting);
         }
         let has_objects = peers.iter().any(|(_, peer)| peer.has_objects)
-            || has_rows(cx, view, kept::OBJECT_PREFIX).await?;
+            || has_rows(cx, kept::OBJECT_PREFIX).await?;
         if !self.site.may_lag && !has_objects {
             return self.stop().await;
         }
@@ -178,7 +178,6 @@ impl Keeper<'_> {
         peers: &[(NodeId, KeepState)],
     ) -> Result<Progress, PeerError> {
         let cx = self.cx;
-        let view = self.view;
         let latest = peers.iter().map(|(_, peer)| peer.round).max().unwrap_or(0);
         if latest > self.state.round + 1 {
             self.state.round = latest;
@@ -186,7 +185,7 @@ impl Keeper<'_> {
         }
         if self.state.is_in_round {
             // Once no zone is ahead, a block that cannot be fetched is lost, and not late.
-            if !catch_up::is_done(cx, view, self.site.may_lag).await? {
+            if !catch_up::is_done(cx, self.site.may_lag).await? {
                 return Ok(Progress::Waiting);
             }
             self.release_old(peers.iter().map(|(node, _)| *node).collect()).await?;
@@ -196,7 +195,7 @@ impl Keeper<'_> {
         }
         let round = self.state.round;
         let is_needed = peers.iter().any(|(_, peer)| peer.has_data || peer.round > round)
-            || has_rows(cx, view, kept::PREFIX).await?;
+            || has_rows(cx, kept::PREFIX).await?;
         if !is_needed {
             return Ok(Progress::Made);
         }
@@ -230,21 +229,21 @@ impl Keeper<'_> {
 
     async fn take_request(&mut self) -> Result<(), PeerError> {
         let cx = self.cx;
-        let view = self.view;
+        let view = self.cx.view();
         let done = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
-        match read_meta(cx, view, REQUEST_KEY).await? {
+        match read_meta(cx, REQUEST_KEY).await? {
             None => Ok(()),
             Some(None) => {
                 log::error!("keep: dropping a damaged request; run the command again");
-                commit_local(cx, view, done).await
+                commit_local(cx, done).await
             }
             Some(Some(KeepRequest::Discard)) => {
                 self.release_all().await?;
-                commit_local(cx, view, done).await
+                commit_local(cx, done).await
             }
             Some(Some(KeepRequest::Restore(bucket))) => {
                 // A zone can lose its disks and keep its roles. Then only the operator knows of the loss.
-                if !inventory::count_objects(cx, view, view.node).await?.has_offers {
+                if !inventory::count_objects(cx, view.node).await?.has_offers {
                     self.switch.losses += 1;
                 }
                 self.begin_restoration(vec![bucket], done).await
@@ -257,10 +256,13 @@ impl Keeper<'_> {
     async fn read_peers(&self) -> Result<Vec<(NodeId, KeepState)>, PeerError> {
         let site = &self.site.nodes;
         let mut peers = Vec::new();
-        let nodes =
-            if self.switch.losses > 0 { self.view.ring.list_storage_nodes() } else { site.clone() };
-        for node in nodes.into_iter().filter(|node| *node != self.view.node) {
-            let state = read_state(self.cx, self.view, node).await?;
+        let nodes = if self.switch.losses > 0 {
+            self.cx.view().ring.list_storage_nodes()
+        } else {
+            site.clone()
+        };
+        for node in nodes.into_iter().filter(|node| *node != self.cx.view().node) {
+            let state = read_state(self.cx, node).await?;
             let state = state.filter(|state| state.has_objects || site.contains(&node));
             peers.extend(state.map(|state| (node, state)));
         }
@@ -269,10 +271,10 @@ impl Keeper<'_> {
 
     async fn take_inventory(&mut self) -> Result<Inventory, PeerError> {
         let cx = self.cx;
-        let view = self.view;
-        let inventory = inventory::count_objects(cx, view, view.node).await?;
+        let view = self.cx.view();
+        let inventory = inventory::count_objects(cx, view.node).await?;
         let state = KeepState {
-            has_data: has_rows(cx, view, kept::PREFIX).await?,
+            has_data: has_rows(cx, kept::PREFIX).await?,
             has_objects: inventory.overwritten + inventory.deleted > 0,
             encryption_keys: inventory.encryption_keys.iter().copied().collect(),
             ..self.state.clone()
@@ -286,15 +288,15 @@ impl Keeper<'_> {
 
     async fn stop(&mut self) -> Result<Progress, PeerError> {
         let remove = |key: &[u8]| remove_op(Table::Meta, key.to_vec());
-        commit_local(self.cx, self.view, vec![remove(kept::SWITCH_KEY)]).await?;
+        commit_local(self.cx, vec![remove(kept::SWITCH_KEY)]).await?;
         self.release_all().await?;
         let ops = [STATE_KEY, REQUEST_KEY, catch_up::KEY].map(remove).to_vec();
-        commit_local(self.cx, self.view, ops).await.map(|()| Progress::Stopped)
+        commit_local(self.cx, ops).await.map(|()| Progress::Stopped)
     }
 
     /// During a restoration, anti-entropy may bring back a lost version, which replaces the restored one.
     fn keeps_objects(&self) -> bool {
-        self.site.may_lag || !self.state.is_settled(self.view)
+        self.site.may_lag || !self.state.is_settled(self.cx.view())
     }
 
     fn is_old(&self, generation: u64) -> bool {
@@ -306,17 +308,17 @@ impl Keeper<'_> {
         self.switch.keeps_objects = self.keeps_objects();
         ops.push(set_meta_op(STATE_KEY, &self.state));
         ops.push(set_meta_op(kept::SWITCH_KEY, &self.switch));
-        commit_local(self.cx, self.view, ops).await
+        commit_local(self.cx, ops).await
     }
 }
 
-async fn has_rows(cx: Cx, view: &View, prefix: &[u8]) -> Result<bool, PeerError> {
-    Ok(!scan_meta(cx, view, prefix, 1).await?.rows.is_empty())
+async fn has_rows(cx: &Cx, prefix: &[u8]) -> Result<bool, PeerError> {
+    Ok(!scan_meta(cx, prefix, 1).await?.rows.is_empty())
 }
 
 /// A row of [`Table::Meta`] on any node.
 async fn read_meta_at<T: table::Decode>(
-    cx: Cx,
+    cx: &Cx,
     node: NodeId,
     key: &[u8],
 ) -> Result<Option<T>, PeerError> {
@@ -324,8 +326,8 @@ async fn read_meta_at<T: table::Decode>(
     Ok(table::decode_optional(Table::Meta, values.into_iter().flatten().next())?)
 }
 
-async fn read_state(cx: Cx, view: &View, node: NodeId) -> Result<Option<KeepState>, PeerError> {
-    if !view.is_up(node) {
+async fn read_state(cx: &Cx, node: NodeId) -> Result<Option<KeepState>, PeerError> {
+    if !cx.view().is_up(node) {
         return Err(PeerError::Unreachable);
     }
     read_meta_at(cx, node, STATE_KEY).await
@@ -335,18 +337,18 @@ async fn read_state(cx: Cx, view: &View, node: NodeId) -> Result<Option<KeepStat
 ///
 /// # Errors
 /// [`PeerError::Busy`] until the job has taken up the last one.
-pub async fn submit_request(cx: Cx, view: &View, request: KeepRequest) -> Result<(), PeerError> {
-    if get_value(cx, view, Table::Meta, STATE_KEY).await?.is_none() {
+pub async fn submit_request(cx: &Cx, request: KeepRequest) -> Result<(), PeerError> {
+    if get_value(cx, Table::Meta, STATE_KEY).await?.is_none() {
         return Ok(());
     }
     let ops = vec![set_meta_op(REQUEST_KEY, &request)];
-    let is_stored = commit_if(cx, view, ops, meta_guard(REQUEST_KEY, None)).await?;
+    let is_stored = commit_if(cx, ops, meta_guard(REQUEST_KEY, None)).await?;
     cx.control(Command::Start(Job::Keep)).await.expect("a job may always be started");
     if is_stored { Ok(()) } else { Err(PeerError::Busy) }
 }
 
 /// Whether a node has yet to carry out a request, or to restore its kept objects after the loss in layout `version`.
-pub async fn is_working(cx: Cx, node: NodeId, version: u64) -> Result<bool, PeerError> {
+pub async fn is_working(cx: &Cx, node: NodeId, version: u64) -> Result<bool, PeerError> {
     // In this order, because one commit turns a request into a restoration.
     let request: Option<KeepRequest> = read_meta_at(cx, node, REQUEST_KEY).await?;
     let state: Option<KeepState> = read_meta_at(cx, node, STATE_KEY).await?;
@@ -358,23 +360,19 @@ pub async fn is_working(cx: Cx, node: NodeId, version: u64) -> Result<bool, Peer
 }
 
 /// The encryption keys that the kept objects of this node need.
-pub(super) async fn list_encryption_keys(cx: Cx, view: &View) -> Result<Vec<KeyId>, PeerError> {
-    let state = read_meta::<KeepState>(cx, view, STATE_KEY).await?.flatten();
+pub(super) async fn list_encryption_keys(cx: &Cx) -> Result<Vec<KeyId>, PeerError> {
+    let state = read_meta::<KeepState>(cx, STATE_KEY).await?.flatten();
     Ok(state.map(|state| state.encryption_keys).unwrap_or_default())
 }
 
 /// Commits `ops` on this node, unless one of these rows of [`Table::Meta`] has changed. Returns whether it did.
-async fn commit_if_unchanged(
-    cx: Cx,
-    view: &View,
-    rows: Rows,
-    ops: Vec<Op>,
-) -> Result<bool, PeerError> {
+async fn commit_if_unchanged(cx: &Cx, rows: Rows, ops: Vec<Op>) -> Result<bool, PeerError> {
     if ops.is_empty() {
         return Ok(true);
     }
     let guard = |(key, value)| Guard::Unchanged { table: Table::Meta, key, value };
     let guards = rows.into_iter().map(guard).collect();
-    let outcome = cx.commit(view.node, Batch { guards, ..Batch::new(cx.now().wall, ops) }).await?;
+    let outcome =
+        cx.commit(cx.view().node, Batch { guards, ..Batch::new(cx.now().wall, ops) }).await?;
     Ok(matches!(outcome, Outcome::Applied(_)))
 }

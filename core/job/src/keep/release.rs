@@ -76,8 +76,8 @@ impl Keeper<'_> {
     /// `peers` are the other nodes that may have pins.
     pub(super) async fn release_old(&self, peers: Vec<NodeId>) -> Result<(), PeerError> {
         let cx = self.cx;
-        let view = self.view;
-        let mut objects = KeptObjects::new(cx, view, view.node, Vec::new());
+        let view = self.cx.view();
+        let mut objects = KeptObjects::new(cx, view.node, Vec::new());
         while let Some(object) = objects.next().await? {
             match self.release_versions(&object).await {
                 // Without proof, its versions stay.
@@ -94,7 +94,7 @@ impl Keeper<'_> {
         self.remove_unused_pins().await?;
         let nodes = [&[view.node][..], &peers].concat();
         for kind in PINNABLE {
-            let pager = Pager::local(cx, view, Table::Meta, key::prefix_range(kind.prefix));
+            let pager = Pager::local(cx, Table::Meta, key::prefix_range(kind.prefix));
             let mut pager = pager.limit(page_limit(kind.table));
             while let Some(mut rows) = pager.next_page().await? {
                 rows.retain(|(_, value)| {
@@ -118,12 +118,12 @@ impl Keeper<'_> {
     /// Keeps the last complete version of an object, and later ones that may yet become complete.
     async fn release_versions(&self, summary: &KeptSummary) -> Result<(), PeerError> {
         let cx = self.cx;
-        let view = self.view;
+        let view = self.cx.view();
         let newest = &summary.newest;
         let is_offered = newest.losses < self.switch.losses;
         // The blocks of an offered object are on the site as it was before the loss.
         let nodes = if is_offered { &view.ring.list_storage_nodes() } else { &self.site.nodes };
-        let reader = Reader { cx, view, nodes };
+        let reader = Reader { cx, nodes };
         let position = parse_position(Table::Object, &newest.row_key)?;
         let current = reader.read_object(&newest.row_key).await?;
         let mut is_replaced = match current.filter(|row| row.content.meta().is_some()) {
@@ -136,7 +136,7 @@ impl Keeper<'_> {
             None if summary.versions == 1 => return Ok(()),
             None => false,
         };
-        let mut versions = KeptVersions::new(cx, view, view.node, summary.range.clone());
+        let mut versions = KeptVersions::new(cx, view.node, summary.range.clone());
         let mut released = Vec::new();
         while let Some(version) = versions.next().await? {
             let KeptObject { row, generation, is_pinned, .. } = &version.object;
@@ -165,7 +165,6 @@ impl Keeper<'_> {
         KeptVersion { stored, object }: KeptVersion,
     ) -> Result<bool, PeerError> {
         let cx = self.cx;
-        let view = self.view;
         let content = &object.row.content;
         let pin_data = |id| pin_op(DATA_PIN_PREFIX, &key::intent(position, id), &stored.0);
         let Some(lists) = reader.list_data(position, content).await? else { return Ok(false) };
@@ -177,7 +176,7 @@ impl Keeper<'_> {
                     page.iter().map(|(_, it)| pin_op(BLOCK_PIN_PREFIX, &it.block.0, &stored.0)),
                 );
                 if ops.len() >= PAGE_ROWS {
-                    commit_local(cx, view, std::mem::take(&mut ops)).await?;
+                    commit_local(cx, std::mem::take(&mut ops)).await?;
                 }
             }
             if !list.is_at_end() {
@@ -185,24 +184,22 @@ impl Keeper<'_> {
             }
         }
         ops.push(set_meta_op(stored.0.clone(), &KeptObject { is_pinned: true, ..object }));
-        commit_if_unchanged(cx, view, vec![stored], ops).await
+        commit_if_unchanged(cx, vec![stored], ops).await
     }
 
     /// Removes the pins of versions that are no longer kept. A damaged pin stays, because its version is unknown.
     async fn remove_unused_pins(&self) -> Result<(), PeerError> {
         let cx = self.cx;
-        let view = self.view;
-        let mut pager = Pager::local(cx, view, Table::Meta, key::prefix_range(PIN_PREFIX));
+        let mut pager = Pager::local(cx, Table::Meta, key::prefix_range(PIN_PREFIX));
         while let Some(rows) = pager.next_page().await? {
             let parse = |(pin, value): (_, Vec<u8>)| {
                 let owner: ByteBuf = table::decode(Table::Meta, &value).ok()?;
                 Some((pin, (Table::Meta, owner.into_vec())))
             };
             let (pins, owners): (Vec<Vec<u8>>, _) = rows.into_iter().filter_map(parse).unzip();
-            let pins = pins.into_iter().zip(quorum::get_local(cx, view, owners).await?);
+            let pins = pins.into_iter().zip(quorum::get_local(cx, owners).await?);
             let unused = pins.filter(|(_, owner)| owner.is_none());
-            commit_local(cx, view, unused.map(|(pin, _)| remove_op(Table::Meta, pin)).collect())
-                .await?;
+            commit_local(cx, unused.map(|(pin, _)| remove_op(Table::Meta, pin)).collect()).await?;
             rest_after_page(&pager, WorkKind::Backlog).await;
         }
         Ok(())
@@ -224,7 +221,7 @@ impl Keeper<'_> {
         let pins = Pinnable { prefix: kind.pin_prefix, ..kind };
         for node in nodes {
             let source = ScanSource::Node(*node);
-            let mut pager = Pager::new(self.cx, self.view, source, Table::Meta, range.clone());
+            let mut pager = Pager::new(self.cx, source, Table::Meta, range.clone());
             while let Some(page) = pager.next_page().await? {
                 let found = page.iter().map(|(pin, _)| pins.parse_id(pin));
                 pinned.extend(found.filter(|id| ids.contains(id)).map(<[u8]>::to_vec));
@@ -239,7 +236,7 @@ impl Keeper<'_> {
         range: RowRange,
         select: fn(&[u8]) -> bool,
     ) -> Result<(), PeerError> {
-        let pager = Pager::local(self.cx, self.view, Table::Meta, range);
+        let pager = Pager::local(self.cx, Table::Meta, range);
         // Some rows have payloads, or are pages of manifests.
         let mut pager = pager.limit(PAGE_ROWS / 4);
         while let Some(mut rows) = pager.next_page().await? {
@@ -253,7 +250,6 @@ impl Keeper<'_> {
     /// Removes kept rows, and queues the blocks whose deletion they have stopped. Rows that a hook has changed stay.
     async fn release_rows(&self, rows: Rows) -> Result<(), PeerError> {
         let cx = self.cx;
-        let view = self.view;
         let list_ops = |(kept_key, value): &(Vec<u8>, Vec<u8>)| {
             let block = kept_key.strip_prefix(kept::BLOCK_PREFIX).and_then(Hash::from_slice);
             let is_due = |_: &Hash| {
@@ -265,10 +261,10 @@ impl Keeper<'_> {
                 .chain(block.filter(is_due).map(reap))
         };
         let ops = rows.iter().flat_map(list_ops).collect();
-        if !commit_if_unchanged(cx, view, rows.clone(), ops).await? {
+        if !commit_if_unchanged(cx, rows.clone(), ops).await? {
             for row in rows {
                 let ops = list_ops(&row).collect();
-                commit_if_unchanged(cx, view, vec![row], ops).await?;
+                commit_if_unchanged(cx, vec![row], ops).await?;
             }
         }
         Ok(())

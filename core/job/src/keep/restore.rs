@@ -75,7 +75,7 @@ const OBJECTS_PER_STEP: usize = 64;
 impl Keeper<'_> {
     /// Continues the restoration. Returns whether it has ended.
     pub(super) async fn restore_objects(&mut self) -> Result<bool, PeerError> {
-        let ring = &self.view.ring;
+        let ring = &self.cx.view().ring;
         while let Some(Restoration { pass, next, deleted_in }) = self.state.restoration.clone() {
             if pass == RestorePass::Repeated {
                 let mut from = Some(Vec::new());
@@ -115,7 +115,7 @@ impl Keeper<'_> {
         deleted_in: &[Option<BucketId>],
         restored: &mut u64,
     ) -> Result<Option<Vec<u8>>, PeerError> {
-        let mut objects = KeptObjects::new(self.cx, self.view, self.view.node, from);
+        let mut objects = KeptObjects::new(self.cx, self.cx.view().node, from);
         let mut next = None;
         for _ in 0..OBJECTS_PER_STEP {
             let Some(object) = objects.next().await? else { return Ok(None) };
@@ -135,7 +135,7 @@ impl Keeper<'_> {
     /// Checks the next object rows of this node. Returns the key of the following ones.
     async fn restore_current(&self, from: &[u8]) -> Result<Option<Vec<u8>>, PeerError> {
         let began = self.cx.now().mono;
-        let page = scan_from(self.cx, self.view, Table::Object, from).await?;
+        let page = scan_from(self.cx, Table::Object, from).await?;
         for (row_key, value) in page.rows.iter().filter(|(row_key, _)| !key::is_version(row_key)) {
             // The repair of tables replaces damaged rows.
             let row = table::decode::<ObjectRow>(Table::Object, value);
@@ -168,17 +168,17 @@ impl Keeper<'_> {
         may_undelete: bool,
     ) -> Result<Outcome, PeerError> {
         let cx = self.cx;
-        let view = self.view;
+        let view = self.cx.view();
         let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(Table::Object, row_key));
         let (id, (_, name)) = place.ok_or_else(|| malformed_key(Table::Object, row_key))?;
-        let bucket: Option<BucketRow> = get_row(cx, view, Table::Bucket, &id.0).await?;
+        let bucket: Option<BucketRow> = get_row(cx, Table::Bucket, &id.0).await?;
         let Some(bucket) = bucket.filter(|bucket| !bucket.deleted) else {
             return Ok(Outcome::Left);
         };
         // The bucket may have moved to other shards.
         let target = Target::with_bucket_rules(id, &bucket, &name);
         let nodes = view.ring.list_storage_nodes();
-        let reader = Reader { cx, view, nodes: &nodes };
+        let reader = Reader { cx, nodes: &nodes };
         let current = reader.read_object(&target.row_key).await?;
         let live = current.as_ref().filter(|row| row.content.meta().is_some());
         let source = match live {
@@ -207,7 +207,7 @@ impl Keeper<'_> {
 
     /// Whether this site lacks a part of a version that a zone ahead of it has.
     async fn lacks_blocks(&self, target: &Target, row: &ObjectRow) -> Result<bool, PeerError> {
-        let reader = Reader { cx: self.cx, view: self.view, nodes: &self.site.nodes };
+        let reader = Reader { cx: self.cx, nodes: &self.site.nodes };
         Ok(self.site.may_lag
             && reader.check_version(target.position, &row.content).await? < Completeness::Complete)
     }
@@ -220,10 +220,10 @@ impl Keeper<'_> {
         members: &[NodeId],
     ) -> Result<bool, PeerError> {
         let others =
-            self.view.peers.iter().filter(|(node, peer)| peer.up && !members.contains(node));
+            self.cx.view().peers.iter().filter(|(node, peer)| peer.up && !members.contains(node));
         let nodes: Vec<NodeId> =
             members.iter().copied().chain(others.map(|(node, _)| *node)).collect();
-        let reader = Reader { cx: self.cx, view: self.view, nodes: &nodes };
+        let reader = Reader { cx: self.cx, nodes: &nodes };
         Ok(nodes.len() > members.len()
             && reader.check_version(target.position, &row.content).await?
                 > Completeness::Incomplete)
@@ -237,7 +237,7 @@ impl Keeper<'_> {
         may_undelete: bool,
     ) -> Result<Option<Source>, PeerError> {
         let position = parse_position(Table::Object, row_key)?;
-        let mut versions = KeptVersions::of_object(self.cx, self.view, row_key);
+        let mut versions = KeptVersions::of_object(self.cx, row_key);
         while let Some(kept) = versions.next().await?.map(|version| version.object) {
             if kept.is_deleted && !may_undelete {
                 break;

@@ -50,7 +50,7 @@ pub(super) async fn restore_version(
     source: Source,
     current: Option<&ObjectRow>,
 ) -> Result<(), PeerError> {
-    let Reader { cx, view, .. } = reader;
+    let Reader { cx, .. } = reader;
     let (mut row, lost) = place_row(cx.new_version_after(Stamp(0)), &source.row, current);
     let mut ops = copy_data(reader, target.position, source.position, &mut row).await?;
     ops.extend(object_row_ops(&target.row_key, &row, source.inline));
@@ -62,7 +62,7 @@ pub(super) async fn restore_version(
         version_key.into_iter().chain([target.row_key.clone()])
     });
     let lost_keys: Vec<Vec<u8>> = lost_keys.into_iter().flatten().collect();
-    for holder in view.ring.holders(target.position) {
+    for holder in cx.view().ring.holders(target.position) {
         let bucket = target.bucket;
         let mut batch = Batch::new(cx.now().wall, Vec::new())
             .with_guard(Guard::NotDeleted { table: Table::Bucket, key: bucket.0.to_vec() })
@@ -163,15 +163,16 @@ async fn copy_list(
     from: Position,
     mut list: ListCursor,
 ) -> Result<VersionId, PeerError> {
-    let Reader { cx, view, .. } = reader;
+    let Reader { cx, .. } = reader;
     let data = cx.new_version_after(Stamp(0));
-    let mut ops = vec![intent_op(to, data, IntentRow::writing(view.boot, view.node, None))];
+    let mut ops =
+        vec![intent_op(to, data, IntentRow::writing(cx.view().boot, cx.view().node, None))];
     while let Some(page) = reader.read_blocks(from, &mut list).await? {
         // The list first, because a drop finds the references through it.
         ops.extend(
             page.iter().map(|(offset, row)| Op::merge(key::block_list(to, data, *offset), row)),
         );
-        commit_quorum(cx, view, to, std::mem::take(&mut ops)).await?;
+        commit_quorum(cx, to, std::mem::take(&mut ops)).await?;
         let references = page.into_iter().map(|(_, row)| add_reference(reader, to, data, row));
         run_concurrently(CONCURRENT_BLOCKS, references.collect()).await?;
     }
@@ -180,17 +181,17 @@ async fn copy_list(
 
 /// A kept block has no references, so a layout change has not moved it to its new holders.
 async fn add_reference(
-    Reader { cx, view, .. }: Reader<'_>,
+    Reader { cx, .. }: Reader<'_>,
     owner: Position,
     data: VersionId,
     BlockListRow { block, len }: BlockListRow,
 ) -> Result<(), PeerError> {
     let batch = Batch::new(cx.now().wall, vec![block_ref_op(owner, data, block)]);
     let at = Position::of_block(block);
-    let (_, short) = quorum::write_references(cx, view, at, batch.clone(), &[block]).await?;
+    let (_, short) = quorum::write_references(cx, at, batch.clone(), &[block]).await?;
     if !short.is_empty() {
-        let payload = quorum::load_block(cx, view, block, len).await?;
-        quorum::store_block(cx, view, payload, batch).await?;
+        let payload = quorum::load_block(cx, block, len).await?;
+        quorum::store_block(cx, payload, batch).await?;
     }
     Ok(())
 }
@@ -201,14 +202,14 @@ async fn forget_data(
     position: Position,
     content: &Content,
 ) -> Result<(), PeerError> {
-    let Reader { cx, view, .. } = reader;
+    let Reader { cx, .. } = reader;
     let lists = reader.list_data(position, content).await?.unwrap_or_default();
     let upload = content.data_id().filter(|_| matches!(content, Content::Parts(..)));
     for id in lists.iter().map(|list| list.data).chain(upload) {
         for table in [Table::BlockList, Table::Part, Table::Manifest, Table::Intent] {
-            for holder in view.ring.holders(position) {
+            for holder in cx.view().ring.holders(position) {
                 let range = key::data_range(position, id);
-                let mut pager = Pager::holder(cx, view, holder, table, range);
+                let mut pager = Pager::holder(cx, holder, table, range);
                 while let Some(rows) = pager.next_page().await? {
                     if table == Table::BlockList {
                         let block = |(_, value): &(_, Vec<u8>)| {
@@ -229,14 +230,14 @@ async fn forget_data(
 
 /// On all nodes at once, so that anti-entropy has no time to bring them back.
 async fn forget_rows(
-    Reader { cx, view, nodes }: Reader<'_>,
+    Reader { cx, nodes }: Reader<'_>,
     table: Table,
     keys: Vec<Vec<u8>>,
 ) -> Result<(), PeerError> {
     let mut commits = Vec::new();
     for node in nodes {
         let may_have = |key: &&Vec<u8>| {
-            key::position_of(key).is_some_and(|at| view.ring.sources(at).contains(node))
+            key::position_of(key).is_some_and(|at| cx.view().ring.sources(at).contains(node))
         };
         let forget = |key: &Vec<u8>| Op::Forget { table, key: key.clone() };
         let ops: Vec<Op> = keys.iter().filter(may_have).map(forget).collect();

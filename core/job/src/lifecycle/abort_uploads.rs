@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::id::BucketId;
-use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx};
 use mews_domain::{
     data::Target,
     lifecycle::{ItemKind, LifecycleItem, find_due_rule},
@@ -25,9 +25,9 @@ use crate::{JobOutcome, lifecycle::confirm_rules, rest_after_page};
 const UPLOADS_PER_PAGE: usize = 64;
 
 /// Aborts every such upload. Each holder of an upload does, and the first is enough.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut verdict = JobOutcome::Done;
-    let mut pager = Pager::local(cx, view, Table::Upload, key::ALL).limit(UPLOADS_PER_PAGE);
+    let mut pager = Pager::local(cx, Table::Upload, key::ALL).limit(UPLOADS_PER_PAGE);
     while let Some(rows) = pager.next_page().await? {
         let mut open: BTreeMap<BucketId, Vec<Upload>> = BTreeMap::new();
         for (row_key, value) in rows {
@@ -50,18 +50,15 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
                 }
             }
         }
-        let buckets = read_buckets(cx, view, open.keys().copied().collect(), &mut verdict).await?;
+        let buckets = read_buckets(cx, open.keys().copied().collect(), &mut verdict).await?;
         for (bucket, row) in buckets {
             for upload in open.remove(&bucket).unwrap_or_default() {
-                let Some(reason) = find_abort_reason(cx, view, &row, &upload).await? else {
+                let Some(reason) = find_abort_reason(cx, &row, &upload).await? else {
                     continue;
                 };
                 // In a deleted bucket, the first holder is enough, and need not ask the others first.
-                let aborted = if row.deleted {
-                    upload.close(cx, view).await?
-                } else {
-                    upload.abort(cx, view).await?
-                };
+                let aborted =
+                    if row.deleted { upload.close(cx).await? } else { upload.abort(cx).await? };
                 if aborted {
                     log::info!("aborted a multipart upload in bucket {bucket}: {reason}");
                 }
@@ -74,15 +71,14 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 
 /// Why to abort an upload, if there is a reason.
 async fn find_abort_reason(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: &BucketRow,
     upload: &Upload,
 ) -> Result<Option<&'static str>, PeerError> {
     if bucket.deleted {
         return Ok(Some("the bucket is deleted"));
     }
-    let Some(now) = view.agreed_time(cx.now()) else { return Ok(None) };
+    let Some(now) = cx.view().agreed_time(cx.now()) else { return Ok(None) };
     let since = upload.id.stamp().wall();
     let key = upload.target.key();
     if !bucket.is_active_shard(upload.target.shard, key) {
@@ -91,15 +87,11 @@ async fn find_abort_reason(
     let item = LifecycleItem { kind: ItemKind::Upload, key, size: None, tags: None, since };
     let is_due =
         |rules: &[LifecycleRule]| find_due_rule(rules, &item).is_some_and(|due| due.at <= now);
-    if is_due(&bucket.lifecycle.value)
-        && is_due(&confirm_rules(cx, view, upload.target.bucket).await?)
-    {
+    if is_due(&bucket.lifecycle.value) && is_due(&confirm_rules(cx, upload.target.bucket).await?) {
         return Ok(Some("a lifecycle rule"));
     }
-    let is_idle = match view.config.upload_idle_max {
-        Some(max) if since.after(max) <= now => {
-            upload.last_activity(cx, view).await?.after(max) <= now
-        }
+    let is_idle = match cx.view().config.upload_idle_max {
+        Some(max) if since.after(max) <= now => upload.last_activity(cx).await?.after(max) <= now,
         Some(_) | None => false,
     };
     Ok(is_idle.then_some("no new part for too long"))
@@ -107,8 +99,7 @@ async fn find_abort_reason(
 
 /// The rows of these buckets, as far as this node knows.
 async fn read_buckets(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     buckets: Vec<BucketId>,
     verdict: &mut JobOutcome,
 ) -> Result<BTreeMap<BucketId, BucketRow>, PeerError> {
@@ -117,7 +108,7 @@ async fn read_buckets(
         return Ok(found);
     }
     let keys = buckets.iter().map(|bucket| (Table::Bucket, bucket.0.to_vec())).collect();
-    let rows = quorum::get_local(cx, view, keys).await?;
+    let rows = quorum::get_local(cx, keys).await?;
     for (bucket, value) in buckets.into_iter().zip(rows) {
         match table::decode_optional(Table::Bucket, value) {
             Ok(row) => found.extend(row.map(|row| (bucket, row))),

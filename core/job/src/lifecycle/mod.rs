@@ -15,9 +15,7 @@ use mews_base::{
     level::Feature,
     time::Timestamp,
 };
-use mews_cluster::{
-    effect::PeerError, flow::Window, node::pace::WorkKind, quorum, task::Cx, view::View,
-};
+use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum, task::Cx};
 use mews_domain::{
     data::Target,
     lifecycle::{DAY_MILLIS, ItemKind, LifecycleItem, find_due_rule, next_key},
@@ -94,15 +92,15 @@ pub(super) fn encode_nearly_finished_pass(began: Timestamp) -> Vec<u8> {
 }
 
 /// Continues the last pass, or begins that of this day.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    let Some(now) = view.agreed_time(cx.now()) else {
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let Some(now) = cx.view().agreed_time(cx.now()) else {
         return Ok(JobOutcome::Stalled(NO_AGREED_TIME));
     };
-    let before = load_progress(cx, view).await?;
+    let before = load_progress(cx).await?;
     let today = now.0 / DAY_MILLIS;
     let progress = before.clone();
     let walk = VersionWalk::default();
-    let mut pass = LifecyclePass { cx, view, now, progress, walk, removed: 0, skipped: 0 };
+    let mut pass = LifecyclePass { cx, now, progress, walk, removed: 0, skipped: 0 };
     if before.next.is_none() && before.day != today {
         pass.progress = LifecycleProgress { day: today, next: Some(LifecycleCursor::default()) };
     }
@@ -122,13 +120,13 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         verdict = verdict.map(|verdict| verdict.and(JobOutcome::Paused));
     }
     if pass.progress != before {
-        save_meta(cx, view, PROGRESS_KEY, &pass.progress).await?;
+        save_meta(cx, PROGRESS_KEY, &pass.progress).await?;
     }
     verdict
 }
 
-async fn load_progress(cx: Cx, view: &View) -> Result<LifecycleProgress, PeerError> {
-    let row = get_value(cx, view, Table::Meta, PROGRESS_KEY).await?;
+async fn load_progress(cx: &Cx) -> Result<LifecycleProgress, PeerError> {
+    let row = get_value(cx, Table::Meta, PROGRESS_KEY).await?;
     // A damaged row costs one more pass.
     let row = row.filter(|row| !is_damaged(Table::Meta, row));
     Ok(table::decode_optional(Table::Meta, row)?.unwrap_or_default())
@@ -136,17 +134,15 @@ async fn load_progress(cx: Cx, view: &View) -> Result<LifecycleProgress, PeerErr
 
 /// The rules of a bucket as a majority has them. This node may have missed that one was withdrawn.
 pub(super) async fn confirm_rules(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: BucketId,
 ) -> Result<Vec<LifecycleRule>, PeerError> {
-    let row = quorum::get_confirmed_row::<BucketRow>(cx, view, &bucket.0).await?;
+    let row = quorum::get_confirmed_row::<BucketRow>(cx, &bucket.0).await?;
     Ok(row.map(|row| row.lifecycle.value).unwrap_or_default())
 }
 
 struct LifecyclePass<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     /// The [agreed time](View::agreed_time) at the start of the run. It decides what is due.
     now: Timestamp,
     progress: LifecycleProgress,
@@ -159,7 +155,7 @@ struct LifecyclePass<'a> {
 
 impl LifecyclePass<'_> {
     async fn run(&mut self) -> Result<JobOutcome, PeerError> {
-        let slice = TimeSlice::begin(self.cx, self.view);
+        let slice = TimeSlice::begin(self.cx);
         let start = self.progress.next.clone();
         while let Some(place) = self.progress.next.clone() {
             if place.from.is_empty() {
@@ -191,8 +187,7 @@ impl LifecyclePass<'_> {
     /// Also sets the place of the next page. Reads the bucket again for each page, so that a changed rule applies
     /// from then on.
     async fn process_page(&mut self, place: LifecycleCursor) -> Result<(), PeerError> {
-        let pager =
-            Pager::local(self.cx, self.view, Table::Bucket, (place.bucket.0.to_vec(), None));
+        let pager = Pager::local(self.cx, Table::Bucket, (place.bucket.0.to_vec(), None));
         let buckets = pager.limit(BUCKETS_PER_READ).first_page().await?;
         let Some(bucket) = LifecycleBucket::find_first(&buckets) else {
             let last = buckets.rows.last().and_then(|(key, _)| BucketId::from_slice(key));
@@ -229,15 +224,15 @@ impl LifecyclePass<'_> {
             Some(from) => {
                 let prefix = key::shard_prefix(id, place.shard);
                 let range = ([&prefix[..], &from].concat(), key::after_prefix(&prefix));
-                Pager::local(self.cx, self.view, Table::Object, range).first_page().await?
+                Pager::local(self.cx, Table::Object, range).first_page().await?
             }
             None => RowPage { rows: Vec::new(), next: None },
         };
-        let mut bucket = bucket.with_event_cause(self.cx, self.view);
+        let mut bucket = bucket.with_event_cause(self.cx);
         let is_last = page.next.is_none();
         let candidates = self.collect_due(&bucket, page.rows, is_last)?;
         if !candidates.is_empty() {
-            bucket.row.lifecycle.value = confirm_rules(self.cx, self.view, id).await?;
+            bucket.row.lifecycle.value = confirm_rules(self.cx, id).await?;
             self.remove_all(&bucket, &candidates).await?;
         }
         if let Some(from) = page.next.as_deref().and_then(key::strip_shard_prefix) {
@@ -248,9 +243,9 @@ impl LifecyclePass<'_> {
 
     /// Whether this node reads the shard at this position.
     fn is_responsible(&self, position: Position) -> bool {
-        let holders = self.view.ring.replicas(position).nodes.to_vec();
+        let holders = self.cx.view().ring.replicas(position).nodes.to_vec();
         let holders = order_for_turn(holders, self.progress.day.into());
-        holders.iter().find(|node| self.view.is_up(**node)) == Some(&self.view.node)
+        holders.iter().find(|node| self.cx.view().is_up(**node)) == Some(&self.cx.view().node)
     }
 
     /// The versions among these rows that are due, according to this node's rules.
@@ -290,7 +285,7 @@ impl LifecyclePass<'_> {
         bucket: &LifecycleBucket,
         found: &[Candidate],
     ) -> Result<(), PeerError> {
-        let remover = remove::Remover { cx: self.cx, view: self.view, bucket, now: self.now };
+        let remover = remove::Remover { cx: self.cx, bucket, now: self.now };
         for chunk in found.chunks(CONCURRENT_REMOVALS) {
             let mut window = Window::new(CONCURRENT_REMOVALS);
             chunk.iter().for_each(|found| window.push(remover.remove_if_due(found)));
@@ -328,18 +323,18 @@ impl LifecycleBucket {
         })
     }
 
-    fn with_event_cause(self, cx: Cx, view: &View) -> Self {
+    fn with_event_cause(self, cx: &Cx) -> Self {
         let rules = &self.row.notifications.value;
         let occasion = (!rules.is_empty()).then(|| {
             let name =
                 self.row.global_aliases().next().map_or_else(|| self.id.to_string(), str::to_owned);
             // Only the event gets a request ID. If the task had one, it would count as a client's request.
             let request = RequestId(cx.random()).to_text();
-            let cause = EventSource { request, node: view.node, sender: None, address: None };
+            let cause = EventSource { request, node: cx.view().node, sender: None, address: None };
             let rules = rules.clone();
             let created_event = "";
             let removed_prefix = "s3:LifecycleExpiration";
-            let supports_minio = view.supports(Feature::MinioEvents);
+            let supports_minio = cx.view().supports(Feature::MinioEvents);
             Arc::new(EventContext {
                 rules,
                 bucket: name,

@@ -11,7 +11,6 @@ use mews_cluster::{
     history::{Action, ActorKind, EntryKind},
     quorum,
     task::Cx,
-    view::View,
 };
 use mews_domain::{
     data::{Target, Version},
@@ -37,8 +36,7 @@ const TOMBSTONE_BACKDATING: Duration = Duration::from_secs(600);
 /// Applies the rules of one bucket at the time of a pass.
 #[derive(Clone, Copy)]
 pub(super) struct Remover<'a> {
-    pub cx: Cx,
-    pub view: &'a View,
+    pub cx: &'a Cx,
     pub bucket: &'a LifecycleBucket,
     pub now: Timestamp,
 }
@@ -59,7 +57,7 @@ impl Remover<'_> {
     /// not know of replaces it. That includes copies of the object onto itself, whose places differ by their dates only: the
     /// tombstone has an earlier date than any that is in flight.
     async fn expire_current(self, candidate: &Candidate) -> Result<bool, PeerError> {
-        let Self { cx, view, bucket, now } = self;
+        let Self { cx, bucket, now } = self;
         let target = bucket.target(key::parse_object_key(&candidate.row_key));
         let Some(row) = self.read_object_row(target.position, &target.row_key).await? else {
             return Ok(false);
@@ -72,7 +70,7 @@ impl Remover<'_> {
         let stamp = Stamp::later_than(now.before(TOMBSTONE_BACKDATING), seen);
         let version = VersionId::new(stamp, cx.random());
         let tombstone = ObjectRow::self_copy(&candidate.row, version, Content::Deleted);
-        let date = view.choose_date(stamp, cx.now());
+        let date = cx.view().choose_date(stamp, cx.now());
         let tombstone = ObjectRow { slot: target.slot, date, ..tombstone };
         let ops = object_row_ops(&target.row_key, &tombstone, None)
             .chain(target.event_op(&tombstone))
@@ -106,7 +104,7 @@ impl Remover<'_> {
 
     /// Deletes a noncurrent version, or a delete marker that is the only version.
     async fn delete_version(self, candidate: &Candidate) -> Result<bool, PeerError> {
-        let Self { cx, view, bucket, now } = self;
+        let Self { cx, bucket, now } = self;
         let row_key = key::current_of_version(&candidate.row_key);
         let row_key = row_key.ok_or_else(|| malformed_key(Table::Object, &candidate.row_key))?;
         let target = bucket.target(key::parse_object_key(&row_key));
@@ -123,8 +121,7 @@ impl Remover<'_> {
             return Ok(false);
         }
         if candidate.kind == ItemKind::Marker
-            && (current.is_some()
-                || !version::has_single_version(cx, view, position, &row_key).await?)
+            && (current.is_some() || !version::has_single_version(cx, position, &row_key).await?)
         {
             return Ok(false);
         }
@@ -133,18 +130,18 @@ impl Remover<'_> {
         let event = target.removal_event_op(version, candidate.row.version, at);
         let record = |removed| self.record_removal(&target, Some(version), removed);
         let removed = if bucket.row.lock.value.is_some() {
-            let removed = record(lock::delete_if_unlocked(cx, view, &target, version).await)?;
+            let removed = record(lock::delete_if_unlocked(cx, &target, version).await)?;
             if removed {
                 self.write_guarded(position, event.into_iter().collect()).await?;
             }
             removed
         } else {
-            let deletion = version::deletion_op(cx, view, &target, version, &candidate.row);
+            let deletion = version::deletion_op(cx, &target, version, &candidate.row);
             record(
                 self.write_guarded(position, [deletion].into_iter().chain(event).collect()).await,
             )?
         };
-        version::promote_newest_version(cx, view, position, &row_key).await?;
+        version::promote_newest_version(cx, position, &row_key).await?;
         Ok(removed)
     }
 
@@ -154,19 +151,19 @@ impl Remover<'_> {
         position: Position,
         row_key: &[u8],
     ) -> Result<Option<ObjectRow>, PeerError> {
-        let Self { cx, view, bucket, .. } = self;
+        let Self { cx, bucket, .. } = self;
         let read = Read::Object { key: row_key.to_vec(), payload: false };
         let guards = bucket_guards(bucket);
-        let answer = quorum::read_guarded(cx, view, position, read, false, &guards).await?;
+        let answer = quorum::read_guarded(cx, position, read, false, &guards).await?;
         let found = answer.and_then(|answer| answer.into_object());
         Ok(table::decode_optional(Table::Object, found.map(|found| found.row))?)
     }
 
     /// Returns whether it was written.
     async fn write_guarded(self, position: Position, ops: Vec<Op>) -> Result<bool, PeerError> {
-        let Self { cx, view, bucket, .. } = self;
+        let Self { cx, bucket, .. } = self;
         let batch = Batch { guards: bucket_guards(bucket), ..Batch::new(cx.now().wall, ops) };
-        Ok(matches!(quorum::write(cx, view, position, batch).await?, Outcome::Applied(_)))
+        Ok(matches!(quorum::write(cx, position, batch).await?, Outcome::Applied(_)))
     }
 }
 

@@ -97,8 +97,7 @@ impl HandOverProgress {
 }
 
 pub(super) struct HandOver<'a> {
-    pub cx: Cx,
-    pub view: &'a View,
+    pub cx: &'a Cx,
     pub slice: TimeSlice,
     pub judge: Judge,
     /// Whether the operator has published the held rows: all rows go to the other nodes, deleted or not.
@@ -133,8 +132,8 @@ impl HandOver<'_> {
     /// The partitions that this node no longer holds. Nodes with a role compare full copies among each other. A node
     /// without a role has to hand them over.
     fn list_released(&self, table: Table) -> Vec<PartitionBounds> {
-        let ring = &self.view.ring;
-        let me = self.view.node;
+        let ring = &self.cx.view().ring;
+        let me = self.cx.view().node;
         if FULL_COPY_TABLES.contains(&table) {
             let member = ring.members().contains(&me);
             return if member { Vec::new() } else { vec![(Position(0), Position(0))] };
@@ -143,7 +142,7 @@ impl HandOver<'_> {
     }
 
     fn replica_sets(&self, table: Table, (first, _): PartitionBounds) -> Vec<Replicas<'_>> {
-        let ring = &self.view.ring;
+        let ring = &self.cx.view().ring;
         if FULL_COPY_TABLES.contains(&table) {
             ring.full_copy_write_sets()
         } else {
@@ -161,7 +160,7 @@ impl HandOver<'_> {
             let ranges = of.iter().map(|(first, last)| (table, *first, *last));
             Read::Compare(CompareQuery::Positions(ranges.collect()))
         };
-        let ours = quorum::read_local(self.cx, self.view, question(&partitions)).await?;
+        let ours = quorum::read_local(self.cx, question(&partitions)).await?;
         let ours = partitions.into_iter().zip(into_fingerprints(ours).unwrap_or_default());
         let (partitions, ours): (Vec<PartitionBounds>, Vec<Fingerprint>) =
             ours.filter(|(_, ours)| ours.rows > 0).unzip();
@@ -190,9 +189,9 @@ impl HandOver<'_> {
         let (first, until) = key_range(table, positions);
         let sets = self.replica_sets(table, positions);
         let range = (first.max(progress.after.clone()), until.clone());
-        let mut pager = Pager::local(self.cx, self.view, table, range);
+        let mut pager = Pager::local(self.cx, table, range);
         while let Some(rows) = pager.next_page().await? {
-            let rows = super::left_out::forget_drops(self.cx, self.view, table, rows).await?;
+            let rows = super::left_out::forget_drops(self.cx, table, rows).await?;
             for chunk in self.find_underreplicated(table, &sets, rows).await.chunks(ROWS_PER_BATCH)
             {
                 self.hand_over_rows(table, &sets, chunk, progress).await?;
@@ -287,16 +286,16 @@ impl HandOver<'_> {
         if matches!(table, Table::Object | Table::Upload) {
             // At once, so that they stay deleted if the operator publishes others.
             let ops = deleted.iter().map(|row| Op::Forget { table, key: row.key.clone() });
-            commit_local(self.cx, self.view, ops.collect()).await?;
+            commit_local(self.cx, ops.collect()).await?;
         }
-        held_rows::hold_back(self.cx, self.view, table, &doubtful).await?;
+        held_rows::hold_back(self.cx, table, &doubtful).await?;
         progress.held = progress.held.max(doubtful.len() as u64);
         Ok(())
     }
 
     fn judge_row(&self, row: &PendingRow, answers: &BTreeMap<NodeId, Testimony>) -> Verdict {
         row.position().zip(row.written).map_or(Verdict::InDoubt, |(position, written)| {
-            self.judge.judge_missing_row(self.view, position, written, answers)
+            self.judge.judge_missing_row(self.cx.view(), position, written, answers)
         })
     }
 
@@ -312,7 +311,7 @@ impl HandOver<'_> {
                 && answers.values().all(is_missing)
                 && self.judge_row(row, answers) == Verdict::InDoubt
             {
-                row.is_young = refs::is_listed(self.cx, self.view, &row.key, &row.value).await?;
+                row.is_young = refs::is_listed(self.cx, &row.key, &row.value).await?;
             }
         }
         Ok(())
@@ -383,7 +382,7 @@ impl HandOver<'_> {
     }
 
     async fn is_damaged(&self, table: Table, row_key: &[u8]) -> bool {
-        let row = quorum::read_local(self.cx, self.view, full_row_read(table, row_key)).await;
+        let row = quorum::read_local(self.cx, full_row_read(table, row_key)).await;
         matches!(row, Err(PeerError::Store(StoreError::Damaged { .. })))
     }
 
@@ -397,7 +396,7 @@ impl HandOver<'_> {
     ) -> Result<Vec<Option<PendingRow>>, PeerError> {
         let keys: Vec<RowKey> = rows.iter().map(|(key, _)| RowKey::from(key.clone())).collect();
         let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
-        let found = quorum::read_local(self.cx, self.view, Read::Compare(question)).await?;
+        let found = quorum::read_local(self.cx, Read::Compare(question)).await?;
         let found = found.into_compared().into_rows().unwrap_or_default();
         let mut full_rows = Vec::with_capacity(rows.len());
         for ((key, _), row) in rows.iter().zip(found) {
@@ -422,7 +421,7 @@ impl HandOver<'_> {
         (value, inline): FullRow,
         partial: bool,
     ) -> Result<PendingRow, PeerError> {
-        let is_young = |made: Timestamp| judge::is_young(self.cx, self.view, made);
+        let is_young = |made: Timestamp| judge::is_young(self.cx, made);
         let RowOrigin { written, data, completion } = parse_origin(table, key, &value)?;
         let is_row_young = written.is_none_or(is_young);
         let is_data_young = data.is_none_or(|data| is_young(data.stamp().wall()));
@@ -448,7 +447,7 @@ impl HandOver<'_> {
         read: &Read,
         parse: impl Fn(Answer) -> Option<T>,
     ) -> BTreeMap<NodeId, T> {
-        let View { node: me, peers, .. } = self.view;
+        let View { node: me, peers, .. } = self.cx.view();
         let has_clock =
             |node: &NodeId| node == me || peers.get(node).is_some_and(|peer| peer.clock.is_some());
         let nodes = sets.into_iter().flat_map(|set| set.nodes.iter().copied());

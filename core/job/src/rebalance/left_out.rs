@@ -4,7 +4,7 @@
 //! data, and that the present holders have acknowledged. The holders drop data themselves when they get the tombstone
 //! of its object. The rows are forgotten, not only skipped, because anti-entropy would spread them under a later role.
 
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
     Op, Rows, Table,
     table::{self, block::BlockRefRow, upload::IntentRow},
@@ -13,19 +13,14 @@ use mews_store::{
 use crate::commit_local;
 
 /// Forgets those of these local rows that say that data is dropped, if this node is left out. Returns the others.
-pub(super) async fn forget_drops(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    rows: Rows,
-) -> Result<Rows, PeerError> {
-    if !view.is_left_out {
+pub(super) async fn forget_drops(cx: &Cx, table: Table, rows: Rows) -> Result<Rows, PeerError> {
+    if !cx.view().is_left_out {
         return Ok(rows);
     }
     let (drops, others): (Rows, Rows) =
         rows.into_iter().partition(|(_, value)| is_drop(table, value));
     let ops = drops.into_iter().map(|(key, _)| Op::Forget { table, key });
-    commit_local(cx, view, ops.collect()).await?;
+    commit_local(cx, ops.collect()).await?;
     Ok(others)
 }
 

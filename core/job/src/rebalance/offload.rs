@@ -88,17 +88,18 @@ impl OffloadRow {
 }
 
 /// Hands over and removes rows for one time slice.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     let version = view.ring.version();
     // Without a layout, no other node holds anything.
     if version == 0 || view.recovering {
         return Ok(JobOutcome::Done);
     }
-    let slice = TimeSlice::begin(cx, view);
-    if publish_held_rows(cx, view, slice).await? == JobOutcome::Paused {
+    let slice = TimeSlice::begin(cx);
+    if publish_held_rows(cx, slice).await? == JobOutcome::Paused {
         return Ok(JobOutcome::Paused);
     }
-    let mut row = load_progress(cx, view).await?;
+    let mut row = load_progress(cx).await?;
     let oldest = view.ring.oldest();
     if (row.version, row.oldest) != (version, oldest) {
         let restore = row.restore && row.version == version;
@@ -107,7 +108,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     }
     let released = list_released_ranges(view);
     // Rows also arrive after the end: from requests that began under an older layout, and from detached calls.
-    let clean = has_no_rows(cx, view, &released).await?;
+    let clean = has_no_rows(cx, &released).await?;
     let settled = clean && oldest == version;
     if clean && row.ended.is_some() && settled == (row.clean_version == version) {
         return Ok(JobOutcome::Done);
@@ -116,46 +117,46 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
     if view.keeps_copies && !clean && row.ended.is_some() {
         return Ok(JobOutcome::Done);
     }
-    let held = held_rows::count_rows(cx, view).await?;
+    let held = held_rows::count_rows(cx).await?;
     if held == 0 && row.hand_over.held > 0 {
         row.hand_over = HandOverProgress::default();
     }
     let before = row.clone();
     row.ended = None;
     row.hand_over.held = held.max(row.hand_over.held);
-    let mut verdict = hand_over(cx, view, slice, &mut row).await;
+    let mut verdict = hand_over(cx, slice, &mut row).await;
     if verdict == Ok(JobOutcome::Done) && row.hand_over.held > 0 {
         // The data of held rows stays until the operator has decided.
         row.restore = false;
         if row != before {
-            save_meta(cx, view, PROGRESS_KEY, &row).await?;
+            save_meta(cx, PROGRESS_KEY, &row).await?;
         }
         return verdict;
     }
     if verdict == Ok(JobOutcome::Done) && !clean && !view.keeps_copies {
         let released: Vec<RowRange> = released.into_iter().map(key::partition_range).collect();
-        verdict = remove_released_rows(cx, view, slice, &released, &mut row).await;
+        verdict = remove_released_rows(cx, slice, &released, &mut row).await;
     }
     if verdict == Ok(JobOutcome::Done) {
         if row.hand_over.damaged > 0 {
-            repair::report_lost(cx, view, row.hand_over.damaged).await?;
+            repair::report_lost(cx, row.hand_over.damaged).await?;
         }
         row.hand_over = HandOverProgress::default();
         row.ended = Some(cx.now().wall);
         row.restore = false;
         row.clean_version = if settled { version } else { row.clean_version };
     }
-    save_meta(cx, view, PROGRESS_KEY, &row).await?;
+    save_meta(cx, PROGRESS_KEY, &row).await?;
     verdict
 }
 
 /// Puts held rows back into their tables, if the operator has asked for it. The hand-over then begins again.
-async fn publish_held_rows(cx: Cx, view: &View, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
-    let version = view.ring.version();
-    let oldest = view.ring.oldest();
-    let clean_version = read_clean_version(cx, view).await?;
+async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, PeerError> {
+    let version = cx.view().ring.version();
+    let oldest = cx.view().ring.oldest();
+    let clean_version = read_clean_version(cx).await?;
     let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
-    while held_rows::publish_page(cx, view, set_meta_op(PROGRESS_KEY, &row)).await? {
+    while held_rows::publish_page(cx, set_meta_op(PROGRESS_KEY, &row)).await? {
         if slice.is_over(cx) {
             return Ok(JobOutcome::Paused);
         }
@@ -165,13 +166,12 @@ async fn publish_held_rows(cx: Cx, view: &View, slice: TimeSlice) -> Result<JobO
 
 /// Hands rows over to their present holders. Done once these have all that are not deleted or held back.
 async fn hand_over(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     slice: TimeSlice,
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
-    let judge = Judge::load(cx, view).await?;
-    let hand_over = HandOver { cx, view, slice, judge, restore: row.restore };
+    let judge = Judge::load(cx).await?;
+    let hand_over = HandOver { cx, slice, judge, restore: row.restore };
     if !hand_over.run(&mut row.hand_over).await? {
         return Ok(JobOutcome::Paused);
     }
@@ -186,18 +186,17 @@ async fn hand_over(
 
 /// Removes all rows at positions that this node does not hold, references last.
 async fn remove_released_rows(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     slice: TimeSlice,
     released: &[RowRange],
     row: &mut OffloadRow,
 ) -> Result<JobOutcome, PeerError> {
     for table in OFFLOADED_TABLES {
         for range in released {
-            let mut pager = Pager::local(cx, view, table, range.clone());
+            let mut pager = Pager::local(cx, table, range.clone());
             while let Some(rows) = pager.next_page().await? {
                 let ops = rows.into_iter().map(|(key, _)| Op::Forget { table, key });
-                commit_local(cx, view, ops.collect()).await?;
+                commit_local(cx, ops.collect()).await?;
                 if pager.has_more() && slice.is_over(cx) {
                     return Ok(JobOutcome::Paused);
                 }
@@ -205,29 +204,30 @@ async fn remove_released_rows(
             }
         }
     }
-    release_references(cx, view, slice, released, row).await
+    release_references(cx, slice, released, row).await
 }
 
-pub async fn read_state(cx: Cx, view: &View) -> Result<OffloadProgress, PeerError> {
-    let row = load_progress(cx, view).await?;
+pub async fn read_state(cx: &Cx) -> Result<OffloadProgress, PeerError> {
+    let row = load_progress(cx).await?;
     // A holder that has not verified its files does not know yet that it needs those of this node.
     let has_handed_over =
-        row.ended.is_some() || (row.hand_over.is_complete() && !row.needs_verification(view));
+        row.ended.is_some() || (row.hand_over.is_complete() && !row.needs_verification(cx.view()));
     let handed_over = if has_handed_over { row.oldest } else { 0 };
     Ok(OffloadProgress { handed_over, completed: row.clean_version })
 }
 
 /// The newest layout version for which this node had nothing to offload while no other version was in force.
-pub(crate) async fn read_clean_version(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    Ok(load_progress(cx, view).await?.clean_version)
+pub(crate) async fn read_clean_version(cx: &Cx) -> Result<u64, PeerError> {
+    Ok(load_progress(cx).await?.clean_version)
 }
 
 /// Whether a hand-over has yet to judge some rows, and so may hold back more.
-pub async fn has_unjudged_rows(cx: Cx, view: &View) -> Result<bool, PeerError> {
-    let row = load_progress(cx, view).await?;
+pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
+    let view = cx.view();
+    let row = load_progress(cx).await?;
     let is_current = (row.version, row.oldest) == (view.ring.version(), view.ring.oldest());
     let has_ended = is_current && (row.ended.is_some() || row.hand_over.has_judged_all());
-    Ok(!has_ended && !has_no_rows(cx, view, &list_released_ranges(view)).await?)
+    Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
 }
 
 pub(crate) fn forget_progress_op() -> Op {
@@ -250,15 +250,11 @@ pub(crate) fn list_released_ranges(view: &View) -> Vec<(Position, Position)> {
 }
 
 /// Whether this node has no rows at these positions. Reads only a few fingerprints.
-async fn has_no_rows(
-    cx: Cx,
-    view: &View,
-    released: &[(Position, Position)],
-) -> Result<bool, PeerError> {
+async fn has_no_rows(cx: &Cx, released: &[(Position, Position)]) -> Result<bool, PeerError> {
     for chunk in released.chunks(RANGES_PER_READ) {
         let of = |table: Table| chunk.iter().map(move |(first, last)| (table, *first, *last));
         let question = CompareQuery::Positions(SHARDED_TABLES.into_iter().flat_map(of).collect());
-        let answer = quorum::read_local(cx, view, Read::Compare(question)).await?;
+        let answer = quorum::read_local(cx, Read::Compare(question)).await?;
         let fingerprints = answer.into_compared().into_fingerprints();
         let fingerprints = fingerprints.expect("the node answers what it was asked");
         if fingerprints.iter().any(|each| *each != Fingerprint::default()) {
@@ -270,8 +266,7 @@ async fn has_no_rows(
 
 /// Continues the pass over references.
 async fn release_references(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     slice: TimeSlice,
     released: &[RowRange],
     row: &mut OffloadRow,
@@ -281,9 +276,9 @@ async fn release_references(
             continue;
         }
         let range = (first.clone().max(row.after.clone()), until.clone());
-        let mut pager = Pager::local(cx, view, Table::BlockRef, range);
+        let mut pager = Pager::local(cx, Table::BlockRef, range);
         while let Some(rows) = pager.next_page().await? {
-            row.kept += release_page(cx, view, rows, row.needs_verification(view)).await?;
+            row.kept += release_page(cx, rows, row.needs_verification(cx.view())).await?;
             let Some(next) = &pager.next else { break };
             row.after.clone_from(next);
             if slice.is_over(cx) {
@@ -315,29 +310,29 @@ struct ReleasedBlock {
 
 /// Removes the references of a page whose blocks are on all holders that need them. Returns how many references had to
 /// stay. By now, the holders have the references: if none needs a block, its references have been dropped.
-async fn release_page(cx: Cx, view: &View, rows: Rows, verifies: bool) -> Result<u64, PeerError> {
+async fn release_page(cx: &Cx, rows: Rows, verifies: bool) -> Result<u64, PeerError> {
     let mut blocks: BTreeMap<Hash, ReleasedBlock> = BTreeMap::new();
     for (row_key, _) in rows {
         let hash =
             key::block_of(&row_key).ok_or_else(|| malformed_key(Table::BlockRef, &row_key))?;
         blocks.entry(hash).or_default().reference_keys.push(row_key);
     }
-    ask_holders(cx, view, &mut blocks).await;
+    ask_holders(cx, &mut blocks).await;
     if verifies {
         verify_at_holders(cx, &mut blocks).await;
     }
     let (kept, gone): (Vec<_>, Vec<_>) = blocks.into_values().partition(|block| block.must_stay);
     let keys = gone.into_iter().flat_map(|block| block.reference_keys);
     let ops: Vec<Op> = keys.map(|key| Op::Forget { table: Table::BlockRef, key }).collect();
-    commit_local(cx, view, ops).await?;
+    commit_local(cx, ops).await?;
     Ok(kept.into_iter().map(|block| block.reference_keys.len() as u64).sum())
 }
 
 /// Asks each holder once about all its blocks.
-async fn ask_holders(cx: Cx, view: &View, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+async fn ask_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
     let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
     for hash in blocks.keys() {
-        for holder in view.ring.holders(Position::of_block(*hash)) {
+        for holder in cx.view().ring.holders(Position::of_block(*hash)) {
             by_holder.entry(holder).or_default().push(*hash);
         }
     }
@@ -353,7 +348,7 @@ async fn ask_holders(cx: Cx, view: &View, blocks: &mut BTreeMap<Hash, ReleasedBl
 
 /// Asks a holder which of the blocks it needs, and which of these it stores.
 async fn ask_holder(
-    cx: Cx,
+    cx: &Cx,
     node: NodeId,
     hashes: &[Hash],
     blocks: &mut BTreeMap<Hash, ReleasedBlock>,
@@ -385,7 +380,7 @@ async fn ask_holder(
 }
 
 /// Keeps each block unless all holders that need it have verified their files.
-async fn verify_at_holders(cx: Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
+async fn verify_at_holders(cx: &Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
     let mut by_holder: BTreeMap<NodeId, Vec<Hash>> = BTreeMap::new();
     for (hash, block) in blocks.iter().filter(|(_, block)| !block.must_stay) {
         for holder in &block.needed_by {
@@ -406,7 +401,7 @@ async fn verify_at_holders(cx: Cx, blocks: &mut BTreeMap<Hash, ReleasedBlock>) {
 /// The blocks of which a holder has no sound file. It fetches them.
 ///
 /// A node of any release reports the file of a queued block only after it has verified it.
-async fn list_unsound(cx: Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
+async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>, PeerError> {
     let due = cx.now().wall;
     let ops =
         hashes.iter().map(|block| Op::Enqueue { due, job: QueueItem::Fetch { block: *block } });
@@ -424,7 +419,7 @@ async fn list_unsound(cx: Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash>
     Ok(unsound)
 }
 
-async fn load_progress(cx: Cx, view: &View) -> Result<OffloadRow, PeerError> {
+async fn load_progress(cx: &Cx) -> Result<OffloadRow, PeerError> {
     let warning = "offload: cannot read the saved progress, starting over";
-    Ok(load_progress_row(cx, view, PROGRESS_KEY, warning).await?.unwrap_or_default())
+    Ok(load_progress_row(cx, PROGRESS_KEY, warning).await?.unwrap_or_default())
 }

@@ -20,9 +20,9 @@ const POSITIONS_PER_STEP: usize = 256;
 impl RepairRun<'_> {
     /// Recounts the next bucket. After the last bucket, recounts the next blocks.
     pub(super) async fn repair_counters(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         if self.row.pass == 0 {
-            let pager = Pager::local(cx, view, Table::Bucket, (self.row.after.clone(), None));
+            let pager = Pager::local(cx, Table::Bucket, (self.row.after.clone(), None));
             let page = pager.limit(1).first_page().await?;
             if let Some((row_key, value)) = page.rows.first() {
                 let bucket = BucketId::from_slice(row_key);
@@ -58,7 +58,7 @@ impl RepairRun<'_> {
         let more = !self.row.after.is_empty();
         if !more && self.row.repaired > 0 {
             // The replacement of a damaged row may count for more or less than the original did.
-            launch(self.cx, self.view, Repair::Counters).await?;
+            launch(self.cx, Repair::Counters).await?;
         }
         Ok(more)
     }
@@ -67,15 +67,15 @@ impl RepairRun<'_> {
         &mut self,
         question: RecountQuery,
     ) -> Result<RecountResult, PeerError> {
-        let Self { cx, view, .. } = *self;
-        let answer = quorum::read_local(cx, view, Read::Recount(question)).await?;
+        let Self { cx, .. } = *self;
+        let answer = quorum::read_local(cx, Read::Recount(question)).await?;
         let recounted = answer.into_recounted();
         self.row.checked += recounted.counts;
         self.row.repaired += recounted.corrections.len() as u64;
         if !recounted.corrections.is_empty() {
             log::warn!("corrected the counters of {:?}", recounted.corrections);
             let ops = recounted.corrections.iter().cloned().map(Op::Correct);
-            commit_local(cx, view, ops.collect()).await?;
+            commit_local(cx, ops.collect()).await?;
         }
         Ok(recounted)
     }

@@ -46,26 +46,24 @@ impl fmt::Display for VersionName {
 
 /// The bucket and the S3 key of a row. `None` if no client finds the row: its bucket is deleted, or has moved to other shards.
 async fn locate_row(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     table: Table,
     row_key: &[u8],
 ) -> Result<Option<(BucketId, BucketRow, Vec<u8>)>, PeerError> {
     let place = key::bucket_of(row_key).zip(key::parse_shard_and_key(table, row_key));
     let (id, (shard, key)) = place.ok_or_else(|| malformed_key(table, row_key))?;
-    let bucket: Option<BucketRow> = get_row(cx, view, Table::Bucket, &id.0).await?;
+    let bucket: Option<BucketRow> = get_row(cx, Table::Bucket, &id.0).await?;
     let bucket = bucket.filter(|bucket| !bucket.deleted && bucket.is_active_shard(shard, &key));
     Ok(bucket.map(|bucket| (id, bucket, key)))
 }
 
 /// The name of a row of objects or uploads. `None` if no client finds the row.
 pub(crate) async fn name_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     table: Table,
     row_key: &[u8],
 ) -> Result<Option<VersionName>, PeerError> {
-    let Some((id, bucket, key)) = locate_row(cx, view, table, row_key).await? else {
+    let Some((id, bucket, key)) = locate_row(cx, table, row_key).await? else {
         return Ok(None);
     };
     let version =
@@ -97,21 +95,20 @@ pub type ScanCursor = (Table, Vec<u8>);
 
 /// Some objects, versions and uploads that need an old key, from `cursor` on. Also returns the next cursor, if rows are left.
 pub async fn list_old(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     mut cursor: ScanCursor,
 ) -> Result<(Vec<(VersionName, KeyId)>, Option<ScanCursor>), PeerError> {
     let mut found = Vec::new();
     for _ in 0..PAGES_PER_CALL {
         let (table, from) = cursor;
-        let page = scan_from(cx, view, table, &from).await?;
+        let page = scan_from(cx, table, &from).await?;
         for (row_key, value) in &page.rows {
-            let Some(id) = find_old_key(view, table, row_key, value) else { continue };
+            let Some(id) = find_old_key(cx.view(), table, row_key, value) else { continue };
             let has_version_row = table == Table::Object
                 && !key::is_version(row_key)
                 && table::decode::<ObjectRow>(table, value).is_ok_and(|row| row.slot.is_some());
             if !has_version_row {
-                found.extend(name_version(cx, view, table, row_key).await?.map(|name| (name, id)));
+                found.extend(name_version(cx, table, row_key).await?.map(|name| (name, id)));
             }
         }
         cursor = match page.next {
@@ -129,28 +126,27 @@ pub async fn list_old(
 impl RepairRun<'_> {
     /// Rewrites the next object with an old key. Older versions cannot change, and keep theirs.
     pub(super) async fn rewrite_next(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
-        let page = scan_from(cx, view, Table::Object, &self.row.after).await?;
+        let Self { cx, .. } = *self;
+        let page = scan_from(cx, Table::Object, &self.row.after).await?;
         for (row_key, value) in &page.rows {
             self.row.checked += 1;
             if key::is_version(row_key)
-                || find_old_key(view, Table::Object, row_key, value).is_none()
+                || find_old_key(cx.view(), Table::Object, row_key, value).is_none()
             {
                 continue;
             }
-            let Some((id, bucket, key)) = locate_row(cx, view, Table::Object, row_key).await?
-            else {
+            let Some((id, bucket, key)) = locate_row(cx, Table::Object, row_key).await? else {
                 continue;
             };
             let target = Target::with_bucket_rules(id, &bucket, &key);
-            match Box::pin(reencrypt_object(cx, view, &target)).await {
+            match Box::pin(reencrypt_object(cx, &target)).await {
                 Ok(is_rewritten) => self.row.repaired += u64::from(is_rewritten),
                 Err(ReencryptError::Temporary(error)) => {
                     log::warn!("repair encryption: retrying an object later: {error}");
                     return Err(PeerError::Busy);
                 }
                 Err(ReencryptError::Permanent(error)) => {
-                    if let Some(name) = name_version(cx, view, Table::Object, row_key).await? {
+                    if let Some(name) = name_version(cx, Table::Object, row_key).await? {
                         log::error!("cannot rewrite {name}: {error}");
                         self.row.record_unrepaired(name.to_string());
                     }

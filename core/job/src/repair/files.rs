@@ -16,7 +16,7 @@ const ERRORS_LOGGED: u64 = 10;
 impl RepairRun<'_> {
     /// Checks that the next referenced blocks have files, and queues missing blocks to be fetched.
     pub(super) async fn queue_missing(&mut self) -> Result<bool, PeerError> {
-        let page = presence::check_page(self.cx, self.view, &self.row.after, None).await?;
+        let page = presence::check_page(self.cx, &self.row.after, None).await?;
         self.row.checked += page.checked;
         self.row.repaired += page.missing;
         Ok(self.row.advance_to(page.next))

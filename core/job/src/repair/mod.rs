@@ -178,35 +178,35 @@ impl RepairRow {
 }
 
 /// Launches a repair on this node. Returns false if it is already running.
-pub async fn launch(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    if is_running(cx, view, repair).await? {
+pub async fn launch(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
+    if is_running(cx, repair).await? {
         return Ok(false);
     }
     let mut ops = vec![set_meta_op(repair.key(), &RepairRow::new(cx.now().wall))];
     if repair == Repair::Tables {
         ops.push(remove_op(Table::Meta, NEW_DAMAGE_KEY.to_vec()));
     }
-    commit_local(cx, view, ops).await?;
+    commit_local(cx, ops).await?;
     Ok(true)
 }
 
 /// Cancels a repair. Returns false if it is not running. What it has repaired stays repaired.
-pub async fn cancel(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    let running = is_running(cx, view, repair).await?;
+pub async fn cancel(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
+    let running = is_running(cx, repair).await?;
     if running {
         let mut ops = vec![remove_op(Table::Meta, repair.key())];
-        if read_unrepaired(cx, view, repair).await?.is_none() {
+        if read_unrepaired(cx, repair).await?.is_none() {
             ops.push(set_meta_op(repair.unrepaired_key(), &(0, Vec::<String>::new())));
         }
-        commit_local(cx, view, ops).await?;
+        commit_local(cx, ops).await?;
     }
     Ok(running)
 }
 
 /// The repairs that are running on this node.
-pub async fn list_running(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
+pub async fn list_running(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
     let mut repairs = Vec::new();
-    for (key, value) in scan_meta(cx, view, PREFIX, Repair::ALL.len()).await?.rows {
+    for (key, value) in scan_meta(cx, PREFIX, Repair::ALL.len()).await?.rows {
         let repair = Repair::ALL.into_iter().find(|repair| repair.key() == key);
         match (repair, table::decode(Table::Meta, &value)) {
             (Some(repair), Ok(row)) => repairs.push((repair, row)),
@@ -215,7 +215,7 @@ pub async fn list_running(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)
                 let name = String::from_utf8_lossy(&key).into_owned();
                 let row: Result<RepairRow, _> = row;
                 log::warn!("cancelling the unknown or damaged repair {name}: {row:?}");
-                commit_local(cx, view, vec![remove_op(Table::Meta, key)]).await?;
+                commit_local(cx, vec![remove_op(Table::Meta, key)]).await?;
             }
         }
     }
@@ -223,32 +223,31 @@ pub async fn list_running(cx: Cx, view: &View) -> Result<Vec<(Repair, RepairRow)
 }
 
 /// The repairs whose last run on this node left something unrepaired.
-pub async fn list_failures(cx: Cx, view: &View) -> Result<Vec<(Repair, Unrepaired)>, PeerError> {
+pub async fn list_failures(cx: &Cx) -> Result<Vec<(Repair, Unrepaired)>, PeerError> {
     let mut failures = Vec::new();
     for repair in Repair::ALL {
-        failures.extend(read_unrepaired(cx, view, repair).await?.map(|left| (repair, left)));
+        failures.extend(read_unrepaired(cx, repair).await?.map(|left| (repair, left)));
     }
     Ok(failures)
 }
 
 pub(super) async fn read_unrepaired(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     repair: Repair,
 ) -> Result<Option<Unrepaired>, PeerError> {
     // A damaged row proves no success, and must not hide the other jobs.
     if repair == Repair::Tables
-        && let Some(count) = read_meta::<u64>(cx, view, DAMAGED_COUNT_KEY).await?
+        && let Some(count) = read_meta::<u64>(cx, DAMAGED_COUNT_KEY).await?
     {
         return Ok(Some(Unrepaired { count: count.unwrap_or(0), names: Vec::new() }));
     }
-    let row = read_meta(cx, view, &repair.unrepaired_key()).await?.map(Option::unwrap_or_default);
+    let row = read_meta(cx, &repair.unrepaired_key()).await?.map(Option::unwrap_or_default);
     Ok(row.map(|(count, names)| Unrepaired { count, names }))
 }
 
 /// Whether a repair that begins with the first start has ended once.
-pub(super) async fn has_ended(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    Ok(read_meta::<Timestamp>(cx, view, &repair.ended_key()).await?.is_some())
+pub(super) async fn has_ended(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
+    Ok(read_meta::<Timestamp>(cx, &repair.ended_key()).await?.is_some())
 }
 
 /// With `has_new_damage`, a repair of tables that has left nothing is followed by another.
@@ -266,15 +265,15 @@ fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<
 }
 
 /// Continues the launched repairs for one time slice.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    let slice = TimeSlice::begin(cx, view);
-    launch_due(cx, view).await?;
-    let damage = rows::read_damage_count(cx, view).await?;
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let slice = TimeSlice::begin(cx);
+    launch_due(cx).await?;
+    let damage = rows::read_damage_count(cx).await?;
     if damage == Some(0) {
-        launch(cx, view, Repair::Tables).await?;
+        launch(cx, Repair::Tables).await?;
     }
     let mut verdict = JobOutcome::Done;
-    let mut repairs = list_running(cx, view).await?;
+    let mut repairs = list_running(cx).await?;
     // The repair of tables reads every row, which may take days. The others run first: they stop at a damaged row
     // themselves.
     repairs.sort_by_key(|(repair, _)| *repair == Repair::Tables);
@@ -285,11 +284,11 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
             continue;
         }
         // Without an agreed time, no data would count as old, and the repair would end without checking any.
-        if repair.drops_data() && view.agreed_time(cx.now()).is_none() {
+        if repair.drops_data() && cx.view().agreed_time(cx.now()).is_none() {
             verdict = verdict.and(JobOutcome::Stalled(NO_AGREED_TIME));
             continue;
         }
-        let mut run = RepairRun { cx, view, row };
+        let mut run = RepairRun { cx, row };
         match run.continue_repair(slice, repair).await {
             Ok(true) => {}
             Ok(false) => return Ok(JobOutcome::Paused),
@@ -305,8 +304,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
 
 /// A running repair. Each step advances its row.
 struct RepairRun<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     row: RepairRow,
 }
 
@@ -317,7 +315,7 @@ impl RepairRun<'_> {
         slice: TimeSlice,
         repair: Repair,
     ) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         loop {
             let began = cx.now().mono;
             let before = self.row.clone();
@@ -339,7 +337,7 @@ impl RepairRun<'_> {
             };
             // If the row has changed, the repair was cancelled.
             let unchanged = meta_guard(&repair.key(), Some(table::encode(&before)));
-            let outcome = cx.commit(view.node, batch.with_guard(unchanged)).await?;
+            let outcome = cx.commit(cx.view().node, batch.with_guard(unchanged)).await?;
             if !more || !matches!(outcome, Outcome::Applied(_)) {
                 return Ok(true);
             }
@@ -355,13 +353,13 @@ impl RepairRun<'_> {
 
     /// The batch that ends a repair. If it is refused because of new damage, the next run repeats the last step.
     async fn build_last_batch(&self, repair: Repair) -> Result<Batch, PeerError> {
-        let Self { cx, view, row } = self;
+        let Self { cx, row } = self;
         let RepairRow { checked, repaired, .. } = row;
         log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
-        let new_damage = get_value(*cx, view, Table::Meta, NEW_DAMAGE_KEY).await?;
+        let new_damage = get_value(cx, Table::Meta, NEW_DAMAGE_KEY).await?;
         let mut ops = unrepaired_ops(repair, row, new_damage.is_some());
         ops.push(remove_op(Table::Meta, repair.key()));
-        ops.push(set_meta_op(repair.ended_key(), &view.corrected_time(cx.now())));
+        ops.push(set_meta_op(repair.ended_key(), &cx.view().corrected_time(cx.now())));
         let batch = Batch::new(cx.now().wall, ops);
         Ok(match new_damage {
             None => batch.with_guard(meta_guard(NEW_DAMAGE_KEY, None)),
@@ -371,24 +369,24 @@ impl RepairRun<'_> {
 }
 
 /// Launches the periodic repairs that are due.
-async fn launch_due(cx: Cx, view: &View) -> Result<(), PeerError> {
+async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
     let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_key())).to_vec();
-    let ended = quorum::get_local(cx, view, keys).await?;
-    let is_trusted = watch::assess_clock(cx, view).await? == watch::ClockState::Trusted;
+    let ended = quorum::get_local(cx, keys).await?;
+    let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
     for ((repair, every), value) in PERIODIC_REPAIRS.into_iter().zip(ended) {
         match value.map(|value| table::decode::<Timestamp>(Table::Meta, &value)) {
             Some(_) if !is_trusted => {}
             Some(Ok(ended)) if ended <= now && ended.is_set() == now.is_set() => {
                 if now >= ended.after(every) {
-                    launch(cx, view, repair).await?;
+                    launch(cx, repair).await?;
                 }
             }
             // An earlier release may have stored the rows.
-            None if repair == Repair::Objects => drop(launch(cx, view, repair).await?),
+            None if repair == Repair::Objects => drop(launch(cx, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
             Some(Ok(_) | Err(_)) | None => {
-                save_meta(cx, view, &repair.ended_key(), &now).await?;
+                save_meta(cx, &repair.ended_key(), &now).await?;
             }
         }
     }
@@ -400,6 +398,6 @@ pub(super) fn is_first_holder(view: &View, position: Position) -> bool {
     view.ring.holders(position).into_iter().min() == Some(view.node)
 }
 
-async fn is_running(cx: Cx, view: &View, repair: Repair) -> Result<bool, PeerError> {
-    Ok(list_running(cx, view).await?.iter().any(|(each, _)| *each == repair))
+async fn is_running(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
+    Ok(list_running(cx).await?.iter().any(|(each, _)| *each == repair))
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Position, VersionId};
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::object::{
     manifest::Manifest,
     slices::{BlockSlices, DataSource},
@@ -30,15 +30,14 @@ use crate::{
 impl RepairRun<'_> {
     /// Checks the next rows: objects in the first pass, uploads in the second.
     pub(super) async fn check_object_page(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         if self.row.pass == 0 && self.row.after.is_empty() {
-            let known =
-                scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
+            let known = scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
             let ops = known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect();
-            commit_local(cx, view, ops).await?;
+            commit_local(cx, ops).await?;
         }
         let table = if self.row.pass == 0 { Table::Object } else { Table::Upload };
-        let page = scan_from(cx, view, table, &self.row.after).await?;
+        let page = scan_from(cx, table, &self.row.after).await?;
         self.row.checked += page.rows.len() as u64;
         // The repair of tables replaces damaged rows.
         let used: BTreeSet<KeyId> = if table == Table::Object {
@@ -56,24 +55,24 @@ impl RepairRun<'_> {
             uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
         };
         let ops = used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect();
-        commit_local(cx, view, ops).await?;
+        commit_local(cx, ops).await?;
         if self.row.advance_to(page.next) {
             return Ok(true);
         }
         self.row.pass += 1;
         if table == Table::Upload {
-            forget_unused_keys(cx, view).await?;
+            forget_unused_keys(cx).await?;
         }
         Ok(table == Table::Object)
     }
 
     async fn check_objects(&mut self, objects: &[(Vec<u8>, ObjectRow)]) -> Result<(), PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         // The newest version of each object on this page.
         let mut newest: BTreeMap<Vec<u8>, &ObjectRow> = BTreeMap::new();
         for (row_key, row) in objects {
             let position = parse_position(Table::Object, row_key)?;
-            if !is_first_holder(view, position) || row.content == Content::Deleted {
+            if !is_first_holder(cx.view(), position) || row.content == Content::Deleted {
                 continue;
             }
             if let Some(current) =
@@ -85,64 +84,58 @@ impl RepairRun<'_> {
                 // The row that keeps this version is checked.
                 continue;
             }
-            if !has_local_lists(cx, view, position, row).await?
-                && !is_readable(cx, view, position, row_key, row.version).await?
+            if !has_local_lists(cx, position, row).await?
+                && !is_readable(cx, position, row_key, row.version).await?
                 && let Some(name) =
-                    encryption_keys::name_version(cx, view, Table::Object, row_key).await?
+                    encryption_keys::name_version(cx, Table::Object, row_key).await?
             {
                 log::error!("{name} cannot be read: the list of its blocks or parts is lost");
                 self.row.record_unrepaired(name.to_string());
             }
         }
         newest.retain(|_, row| row.content.meta().is_some());
-        self.row.repaired += queue_promotions(cx, view, newest.into_keys().collect()).await?;
+        self.row.repaired += queue_promotions(cx, newest.into_keys().collect()).await?;
         Ok(())
     }
 }
 
 /// Removes the records of keys that neither this repair nor a write has found in use since the repair began.
-async fn forget_unused_keys(cx: Cx, view: &View) -> Result<(), PeerError> {
+async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
     // These rows may need any key.
-    if read_damage_count(cx, view).await?.is_some() || held_rows::count_rows(cx, view).await? > 0 {
+    if read_damage_count(cx).await?.is_some() || held_rows::count_rows(cx).await? > 0 {
         return Ok(());
     }
-    for (key, _) in scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
+    for (key, _) in scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
         let is_unused = meta_guard(&key, Some(table::encode(&false)));
-        commit_if(cx, view, vec![remove_op(Table::Meta, key)], is_unused).await?;
+        commit_if(cx, vec![remove_op(Table::Meta, key)], is_unused).await?;
     }
     Ok(())
 }
 
 /// Queues a promotion for those of these objects that have a version and no object row. Returns their number.
-async fn queue_promotions(cx: Cx, view: &View, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerError> {
+async fn queue_promotions(cx: &Cx, row_keys: Vec<Vec<u8>>) -> Result<u64, PeerError> {
     let lookups = row_keys.iter().map(|row_key| (Table::Object, row_key.clone())).collect();
     let mut ops = Vec::new();
-    for (key, value) in row_keys.iter().zip(quorum::get_local(cx, view, lookups).await?) {
-        if value.is_none()
-            && encryption_keys::name_version(cx, view, Table::Object, key).await?.is_some()
+    for (key, value) in row_keys.iter().zip(quorum::get_local(cx, lookups).await?) {
+        if value.is_none() && encryption_keys::name_version(cx, Table::Object, key).await?.is_some()
         {
             let job = QueueItem::Promote { key: key.clone() };
             ops.push(Op::Enqueue { due: cx.now().wall, job });
         }
     }
     let count = ops.len() as u64;
-    commit_local(cx, view, ops).await.map(|()| count)
+    commit_local(cx, ops).await.map(|()| count)
 }
 
 /// Whether this node has the object's own manifest and a block list for all its data. This spares the questions to a quorum.
-async fn has_local_lists(
-    cx: Cx,
-    view: &View,
-    position: Position,
-    row: &ObjectRow,
-) -> Result<bool, PeerError> {
+async fn has_local_lists(cx: &Cx, position: Position, row: &ObjectRow) -> Result<bool, PeerError> {
     let mut data = Vec::new();
     match &row.content {
         Content::Deleted | Content::Marker | Content::Inline(_) => return Ok(true),
         Content::Blocks(meta, listed) => data.extend((meta.size > 0).then_some(listed.data)),
         Content::Parts(_, parts) => {
             let pages = parts.page_keys(position).map(|key| (Table::Manifest, key)).collect();
-            for value in quorum::get_local(cx, view, pages).await? {
+            for value in quorum::get_local(cx, pages).await? {
                 let page = value
                     .and_then(|value| table::decode::<ManifestRow>(Table::Manifest, &value).ok());
                 let Some(page) = page.filter(|page| page.completion == parts.completion) else {
@@ -155,18 +148,17 @@ async fn has_local_lists(
     }
     let firsts =
         data.into_iter().map(|data| (Table::BlockList, key::block_list(position, data, 0)));
-    Ok(quorum::get_local(cx, view, firsts.collect()).await?.iter().all(Option::is_some))
+    Ok(quorum::get_local(cx, firsts.collect()).await?.iter().all(Option::is_some))
 }
 
 /// Whether a quorum lists all blocks of a version, or has another one by now.
 async fn is_readable(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     version: VersionId,
 ) -> Result<bool, PeerError> {
-    let Some(row) = read_version(cx, view, position, row_key, version).await? else {
+    let Some(row) = read_version(cx, position, row_key, version).await? else {
         return Ok(true);
     };
     let (size, source) = match &row.content {
@@ -176,11 +168,11 @@ async fn is_readable(
     };
     let mut pieces = BlockSlices::new(position, &source, size, 0..size, &[]);
     loop {
-        match pieces.next(cx, view).await {
+        match pieces.next(cx).await {
             Ok(Some(_)) => {}
             Ok(None) => return Ok(true),
             Err(PeerError::Store(StoreError::Damaged { .. })) => {
-                return Ok(read_version(cx, view, position, row_key, version).await?.is_none());
+                return Ok(read_version(cx, position, row_key, version).await?.is_none());
             }
             Err(error) => return Err(error),
         }
@@ -188,14 +180,13 @@ async fn is_readable(
 }
 
 async fn read_version(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     row_key: &[u8],
     version: VersionId,
 ) -> Result<Option<ObjectRow>, PeerError> {
     let read = Read::Object { key: row_key.to_vec(), payload: false };
-    let found = quorum::read(cx, view, position, read).await?.into_object();
+    let found = quorum::read(cx, position, read).await?.into_object();
     let row = table::decode_optional::<ObjectRow>(Table::Object, found.map(|found| found.row))?;
     Ok(row.filter(|row| row.version == version))
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use mews_base::id::{Position, VersionId};
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Op, Table,
@@ -32,29 +32,29 @@ const DATA_IDS_PER_SCAN: usize = 4096;
 impl RepairRun<'_> {
     /// Queues the next orphaned data to be dropped.
     pub(super) async fn drop_orphaned_data(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let Some((position, mut ids)) = self.collect_old_ids(Table::BlockList).await? else {
             return Ok(false);
         };
         for table in [Table::Claim, Table::Object, Table::Part, Table::Manifest] {
-            remove_referenced(cx, view, position, table, IdKind::Data, &mut ids).await?;
+            remove_referenced(cx, position, table, IdKind::Data, &mut ids).await?;
         }
         let mut ops = Vec::new();
         for data in ids {
-            if !has_open_intent(DataRef { cx, view, position, id: data }).await? {
+            if !has_open_intent(DataRef { cx, position, id: data }).await? {
                 log::warn!("data {data} is orphaned and has blocks");
                 let job = QueueItem::DropData { position, data, unless: None };
                 ops.push(Op::Enqueue { due: cx.now().wall, job });
             }
         }
         self.row.repaired += ops.len() as u64;
-        commit_local(cx, view, ops).await.map(|()| true)
+        commit_local(cx, ops).await.map(|()| true)
     }
 
     /// Queues the next orphaned uploads to be dropped: they have parts or a manifest, but no upload or object row refers to
     /// them.
     pub(super) async fn drop_orphaned_uploads(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let table = if self.row.pass == 0 { Table::Part } else { Table::Manifest };
         let Some((position, mut ids)) = self.collect_old_ids(table).await? else {
             let more = self.row.pass == 0;
@@ -63,22 +63,22 @@ impl RepairRun<'_> {
             return Ok(more);
         };
         for table in [Table::Claim, Table::Upload, Table::Object] {
-            remove_referenced(cx, view, position, table, IdKind::Uploads, &mut ids).await?;
+            remove_referenced(cx, position, table, IdKind::Uploads, &mut ids).await?;
         }
         let mut ops = Vec::new();
         for upload in ids {
             log::warn!("upload {upload} is orphaned and has rows");
-            if queue::is_sole_holder(view, position) {
+            if queue::is_sole_holder(cx.view(), position) {
                 let job = QueueItem::DropUpload { position, upload, unless: None, aborted: None };
                 ops.push(Op::Enqueue { due: cx.now().wall, job });
             } else {
                 // Not treated as an aborted upload, which would be kept if it has a manifest.
-                DataRef { cx, view, position, id: upload }.mark_dropped().await?;
+                DataRef { cx, position, id: upload }.mark_dropped().await?;
                 self.row.repaired += 1;
             }
         }
         self.row.repaired += ops.len() as u64;
-        commit_local(cx, view, ops).await.map(|()| true)
+        commit_local(cx, ops).await.map(|()| true)
     }
 
     /// The next ids with rows in a table: of one position, old enough, at most [`DATA_IDS_PER_SCAN`]. `None` after the last.
@@ -86,16 +86,16 @@ impl RepairRun<'_> {
         &mut self,
         table: Table,
     ) -> Result<Option<(Position, BTreeSet<VersionId>)>, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let mut ids = BTreeSet::new();
         let mut at = None;
         while ids.len() < DATA_IDS_PER_SCAN {
             // Reads one row for each id, and seeks past the others.
             let range = (self.row.after.clone(), at.and_then(|at| key::position_range(at).1));
-            let page = Pager::local(cx, view, table, range).limit(1).first_page().await?;
+            let page = Pager::local(cx, table, range).limit(1).first_page().await?;
             let Some((row_key, _)) = page.rows.first() else { break };
             let position = parse_position(table, row_key)?;
-            if !is_first_holder(view, position) {
+            if !is_first_holder(cx.view(), position) {
                 let (_, Some(end)) = key::position_range(position) else { break };
                 self.row.after = end;
                 continue;
@@ -103,7 +103,7 @@ impl RepairRun<'_> {
             at = Some(position);
             let id = key::data_of(row_key).ok_or_else(|| malformed_key(table, row_key))?;
             self.row.checked += 1;
-            if view.has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now()) {
+            if cx.view().has_reached(id.stamp().wall().after(ORPHAN_AGE_MIN), cx.now()) {
                 ids.insert(id);
             }
             // No key follows those of the greatest id.
@@ -115,30 +115,26 @@ impl RepairRun<'_> {
 
 /// Removes from `ids` those that rows of a table refer to at this position, on any holder.
 async fn remove_referenced(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     table: Table,
     kind: IdKind,
     ids: &mut BTreeSet<VersionId>,
 ) -> Result<(), PeerError> {
     // First, because a row that is published meanwhile is then found in its table.
-    if table == Table::Object
-        && !ids.is_empty()
-        && held_rows::has_rows_at(cx, view, position).await?
-    {
+    if table == Table::Object && !ids.is_empty() && held_rows::has_rows_at(cx, position).await? {
         ids.clear();
     }
-    for holder in view.ring.possible_holders(position) {
+    for holder in cx.view().ring.possible_holders(position) {
         let rows = (table, key::position_range(position));
-        reference_check::remove_referenced(cx, view, holder, rows, kind, ids).await?;
+        reference_check::remove_referenced(cx, holder, rows, kind, ids).await?;
     }
     Ok(())
 }
 
 /// Asks all holders. `job::gc::intents` handles data with an open intent.
 async fn has_open_intent(data: DataRef<'_>) -> Result<bool, PeerError> {
-    for holder in data.view.ring.possible_holders(data.position) {
+    for holder in data.cx.view().ring.possible_holders(data.position) {
         let intent = data.read_intent_at(holder).await?;
         if let Some(IntentRow::Writing { .. } | IntentRow::Abandoned) = intent {
             return Ok(true);

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx};
 use mews_domain::{data::drop_reference_op, pager::Pager};
 use mews_store::{
     Op, Read, Table, is_damaged,
@@ -48,33 +48,32 @@ impl RepairRun<'_> {
 
     /// Drops the next references whose data is gone.
     async fn drop_orphaned_references(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
-        let page = scan_from(cx, view, Table::BlockRef, &self.row.after).await?;
+        let Self { cx, .. } = *self;
+        let page = scan_from(cx, Table::BlockRef, &self.row.after).await?;
         let mut by_data: BTreeMap<(Position, VersionId), Vec<Hash>> = BTreeMap::new();
         // The repair of tables replaces damaged rows.
         for (row_key, value) in page.rows.iter().filter(|row| !is_damaged(Table::BlockRef, &row.1))
         {
             let (block, data) = parse_block_ref(row_key)?;
             let reference = table::decode(Table::BlockRef, value)?;
-            let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+            let old = cx.view().has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
             if let BlockRefRow::Live { owner: Some(owner) } = reference
                 && old
-                && is_first_holder(view, Position::of_block(block))
+                && is_first_holder(cx.view(), Position::of_block(block))
             {
                 self.row.checked += 1;
                 by_data.entry((owner, data)).or_default().push(block);
             }
         }
-        let checks =
-            by_data.keys().map(|&(position, id)| is_dropped(DataRef { cx, view, position, id }));
+        let checks = by_data.keys().map(|&(position, id)| is_dropped(DataRef { cx, position, id }));
         let are_dropped = run_concurrently(CONCURRENT_READS, checks.collect()).await?;
         let gone = by_data.keys().zip(are_dropped).filter(|(_, is_gone)| *is_gone);
         let gone: BTreeSet<VersionId> = gone.map(|((_, id), _)| *id).collect();
         for ((_, data), blocks) in by_data {
             if gone.contains(&data) {
                 for block in blocks {
-                    let ops = vec![drop_reference_op(view, block, data)];
-                    commit_quorum(cx, view, Position::of_block(block), ops).await?;
+                    let ops = vec![drop_reference_op(cx.view(), block, data)];
+                    commit_quorum(cx, Position::of_block(block), ops).await?;
                     self.row.repaired += 1;
                 }
             }
@@ -84,8 +83,8 @@ impl RepairRun<'_> {
 
     /// Checks the next page of block lists.
     async fn restore_missing_references(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
-        let page = scan_from(cx, view, Table::BlockList, &self.row.after).await?;
+        let Self { cx, .. } = *self;
+        let page = scan_from(cx, Table::BlockList, &self.row.after).await?;
         let mut window = Window::new(CONCURRENT_READS);
         for (row_key, value) in page.rows {
             if is_damaged(Table::BlockList, &value) {
@@ -95,8 +94,8 @@ impl RepairRun<'_> {
             let position = parse_position(Table::BlockList, &row_key)?;
             let data =
                 key::data_of(&row_key).ok_or_else(|| malformed_key(Table::BlockList, &row_key))?;
-            let old = view.has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
-            if !old || !is_first_holder(view, position) {
+            let old = cx.view().has_reached(data.stamp().wall().after(ORPHAN_AGE_MIN), cx.now());
+            if !old || !is_first_holder(cx.view(), position) {
                 continue;
             }
             self.row.checked += 1;
@@ -104,7 +103,7 @@ impl RepairRun<'_> {
                 let repaired = window.next().await.expect("a full window is not empty")?;
                 self.row.repaired += u64::from(repaired);
             }
-            window.push(restore_reference(cx, view, position, row_key, data, block));
+            window.push(restore_reference(cx, position, row_key, data, block));
         }
         while let Some(repaired) = window.next().await {
             self.row.repaired += u64::from(repaired?);
@@ -115,12 +114,12 @@ impl RepairRun<'_> {
 
 /// Whether only references are left of the data. If its writer has left it unfinished, decides now whether to drop it.
 async fn is_dropped(listed: DataRef<'_>) -> Result<bool, PeerError> {
-    let DataRef { cx, view, position, id } = listed;
-    match read_remains(listed, &view.ring.possible_holders(position)).await? {
+    let DataRef { cx, position, id } = listed;
+    match read_remains(listed, &cx.view().ring.possible_holders(position)).await? {
         // A node that is no holder may have the list of a held row.
-        DataRemains::Nothing => Ok(!held_rows::has_rows_at(cx, view, position).await?),
+        DataRemains::Nothing => Ok(!held_rows::has_rows_at(cx, position).await?),
         DataRemains::Unfinished(intent) => {
-            let referrer = intents::find_stale_referrer(view, cx.now(), id, intent);
+            let referrer = intents::find_stale_referrer(cx.view(), cx.now(), id, intent);
             let Some(referrer) = referrer else { return Ok(false) };
             listed.drop_if_unused(DataKind::Data(referrer.as_ref())).await
         }
@@ -143,7 +142,7 @@ pub(crate) async fn read_remains(
     data: DataRef<'_>,
     holders: &[NodeId],
 ) -> Result<DataRemains, PeerError> {
-    let DataRef { cx, view, position, id } = data;
+    let DataRef { cx, position, id } = data;
     for holder in holders.iter().copied() {
         match data.read_intent_at(holder).await? {
             Some(intent @ (IntentRow::Writing { .. } | IntentRow::Abandoned)) => {
@@ -152,7 +151,7 @@ pub(crate) async fn read_remains(
             Some(IntentRow::Dropped) => return Ok(DataRemains::Nothing),
             Some(IntentRow::Done) | None => {}
         }
-        let list = Pager::holder(cx, view, holder, Table::BlockList, key::data_range(position, id));
+        let list = Pager::holder(cx, holder, Table::BlockList, key::data_range(position, id));
         if list.has_rows().await? {
             return Ok(DataRemains::List);
         }
@@ -161,23 +160,17 @@ pub(crate) async fn read_remains(
 }
 
 /// Whether the holders list the data of a live reference.
-pub(crate) async fn is_listed(
-    cx: Cx,
-    view: &View,
-    row_key: &[u8],
-    value: &[u8],
-) -> Result<bool, PeerError> {
+pub(crate) async fn is_listed(cx: &Cx, row_key: &[u8], value: &[u8]) -> Result<bool, PeerError> {
     let BlockRefRow::Live { owner: Some(owner) } = table::decode(Table::BlockRef, value)? else {
         return Ok(false);
     };
-    let data = DataRef { cx, view, position: owner, id: parse_block_ref(row_key)?.1 };
-    Ok(read_remains(data, &view.ring.holders(owner)).await? == DataRemains::List)
+    let data = DataRef { cx, position: owner, id: parse_block_ref(row_key)?.1 };
+    Ok(read_remains(data, &cx.view().ring.holders(owner)).await? == DataRemains::List)
 }
 
 /// Restores the reference of a listed block. Returns false if it was not missing.
 async fn restore_reference(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     owner: Position,
     list_key: Vec<u8>,
     data: VersionId,
@@ -186,12 +179,12 @@ async fn restore_reference(
     let at = Position::of_block(block);
     let ref_key = key::block_ref(block, data);
     let there = Read::Get(vec![(Table::BlockRef, ref_key.clone())]);
-    if quorum::read(cx, view, at, there).await?.into_values() != [None] {
+    if quorum::read(cx, at, there).await?.into_values() != [None] {
         return Ok(false);
     }
     // References are dropped before the list. If the list still exists, the data is not being dropped.
     let keys = vec![(Table::BlockList, list_key), (Table::Intent, key::intent(owner, data))];
-    let rows = quorum::read(cx, view, owner, Read::Get(keys)).await?.into_values();
+    let rows = quorum::read(cx, owner, Read::Get(keys)).await?.into_values();
     let [Some(_), intent] = &rows[..] else { return Ok(false) };
     let intent: Option<IntentRow> = table::decode_optional(Table::Intent, intent.as_ref())?;
     if intent.is_some_and(|intent| intent.is_abandoned_or_dropped()) {
@@ -199,6 +192,6 @@ async fn restore_reference(
     }
     log::warn!("restored the missing reference of data {data} to block {block}");
     let row = BlockRefRow::Live { owner: Some(owner) };
-    commit_quorum(cx, view, at, vec![Op::merge(ref_key, &row)]).await?;
+    commit_quorum(cx, at, vec![Op::merge(ref_key, &row)]).await?;
     Ok(true)
 }

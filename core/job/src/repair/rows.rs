@@ -1,6 +1,6 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::{Pager, RowPage};
 use mews_store::{
     Answer, DAMAGED_COUNT_KEY, FORMAT_KEY, Guard, Op, Read, StoreError, Table,
@@ -34,23 +34,23 @@ pub(crate) fn list_verified_tables() -> impl Iterator<Item = Table> {
 impl RepairRun<'_> {
     /// Verifies the next rows of the table of the current pass. Returns false after the last table.
     pub(super) async fn verify_rows(&mut self) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let Some(table) = list_verified_tables().nth(usize::from(self.row.pass)) else {
             return Ok(false);
         };
-        let page = scan_checksummed(cx, view, table, &self.row.after).await?;
+        let page = scan_checksummed(cx, table, &self.row.after).await?;
         self.row.checked += page.rows.len() as u64;
         let failed = self.row.failed;
         for (row_key, _) in page.rows.iter().filter(|(_, value)| is_damaged(table, value)) {
             self.repair_row(table, row_key).await?;
         }
         if table == Table::Object {
-            for (row_key, object) in find_lost_payloads(cx, view, &page.rows).await? {
+            for (row_key, object) in find_lost_payloads(cx, &page.rows).await? {
                 // At any time, the object may be replaced, and kept as a version with the same payload.
                 let kept = object.to_version_row(row_key, true).map(|(key, _)| key);
                 for key in [row_key].into_iter().chain(&kept) {
                     let read = Read::Object { key: key.clone(), payload: true };
-                    if let Err(PeerError::Store(_)) = quorum::read_local(cx, view, read).await
+                    if let Err(PeerError::Store(_)) = quorum::read_local(cx, read).await
                         && !self.repair_row(table, key).await?
                     {
                         break;
@@ -60,7 +60,7 @@ impl RepairRun<'_> {
         }
         if self.row.failed > failed {
             // Reported at once, because the steps after the last table take long.
-            save_meta(cx, view, DAMAGED_COUNT_KEY, &self.row.failed).await?;
+            save_meta(cx, DAMAGED_COUNT_KEY, &self.row.failed).await?;
         }
         if !self.row.advance_to(page.next) {
             self.row.pass += 1;
@@ -71,13 +71,13 @@ impl RepairRun<'_> {
     /// Returns whether the row could be replaced, and counts that. Fails if a later attempt may succeed, for example
     /// because a replica is away.
     async fn repair_row(&mut self, table: Table, row_key: &[u8]) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let is_repaired = if COUNTER_TABLES.contains(&table) {
             true
         } else if STATE_TABLES.contains(&table) {
             false
         } else {
-            match remove_or_restore(cx, view, table, row_key).await {
+            match remove_or_restore(cx, table, row_key).await {
                 Ok(()) => true,
                 Err(PeerError::Store(StoreError::Damaged { .. })) => false,
                 Err(error) => return Err(error),
@@ -97,17 +97,12 @@ impl RepairRun<'_> {
 }
 
 /// A page of a table from this key on. Leaves out the format marker, which has no checksum.
-async fn scan_checksummed(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    from: &[u8],
-) -> Result<RowPage, PeerError> {
+async fn scan_checksummed(cx: &Cx, table: Table, from: &[u8]) -> Result<RowPage, PeerError> {
     if table != Table::Meta || from > FORMAT_KEY {
-        return scan_from(cx, view, table, from).await;
+        return scan_from(cx, table, from).await;
     }
     let range = (from.to_vec(), Some(FORMAT_KEY.to_vec()));
-    let mut page = Pager::local(cx, view, table, range).first_page().await?;
+    let mut page = Pager::local(cx, table, range).first_page().await?;
     page.next.get_or_insert_with(|| key::successor(FORMAT_KEY));
     Ok(page)
 }
@@ -123,23 +118,22 @@ pub(crate) fn describe_row(table: Table, row_key: &[u8]) -> String {
 }
 
 /// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since.
-pub(crate) async fn read_damage_count(cx: Cx, view: &View) -> Result<Option<u64>, PeerError> {
-    get_row(cx, view, Table::Meta, DAMAGED_COUNT_KEY).await
+pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
+    get_row(cx, Table::Meta, DAMAGED_COUNT_KEY).await
 }
 
 /// Reports damaged rows that this node has removed because no other node has them. The repair of tables corrects the
 /// counts that include them. Its next run clears the report.
-pub(crate) async fn report_lost(cx: Cx, view: &View, rows: u64) -> Result<(), PeerError> {
+pub(crate) async fn report_lost(cx: &Cx, rows: u64) -> Result<(), PeerError> {
     let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
     let ops =
         vec![set_meta_op(DAMAGED_COUNT_KEY, &rows), set_meta_op(Repair::Tables.key(), &repair)];
-    commit_local(cx, view, ops).await
+    commit_local(cx, ops).await
 }
 
 /// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.
 async fn find_lost_payloads<'r>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     rows: &'r [(Vec<u8>, Vec<u8>)],
 ) -> Result<Vec<(&'r Vec<u8>, ObjectRow)>, PeerError> {
     let mut objects = Vec::new();
@@ -154,24 +148,19 @@ async fn find_lost_payloads<'r>(
             objects.push((row_key, row));
         }
     }
-    let values = quorum::get_local(cx, view, payloads).await?;
+    let values = quorum::get_local(cx, payloads).await?;
     let is_lost = |payload: Option<Vec<u8>>| payload.is_none_or(|payload| payload.is_empty());
     let pairs = objects.into_iter().zip(values);
     Ok(pairs.filter_map(|(object, payload)| is_lost(payload).then_some(object)).collect())
 }
 
 /// A row of dropped data is not restored: the other replicas have removed theirs, and the job that drops it cannot read this one.
-async fn remove_or_restore(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    row_key: &[u8],
-) -> Result<(), PeerError> {
+async fn remove_or_restore(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), PeerError> {
     if [Table::Part, Table::Manifest, Table::BlockList].contains(&table)
         && let Some(data) = key::data_of(row_key)
     {
         let intent_key = key::intent(parse_position(table, row_key)?, data);
-        let intent = quorum::get_local(cx, view, vec![(Table::Intent, intent_key)]).await?;
+        let intent = quorum::get_local(cx, vec![(Table::Intent, intent_key)]).await?;
         let intent = intent.into_iter().flatten().next();
         let is_void = match intent.and_then(|value| table::decode(Table::Intent, &value).ok()) {
             Some(IntentRow::Dropped) => true,
@@ -179,38 +168,33 @@ async fn remove_or_restore(
             Some(IntentRow::Writing { .. } | IntentRow::Abandoned) | None => false,
         };
         if is_void {
-            return commit_local(cx, view, vec![Op::Forget { table, key: row_key.to_vec() }]).await;
+            return commit_local(cx, vec![Op::Forget { table, key: row_key.to_vec() }]).await;
         }
     }
-    restore_from_replicas(cx, view, table, row_key).await
+    restore_from_replicas(cx, table, row_key).await
 }
 
 /// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node. Fails
 /// unless the damage is gone then.
-async fn restore_from_replicas(
-    cx: Cx,
-    view: &View,
-    table: Table,
-    row_key: &[u8],
-) -> Result<(), PeerError> {
+async fn restore_from_replicas(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), PeerError> {
     let read = full_row_read(table, row_key);
     let answer = if FULL_COPY_TABLES.contains(&table) {
-        Answer::Values(quorum::get_confirmed(cx, view, vec![(table, row_key.to_vec())]).await?)
+        Answer::Values(quorum::get_confirmed(cx, vec![(table, row_key.to_vec())]).await?)
     } else {
-        quorum::read(cx, view, parse_position(table, row_key)?, read.clone()).await?
+        quorum::read(cx, parse_position(table, row_key)?, read.clone()).await?
     };
     // If the others answered before this node's disk, the read has not noticed the damage.
-    quorum::restore_local_rows(cx, view, &read, &answer).await;
+    quorum::restore_local_rows(cx, &read, &answer).await;
     // A row that no other replica has was never acknowledged. That of an object stays, so that the operator learns its key.
     if table != Table::Object && matches!(&answer, Answer::Values(values) if values[..] == [None]) {
         let key = row_key.to_vec();
         let is_still_damaged = Guard::Unchanged { table, key: key.clone(), value: Vec::new() };
-        if commit_if(cx, view, vec![Op::Forget { table, key }], is_still_damaged).await? {
+        if commit_if(cx, vec![Op::Forget { table, key }], is_still_damaged).await? {
             log::warn!(
                 "removed damaged row {}, which no replica has",
                 describe_row(table, row_key)
             );
         }
     }
-    quorum::read_local(cx, view, read).await.map(drop)
+    quorum::read_local(cx, read).await.map(drop)
 }

@@ -39,7 +39,7 @@ impl BucketMove<'_> {
     }
 
     async fn close_uploads(&self, shard: u16, keys: KeySlice<'_>) -> Result<(), PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let position = Position::of_shard(self.id, shard);
         let mut pager =
             self.scan_shard(shard, ListKind::Uploads, keys).limit(self.config.page_rows);
@@ -51,16 +51,16 @@ impl BucketMove<'_> {
                     ops.push(Op::merge(row_key, &UploadRow::Closed { etag: None }));
                 }
             }
-            commit_quorum(cx, view, position, ops).await?;
+            commit_quorum(cx, position, ops).await?;
         }
         Ok(())
     }
 
     /// Deletes the objects and versions that any replica has. Returns whether there were any.
     async fn delete_objects(&self, shard: u16, keys: KeySlice<'_>) -> Result<bool, PeerError> {
-        let Self { cx, view, .. } = *self;
+        let Self { cx, .. } = *self;
         let position = Position::of_shard(self.id, shard);
-        let all = view.ring.replicas(position).nodes.len().max(1);
+        let all = cx.view().ring.replicas(position).nodes.len().max(1);
         let range = self.row_range(shard, ListKind::Objects, keys);
         let source = ShardReader::open(self, position, range, all, true).await?;
         let (mut from, until) = self.row_range(shard, ListKind::Versions, keys);
@@ -82,11 +82,11 @@ impl BucketMove<'_> {
                     versioned.insert(row_key);
                 }
             }
-            commit_quorum(cx, view, position, ops).await?;
+            commit_quorum(cx, position, ops).await?;
         }
         // A plain tombstone would become a delete marker here.
         for row_key in versioned {
-            version::promote_newest_version(cx, view, position, &row_key).await?;
+            version::promote_newest_version(cx, position, &row_key).await?;
         }
         Ok(found)
     }

@@ -100,7 +100,7 @@ impl ShardCopier {
         for CopiedList { position, data, is_referenced } in self.lists.into_values() {
             if !is_referenced {
                 let dropped = vec![intent_op(position, data, IntentRow::Dropped)];
-                if let Err(error) = commit_quorum(mover.cx, mover.view, position, dropped).await {
+                if let Err(error) = commit_quorum(mover.cx, position, dropped).await {
                     return log::info!("unused copies are left to the intents job: {error}");
                 }
             }
@@ -131,19 +131,19 @@ impl ShardCopier {
         mover: &BucketMove<'_>,
         row_key: &[u8],
     ) -> Result<Option<RowCopy>, PeerError> {
-        let BucketMove { cx, view, .. } = *mover;
+        let BucketMove { cx, .. } = *mover;
         let malformed = || malformed_key(Table::Upload, row_key);
         let (object, id) = key::object_of_upload(row_key).ok_or_else(malformed)?;
         let old = Upload { target: Target::from_row_key(object).ok_or_else(malformed)?, id };
         // Unlike the scan, this read brings a completion to a write quorum, with its object.
-        let row = old.read_row(cx, view).await?;
+        let row = old.read_row(cx).await?;
         if !row.is_open() {
             return Ok(None);
         }
         let mut copy = RowCopy::new(mover, old.target.key(), id);
         let new = Upload { target: copy.target.clone(), id };
         let mut parts = Vec::new();
-        old.for_each_part(cx, view, |number, part| parts.push((number, part.clone()))).await?;
+        old.for_each_part(cx, |number, part| parts.push((number, part.clone()))).await?;
         let named = parts.iter_mut().map(|(number, part)| (new.part_ref(*number), part)).collect();
         self.copy_part_lists(mover, &mut copy, named).await?;
         copy.ops.push(new.merge_op(&row));
@@ -164,7 +164,7 @@ impl ShardCopier {
         phase: CopyPhase,
     ) -> Result<(), PeerError> {
         let position = Position::of_shard(mover.id, self.shard);
-        let replicas = mover.view.ring.replicas(position);
+        let replicas = mover.cx.view().ring.replicas(position);
         let need = if is_stuck(mover) { replicas.nodes.len() } else { replicas.read_quorum() };
         let range = mover.row_range(self.shard, ListKind::Objects, keys);
         let source =
@@ -314,11 +314,11 @@ impl ShardCopier {
         if let Some(list) = self.lists.get(&old) {
             return Ok(*list);
         }
-        let BucketMove { cx, view, .. } = *mover;
+        let BucketMove { cx, .. } = *mover;
         let position = copy.target.position;
         let at = Position::of_shard(mover.id, self.shard);
         let data = cx.new_version_after(Stamp(0));
-        let intent = intent_op(position, data, block_writer::new_intent(view, referrer));
+        let intent = intent_op(position, data, block_writer::new_intent(cx.view(), referrer));
         let (_, until) = key::data_range(at, old);
         let mut offset = 0;
         while offset < size {
@@ -335,14 +335,14 @@ impl ShardCopier {
                 offset += u64::from(line.len);
                 let live = BlockRefRow::Live { owner: Some(position) };
                 let reference = vec![Op::merge(key::block_ref(line.block, data), &live)];
-                references.push(commit_quorum(cx, view, Position::of_block(line.block), reference));
+                references.push(commit_quorum(cx, Position::of_block(line.block), reference));
             }
             if references.is_empty() {
                 copy.report_incomplete(mover, Table::BlockList)?;
                 break;
             }
             // The list comes first, because the collection of intents finds references through it.
-            commit_quorum(cx, view, position, lines).await?;
+            commit_quorum(cx, position, lines).await?;
             run_concurrently(CONCURRENT_WRITES, references).await?;
         }
         Ok(CopiedList { position, data, is_referenced: false })
@@ -362,12 +362,11 @@ impl ShardCopier {
         if phase == CopyPhase::Prepare || copies.is_empty() {
             return Ok(());
         }
-        let BucketMove { cx, view, id, .. } = *mover;
+        let BucketMove { cx, id, .. } = *mover;
         // A batch must not arrive after a client has deleted its key, and that tombstone is collected.
-        let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
+        let deadline = cx.now().wall.after(cx.view().config.tombstone_delay / 2);
         // If another node has finished the slice, this one may have read the tombstones of its cleanup.
-        let row =
-            index::read_row_at_shard(cx, view, (id, &mover.current_row()), self.shard).await?;
+        let row = index::read_row_at_shard(cx, (id, &mover.current_row()), self.shard).await?;
         let copied = row.reshard.map(|reshard| reshard.copied).unwrap_or_default();
         copies.retain(|copy| !copied.covers(copy.target.key()));
         let before = Guard::Before { deadline };
@@ -396,16 +395,16 @@ async fn read_list_page(
     (from, until): key::RowRange,
 ) -> Result<Rows, PeerError> {
     let cx = mover.cx;
-    let view = mover.view;
+    let view = mover.cx.view();
     let table = Table::BlockList;
     if !is_stuck(mover) {
-        let pager = Pager::quorum(cx, view, position, table, (from, until));
+        let pager = Pager::quorum(cx, position, table, (from, until));
         return Ok(pager.first_page().await?.rows);
     }
     let read = Read::Scan { table, from, until, limit: PAGE_ROWS };
     let mut all = BTreeMap::new();
     for node in view.ring.replicas(position).nodes {
-        let Answer::Rows(rows) = quorum::read_holder(cx, view, *node, read.clone()).await? else {
+        let Answer::Rows(rows) = quorum::read_holder(cx, *node, read.clone()).await? else {
             return Err(PeerError::Malformed);
         };
         all.extend(rows.into_iter().filter(|(_, value)| !is_damaged(table, value)));
@@ -414,9 +413,9 @@ async fn read_list_page(
 }
 
 /// Whether a slice has been frozen for long, and all its replicas can be asked.
-fn is_stuck(mover @ BucketMove { view, reshard, .. }: &BucketMove<'_>) -> bool {
+fn is_stuck(mover @ BucketMove { cx, reshard, .. }: &BucketMove<'_>) -> bool {
     let is_old = mover.has_passed(STALL_TIMEOUT, reshard.frozen_at);
-    reshard.frozen > reshard.moved && is_old && is_cluster_stable(view)
+    reshard.frozen > reshard.moved && is_old && is_cluster_stable(cx.view())
 }
 
 impl RowCopy {
@@ -453,7 +452,7 @@ impl RowCopy {
     }
 
     async fn write(self, mover: &BucketMove<'_>, before: Guard) -> Result<(), PeerError> {
-        let BucketMove { cx, view, id: bucket, .. } = *mover;
+        let BucketMove { cx, id: bucket, .. } = *mover;
         let position = self.target.position;
         let mut guards = vec![
             Guard::Unsealed { bucket },
@@ -463,10 +462,10 @@ impl RowCopy {
         ];
         guards.extend(self.data_ids.iter().map(|data| Guard::Wanted { position, data: *data }));
         if let Some(oldest) = self.lists.values().map(|list| list.data).min() {
-            guards.extend(block_writer::not_dropped_guards(view, position, oldest));
+            guards.extend(block_writer::not_dropped_guards(cx.view(), position, oldest));
         }
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, self.ops) };
-        match quorum::write(cx, view, position, batch).await?.find_refusal(&guards)? {
+        match quorum::write(cx, position, batch).await?.find_refusal(&guards)? {
             None => Ok(()),
             Some(Guard::Unsealed { .. }) => Err(super::lift_seal(mover, position).await),
             // The next run reads the bucket's row again.

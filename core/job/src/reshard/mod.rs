@@ -63,30 +63,31 @@ const PREPARE_AGAIN_AFTER: Duration = Duration::from_secs(10);
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Continues the unfinished moves, or begins one.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     let Some(config) = &view.config.resharding else { return Ok(JobOutcome::Done) };
-    let unfinished = scan_meta(cx, view, UNFINISHED_PREFIX, PAGE_ROWS).await?;
+    let unfinished = scan_meta(cx, UNFINISHED_PREFIX, PAGE_ROWS).await?;
     // In weaker modes, a read quorum may lack acknowledged writes.
     let may_freeze = view.config.consistency == Consistency::Consistent && is_cluster_stable(view);
-    let slice = TimeSlice::begin(cx, view);
+    let slice = TimeSlice::begin(cx);
     let mut failure = None;
     let mut is_moving = false;
     for (row_key, _) in unfinished.rows {
         let id = row_key.strip_prefix(UNFINISHED_PREFIX).and_then(BucketId::from_slice);
         let Some(id) = id else { continue };
-        let Some(row) = index::read_local_row(cx, view, id).await? else { continue };
+        let Some(row) = index::read_local_row(cx, id).await? else { continue };
         // Buckets move one after the other, unless one makes no progress.
         let active =
             row.active_reshard().map(|reshard| reshard.frozen_at.max(reshard.since.wall()));
         is_moving |= active
             .is_some_and(|at| view.is_pending(at.after(STALL_TIMEOUT), cx.now(), STALL_TIMEOUT));
         let Some(reshard) = row.reshard.clone() else { continue };
-        let mut mover = BucketMove { cx, view, config, id, row, reshard: *reshard };
+        let mut mover = BucketMove { cx, config, id, row, reshard: *reshard };
         // One bucket that cannot move does not hold up the others.
         failure = mover.run(slice, may_freeze).await.err().or(failure);
     }
     if may_freeze && !is_moving {
-        begin_move(cx, view, config).await?;
+        begin_move(cx, config).await?;
     }
     failure.map_or(Ok(if slice.is_over(cx) { JobOutcome::Paused } else { JobOutcome::Done }), Err)
 }
@@ -98,7 +99,8 @@ fn is_cluster_stable(view: &View) -> bool {
 }
 
 /// Begins the move of a bucket that has many objects on this node, if the cluster has outgrown its shards.
-async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), PeerError> {
+async fn begin_move(cx: &Cx, config: &Resharding) -> Result<(), PeerError> {
+    let view = cx.view();
     let may_move = |row: &BucketRow| {
         // With a quota, each upload asks all holders of the bucket, and old rows would count towards it.
         let is_free =
@@ -108,18 +110,18 @@ async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), Peer
     if !index::is_outgrown(view, view.config.index_shards) {
         return Ok(());
     }
-    let mut pager = Pager::local(cx, view, Table::Counter, key::ALL);
+    let mut pager = Pager::local(cx, Table::Counter, key::ALL);
     while let Some((id, value)) = pager.next_row().await? {
         // The repair of counters replaces damaged rows.
         let counts = table::decode::<CounterRow>(Table::Counter, &value).unwrap_or_default();
         let is_large = counts.objects.max(counts.versions) >= config.objects_min;
         let Some(id) = BucketId::from_slice(&id).filter(|_| is_large) else { continue };
-        if index::read_local_row(cx, view, id).await?.filter(may_move).is_none() {
+        if index::read_local_row(cx, id).await?.filter(may_move).is_none() {
             continue;
         }
-        probe_nodes(cx, view, id).await?;
+        probe_nodes(cx, id).await?;
         // The time of the move would hide a change of the rules that this node has missed.
-        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, view, &id.0).await?;
+        let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &id.0).await?;
         let Some(mut row) = row.filter(may_move) else { continue };
         let Some(first) = find_first_shard(id, row.shards, config.shards) else { continue };
         let since = Stamp::later_than(cx.now().wall, row.rules_changed_at());
@@ -127,7 +129,7 @@ async fn begin_move(cx: Cx, view: &View, config: &Resharding) -> Result<(), Peer
         row.reshard =
             Some(Box::new(Reshard { since, first_shard: first, shards, ..Reshard::default() }));
         let batch = Batch::new(cx.now().wall, vec![Op::merge(id.0, &row)]);
-        quorum::write_full_copy_to_majority(cx, view, batch).await?;
+        quorum::write_full_copy_to_majority(cx, batch).await?;
         log::info!("resharding bucket {id} from {} to {shards} index shards", row.shards);
         return Ok(());
     }
@@ -146,18 +148,18 @@ fn find_first_shard(bucket: BucketId, old: u16, new: u16) -> Option<u16> {
 
 /// Checks that every node answers, has room for rows, and runs a release that knows of moves. Changes nothing, because
 /// the batch is always too late.
-async fn probe_nodes(cx: Cx, view: &View, bucket: BucketId) -> Result<(), PeerError> {
-    let stores = IntentRow::writing(view.boot, view.node, None);
+async fn probe_nodes(cx: &Cx, bucket: BucketId) -> Result<(), PeerError> {
+    let stores = IntentRow::writing(cx.view().boot, cx.view().node, None);
     let batch =
         Batch::new(cx.now().wall, vec![intent_op(Position(0), VersionId::default(), stores)])
             .with_guard(Guard::Before { deadline: Timestamp(0) })
             .with_guard(Guard::Uncopied { bucket, key: Vec::new() });
-    commit_on_all(cx, view, batch).await
+    commit_on_all(cx, batch).await
 }
 
 /// Commits a batch on every node with a role.
-async fn commit_on_all(cx: Cx, view: &View, batch: Batch) -> Result<(), PeerError> {
-    let nodes = view.ring.members().iter();
+async fn commit_on_all(cx: &Cx, batch: Batch) -> Result<(), PeerError> {
+    let nodes = cx.view().ring.members().iter();
     let calls: Vec<_> = nodes.map(|node| (node, cx.commit(*node, batch.clone()))).collect();
     for (node, call) in calls {
         call.await.inspect_err(|error| log::warn!("resharding waits for node {node}: {error}"))?;
@@ -173,8 +175,7 @@ type ShardRange = (Vec<u8>, Vec<u8>);
 
 /// The move of one bucket.
 struct BucketMove<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     config: &'a Resharding,
     id: BucketId,
     row: BucketRow,
@@ -208,21 +209,21 @@ impl BucketMove<'_> {
 
     /// Whether `wait` has passed since a time in the bucket's row.
     fn has_passed(&self, wait: Duration, since: Timestamp) -> bool {
-        !self.view.is_pending(since.after(wait), self.cx.now(), wait)
+        !self.cx.view().is_pending(since.after(wait), self.cx.now(), wait)
     }
 
     /// The place of this node among the storage nodes that are up, in an order of the bucket's own. `None` if it is
     /// neither the first nor a deputy.
     fn rank(&self) -> Option<usize> {
-        let nodes = order_for_turn(self.view.ring.full_copy().nodes.to_vec(), self.id.0[0].into());
-        let up = nodes.into_iter().filter(|node| self.view.is_up(*node));
-        up.take(1 + DEPUTIES).position(|node| node == self.view.node)
+        let nodes =
+            order_for_turn(self.cx.view().ring.full_copy().nodes.to_vec(), self.id.0[0].into());
+        let up = nodes.into_iter().filter(|node| self.cx.view().is_up(*node));
+        up.take(1 + DEPUTIES).position(|node| node == self.cx.view().node)
     }
 
     /// Merges a majority's row of the bucket. Later steps write it to all shards, including its seals and rules.
     async fn refresh_from_majority(&mut self) -> Result<(), PeerError> {
-        let row: Option<BucketRow> =
-            quorum::get_confirmed_row(self.cx, self.view, &self.id.0).await?;
+        let row: Option<BucketRow> = quorum::get_confirmed_row(self.cx, &self.id.0).await?;
         if let Some(row) = row {
             self.row = table::merge::Row::merge(self.current_row(), row);
             self.reshard = *self.row.reshard.clone().expect("it was merged with a move");
@@ -241,9 +242,7 @@ impl BucketMove<'_> {
     /// Brings the progress to a majority, and to a write quorum of each shard.
     async fn publish_progress(&self) -> Result<(), PeerError> {
         let positions = seal::shard_positions(self.id, &self.current_row());
-        quorum::write_full_copy_at(self.cx, self.view, &positions, self.progress_batch())
-            .await
-            .map(drop)
+        quorum::write_full_copy_at(self.cx, &positions, self.progress_batch()).await.map(drop)
     }
 
     fn create_copiers(&self) -> Vec<ShardCopier> {
@@ -253,10 +252,10 @@ impl BucketMove<'_> {
     /// Moves the next slice. Its block lists are copied before it is frozen, because that may take long. This also finds
     /// damaged objects while clients can still delete them.
     async fn move_next_slice(&mut self) -> Result<(), PeerError> {
-        let Self { cx, view, id, .. } = *self;
+        let Self { cx, id, .. } = *self;
         self.refresh_from_majority().await?;
         if self.reshard.frozen == KeyBound::Nothing {
-            commit_on_all(cx, view, self.progress_batch()).await?;
+            commit_on_all(cx, self.progress_batch()).await?;
             cx.sleep(self.config.start_delay(), Reason("letting requests notice a move")).await;
             self.refresh_from_majority().await?;
         }
@@ -273,7 +272,7 @@ impl BucketMove<'_> {
                 prepared = self.copy_shards(&mut copiers, &end, CopyPhase::Prepare).await;
             }
             if prepared.is_ok() {
-                prepared = probe_nodes(cx, view, id).await;
+                prepared = probe_nodes(cx, id).await;
             }
             if prepared.is_err() {
                 self.drop_unused_lists(copiers).await;
@@ -363,7 +362,7 @@ impl BucketMove<'_> {
     fn scan_shard(&self, shard: u16, listed: ListKind, keys: KeySlice<'_>) -> Pager<'_> {
         let (from, until) = self.row_range(shard, listed, keys);
         let position = Position::of_shard(self.id, shard);
-        Pager::quorum(self.cx, self.view, position, listed.table(), (from, Some(until)))
+        Pager::quorum(self.cx, position, listed.table(), (from, Some(until)))
     }
 
     /// The rows of these keys in an old shard.
@@ -395,8 +394,9 @@ impl BucketMove<'_> {
             return self.publish_progress().await.map(|()| false);
         }
         // An absent replica may have rows that the others lack.
-        let is_due = self.has_passed(self.view.config.block_delay * OLD_ROW_DELAY_FACTOR, since);
-        if expiring <= cleaned || !is_due || !is_cluster_stable(self.view) {
+        let is_due =
+            self.has_passed(self.cx.view().config.block_delay * OLD_ROW_DELAY_FACTOR, since);
+        if expiring <= cleaned || !is_due || !is_cluster_stable(self.cx.view()) {
             return Ok(false);
         }
         let end = self.slice_end((&cleaned, &expiring)).await?;
@@ -416,7 +416,7 @@ fn s3_key(table: Table, row_key: &[u8]) -> Result<Vec<u8>, PeerError> {
 
 /// Lifts a seal that has refused a write. Returns the error with which the run ends; the next one writes again.
 async fn lift_seal(mover: &BucketMove<'_>, position: Position) -> PeerError {
-    match seal::lift_seal(mover.cx, mover.view, mover.id, &[position]).await {
+    match seal::lift_seal(mover.cx, mover.id, &[position]).await {
         Ok(()) | Err(LiftError::Deleted { .. }) => PeerError::Busy,
         Err(LiftError::Peer(error)) => error,
     }

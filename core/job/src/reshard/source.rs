@@ -10,7 +10,7 @@ use mews_base::{
     id::{NodeId, Position, VersionId},
     time::Timestamp,
 };
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::pager::RowPage;
 use mews_store::{
     Answer, Batch, Guard, Op, Outcome, Read, Rows, Snapshot, StoreError, Table,
@@ -32,8 +32,7 @@ const PAYLOADS_PER_READ: usize = 64;
 
 /// Replicas of a shard, at least a read quorum, and their object rows in a range.
 pub(super) struct ShardReader<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     range: ShardRange,
     /// If false, clients may change the rows between two reads.
     is_frozen: bool,
@@ -100,9 +99,9 @@ impl<'a> ShardReader<'a> {
         need: usize,
         is_frozen: bool,
     ) -> Result<Self, PeerError> {
-        let BucketMove { cx, view, .. } = *mover;
-        let mut source = Self { cx, view, range, is_frozen, replicas: Vec::new() };
-        let mut nodes = view.ring.replicas(position).nodes;
+        let BucketMove { cx, .. } = *mover;
+        let mut source = Self { cx, range, is_frozen, replicas: Vec::new() };
+        let mut nodes = cx.view().ring.replicas(position).nodes;
         let mut failure = PeerError::Unreachable;
         while source.replicas.len() < need {
             let missing = need - source.replicas.len();
@@ -140,7 +139,7 @@ impl<'a> ShardReader<'a> {
         limit: usize,
     ) -> Result<RowPage, PeerError> {
         let read = Read::Scan { table: Table::Object, from: range.0, until: Some(range.1), limit };
-        let Answer::Rows(rows) = quorum::read_holder(self.cx, self.view, node, read).await? else {
+        let Answer::Rows(rows) = quorum::read_holder(self.cx, node, read).await? else {
             return Err(PeerError::Malformed);
         };
         match rows.iter().find(|(_, value)| is_damaged(Table::Object, value)) {
@@ -207,8 +206,7 @@ impl<'a> ShardReader<'a> {
             for asked in asked.chunks(PAYLOADS_PER_READ) {
                 let keys = asked.iter().map(|(_, key)| RowKey::from(key.as_slice())).collect();
                 let question = CompareQuery::Rows { table: Table::Object, keys, bytes: 2 << 20 };
-                let answer =
-                    quorum::read_holder(self.cx, self.view, *node, Read::Compare(question)).await?;
+                let answer = quorum::read_holder(self.cx, *node, Read::Compare(question)).await?;
                 let Answer::Compared(CompareResult::Rows(rows)) = answer else {
                     return Err(PeerError::Malformed);
                 };
@@ -236,7 +234,7 @@ impl<'a> ShardReader<'a> {
         let mut merged = Answer::Values(vec![None; keys.len()]);
         let read = Read::Get(keys);
         for (node, _) in &self.replicas {
-            let answer = quorum::read_holder(self.cx, self.view, *node, read.clone()).await?;
+            let answer = quorum::read_holder(self.cx, *node, read.clone()).await?;
             if !matches!(answer, Answer::Values(_)) {
                 return Err(PeerError::Malformed);
             }
@@ -256,15 +254,15 @@ async fn write_back(
     node: NodeId,
     row_key: Vec<u8>,
 ) -> Result<(), PeerError> {
-    let BucketMove { cx, view, .. } = *mover;
+    let BucketMove { cx, .. } = *mover;
     let read = Read::Object { key: row_key.clone(), payload: true };
-    let Answer::Object(found) = quorum::read_holder(cx, view, node, read).await? else {
+    let Answer::Object(found) = quorum::read_holder(cx, node, read).await? else {
         return Err(PeerError::Malformed);
     };
     let Some(found) = found else { return Ok(()) };
-    let ops = quorum::build_object_ops(cx, view, position, &row_key, &found).await?;
+    let ops = quorum::build_object_ops(cx, position, &row_key, &found).await?;
     let batch = Batch::new(cx.now().wall, ops).with_guard(Guard::Unsealed { bucket: mover.id });
-    if let Outcome::Applied(_) = quorum::write(cx, view, position, batch).await? {
+    if let Outcome::Applied(_) = quorum::write(cx, position, batch).await? {
         return Ok(());
     }
     Err(super::lift_seal(mover, position).await)

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mews_base::time::Timestamp;
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Op, Table, is_damaged,
@@ -25,8 +25,8 @@ const SNAPSHOTS_MAX: usize = 2000;
 const RECHECK_DELAY: Duration = Duration::from_secs(600);
 
 /// All holds, with the keys of their rows.
-async fn list_holds(cx: Cx, view: &View) -> Result<Vec<(Vec<u8>, HoldRow)>, PeerError> {
-    let rows = scan_meta(cx, view, key::SNAPSHOT_PREFIX, SNAPSHOTS_MAX).await?.rows;
+async fn list_holds(cx: &Cx) -> Result<Vec<(Vec<u8>, HoldRow)>, PeerError> {
+    let rows = scan_meta(cx, key::SNAPSHOT_PREFIX, SNAPSHOTS_MAX).await?.rows;
     let parse = |(row_key, value): (Vec<u8>, Vec<u8>)| {
         let (at, _) = key::parse_snapshot(&row_key)?;
         // The rows of releases before 0.4.0 are empty, and from epoch 0. A damaged row may be from any epoch.
@@ -38,67 +38,62 @@ async fn list_holds(cx: Cx, view: &View) -> Result<Vec<(Vec<u8>, HoldRow)>, Peer
 }
 
 /// The times of the snapshots with a hold, except for those from before upgrades.
-pub(super) async fn list_rotated(cx: Cx, view: &View) -> Result<Vec<Timestamp>, PeerError> {
-    let holds = list_holds(cx, view).await?;
+pub(super) async fn list_rotated(cx: &Cx) -> Result<Vec<Timestamp>, PeerError> {
+    let holds = list_holds(cx).await?;
     let snapshots = holds.iter().filter_map(|(row_key, _)| key::parse_snapshot(row_key));
     Ok(snapshots.filter(|(_, is_upgrade)| !is_upgrade).map(|(at, _)| at).collect())
 }
 
-async fn read_epoch(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    if let Some(Some(epoch)) = read_meta(cx, view, EPOCH_KEY).await? {
+async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
+    if let Some(Some(epoch)) = read_meta(cx, EPOCH_KEY).await? {
         return Ok(epoch);
     }
     // If the row is damaged, the holds tell how far it had come.
-    let holds = list_holds(cx, view).await?;
+    let holds = list_holds(cx).await?;
     Ok(holds.iter().map(|(_, hold)| hold.first_epoch + 1).max().unwrap_or(0))
 }
 
 /// Begins the epoch and the hold of the snapshot named `at`.
-pub(super) async fn begin(cx: Cx, view: &View, at: Timestamp) -> Result<HoldRow, PeerError> {
-    let epoch = read_epoch(cx, view).await? + 1;
-    let hold = HoldRow::new(epoch, view.corrected_time(cx.now()));
+pub(super) async fn begin(cx: &Cx, at: Timestamp) -> Result<HoldRow, PeerError> {
+    let epoch = read_epoch(cx).await? + 1;
+    let hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()));
     let ops = vec![set_meta_op(EPOCH_KEY, &epoch), set_meta_op(key::snapshot(at), &hold)];
-    commit_local(cx, view, ops).await.map(|()| hold)
+    commit_local(cx, ops).await.map(|()| hold)
 }
 
 /// Ends the epoch of a complete snapshot, so that it holds no later block.
-pub(super) async fn finish(
-    cx: Cx,
-    view: &View,
-    at: Timestamp,
-    hold: HoldRow,
-) -> Result<(), PeerError> {
-    let hold = HoldRow { last_epoch: read_epoch(cx, view).await?, ..hold };
+pub(super) async fn finish(cx: &Cx, at: Timestamp, hold: HoldRow) -> Result<(), PeerError> {
+    let hold = HoldRow { last_epoch: read_epoch(cx).await?, ..hold };
     let next = hold.last_epoch + 1;
     let ops = vec![set_meta_op(EPOCH_KEY, &next), set_meta_op(key::snapshot(at), &hold)];
-    commit_local(cx, view, ops).await
+    commit_local(cx, ops).await
 }
 
 /// Ends the hold of the snapshot named `at`.
-pub(super) async fn release(cx: Cx, view: &View, at: Timestamp) -> Result<(), PeerError> {
-    let hold = read_meta::<HoldRow>(cx, view, &key::snapshot(at)).await?.flatten();
-    commit_local(cx, view, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
-    recheck_blocks(cx, view, hold.map_or(at, |hold| hold.since)).await
+pub(super) async fn release(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
+    let hold = read_meta::<HoldRow>(cx, &key::snapshot(at)).await?.flatten();
+    commit_local(cx, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
+    recheck_blocks(cx, hold.map_or(at, |hold| hold.since)).await
 }
 
 /// Lets the queue judge all held blocks again, after the operator has shortened the hold that `view` has.
-pub(super) async fn recheck_all(cx: Cx, view: &View) -> Result<(), PeerError> {
-    for (_, hold) in list_holds(cx, view).await? {
-        recheck_blocks(cx, view, hold.since).await?;
+pub(super) async fn recheck_all(cx: &Cx) -> Result<(), PeerError> {
+    for (_, hold) in list_holds(cx).await? {
+        recheck_blocks(cx, hold.since).await?;
     }
     Ok(())
 }
 
 /// Makes the blocks due that wait for the end of the hold that began at `since`. They all have the same due time.
-async fn recheck_blocks(cx: Cx, view: &View, since: Timestamp) -> Result<(), PeerError> {
-    let end = since.after(view.config.tuning.snapshot_hold);
+async fn recheck_blocks(cx: &Cx, since: Timestamp) -> Result<(), PeerError> {
+    let end = since.after(cx.view().config.tuning.snapshot_hold);
     let range = (key::queue_from(end), Some(key::queue_from(end.after(Duration::from_millis(1)))));
     // Not at once: a block that is due at that time by chance keeps its delay for reads in flight.
-    let due = cx.now().wall.after(view.config.block_delay);
+    let due = cx.now().wall.after(cx.view().config.block_delay);
     if end <= due {
         return Ok(());
     }
-    let mut pager = Pager::local(cx, view, Table::Queue, range);
+    let mut pager = Pager::local(cx, Table::Queue, range);
     while let Some(rows) = pager.next_page().await? {
         let mut ops = Vec::new();
         for (row_key, value) in rows {
@@ -106,7 +101,7 @@ async fn recheck_blocks(cx: Cx, view: &View, since: Timestamp) -> Result<(), Pee
                 ops.extend([remove_op(Table::Queue, row_key), Op::Enqueue { due, job }]);
             }
         }
-        commit_local(cx, view, ops).await?;
+        commit_local(cx, ops).await?;
     }
     Ok(())
 }
@@ -122,13 +117,14 @@ pub(crate) struct SnapshotHold {
 
 impl SnapshotHold {
     /// A hold that a wrong clock has dated in the future begins again.
-    pub(crate) async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
+    pub(crate) async fn load(cx: &Cx) -> Result<Self, PeerError> {
+        let view = cx.view();
         let now = cx.now();
         let duration = view.config.tuning.snapshot_hold;
         let corrected = view.corrected_time(now);
         let mut holds = Vec::new();
         let mut ops = Vec::new();
-        for (row_key, mut hold) in list_holds(cx, view).await? {
+        for (row_key, mut hold) in list_holds(cx).await? {
             if hold.since.is_ahead_of(corrected) {
                 hold.since = corrected;
                 ops.push(set_meta_op(row_key, &hold));
@@ -137,8 +133,8 @@ impl SnapshotHold {
                 holds.push(hold);
             }
         }
-        commit_local(cx, view, ops).await?;
-        let holds_all = read_salvage(cx, view).await?.is_some();
+        commit_local(cx, ops).await?;
+        let holds_all = read_salvage(cx).await?.is_some();
         Ok(Self { holds, holds_all, duration, now: now.wall })
     }
 

@@ -135,13 +135,14 @@ impl SyncRun<'_> {
 
     /// The bytes of rows that a peer is asked for at a time. They must arrive long before their timeout.
     fn limit_bytes(&self, peer: NodeId) -> usize {
-        let rate = self.view.slow_rates(peer).incoming.and_then(|rate| usize::try_from(rate).ok());
+        let rate =
+            self.cx.view().slow_rates(peer).incoming.and_then(|rate| usize::try_from(rate).ok());
         rate.unwrap_or(usize::MAX).clamp(SMALL_PAGE_BYTES, 8 * PAGE_BYTES)
     }
 
     /// How much shorter a step's rest is: its two round trips were no work, and count as rest.
     pub(super) fn discount_round_trips(&self, peer: NodeId) -> Duration {
-        4 * self.view.peers.get(&peer).and_then(|peer| peer.rtt).unwrap_or_default()
+        4 * self.cx.view().peers.get(&peer).and_then(|peer| peer.rtt).unwrap_or_default()
     }
 
     async fn rest_after_page(&self, peer: NodeId, began: Instant) {
@@ -193,8 +194,9 @@ impl SyncRun<'_> {
         for chunk in ranges.chunks(RANGES_PER_READ) {
             let theirs = self.send_question(peer, CompareQuery::Positions(chunk.to_vec())).await?;
             let theirs = expect_fingerprints(theirs, chunk.len()).map_err(SyncError::Peer)?;
-            let ours =
-                self.send_question(self.view.node, CompareQuery::Positions(chunk.to_vec())).await?;
+            let ours = self
+                .send_question(self.cx.view().node, CompareQuery::Positions(chunk.to_vec()))
+                .await?;
             let ours = expect_fingerprints(ours, chunk.len())?;
             let pairs = chunk.iter().zip(theirs.into_iter().zip(ours));
             let differ = pairs.filter(|(_, (theirs, ours))| differ(theirs, ours));
@@ -240,7 +242,7 @@ impl SyncRun<'_> {
     ) -> Result<Vec<HashedRange>, SyncError> {
         let mut from = range.0.clone();
         let question = CompareQuery::Cut { table, range, rows, pieces };
-        let cut = self.send_question(self.view.node, question).await?.into_pieces();
+        let cut = self.send_question(self.cx.view().node, question).await?.into_pieces();
         let cut = cut.ok_or_else(|| SyncError::Local(unexpected_response()))?;
         let piece = |(until, ours): (Option<RowKey>, Fingerprint)| {
             let next = until.clone().unwrap_or_default();
@@ -380,7 +382,8 @@ impl SyncRun<'_> {
         rows: Vec<(RowKey, RowHash)>,
     ) -> Result<Vec<RowKey>, SyncError> {
         let keys: Vec<RowKey> = rows.iter().map(|(key, _)| key.clone()).collect();
-        let same = self.send_question(self.view.node, CompareQuery::Same { table, rows }).await?;
+        let same =
+            self.send_question(self.cx.view().node, CompareQuery::Same { table, rows }).await?;
         let same = same.into_flags().ok_or_else(|| SyncError::Local(unexpected_response()))?;
         let pairs = keys.into_iter().zip(same);
         Ok(pairs.filter(|(_, same)| !same).map(|(key, _)| key).collect())
@@ -415,7 +418,7 @@ impl SyncRun<'_> {
             }
             if self.merge_rows(peer, ops, guard).await? {
                 pulled += count;
-                self.view.metrics.table(table).received.add(count);
+                self.cx.view().metrics.table(table).received.add(count);
                 let answered = keys.drain(..rows.len()).zip(&rows);
                 withheld.extend(answered.filter(|(_, row)| row.is_none()).map(|(key, _)| key));
             }
@@ -435,7 +438,7 @@ impl SyncRun<'_> {
         };
         let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
         for chunk in pages.chunks(HASHES_PER_READ) {
-            let own = quorum::get_local(self.cx, self.view, chunk.to_vec()).await?;
+            let own = quorum::get_local(self.cx, chunk.to_vec()).await?;
             let absent = chunk.iter().zip(own).filter(|(_, value)| value.is_none());
             let keys = absent.map(|((_, key), _)| key.clone().into()).collect();
             self.fetch_rows(peer, Table::Manifest, keys, 1).await?;
@@ -447,7 +450,7 @@ impl SyncRun<'_> {
     /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
     /// collected it, nothing rejects the old row.
     async fn collection_guard(&self) -> Result<Guard, PeerError> {
-        let count = get_value(self.cx, self.view, Table::Meta, COLLECTED_COUNT_KEY).await?;
+        let count = get_value(self.cx, Table::Meta, COLLECTED_COUNT_KEY).await?;
         Ok(meta_guard(COLLECTED_COUNT_KEY, count))
     }
 
@@ -462,12 +465,12 @@ impl SyncRun<'_> {
         if ops.is_empty() {
             return Ok(true);
         }
-        match commit_if(self.cx, self.view, ops.clone(), guard.clone()).await {
+        match commit_if(self.cx, ops.clone(), guard.clone()).await {
             Err(PeerError::Store(StoreError::Damaged { .. })) => {}
             done => return done,
         }
         for op in ops {
-            match commit_if(self.cx, self.view, vec![op], guard.clone()).await {
+            match commit_if(self.cx, vec![op], guard.clone()).await {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(PeerError::Store(error @ StoreError::Damaged { .. })) => {

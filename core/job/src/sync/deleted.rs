@@ -132,12 +132,12 @@ impl SyncRun<'_> {
         &self,
         partitions: impl Iterator<Item = (Position, Position)>,
     ) -> Result<bool, PeerError> {
-        let judge = Judge::load(self.cx, self.view).await?;
+        let judge = Judge::load(self.cx).await?;
         let mut all = true;
         let mut by_peer: BTreeMap<NodeId, Vec<PositionRange>> = BTreeMap::new();
         for (first, last) in partitions {
-            let ring = &self.view.ring;
-            let holds = ring.holds(self.view.node, first);
+            let ring = &self.cx.view().ring;
+            let holds = ring.holds(self.cx.view().node, first);
             let tables = if holds { &HOLDER_TABLES[..] } else { &SHARDED_TABLES[..] };
             let readers = ring.replicas(first).nodes;
             // All members have been asked about the tables of which each has a full copy.
@@ -185,7 +185,7 @@ impl SyncRun<'_> {
             let (table, position, _) = at;
             let (from, until) = key_range(table, position);
             let range = (from.into_vec(), until.map(RowKey::into_vec));
-            let mut pager = Pager::local(self.cx, self.view, table, range);
+            let mut pager = Pager::local(self.cx, table, range);
             while let Some(rows) = pager.next_page().await? {
                 suspects.extend(self.find_suspects(judge, peer, at, rows).await?);
                 if suspects.iter().map(SuspectRow::size).sum::<usize>() >= SUSPECT_BYTES_MAX {
@@ -208,8 +208,7 @@ impl SyncRun<'_> {
     ) -> Result<Vec<SuspectRow>, SyncError> {
         let suspect = |(key, value): (Vec<u8>, Vec<u8>)| {
             let written = find_live_write_time(range.0, &key, &value)?;
-            let is_suspect =
-                judge.has_foreign_rows || !judge::is_young(self.cx, self.view, written);
+            let is_suspect = judge.has_foreign_rows || !judge::is_young(self.cx, written);
             is_suspect.then_some(SuspectRow { range, key, value, written })
         };
         let old: Vec<SuspectRow> = rows.into_iter().filter_map(suspect).collect();
@@ -249,7 +248,7 @@ impl SyncRun<'_> {
             self.remove_rows(&deleted).await?;
             let doubtful: Vec<_> =
                 doubtful.iter().map(|row| (&row.key[..], &row.value[..])).collect();
-            held_rows::hold_back(self.cx, self.view, table, &doubtful).await?;
+            held_rows::hold_back(self.cx, table, &doubtful).await?;
             held += doubtful.len();
             for (node, keys) in earlier {
                 self.fetch_rows(node, table, keys, 1).await?;
@@ -277,9 +276,10 @@ impl SyncRun<'_> {
         let Some((table, position, _)) = rows.first().map(|row| row.range) else {
             return Ok(judged);
         };
-        let ring = &self.view.ring;
+        let ring = &self.cx.view().ring;
         let read = Testimony::ask_about(table, rows.iter().map(|row| row.key.clone()));
-        let holders = ring.holders(position).into_iter().filter(|node| *node != self.view.node);
+        let holders =
+            ring.holders(position).into_iter().filter(|node| *node != self.cx.view().node);
         let calls: Vec<_> = holders.map(|node| (node, self.cx.read(node, read.clone()))).collect();
         let mut answers = BTreeMap::new();
         for (node, call) in calls {
@@ -294,12 +294,12 @@ impl SyncRun<'_> {
             };
             answers.insert(node, Testimony::from_answer(answer));
         }
-        let holds = ring.holds(self.view.node, position);
-        let is_dangerous = self.view.config.consistency == Consistency::Dangerous;
+        let holds = ring.holds(self.cx.view().node, position);
+        let is_dangerous = self.cx.view().config.consistency == Consistency::Dangerous;
         let replicas = ring.replicas(position);
         let reports = answers.keys().filter(|node| replicas.nodes.contains(node)).count();
         let may_hold_back = matches!(table, Table::Object | Table::Upload)
-            && if replicas.nodes.contains(&self.view.node) {
+            && if replicas.nodes.contains(&self.cx.view().node) {
                 !is_dangerous && reports >= replicas.sync_quorum()
             } else {
                 reports > 0
@@ -317,7 +317,7 @@ impl SyncRun<'_> {
             if !is_unknown || !is_alone {
                 continue;
             }
-            if judge.judge_missing_row(self.view, position, row.written, &answers)
+            if judge.judge_missing_row(self.cx.view(), position, row.written, &answers)
                 == Verdict::Deleted
             {
                 judged.deleted.push(row);
@@ -350,21 +350,21 @@ impl SyncRun<'_> {
 
     async fn is_unlisted(&self, row: &SuspectRow) -> Result<bool, PeerError> {
         let cx = self.cx;
-        let view = self.view;
+        let view = self.cx.view();
         let reference = table::decode(Table::BlockRef, &row.value)?;
         let (BlockRefRow::Live { owner: Some(owner) }, Some((_, data))) =
             (reference, key::parse_block_ref(&row.key))
         else {
             return Ok(false);
         };
-        let list = Pager::local(cx, view, Table::BlockList, key::data_range(owner, data));
+        let list = Pager::local(cx, Table::BlockList, key::data_range(owner, data));
         if view.ring.holds(view.node, owner) && list.has_rows().await? {
             // This node lists the data, and the reference is removed with it.
             return Ok(false);
         }
         let mut holders = view.ring.possible_holders(owner);
         holders.retain(|node| *node != view.node);
-        let data = DataRef { cx, view, position: owner, id: data };
+        let data = DataRef { cx, position: owner, id: data };
         Ok(refs::read_remains(data, &holders).await? == DataRemains::Nothing)
     }
 
@@ -373,7 +373,7 @@ impl SyncRun<'_> {
         let now = self.cx.now().wall;
         let batch = |rows: &[&SuspectRow]| {
             let ops: Vec<Op> =
-                rows.iter().flat_map(|row| row.removal_ops(self.view, now)).collect();
+                rows.iter().flat_map(|row| row.removal_ops(self.cx.view(), now)).collect();
             let unchanged = rows.iter().map(|row| Guard::Unchanged {
                 table: row.range.0,
                 key: row.key.clone(),
@@ -384,9 +384,9 @@ impl SyncRun<'_> {
         if rows.is_empty() {
             return Ok(());
         }
-        if let Outcome::Refused { .. } = self.cx.commit(self.view.node, batch(rows)).await? {
+        if let Outcome::Refused { .. } = self.cx.commit(self.cx.view().node, batch(rows)).await? {
             for row in rows {
-                self.cx.commit(self.view.node, batch(&[row])).await?;
+                self.cx.commit(self.cx.view().node, batch(&[row])).await?;
             }
         }
         Ok(())

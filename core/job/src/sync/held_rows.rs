@@ -5,7 +5,7 @@
 //! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
 
 use mews_base::id::Position;
-use mews_cluster::{effect::PeerError, node::control::Command, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, node::control::Command, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Guard, HELD_COUNT_KEY, Op, Outcome, Read, Table,
@@ -35,8 +35,8 @@ const ROWS_PER_BATCH: usize = 64;
 struct HeldCount(Option<Vec<u8>>);
 
 impl HeldCount {
-    async fn read(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        get_value(cx, view, Table::Meta, HELD_COUNT_KEY).await.map(Self)
+    async fn read(cx: &Cx) -> Result<Self, PeerError> {
+        get_value(cx, Table::Meta, HELD_COUNT_KEY).await.map(Self)
     }
 
     /// A damaged number counts as one, so that the data stays.
@@ -45,19 +45,13 @@ impl HeldCount {
     }
 
     /// Commits a batch after which so many rows are held.
-    async fn commit(
-        self,
-        cx: Cx,
-        view: &View,
-        mut batch: Batch,
-        rows: u64,
-    ) -> Result<(), PeerError> {
+    async fn commit(self, cx: &Cx, mut batch: Batch, rows: u64) -> Result<(), PeerError> {
         batch.ops.push(match rows {
             0 => remove_op(Table::Meta, HELD_COUNT_KEY.to_vec()),
             rows => set_meta_op(HELD_COUNT_KEY, &rows),
         });
         batch.guards.push(meta_guard(HELD_COUNT_KEY, self.0));
-        match cx.commit(view.node, batch).await? {
+        match cx.commit(cx.view().node, batch).await? {
             Outcome::Applied(_) => Ok(()),
             // A client or the operator has changed one of them just now.
             Outcome::Refused { .. } => Err(PeerError::Busy),
@@ -67,19 +61,18 @@ impl HeldCount {
 
 /// Holds back the rows of a table at these keys, unless they have other values by now.
 pub(crate) async fn hold_back(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     table: Table,
     rows: &[(&[u8], &[u8])],
 ) -> Result<(), PeerError> {
     for rows in rows.chunks(ROWS_PER_BATCH) {
-        let count = HeldCount::read(cx, view).await?;
+        let count = HeldCount::read(cx).await?;
         let keys = rows.iter().map(|(row_key, _)| RowKey::from(row_key.to_vec())).collect();
         let question = CompareQuery::Rows { table, keys, bytes: usize::MAX };
-        let found = quorum::read_local(cx, view, Read::Compare(question)).await?;
+        let found = quorum::read_local(cx, Read::Compare(question)).await?;
         let found = found.into_compared().into_rows().unwrap_or_default();
         let keys = rows.iter().map(|(row_key, _)| (Table::Meta, key::held_row(table, row_key)));
-        let held = quorum::get_local(cx, view, keys.collect()).await?;
+        let held = quorum::get_local(cx, keys.collect()).await?;
         let mut batch = Batch::new(cx.now().wall, Vec::new());
         let mut total = count.rows();
         for (((row_key, value), row), held) in rows.iter().zip(found).zip(held) {
@@ -97,13 +90,13 @@ pub(crate) async fn hold_back(
             // A request to publish was about the rows that were held then.
             batch.ops.push(remove_op(Table::Meta, PUBLISH_KEY.to_vec()));
         }
-        count.commit(cx, view, batch, total).await?;
+        count.commit(cx, batch, total).await?;
     }
     Ok(())
 }
 
-pub async fn count_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    Ok(HeldCount::read(cx, view).await?.rows())
+pub async fn count_rows(cx: &Cx) -> Result<u64, PeerError> {
+    Ok(HeldCount::read(cx).await?.rows())
 }
 
 /// Rows that no read finds. They may name any data at their position.
@@ -116,21 +109,20 @@ pub(crate) enum HiddenRows {
 
 /// The hidden rows that any node may have at this position.
 pub(crate) async fn find_hidden_rows(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
 ) -> Result<Option<HiddenRows>, PeerError> {
-    let mut nodes = view.ring.possible_holders(position);
-    let others: Vec<_> = view.list_keepers().filter(|node| !nodes.contains(node)).collect();
+    let mut nodes = cx.view().ring.possible_holders(position);
+    let others: Vec<_> = cx.view().list_keepers().filter(|node| !nodes.contains(node)).collect();
     nodes.extend(others);
     let mut found = None;
     for node in nodes {
         let range = key::held_range(&key::position_range(position).0);
-        if Pager::holder(cx, view, node, Table::Meta, range).has_rows().await? {
+        if Pager::holder(cx, node, Table::Meta, range).has_rows().await? {
             return Ok(Some(HiddenRows::Held));
         }
         let salvaged = key::prefix_range(SALVAGED_KEY);
-        if Pager::holder(cx, view, node, Table::Meta, salvaged).has_rows().await? {
+        if Pager::holder(cx, node, Table::Meta, salvaged).has_rows().await? {
             found = Some(HiddenRows::Lost);
         }
     }
@@ -138,49 +130,44 @@ pub(crate) async fn find_hidden_rows(
 }
 
 /// Whether any node may have [`HiddenRows`] at this position.
-pub(crate) async fn has_rows_at(
-    cx: Cx,
-    view: &View,
-    position: Position,
-) -> Result<bool, PeerError> {
-    Ok(find_hidden_rows(cx, view, position).await?.is_some())
+pub(crate) async fn has_rows_at(cx: &Cx, position: Position) -> Result<bool, PeerError> {
+    Ok(find_hidden_rows(cx, position).await?.is_some())
 }
 
 /// The names of the objects and uploads on a page of held rows, and the key at which the next page begins.
 pub async fn list_names(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     from: &[u8],
 ) -> Result<(Vec<VersionName>, Option<Vec<u8>>), PeerError> {
     let (first, until) = key::held_range(&[]);
     let range = (first.max(from.to_vec()), until);
-    let page = Pager::local(cx, view, Table::Meta, range).first_page().await?;
+    let page = Pager::local(cx, Table::Meta, range).first_page().await?;
     let mut names = Vec::new();
     for (held_key, _) in &page.rows {
         if let (table @ (Table::Object | Table::Upload), row_key) = parse_key(held_key)? {
-            names.extend(name_version(cx, view, table, row_key).await?);
+            names.extend(name_version(cx, table, row_key).await?);
         }
     }
     Ok((names, page.next))
 }
 
 /// Lets [`Job::Offload`](crate::Job::Offload) publish the rows. Returns false if there are none.
-pub async fn request_publication(cx: Cx, view: &View) -> Result<bool, PeerError> {
-    let has_rows = count_rows(cx, view).await? > 0;
+pub async fn request_publication(cx: &Cx) -> Result<bool, PeerError> {
+    let has_rows = count_rows(cx).await? > 0;
     if has_rows {
-        save_meta(cx, view, PUBLISH_KEY, &()).await?;
+        save_meta(cx, PUBLISH_KEY, &()).await?;
     }
     Ok(has_rows)
 }
 
 /// If the operator has asked for it, puts a page of rows back into their tables, in one batch with `progress`. Other
 /// nodes fetch them from there, or get them in the next hand-over. Returns false if there was nothing to do.
-pub(crate) async fn publish_page(cx: Cx, view: &View, progress: Op) -> Result<bool, PeerError> {
-    if read_meta::<()>(cx, view, PUBLISH_KEY).await?.is_none() {
+pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerError> {
+    if read_meta::<()>(cx, PUBLISH_KEY).await?.is_none() {
         return Ok(false);
     }
-    let ops = vec![progress, origin::mark_foreign_op(cx, view)];
-    let (_, is_last) = release_page(cx, view, ops, Decision::Publish).await?;
+    let ops = vec![progress, origin::mark_foreign_op(cx)];
+    let (_, is_last) = release_page(cx, ops, Decision::Publish).await?;
     if is_last {
         cx.control(Command::AskPeersToSync).await.expect("the node refuses no report");
     }
@@ -188,11 +175,11 @@ pub(crate) async fn publish_page(cx: Cx, view: &View, progress: Op) -> Result<bo
 }
 
 /// Deletes the rows. The offload or the monthly repairs then drop their data. Returns their number.
-pub async fn discard_rows(cx: Cx, view: &View) -> Result<u64, PeerError> {
-    commit_local(cx, view, vec![remove_op(Table::Meta, PUBLISH_KEY.to_vec())]).await?;
+pub async fn discard_rows(cx: &Cx) -> Result<u64, PeerError> {
+    commit_local(cx, vec![remove_op(Table::Meta, PUBLISH_KEY.to_vec())]).await?;
     let mut discarded = 0;
     loop {
-        let (rows, is_last) = release_page(cx, view, Vec::new(), Decision::Discard).await?;
+        let (rows, is_last) = release_page(cx, Vec::new(), Decision::Discard).await?;
         discarded += rows;
         if is_last {
             return Ok(discarded);
@@ -209,8 +196,7 @@ enum Decision {
 
 /// What the decision changes in the table that a held row came from.
 async fn plan_release(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     decision: Decision,
     held_key: &[u8],
     held_value: &[u8],
@@ -224,35 +210,36 @@ async fn plan_release(
         return Ok(Some(Op::Merge { table, key, value, inline }));
     }
     // A holder's reference has spread, and is the repairs' business.
-    if table != Table::BlockRef || view.ring.holds(view.node, parse_position(table, row_key)?) {
+    if table != Table::BlockRef
+        || cx.view().ring.holds(cx.view().node, parse_position(table, row_key)?)
+    {
         return Ok(None);
     }
     // If another node has published its object meanwhile, the next hand-over sends it.
     let (reference, _): FullRow = table::decode(Table::Meta, held_value)?;
-    let is_needed = refs::is_listed(cx, view, row_key, &reference).await?;
+    let is_needed = refs::is_listed(cx, row_key, &reference).await?;
     Ok((!is_needed).then_some(Op::Forget { table, key }))
 }
 
 /// Carries out the decision for the first page of held rows, in one batch with `ops`. Returns their number, and whether
 /// they were the last.
 async fn release_page(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     mut ops: Vec<Op>,
     decision: Decision,
 ) -> Result<(u64, bool), PeerError> {
-    let count = HeldCount::read(cx, view).await?;
-    let pager = Pager::local(cx, view, Table::Meta, key::held_range(&[]));
+    let count = HeldCount::read(cx).await?;
+    let pager = Pager::local(cx, Table::Meta, key::held_range(&[]));
     let page = pager.limit(ROWS_PER_BATCH).first_page().await?;
     let released = page.rows.len() as u64;
     let is_last = page.next.is_none();
     for (held_key, value) in page.rows {
-        ops.extend(plan_release(cx, view, decision, &held_key, &value).await?);
+        ops.extend(plan_release(cx, decision, &held_key, &value).await?);
         ops.push(remove_op(Table::Meta, held_key));
     }
     ops.extend(is_last.then(|| remove_op(Table::Meta, PUBLISH_KEY.to_vec())));
     let left = if is_last { 0 } else { count.rows().saturating_sub(released).max(1) };
-    count.commit(cx, view, Batch::new(cx.now().wall, ops), left).await?;
+    count.commit(cx, Batch::new(cx.now().wall, ops), left).await?;
     Ok((released, is_last))
 }
 

@@ -66,12 +66,12 @@ pub(crate) struct Judge {
 }
 
 impl Judge {
-    pub async fn load(cx: Cx, view: &View) -> Result<Self, PeerError> {
-        let clean_version = offload::read_clean_version(cx, view).await?;
+    pub async fn load(cx: &Cx) -> Result<Self, PeerError> {
+        let clean_version = offload::read_clean_version(cx).await?;
         Ok(Self {
-            has_foreign_rows: origin::has_foreign_rows(cx, view).await?,
-            has_skipped_quorum: view.ring.forced_version() > clean_version,
-            compared: witness::read_compared_time(cx, view).await?,
+            has_foreign_rows: origin::has_foreign_rows(cx).await?,
+            has_skipped_quorum: cx.view().ring.forced_version() > clean_version,
+            compared: witness::read_compared_time(cx).await?,
         })
     }
 
@@ -100,8 +100,8 @@ impl Judge {
 }
 
 /// Whether no tombstone of a row that was written at this time can have been collected yet.
-pub(crate) fn is_young(cx: Cx, view: &View, written: Timestamp) -> bool {
-    let delay = view.config.tombstone_delay;
+pub(crate) fn is_young(cx: &Cx, written: Timestamp) -> bool {
+    let delay = cx.view().config.tombstone_delay;
     // An eighth less, because clocks differ.
-    written.after(delay - delay / 8) > view.median_time(cx.now())
+    written.after(delay - delay / 8) > cx.view().median_time(cx.now())
 }

@@ -54,7 +54,8 @@ const PARTITIONS_PER_READ: usize = 64;
 /// A run has no time limit, but the node stops it for a new layout. With a limit of some minutes, each run would begin
 /// again with the first partitions. It would never reach the last ones of a store where large buckets change all the
 /// time.
-pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     if view.ring.version() == 0 {
         return Ok(JobOutcome::Done);
     }
@@ -63,9 +64,9 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         log::info!("sync: waiting for the clocks of other nodes");
         return Ok(JobOutcome::Failed);
     }
-    origin::record_cluster(cx, view).await?;
-    let round = catch_up::Step::begin_sync(cx, view).await?;
-    let mut run = SyncRun::new(cx, view);
+    origin::record_cluster(cx).await?;
+    let round = catch_up::Step::begin_sync(cx).await?;
+    let mut run = SyncRun::new(cx);
     let copies = run.sync_full_copies().await?;
     let mut coverage = Coverage::Quorum;
     let held = |partition: &(Position, Position)| view.ring.holds(view.node, partition.0);
@@ -93,7 +94,7 @@ pub(super) async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         run.record_synced(coverage).await?;
     }
     if run.has_read_quorums {
-        round.end_sync(cx, view).await?;
+        round.end_sync(cx).await?;
     }
     let version = view.ring.version();
     Ok(if run.skipped_reachable {
@@ -117,14 +118,15 @@ fn describe_blocked_recovery(peer: NodeId) -> Problem {
 
 /// Fetches the keys, tokens and buckets that this node lacks from the nearest quorum. Then it has every acknowledged
 /// revocation. The other nodes, which may be slow, are left to the next sync.
-pub(super) async fn compare_access_rows(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
+pub(super) async fn compare_access_rows(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let view = cx.view();
     let replicas = view.ring.full_copy();
     let mut peers: Vec<NodeId> = replicas.nodes.to_vec();
     peers.retain(|node| *node != view.node && view.is_up(*node));
     peers.sort_by_key(|node| view.is_late(*node));
     let own = usize::from(replicas.nodes.contains(&view.node) && !view.recovering);
     let mut peers = peers.into_iter();
-    let mut run = SyncRun::new(cx, view);
+    let mut run = SyncRun::new(cx);
     let mut responders = Responders::default();
     while own + responders.complete.len() < replicas.sync_quorum() {
         let Some(peer) = peers.next() else {
@@ -168,8 +170,7 @@ struct Responders {
 }
 
 struct SyncRun<'a> {
-    cx: Cx,
-    view: &'a View,
+    cx: &'a Cx,
     began: Timestamp,
     /// Peers that have all rows that they should have, and since when they have lost nothing.
     complete_peers: BTreeMap<NodeId, Option<Witness>>,
@@ -191,10 +192,9 @@ struct SyncRun<'a> {
 }
 
 impl<'a> SyncRun<'a> {
-    fn new(cx: Cx, view: &'a View) -> Self {
+    fn new(cx: &'a Cx) -> Self {
         Self {
             cx,
-            view,
             began: cx.now().wall,
             complete_peers: BTreeMap::new(),
             incomplete_peers: BTreeSet::new(),
@@ -210,15 +210,15 @@ impl<'a> SyncRun<'a> {
 
     /// Compares the tables of which every node has a full copy.
     async fn sync_full_copies(&mut self) -> Result<Coverage, PeerError> {
-        let ring = &self.view.ring;
+        let ring = &self.cx.view().ring;
         let ranges = list_full_copy_ranges();
         let mut responders = Responders::default();
         for peer in ring.members() {
-            if *peer != self.view.node {
+            if *peer != self.cx.view().node {
                 self.pull_from_peer(*peer, &ranges, &mut responders).await?;
             }
         }
-        Ok(assess_coverage(self.view, &ring.full_copy_write_sets(), &responders))
+        Ok(assess_coverage(self.cx.view(), &ring.full_copy_write_sets(), &responders))
     }
 
     /// Compares partitions with all their other holders. The partition with the fewest answers determines the result.
@@ -228,13 +228,13 @@ impl<'a> SyncRun<'a> {
     ) -> Result<Coverage, PeerError> {
         let mut began = self.cx.now().mono;
         let pulled = self.pulled;
-        let ring = &self.view.ring;
+        let ring = &self.cx.view().ring;
         let mut peers: BTreeSet<NodeId> =
             chunk.iter().flat_map(|(first, _)| ring.holders(*first)).collect();
-        peers.remove(&self.view.node);
+        peers.remove(&self.cx.view().node);
         // The first one sends most of the rows.
         let mut peers = Vec::from_iter(peers);
-        peers.sort_by_key(|peer| self.view.slow_rates(*peer).guess_incoming().map(Reverse));
+        peers.sort_by_key(|peer| self.cx.view().slow_rates(*peer).guess_incoming().map(Reverse));
         let mut responders = Responders::default();
         for peer in peers {
             let shared = chunk.iter().filter(|(first, _)| ring.holds(peer, *first));
@@ -245,7 +245,7 @@ impl<'a> SyncRun<'a> {
             self.pull_from_peer(peer, &ranges, &mut responders).await?;
             began = began.after(self.discount_round_trips(peer));
         }
-        let complete = self.view.complete_version >= ring.version();
+        let complete = self.cx.view().complete_version >= ring.version();
         let work = if complete { WorkKind::Backlog } else { WorkKind::Recovery };
         // Each page of rows has had its own rest.
         if self.pulled == pulled {
@@ -253,14 +253,14 @@ impl<'a> SyncRun<'a> {
         }
         let has_all = |node: &&NodeId| {
             responders.complete.contains(node)
-                || (**node == self.view.node && !self.view.recovering)
+                || (**node == self.cx.view().node && !self.cx.view().recovering)
         };
         let mut sets = chunk.iter().flat_map(|(first, _)| ring.write_sets(*first));
         self.has_read_quorums &=
             sets.all(|set| set.nodes.iter().filter(has_all).count() >= set.sync_quorum());
-        let each = chunk
-            .iter()
-            .map(|(first, _)| assess_coverage(self.view, &ring.write_sets(*first), &responders));
+        let each = chunk.iter().map(|(first, _)| {
+            assess_coverage(self.cx.view(), &ring.write_sets(*first), &responders)
+        });
         Ok(each.min().unwrap_or(Coverage::Quorum))
     }
 
@@ -276,7 +276,7 @@ impl<'a> SyncRun<'a> {
         }
         // Ask this before fetching rows: a peer that is complete later may have lacked some of the requested rows.
         let pulled = match self.is_peer_complete(peer).await {
-            Ok(false) if !self.view.recovering => return Ok(()),
+            Ok(false) if !self.cx.view().recovering => return Ok(()),
             Ok(whole) => Box::pin(self.pull_ranges(peer, ranges)).await.map(|()| whole),
             Err(error) => Err(SyncError::Peer(error)),
         };
@@ -323,7 +323,7 @@ impl<'a> SyncRun<'a> {
         question: CompareQuery,
     ) -> Result<CompareResult, SyncError> {
         let answer = self.cx.read(at, Read::Compare(question)).await;
-        let fault = if at == self.view.node { SyncError::Local } else { SyncError::Peer };
+        let fault = if at == self.cx.view().node { SyncError::Local } else { SyncError::Peer };
         answer.map(mews_store::Answer::into_compared).map_err(fault)
     }
 }

@@ -5,7 +5,7 @@
 //! and no [judge](super::judge) takes their absence for a deletion.
 
 use mews_base::time::Timestamp;
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
     Op,
     table::{
@@ -17,13 +17,14 @@ use mews_store::{
 use crate::{commit_if, commit_local, meta_guard, read_meta, rebalance::offload, set_meta_op};
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
-async fn read_origin(cx: Cx, view: &View) -> Result<Option<OriginRow>, PeerError> {
-    Ok(read_meta(cx, view, ORIGIN_KEY).await?.map(Option::unwrap_or_default))
+async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
+    Ok(read_meta(cx, ORIGIN_KEY).await?.map(Option::unwrap_or_default))
 }
 
 /// Makes the database a part of this node's cluster, and records whether it brings rows from elsewhere.
-pub(super) async fn record_cluster(cx: Cx, view: &View) -> Result<(), PeerError> {
-    let is_foreign = match read_origin(cx, view).await? {
+pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
+    let view = cx.view();
+    let is_foreign = match read_origin(cx).await? {
         Some(stored) if stored.cluster == view.cluster => return Ok(()),
         None => false,
         // A database of an earlier release that has stayed in its place belongs to the layout beside it.
@@ -36,33 +37,32 @@ pub(super) async fn record_cluster(cx: Cx, view: &View) -> Result<(), PeerError>
              the other nodes lack are held back"
         );
         // Its progress counts the layouts of that cluster.
-        vec![mark_foreign_op(cx, view), offload::forget_progress_op()]
+        vec![mark_foreign_op(cx), offload::forget_progress_op()]
     } else {
         vec![set_meta_op(ORIGIN_KEY, &OriginRow { cluster: view.cluster, foreign_since: None })]
     };
-    commit_local(cx, view, ops).await
+    commit_local(cx, ops).await
 }
 
 /// Records that the database has rows from now on that no write quorum has.
-pub(super) fn mark_foreign_op(cx: Cx, view: &View) -> Op {
-    let foreign_since = Some(view.median_time(cx.now()));
-    set_meta_op(ORIGIN_KEY, &OriginRow { cluster: view.cluster, foreign_since })
+pub(super) fn mark_foreign_op(cx: &Cx) -> Op {
+    let foreign_since = Some(cx.view().median_time(cx.now()));
+    set_meta_op(ORIGIN_KEY, &OriginRow { cluster: cx.view().cluster, foreign_since })
 }
 
-pub(super) async fn has_foreign_rows(cx: Cx, view: &View) -> Result<bool, PeerError> {
-    let native = OriginRow { cluster: view.cluster, foreign_since: None };
-    Ok(read_origin(cx, view).await?.is_some_and(|stored| stored != native))
+pub(super) async fn has_foreign_rows(cx: &Cx) -> Result<bool, PeerError> {
+    let native = OriginRow { cluster: cx.view().cluster, foreign_since: None };
+    Ok(read_origin(cx).await?.is_some_and(|stored| stored != native))
 }
 
 /// Ends the time of foreign rows, if `are_fetched` says that the other nodes have fetched all rows since it began.
 pub(super) async fn end_foreign_time(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     are_fetched: impl FnOnce(Timestamp) -> bool,
 ) -> Result<(), PeerError> {
-    let Some(stored) = read_origin(cx, view).await? else { return Ok(()) };
+    let Some(stored) = read_origin(cx).await? else { return Ok(()) };
     let Some(since) = stored.foreign_since else { return Ok(()) };
-    let now = view.median_time(cx.now());
+    let now = cx.view().median_time(cx.now());
     let foreign_since = if are_fetched(since) {
         None
     } else if since > now {
@@ -73,5 +73,5 @@ pub(super) async fn end_foreign_time(
     };
     let ops = vec![set_meta_op(ORIGIN_KEY, &OriginRow { foreign_since, ..stored })];
     // If rows were published meanwhile, a later sync looks again.
-    commit_if(cx, view, ops, meta_guard(ORIGIN_KEY, Some(table::encode(&stored)))).await.map(drop)
+    commit_if(cx, ops, meta_guard(ORIGIN_KEY, Some(table::encode(&stored)))).await.map(drop)
 }

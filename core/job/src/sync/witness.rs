@@ -1,7 +1,7 @@
 //! Records since when the database of a node has lost nothing. Only then does a missing row prove a deletion.
 
 use mews_base::time::Timestamp;
-use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, quorum, task::Cx};
 use mews_domain::loss::{WITNESS_KEY, Witness};
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
@@ -9,8 +9,8 @@ use super::{Coverage, SyncRun, held_rows, origin};
 use crate::{commit_local, merge_op, read_meta, rebalance::offload, watch};
 
 /// See [`Witness::compared`].
-pub(super) async fn read_compared_time(cx: Cx, view: &View) -> Result<Timestamp, PeerError> {
-    let witness = read_meta::<Witness>(cx, view, WITNESS_KEY).await?.flatten();
+pub(super) async fn read_compared_time(cx: &Cx) -> Result<Timestamp, PeerError> {
+    let witness = read_meta::<Witness>(cx, WITNESS_KEY).await?.flatten();
     Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
 
@@ -25,21 +25,21 @@ impl SyncRun<'_> {
     /// when.
     pub(super) async fn record_synced(&self, coverage: Coverage) -> Result<(), PeerError> {
         let keys = [SYNCED_LAYOUT_KEY, WITNESS_KEY].map(|key| (Table::Meta, key.to_vec()));
-        let stored = quorum::get_local(self.cx, self.view, keys.to_vec()).await?;
+        let stored = quorum::get_local(self.cx, keys.to_vec()).await?;
         let witness = Witness::decode(stored.get(1).and_then(Option::as_ref));
         let before = witness.unwrap_or_default();
         let mut compared = before.compared;
         if self.is_settled().await? {
             let are_fetched =
                 |since: Timestamp| self.have_others_fetched(since.max(before.complete_since));
-            origin::end_foreign_time(self.cx, self.view, are_fetched).await?;
+            origin::end_foreign_time(self.cx, are_fetched).await?;
             if self.have_others_fetched(before.complete_since) {
                 compared = self.list_witnesses().map(|other| other.since).fold(compared, Ord::max);
             }
         }
         let witness = Witness {
             since: self.lossless_since(coverage, witness),
-            forced: self.view.ring.forced_version(),
+            forced: self.cx.view().ring.forced_version(),
             compared,
             complete_since: if self.is_complete() { before.complete_since } else { self.now() },
             last_full_sync: if self.has_pulled_from_all() {
@@ -48,37 +48,38 @@ impl SyncRun<'_> {
                 before.last_full_sync
             },
         };
-        let rows = [self.view.ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
+        let rows = [self.cx.view().ring.version().to_be_bytes().to_vec(), table::encode(&witness)];
         let rows = keys.into_iter().zip(rows).zip(stored);
         let changed = rows.filter(|((_, value), stored)| Some(value) != stored.as_ref());
         let ops = changed.map(|(((table, key), value), _)| merge_op(table, key, value));
         // The promises that were lost with the rows do not come back. After a mere restart, the node is complete. A new
         // member has lost nothing, but cannot be told apart.
-        let lost = self.view.recovering && self.view.complete_version == 0;
+        let lost = self.cx.view().recovering && self.cx.view().complete_version == 0;
         // Without other members, all writers have ended with the last process.
-        let has_writers = self.view.ring.members().len() > 1;
+        let has_writers = self.cx.view().ring.members().len() > 1;
         let suspension = (lost && has_writers).then(|| claim::suspend_claims(self.cx.now().wall));
         let loss = (lost && coverage < Coverage::Quorum)
             .then(|| watch::record_loss(self.now(), LOSS_CAUSE));
         let ops: Vec<Op> = ops.chain(suspension).chain(loss).collect();
-        commit_local(self.cx, self.view, ops).await
+        commit_local(self.cx, ops).await
     }
 
     /// See [`View::median_time`].
     pub(super) fn now(&self) -> Timestamp {
-        self.view.median_time(self.cx.now())
+        self.cx.view().median_time(self.cx.now())
     }
 
     /// Whether this node had all rows of the newest layout before this run.
     fn is_complete(&self) -> bool {
-        !self.view.recovering && self.view.complete_version >= self.view.ring.version()
+        !self.cx.view().recovering
+            && self.cx.view().complete_version >= self.cx.view().ring.version()
     }
 
     /// Whether this run has fetched the rows of all other storage nodes, and none of these has lacked any.
     fn has_pulled_from_all(&self) -> bool {
-        let sets = self.view.ring.full_copy_write_sets();
+        let sets = self.cx.view().ring.full_copy_write_sets();
         let mut others =
-            sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.view.node);
+            sets.iter().flat_map(|set| set.nodes).filter(|node| **node != self.cx.view().node);
         others.all(|node| {
             self.complete_peers.contains_key(node)
                 && !self.incomplete_peers.contains(node)
@@ -90,8 +91,8 @@ impl SyncRun<'_> {
     async fn is_settled(&self) -> Result<bool, PeerError> {
         Ok(self.is_complete()
             && self.has_pulled_from_all()
-            && offload::read_clean_version(self.cx, self.view).await? >= self.view.ring.version()
-            && held_rows::count_rows(self.cx, self.view).await? == 0)
+            && offload::read_clean_version(self.cx).await? >= self.cx.view().ring.version()
+            && held_rows::count_rows(self.cx).await? == 0)
     }
 
     /// The records of the other members. A time in the future is from a wrong clock, and would cover future losses.
@@ -103,7 +104,7 @@ impl SyncRun<'_> {
     /// Whether the other members have fetched all rows of this node after this time, and have lost nothing since.
     fn have_others_fetched(&self, since: Timestamp) -> bool {
         // For clocks that differ.
-        let slack = self.view.config.tombstone_delay / 8;
+        let slack = self.cx.view().config.tombstone_delay / 8;
         self.list_witnesses().all(|other| {
             let whole = since.after(slack).max(other.since);
             (whole..=self.now().after(slack)).contains(&other.last_full_sync)
@@ -112,8 +113,8 @@ impl SyncRun<'_> {
 
     /// Since when this node has lost nothing, as of the end of a run.
     fn lossless_since(&self, coverage: Coverage, stored: Option<Witness>) -> Timestamp {
-        let view = self.view;
-        let ring = &self.view.ring;
+        let view = self.cx.view();
+        let ring = &self.cx.view().ring;
         let now = self.now();
         let is_new = !view.recovering && view.complete_version == 0;
         if is_new && ring.version() == 1 {

@@ -16,7 +16,7 @@ use crate::{
 fn verify_all_rows(cluster: &mut Cluster) {
     let pass = list_verified_tables().count();
     for effects in 1.. {
-        let repairs = cluster.run_flow(0, |cx, view| async move { list_running(cx, &view).await });
+        let repairs = cluster.run_flow(0, |cx| async move { list_running(&cx).await });
         let tables = repairs.unwrap().into_iter().find(|(repair, _)| *repair == Repair::Tables);
         if tables.is_some_and(|(_, row)| usize::from(row.pass) == pass) {
             return;
@@ -27,8 +27,7 @@ fn verify_all_rows(cluster: &mut Cluster) {
 }
 
 fn read_damage_count(cluster: &mut Cluster) -> Option<u64> {
-    let count =
-        |cx, view: Arc<View>| async move { crate::repair::read_damage_count(cx, &view).await };
+    let count = |cx| async move { crate::repair::read_damage_count(&cx).await };
     cluster.run_flow(0, count).unwrap()
 }
 
@@ -119,10 +118,9 @@ fn a_read_repairs_the_damaged_row_that_it_meets() {
         damage_table(&mut cluster.hosts[0], damaged);
         for name in [&b"small"[..], b"key"] {
             let key = key::object(bucket, 0, name);
-            let found = cluster.run_flow(0, move |cx, view| async move {
+            let found = cluster.run_flow(0, move |cx| async move {
                 let position = Position::of_shard(bucket, 0);
-                mews_cluster::quorum::read(cx, &view, position, Read::Object { key, payload: true })
-                    .await
+                mews_cluster::quorum::read(&cx, position, Read::Object { key, payload: true }).await
             });
             let Ok(mews_store::Answer::Object(Some(found))) = found else { panic!("{found:?}") };
             assert_eq!(found.inline.is_some(), name == b"small");
@@ -152,17 +150,16 @@ fn without_replicas_a_damaged_object_is_an_error_until_it_is_written_again() {
 fn damaged_rows_are_reported_from_first_read_until_rewritten() {
     let (mut cluster, bucket) = cluster_with_rows(1);
     let count = |cluster: &mut Cluster| {
-        let resync =
-            cluster.run_flow(0, |cx, view| async move { read_resync_progress(cx, &view).await });
+        let resync = cluster.run_flow(0, |cx| async move { read_resync_progress(&cx).await });
         resync.unwrap().damaged_rows
     };
     damage_table(&mut cluster.hosts[0], Table::Object);
     finish_repairs(&mut cluster, 0);
     assert_eq!(count(&mut cluster), 0, "nobody has met one");
     let key = key::object(bucket, 0, b"small");
-    let found = cluster.run_flow(0, move |cx, view| async move {
+    let found = cluster.run_flow(0, move |cx| async move {
         let position = Position::of_shard(bucket, 0);
-        mews_cluster::quorum::read(cx, &view, position, Read::Object { key, payload: true }).await
+        mews_cluster::quorum::read(&cx, position, Read::Object { key, payload: true }).await
     });
     assert!(found.is_err());
     verify_all_rows(&mut cluster);
@@ -172,7 +169,7 @@ fn damaged_rows_are_reported_from_first_read_until_rewritten() {
     // A damaged row may refer to data that looks orphaned.
     run_repair(&mut cluster, 0, Repair::Versions);
     let waits = |cluster: &mut Cluster| {
-        let repairs = cluster.run_flow(0, |cx, view| async move { list_running(cx, &view).await });
+        let repairs = cluster.run_flow(0, |cx| async move { list_running(&cx).await });
         repairs.unwrap().iter().any(|(repair, _)| *repair == Repair::Versions)
     };
     assert!(waits(&mut cluster));
@@ -189,12 +186,12 @@ fn damaged_rows_are_reported_from_first_read_until_rewritten() {
 fn damage_that_a_read_meets_behind_the_repair_is_not_forgotten() {
     let (mut cluster, bucket) = cluster_with_rows(1);
     cluster.hosts[0].store.put(Table::Meta, DAMAGED_COUNT_KEY, &table::encode(&0_u64)).unwrap();
-    cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await }).unwrap();
+    cluster.run_flow(0, |cx| async move { launch(&cx, Repair::Tables).await }).unwrap();
     verify_all_rows(&mut cluster);
     damage_table(&mut cluster.hosts[0], Table::Inline);
     let read = Read::Object { key: key::object(bucket, 0, b"small"), payload: true };
-    let found = cluster.run_flow(0, move |cx, view| async move {
-        mews_cluster::quorum::read(cx, &view, Position::of_shard(bucket, 0), read).await
+    let found = cluster.run_flow(0, move |cx| async move {
+        mews_cluster::quorum::read(&cx, Position::of_shard(bucket, 0), read).await
     });
     assert!(found.is_err());
     finish_repairs(&mut cluster, 0);
@@ -221,7 +218,7 @@ fn damaged_row_is_replaced_once_the_replicas_are_back() {
     let (mut cluster, _) = cluster_with_rows(3);
     damage_table(&mut cluster.hosts[0], Table::BlockList);
     cluster.down.insert(2);
-    cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await }).unwrap();
+    cluster.run_flow(0, |cx| async move { launch(&cx, Repair::Tables).await }).unwrap();
     assert_eq!(cluster.run(0, Job::Repair), JobOutcome::Failed);
     cluster.down.clear();
     // The second run proves that no damage is left.

@@ -25,15 +25,14 @@ fn read_fetch_error(
     index: usize,
     block: Hash,
 ) -> Option<(u32, Timestamp, String)> {
-    let info = cluster
-        .run_flow(index, move |cx, view| async move { inspect::read_info(cx, &view, block).await });
+    let info =
+        cluster.run_flow(index, move |cx| async move { inspect::read_info(&cx, block).await });
     info.unwrap().error.map(|row| (row.errors, row.next_attempt, row.reason))
 }
 
 fn queue_block_repair(cluster: &mut Cluster, index: usize, block: Hash) {
-    let retried = cluster.run_flow(index, move |cx, view| async move {
-        inspect::queue_retry(cx, &view, &[block]).await
-    });
+    let retried =
+        cluster.run_flow(index, move |cx| async move { inspect::queue_retry(&cx, &[block]).await });
     retried.unwrap();
 }
 
@@ -216,8 +215,8 @@ fn offloaded_block_leaves_no_fetch_error() {
 fn unreferenced_block_is_not_queued_for_repair() {
     let mut cluster = cluster_with_blocks(&[]);
     let unknown = test_block(7).hash();
-    cluster.run_flow(1, move |cx, view| async move {
-        mews_cluster::quorum::queue_block_repair(cx, &view, unknown).await
+    cluster.run_flow(1, move |cx| async move {
+        mews_cluster::quorum::queue_block_repair(&cx, unknown).await
     });
     assert_eq!(cluster.hosts[1].count(Table::Fetch), 0);
 }
@@ -229,8 +228,8 @@ fn read_of_the_only_copy_records_its_loss() {
     host.put_data(POSITION, test_id(1), std::slice::from_ref(&block));
     assert_eq!(host.run(Job::Fetch), JobOutcome::Done);
     host.damage_block(block.hash());
-    let loaded = host.run_flow(move |cx, view| async move {
-        mews_cluster::quorum::load_block(cx, &view, block.hash(), block.len()).await
+    let loaded = host.run_flow(move |cx| async move {
+        mews_cluster::quorum::load_block(&cx, block.hash(), block.len()).await
     });
     assert_eq!(loaded, Err(mews_cluster::effect::PeerError::Corrupt));
     assert_eq!(host.run(Job::Fetch), JobOutcome::Done);
@@ -241,11 +240,11 @@ fn read_of_the_only_copy_records_its_loss() {
 fn cut_off_node_does_not_call_a_block_lost() {
     let mut cluster = cluster_with_blocks(&[]);
     let block = test_block(1);
-    let loaded = cluster.run_flow(0, move |cx, view| async move {
-        let mut view = mews_cluster::view::View::clone(&view);
+    let loaded = cluster.run_flow(0, move |cx| async move {
+        let mut view = mews_cluster::view::View::clone(cx.view());
         view.access_rows = mews_cluster::view::AccessRows::CutOff;
         view.peers.values_mut().for_each(|peer| peer.up = false);
-        mews_cluster::quorum::load_block(cx, &view, block.hash(), block.len()).await
+        mews_cluster::quorum::load_block(&cx.with_view(view), block.hash(), block.len()).await
     });
     assert_eq!(loaded, Err(mews_cluster::effect::PeerError::Unreachable));
 }
@@ -310,8 +309,7 @@ fn a_disk_error_is_no_proof_of_loss() {
     let mut host = bare_host(1);
     let error = PeerError::Disk("not mounted".to_owned());
     host.faults.load = Some((0, error.clone()));
-    let found = host
-        .run_flow(|cx, view| async move { find_survival(cx, &view, test_block(1).hash()).await });
+    let found = host.run_flow(|cx| async move { find_survival(&cx, test_block(1).hash()).await });
     assert_eq!(found, Some(Survival::Unknown(node_id(0), error)));
 }
 

@@ -264,8 +264,7 @@ fn publishing_held_rows_hands_them_over_with_their_blocks() {
 #[test]
 fn discarding_held_rows_lets_a_removed_node_drain() {
     let (mut cluster, block) = return_with_an_object_in_doubt();
-    let discarded =
-        cluster.run_flow(0, |cx, view| async move { held_rows::discard_rows(cx, &view).await });
+    let discarded = cluster.run_flow(0, |cx| async move { held_rows::discard_rows(&cx).await });
     assert_eq!(discarded, Ok(2));
     cluster.run_jobs_for_hours(3);
     let progress = cluster.run_to_end(0, Job::Offload).offloaded;
@@ -288,9 +287,7 @@ fn an_old_reference_of_a_listed_object_is_handed_over() {
     cluster.elapse(DAY);
     cluster.apply_forced_layout();
     let has_unjudged = |cluster: &mut Cluster| {
-        cluster.run_flow(0, |cx, view| async move {
-            rebalance::offload::has_unjudged_rows(cx, &view).await
-        })
+        cluster.run_flow(0, |cx| async move { rebalance::offload::has_unjudged_rows(&cx).await })
     };
     assert_eq!(has_unjudged(&mut cluster), Ok(true));
     cluster.run_jobs_for_hours(3);
@@ -466,8 +463,8 @@ fn a_damaged_row_that_no_other_node_has_is_reported_and_removed() {
     cluster.run_jobs_for_hours(2);
     let lost = |cluster: &mut Cluster| {
         while cluster.run(0, Job::Repair) == JobOutcome::Paused {}
-        let resync = cluster.run_flow(0, |cx, view| async move {
-            crate::block::inspect::read_resync_progress(cx, &view).await
+        let resync = cluster.run_flow(0, |cx| async move {
+            crate::block::inspect::read_resync_progress(&cx).await
         });
         resync.unwrap().damaged_rows
     };
@@ -476,8 +473,7 @@ fn a_damaged_row_that_no_other_node_has_is_reported_and_removed() {
         assert_eq!(cluster.hosts[0].count(table), 0, "{table:?}");
     }
     // The operator has uploaded the object again.
-    let launched =
-        cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Tables).await });
+    let launched = cluster.run_flow(0, |cx| async move { launch(&cx, Repair::Tables).await });
     assert_eq!(launched, Ok(true));
     assert_eq!(lost(&mut cluster), 0);
 }

@@ -155,8 +155,7 @@ impl TwoSites for Cluster {
 
     fn ask_site(&mut self, request: KeepRequest) {
         for at in SITE {
-            let submit =
-                move |cx, view: Arc<View>| async move { submit_request(cx, &view, request).await };
+            let submit = move |cx| async move { submit_request(&cx, request).await };
             self.run_flow(at, submit).unwrap();
         }
         self.work_for(&SITE, 1);
@@ -192,9 +191,7 @@ fn overwritten_objects_get_their_old_contents_back_after_the_loss_of_the_primary
     cluster.restart();
     cluster.elapse(3 * PAST_ALL_DELAYS);
     for (at, repair) in SITE.into_iter().flat_map(|at| Repair::ALL.map(|it| (at, it))) {
-        cluster
-            .run_flow(at, move |cx, view| async move { launch(cx, &view, repair).await })
-            .unwrap();
+        cluster.run_flow(at, move |cx| async move { launch(&cx, repair).await }).unwrap();
         cluster.run(at, Job::Repair);
         cluster.run(at, Job::Orphans);
     }
@@ -475,8 +472,8 @@ fn kept_objects_are_listed_and_named_in_the_plan_of_a_recovery() {
     cluster.delete_at_primary("b");
     let mut listed = Vec::new();
     for at in SITE {
-        let page = cluster.run_flow(at, |cx, view| async move {
-            json!(mews_admin::kept::list_objects(cx, &view, None).await.unwrap())
+        let page = cluster.run_flow(at, |cx| async move {
+            json!(mews_admin::kept::list_objects(&cx, None).await.unwrap())
         });
         let describe =
             |it: &Value| json!([it["bucket"], it["key"], it["bytes"], it["isDeleted"]]).to_string();
@@ -484,8 +481,8 @@ fn kept_objects_are_listed_and_named_in_the_plan_of_a_recovery() {
     }
     listed.sort();
     assert_eq!(listed, [r#"["bucket","a",15000,false]"#, r#"["bucket","b",5000,true]"#]);
-    let plan = cluster.run_flow(SITE[0], |cx, view| async move {
-        mews_admin::kept::describe_kept(cx, &view, &PRIMARY.map(node_id), |node| node.to_string())
+    let plan = cluster.run_flow(SITE[0], |cx| async move {
+        mews_admin::kept::describe_kept(&cx, &PRIMARY.map(node_id), |node| node.to_string())
             .await
             .join("\n")
     });

@@ -86,9 +86,7 @@ fn read_objects(cluster: &mut Cluster) -> Vec<[String; 4]> {
 fn list_objects_with_old_key(cluster: &mut Cluster) -> Vec<String> {
     let list = |at| {
         cluster
-            .run_flow(at, |cx, view| async move {
-                list_old(cx, &view, (Table::Object, Vec::new())).await
-            })
+            .run_flow(at, |cx| async move { list_old(&cx, (Table::Object, Vec::new())).await })
             .unwrap()
             .0
     };
@@ -179,8 +177,7 @@ fn version_deleted_during_reencryption_stays_deleted() {
         add_encryption_and_metadata(Req::put("/bucket/k", make_body(40_000))),
     );
     set_keys(&mut cluster, &[NEW_KEY, OLD_KEY]);
-    let launched =
-        cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Encryption).await });
+    let launched = cluster.run_flow(0, |cx| async move { launch(&cx, Repair::Encryption).await });
     assert_eq!(launched, Ok(true));
     let files = cluster.hosts[0].blocks().len();
     let host = &mut cluster.hosts[0];
@@ -205,9 +202,7 @@ fn reencryption_reports_and_keeps_objects_with_missing_key() {
     set_keys(&mut cluster, &[NEW_KEY]);
     repair_everywhere(&mut cluster, Repair::Encryption);
     let list = |at| {
-        cluster
-            .run_flow(at, |cx, view| async move { crate::repair::list_failures(cx, &view).await })
-            .unwrap()
+        cluster.run_flow(at, |cx| async move { crate::repair::list_failures(&cx).await }).unwrap()
     };
     let names: Vec<String> = (0..3).flat_map(list).flat_map(|(_, left)| left.names).collect();
     assert!(names.len() == 4 && names.contains(&"\"bucket/parts\"".to_owned()), "{names:?}");

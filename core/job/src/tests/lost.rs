@@ -12,8 +12,7 @@ use crate::block::lost::{self, Loss, LostPage};
 fn list_lost(cluster: &mut Cluster, at: usize) -> (Vec<(String, Loss)>, LostPage) {
     let mut all = LostPage { next: Some(Vec::new()), ..LostPage::default() };
     while let Some(from) = all.next.take() {
-        let page =
-            cluster.run_flow(at, |cx, view| async move { lost::list_lost(cx, &view, from).await });
+        let page = cluster.run_flow(at, |cx| async move { lost::list_lost(&cx, from).await });
         let page = page.expect("a page");
         all.objects.extend(page.objects);
         all.checked += page.checked;

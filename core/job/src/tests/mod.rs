@@ -180,15 +180,12 @@ impl ClusterJobs for Cluster {
     }
 
     fn count_held(&mut self, at: usize) -> u64 {
-        self.run_flow(at, |cx, view| async move { held_rows::count_rows(cx, &view).await }).unwrap()
+        self.run_flow(at, |cx| async move { held_rows::count_rows(&cx).await }).unwrap()
     }
 
     fn publish_held(&mut self, at: usize) {
         let requested =
-            self.run_flow(
-                at,
-                |cx, view| async move { held_rows::request_publication(cx, &view).await },
-            );
+            self.run_flow(at, |cx| async move { held_rows::request_publication(&cx).await });
         assert_eq!(requested, Ok(true));
         assert_ne!(self.run(at, Job::Offload), JobOutcome::Paused);
         assert_eq!(self.count_held(at), 0);

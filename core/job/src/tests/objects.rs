@@ -68,8 +68,7 @@ fn unreadable_version_is_reported_until_deleted() {
 fn the_operator_can_accept_the_loss_of_a_version() {
     let mut cluster = Cluster::replicated(3);
     store_unreadable_version(&mut cluster);
-    let confirm =
-        |at| cluster.run_flow(at, |cx, view| async move { watch::confirm_loss(cx, &view).await });
+    let confirm = |at| cluster.run_flow(at, |cx| async move { watch::confirm_loss(&cx).await });
     assert_eq!((0..3).map(confirm).filter(|was_known| *was_known == Ok(true)).count(), 1);
     assert_eq!(list_unreadable(&mut cluster), [""; 0]);
 }

@@ -123,8 +123,7 @@ fn a_bucket_with_held_objects_is_not_empty() {
     cluster.sync_all();
     cluster.hosts[0].view_mut().peers.get_mut(&node_id(2)).unwrap().holds_rows_back = true;
     for at in [0, 2] {
-        let outcome =
-            cluster.run_flow(at, |cx, view| async move { delete_bucket(cx, &view, BUCKET).await });
+        let outcome = cluster.run_flow(at, |cx| async move { delete_bucket(&cx, BUCKET).await });
         assert_eq!(outcome, Ok(DeleteOutcome::HasHeldObjects), "{at}");
     }
 }
@@ -132,8 +131,7 @@ fn a_bucket_with_held_objects_is_not_empty() {
 #[test]
 fn held_objects_are_listed_by_bucket_and_key() {
     let mut cluster = restore_into_new_cluster(true);
-    let listed =
-        cluster.run_flow(2, |cx, view| async move { held_rows::list_names(cx, &view, &[]).await });
+    let listed = cluster.run_flow(2, |cx| async move { held_rows::list_names(&cx, &[]).await });
     let (names, next) = listed.unwrap();
     let keys: Vec<&str> = names.iter().map(|name| name.key.as_str()).collect();
     assert_eq!((keys, next), (vec!["key", "new"], None));

@@ -27,7 +27,7 @@ fn store_blocks(host: &mut Host, numbers: std::ops::Range<u64>) {
 }
 
 fn read_check(host: &mut Host) -> BlockCheck {
-    let read = |cx, view: Arc<View>| async move { inspect::read_resync_progress(cx, &view).await };
+    let read = |cx| async move { inspect::read_resync_progress(&cx).await };
     host.run_flow(read).unwrap().check
 }
 

@@ -50,10 +50,11 @@ enum TaskRole {
 }
 
 /// Writes data like an S3 handler: the intent, the blocks, and the final batch.
-async fn write_data(cx: Cx, view: Arc<View>, data: VersionId, blocks: Vec<Payload>) -> bool {
+async fn write_data(cx: &Cx, data: VersionId, blocks: Vec<Payload>) -> bool {
     let written = async {
-        let intent = intent_op(POSITION, data, IntentRow::writing(view.boot, view.node, None));
-        commit_quorum(cx, &view, POSITION, vec![intent]).await?;
+        let intent =
+            intent_op(POSITION, data, IntentRow::writing(cx.view().boot, cx.view().node, None));
+        commit_quorum(cx, POSITION, vec![intent]).await?;
         let mut window = mews_cluster::flow::Window::new(3);
         let mut offset = 0;
         for block in blocks {
@@ -63,12 +64,12 @@ async fn write_data(cx: Cx, view: Arc<View>, data: VersionId, blocks: Vec<Payloa
             let rows = vec![block_list_op(POSITION, data, offset, &block), ref_row(data, &block)];
             offset += u64::from(block.len());
             let then = Batch::new(cx.now().wall, rows);
-            window.push(Box::pin(quorum::store_block(cx, &view, block, then)));
+            window.push(Box::pin(quorum::store_block(cx, block, then)));
         }
         while let Some(stored) = window.next().await {
             stored?;
         }
-        commit_quorum(cx, &view, POSITION, vec![intent_op(POSITION, data, IntentRow::Done)]).await
+        commit_quorum(cx, POSITION, vec![intent_op(POSITION, data, IntentRow::Done)]).await
     };
     Result::<(), PeerError>::is_ok(&written.await)
 }
@@ -84,8 +85,8 @@ impl RandomRun {
                 let seed = self.host.seed.child();
                 let done = Arc::new(std::sync::OnceLock::new());
                 let slot = Arc::clone(&done);
-                let task = Task::new("writer", seed, |cx| async move {
-                    slot.set(write_data(cx, view, data, blocks).await).expect("once");
+                let task = Task::new("writer", seed, view, |cx| async move {
+                    slot.set(write_data(&cx, data, blocks).await).expect("once");
                 });
                 let running = self.host.start_task(task);
                 self.tasks.push((running, TaskRole::Writer(data, done)));

@@ -67,7 +67,7 @@ fn an_acknowledged_write_is_read_after_one_of_its_nodes_was_lost() {
         let position = Position::of_shard(bucket, 0);
         let key = key.clone();
         let read = Read::Object { key, payload: false };
-        cluster.run_flow(1, |cx, view| async move { quorum::read(cx, &view, position, read).await })
+        cluster.run_flow(1, |cx| async move { quorum::read(&cx, position, read).await })
     };
     cluster.set_down(&[0, 2]);
     assert_eq!(read(&mut cluster), Err(PeerError::Unreachable), "node 1 does not know it");

@@ -21,8 +21,7 @@ use crate::repair::{
 const THREE_DAYS: Duration = Duration::from_secs(3 * 24 * 3600);
 
 pub(super) fn run_repair(cluster: &mut Cluster, index: usize, which: Repair) {
-    let launched =
-        cluster.run_flow(index, move |cx, view| async move { launch(cx, &view, which).await });
+    let launched = cluster.run_flow(index, move |cx| async move { launch(&cx, which).await });
     assert_eq!(launched, Ok(true));
     finish_repairs(cluster, index);
 }
@@ -143,7 +142,7 @@ fn reference_repair_drops_only_orphaned_references() {
         run_repair(&mut cluster, 0, Repair::BlockRefs);
         let info = cluster.run_flow(0, {
             let hash = blocks[3].hash();
-            move |cx, view| async move { crate::block::inspect::read_info(cx, &view, hash).await }
+            move |cx| async move { crate::block::inspect::read_info(&cx, hash).await }
         });
         assert!(info.unwrap().referrers.iter().all(|referrer| !referrer.row.is_live()), "now old");
     }
@@ -350,10 +349,10 @@ fn repair_resumes_after_restart_and_can_be_cancelled() {
     finish_repairs(&mut cluster, 0);
     cluster.hosts[0].put_data(POSITION, test_id(1), &(0..2000).map(test_block).collect::<Vec<_>>());
     let start = |cluster: &mut Cluster| {
-        cluster.run_flow(0, |cx, view| async move { launch(cx, &view, Repair::Blocks).await })
+        cluster.run_flow(0, |cx| async move { launch(&cx, Repair::Blocks).await })
     };
     let running = |cluster: &mut Cluster| {
-        cluster.run_flow(0, |cx, view| async move { list_running(cx, &view).await }).unwrap()
+        cluster.run_flow(0, |cx| async move { list_running(&cx).await }).unwrap()
     };
     assert_eq!(start(&mut cluster), Ok(true));
     assert_eq!(start(&mut cluster), Ok(false), "it is under way");
@@ -365,8 +364,7 @@ fn repair_resumes_after_restart_and_can_be_cancelled() {
     assert_eq!(running(&mut cluster), []);
     assert_eq!(start(&mut cluster), Ok(true));
     assert!(cluster.hosts[0].interrupt_job(Job::Repair, 16));
-    let called_off =
-        cluster.run_flow(0, |cx, view| async move { cancel(cx, &view, Repair::Blocks).await });
+    let called_off = cluster.run_flow(0, |cx| async move { cancel(&cx, Repair::Blocks).await });
     assert_eq!(called_off, Ok(true));
     finish_repairs(&mut cluster, 0);
     assert_eq!(running(&mut cluster), []);
@@ -418,9 +416,8 @@ fn purge_deletes_only_objects_that_contain_the_block() {
         host.apply_ops(vec![object(b"a", 11, 21), object(b"b", 12, 22), object(b"c", 13, 23)]);
     }
     let lost = blocks[1].hash();
-    let purged = cluster.run_flow(0, move |cx, view| async move {
-        crate::block::purge::purge_block(cx, &view, lost).await
-    });
+    let purged = cluster
+        .run_flow(0, move |cx| async move { crate::block::purge::purge_block(&cx, lost).await });
     let purged = purged.unwrap();
     assert_eq!((purged.objects, purged.uploads, purged.unknown, purged.more), (2, 0, 0, false));
     for host in &cluster.hosts {
@@ -457,18 +454,17 @@ fn rebalance_reports_unmoved_blocks_until_it_succeeds() {
     {
         cluster.hosts[0].disk.set_capacity(total);
         run_repair(&mut cluster, 0, Repair::Rebalance);
-        let failures =
-            cluster.run_flow(0, |cx, view| async move { list_failures(cx, &view).await });
+        let failures = cluster.run_flow(0, |cx| async move { list_failures(&cx).await });
         assert_eq!(failures, Ok(expected));
     }
 }
 
 #[test]
 fn a_cancelled_rebalance_counts_as_unfinished() {
-    let failures = fully_replicated(1).run_flow(0, |cx, view| async move {
-        launch(cx, &view, Repair::Rebalance).await?;
-        cancel(cx, &view, Repair::Rebalance).await?;
-        list_failures(cx, &view).await
+    let failures = fully_replicated(1).run_flow(0, |cx| async move {
+        launch(&cx, Repair::Rebalance).await?;
+        cancel(&cx, Repair::Rebalance).await?;
+        list_failures(&cx).await
     });
     assert_eq!(failures, Ok(vec![(Repair::Rebalance, Unrepaired::default())]));
 }

@@ -16,13 +16,13 @@ fn a_node_adopts_a_missed_value_unless_its_own_is_newer() {
         ("normal", Some(0), Pace::Normal),
         ("of a later release", Some(0), Pace::Normal),
     ] {
-        host.run_flow(move |cx, view| async move {
+        host.run_flow(move |cx| async move {
             cx.sleep(Duration::from_secs(1), mews_cluster::task::Reason("the next change")).await;
             match age.map(|age| cx.now().wall.before(Duration::from_secs(age))) {
-                Some(at) => share_value(cx, &view, Variable::Pace, value.into(), at).await.unwrap(),
-                None => drop(set(cx, &view, Variable::Pace, value).await.unwrap()),
+                Some(at) => share_value(&cx, Variable::Pace, value.into(), at).await.unwrap(),
+                None => drop(set(&cx, Variable::Pace, value).await.unwrap()),
             }
-            adopt_shared_values(cx, &view).await.unwrap();
+            adopt_shared_values(&cx).await.unwrap();
         });
         assert_eq!(host.view.config.tuning.pace, expected, "{value}, {age:?}");
     }

@@ -20,15 +20,15 @@ fn snapshotting_host(seed: u8) -> Host {
 }
 
 fn take_explicit(host: &mut Host) -> SnapshotId {
-    host.run_flow(|cx, view| async move { crate::snapshot::take(cx, &view, false).await.unwrap() })
+    host.run_flow(|cx| async move { crate::snapshot::take(&cx, false).await.unwrap() })
 }
 
 /// Returns the names of the snapshots that this has removed.
 fn set_variable(host: &mut Host, variable: variables::Variable, value: &str) -> Vec<SnapshotId> {
     let mut tuning = host.view.config.tuning;
     variable.set_in(&mut tuning, value).unwrap();
-    let removed = host.run_flow(move |cx, view| async move {
-        crate::snapshot::apply_settings(cx, &view, tuning).await.unwrap()
+    let removed = host.run_flow(move |cx| async move {
+        crate::snapshot::apply_settings(&cx, tuning).await.unwrap()
     });
     host.view_mut().config.tuning = tuning;
     removed
@@ -240,7 +240,7 @@ fn a_salvage_keeps_blocks_and_earlier_snapshots_until_its_loss_is_confirmed() {
         assert_eq!((daily.len(), daily[0]), (2, earlier));
         assert_eq!(run_queue_after(&mut host, HOUR).len(), 1);
     }
-    host.run_flow(|cx, view| async move { watch::confirm_loss(cx, &view).await.unwrap() });
+    host.run_flow(|cx| async move { watch::confirm_loss(&cx).await.unwrap() });
     host.run(Job::Watch);
     assert_eq!(run_queue_after(&mut host, HOUR), BTreeSet::new());
     assert_eq!(run_job_after(&mut host, DAY).len(), 1);

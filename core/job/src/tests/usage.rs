@@ -6,8 +6,7 @@ use super::{objects::ENABLE_VERSIONING, *};
 
 /// The bytes of old versions, those held by snapshots, and those that are free soon.
 fn measure(host: &mut Host) -> [u64; 3] {
-    let usage =
-        host.run_flow(|cx, view| async move { crate::usage::measure(cx, &view).await.unwrap() });
+    let usage = host.run_flow(|cx| async move { crate::usage::measure(&cx).await.unwrap() });
     assert!(!usage.is_estimate && !usage.has_more_deleted);
     [usage.old_versions, usage.held_by_snapshots, usage.free_soon]
 }
@@ -29,7 +28,7 @@ fn deleted_data_counts_until_its_blocks_are_gone() {
     let mut host = Host::new();
     host.view_mut().config.block_size = 10_000;
     host.send(Req::put("/bucket/held", vec![1; 9000]));
-    host.run_flow(|cx, view| async move { crate::snapshot::take(cx, &view, false).await.unwrap() });
+    host.run_flow(|cx| async move { crate::snapshot::take(&cx, false).await.unwrap() });
     host.send(Req::put("/bucket/later", vec![2; 9000]));
     host.send(Req::new("DELETE", "/bucket/held"));
     host.send(Req::new("DELETE", "/bucket/later"));

@@ -182,9 +182,7 @@ fn a_purge_deletes_an_object_from_before_versioning() {
     host.send(enable_versioning());
     host.elapse(Duration::from_secs(60));
     let block = host.blocks().pop_first().expect("a block");
-    host.run_flow(move |cx, view| async move {
-        crate::block::purge::purge_block(cx, &view, block).await
-    })
-    .unwrap();
+    host.run_flow(move |cx| async move { crate::block::purge::purge_block(&cx, block).await })
+        .unwrap();
     assert_eq!(host.send(Req::get("/bucket?versions")).elements("Key"), [""; 0]);
 }

@@ -80,8 +80,9 @@ pub(crate) enum ClockState {
 }
 
 /// Reads the row itself, because a job may run before the view has the trusted clock.
-pub(crate) async fn assess_clock(cx: Cx, view: &View) -> Result<ClockState, PeerError> {
-    let stored = read_meta::<ClockRow>(cx, view, CLOCK_KEY).await?.flatten();
+pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
+    let view = cx.view();
+    let stored = read_meta::<ClockRow>(cx, CLOCK_KEY).await?.flatten();
     let now = cx.now();
     let row = stored.map(|stored| stored.advance(view, now).0);
     let Some(row) = row.filter(|row| row.doubted_seconds.is_some()) else {
@@ -95,11 +96,9 @@ pub(crate) async fn assess_clock(cx: Cx, view: &View) -> Result<ClockState, Peer
 }
 
 /// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
-pub(super) async fn check_clock(
-    cx: Cx,
-    view: &View,
-) -> Result<(PeerClock, Option<String>), PeerError> {
-    let stored = read_meta::<ClockRow>(cx, view, CLOCK_KEY).await?.flatten();
+pub(super) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
+    let view = cx.view();
+    let stored = read_meta::<ClockRow>(cx, CLOCK_KEY).await?.flatten();
     let now = cx.now();
     let (row, is_due) = match stored {
         Some(stored) => stored.advance(view, now),
@@ -124,6 +123,6 @@ pub(super) async fn check_clock(
 }
 
 /// Records that the operator has confirmed the present time.
-pub async fn confirm_clock(cx: Cx, view: &View) -> Result<(), PeerError> {
-    save_meta(cx, view, CLOCK_KEY, &ClockRow::trusted_now(view, cx.now())).await
+pub async fn confirm_clock(cx: &Cx) -> Result<(), PeerError> {
+    save_meta(cx, CLOCK_KEY, &ClockRow::trusted_now(cx.view(), cx.now())).await
 }

@@ -4,7 +4,6 @@ use mews_cluster::{
     effect::PeerError,
     node::control::{Command, Report},
     task::Cx,
-    view::View,
 };
 use mews_store::block::status::ErrorRecord;
 
@@ -14,8 +13,8 @@ use crate::{read_meta, save_meta};
 const ERRORS_KEY: &[u8] = b"disk-errors";
 
 /// The first call of a process also gives the stored errors to the node.
-pub(super) async fn store_errors(cx: Cx, view: &View) -> Result<(), PeerError> {
-    let row = read_meta::<ErrorRecord>(cx, view, ERRORS_KEY).await?;
+pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
+    let row = read_meta::<ErrorRecord>(cx, ERRORS_KEY).await?;
     let is_damaged = row == Some(None);
     if is_damaged {
         log::warn!("the stored counts of disk errors are damaged, and are replaced");
@@ -26,14 +25,14 @@ pub(super) async fn store_errors(cx: Cx, view: &View) -> Result<(), PeerError> {
         unreachable!("the node answers with its record");
     };
     if is_damaged || record != stored {
-        save_meta(cx, view, ERRORS_KEY, &record).await?;
+        save_meta(cx, ERRORS_KEY, &record).await?;
     }
     Ok(())
 }
 
 /// Forgets the errors of these directories.
-pub async fn clear_disk_errors(cx: Cx, view: &View, paths: Vec<String>) -> Result<(), PeerError> {
-    store_errors(cx, view).await?;
+pub async fn clear_disk_errors(cx: &Cx, paths: Vec<String>) -> Result<(), PeerError> {
+    store_errors(cx).await?;
     cx.control(Command::ClearDiskErrors(paths)).await.expect("the node does not refuse this");
-    store_errors(cx, view).await
+    store_errors(cx).await
 }

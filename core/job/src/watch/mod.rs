@@ -17,7 +17,6 @@ use mews_cluster::{
     node::{WatchReport, control::Command, gossip::Notices},
     problem::{Subject, code},
     task::Cx,
-    view::View,
 };
 use mews_domain::loss::{LOSS_KEY, describe_loss, parse_loss_time};
 use mews_store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use};
@@ -39,34 +38,34 @@ pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
 }
 
 /// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
-pub async fn record_given_up(cx: Cx, view: &View, is_certain: bool) -> Result<(), PeerError> {
+pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError> {
     let now = cx.now().wall;
     let op = match is_certain {
         true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
         false => set_meta_op(GIVEN_UP_KEY, &now),
     };
-    commit_local(cx, view, vec![op]).await
+    commit_local(cx, vec![op]).await
 }
 
 /// Forgets the known loss and the unreadable versions. Returns false if there are none.
-pub async fn confirm_loss(cx: Cx, view: &View) -> Result<bool, PeerError> {
-    let is_known = read_meta::<String>(cx, view, LOSS_KEY).await?.is_some()
-        || get_value(cx, view, Table::Meta, GIVEN_UP_KEY).await?.is_some()
-        || find_unreadable(cx, view).await?.is_some();
+pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
+    let is_known = read_meta::<String>(cx, LOSS_KEY).await?.is_some()
+        || get_value(cx, Table::Meta, GIVEN_UP_KEY).await?.is_some()
+        || find_unreadable(cx).await?.is_some();
     let keys = [LOSS_KEY.to_vec(), GIVEN_UP_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
     if is_known {
-        commit_local(cx, view, keys.map(|key| remove_op(Table::Meta, key)).to_vec()).await?;
+        commit_local(cx, keys.map(|key| remove_op(Table::Meta, key)).to_vec()).await?;
     }
     Ok(is_known)
 }
 
 /// Reads the rows, and reports the problems to the node.
-pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
-    let node = format!("--node {:.16}", view.node.to_string());
+pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
+    let node = format!("--node {:.16}", cx.view().node.to_string());
     let mut notices = Notices::default();
     let mut problems = Vec::new();
-    let loss = read_meta::<String>(cx, view, LOSS_KEY).await?;
-    let keeps_blocks = salvage::follow_salvage(cx, view, loss.is_some()).await?;
+    let loss = read_meta::<String>(cx, LOSS_KEY).await?;
+    let keeps_blocks = salvage::follow_salvage(cx, loss.is_some()).await?;
     if let Some(loss) = loss {
         let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
         let mut advice = format!(
@@ -80,7 +79,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         let since = parse_loss_time(&loss);
         problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
     }
-    if let Some(since) = read_meta::<Timestamp>(cx, view, GIVEN_UP_KEY).await? {
+    if let Some(since) = read_meta::<Timestamp>(cx, GIVEN_UP_KEY).await? {
         let seen = "The nodes that `mews layout recover` gave up may have had the only copies of \
                     recent writes.";
         let advice = format!(
@@ -89,7 +88,7 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         );
         problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen, advice).since(since));
     }
-    if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx, view).await? {
+    if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx).await? {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
         let seen = format!("Objects or versions that cannot be read: {count}, such as {shown}.");
         let advice = format!(
@@ -98,32 +97,32 @@ pub async fn run(cx: Cx, view: &View) -> Result<JobOutcome, PeerError> {
         );
         problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
     }
-    let (trusted_clock, jump) = clock::check_clock(cx, view).await?;
-    let suspension = get_value(cx, view, Table::Meta, CLAIM_SUSPENSION_KEY).await?;
+    let (trusted_clock, jump) = clock::check_clock(cx).await?;
+    let suspension = get_value(cx, Table::Meta, CLAIM_SUSPENSION_KEY).await?;
     if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
-        commit_local(cx, view, vec![shorter]).await?;
+        commit_local(cx, vec![shorter]).await?;
     }
-    if let Some(jump) = jump.filter(|_| view.ring.full_copy().nodes.len() == 1) {
+    if let Some(jump) = jump.filter(|_| cx.view().ring.full_copy().nodes.len() == 1) {
         let advice = format!("If the clock is right, run `mews node confirm clock {node}`.");
         problems.push(code::CLOCK_JUMP.report(Subject::Node, jump, advice));
     }
     // Read the end of the repair first: it is written after all the key records that it covers.
-    notices.are_keys_counted = repair::has_ended(cx, view, repair::Repair::Objects).await?;
-    let keys = scan_meta(cx, view, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
+    notices.are_keys_counted = repair::has_ended(cx, repair::Repair::Objects).await?;
+    let keys = scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows;
     let keys = keys.iter().filter_map(|(row_key, _)| key_use::parse_row_key(row_key));
-    let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx, view).await?).collect();
+    let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx).await?).collect();
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
-    let held_rows = held_rows::count_rows(cx, view).await?;
+    let held_rows = held_rows::count_rows(cx).await?;
     let reported = cx
         .control(Command::Watched(WatchReport { notices, problems, held_rows, trusted_clock }))
         .await;
     reported.expect("the node refuses no report");
-    disks::store_errors(cx, view).await?;
-    variables::adopt_shared_values(cx, view).await?;
+    disks::store_errors(cx).await?;
+    variables::adopt_shared_values(cx).await?;
     Ok(JobOutcome::Done)
 }
 
-async fn find_unreadable(cx: Cx, view: &View) -> Result<Option<repair::Unrepaired>, PeerError> {
-    let leftovers = repair::read_unrepaired(cx, view, repair::Repair::Objects).await?;
+async fn find_unreadable(cx: &Cx) -> Result<Option<repair::Unrepaired>, PeerError> {
+    let leftovers = repair::read_unrepaired(cx, repair::Repair::Objects).await?;
     Ok(leftovers.filter(|leftovers| leftovers.count > 0))
 }

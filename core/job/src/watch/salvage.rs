@@ -1,6 +1,6 @@
 //! Follows a [salvage](mews_store::redb::salvage) that has lost rows, until they are back or their loss is confirmed.
 
-use mews_cluster::{effect::PeerError, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, task::Cx};
 use mews_store::{
     Table,
     snapshots::{SALVAGED_KEY, SalvageRow},
@@ -13,22 +13,22 @@ use crate::{
 };
 
 /// `None` unless the node still keeps its blocks and snapshots because of a salvage.
-pub(crate) async fn read_salvage(cx: Cx, view: &View) -> Result<Option<SalvageRow>, PeerError> {
-    Ok(read_meta(cx, view, SALVAGED_KEY).await?.map(Option::unwrap_or_default))
+pub(crate) async fn read_salvage(cx: &Cx) -> Result<Option<SalvageRow>, PeerError> {
+    Ok(read_meta(cx, SALVAGED_KEY).await?.map(Option::unwrap_or_default))
 }
 
 /// Ends the salvage once the recovery has ended and no loss is on record. Returns whether it lasts.
-pub(super) async fn follow_salvage(cx: Cx, view: &View, has_loss: bool) -> Result<bool, PeerError> {
-    let Some(row) = read_salvage(cx, view).await? else { return Ok(false) };
+pub(super) async fn follow_salvage(cx: &Cx, has_loss: bool) -> Result<bool, PeerError> {
+    let Some(row) = read_salvage(cx).await? else { return Ok(false) };
     // The commit that ends a recovery also records its loss.
-    if view.recovering || view.ring.version() == 0 {
+    if cx.view().recovering || cx.view().ring.version() == 0 {
         return Ok(true);
     }
     if !has_loss {
-        commit_local(cx, view, vec![remove_op(Table::Meta, SALVAGED_KEY.to_vec())]).await?;
+        commit_local(cx, vec![remove_op(Table::Meta, SALVAGED_KEY.to_vec())]).await?;
     } else if !row.is_checked {
-        repair::launch(cx, view, Repair::Objects).await?;
-        save_meta(cx, view, SALVAGED_KEY, &SalvageRow { is_checked: true, ..row }).await?;
+        repair::launch(cx, Repair::Objects).await?;
+        save_meta(cx, SALVAGED_KEY, &SalvageRow { is_checked: true, ..row }).await?;
     }
     Ok(has_loss)
 }

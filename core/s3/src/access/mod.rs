@@ -502,8 +502,7 @@ const KEY_ID_MAX: usize = 128;
 /// Fails if this header of the request expects another owner of the bucket. An owner is an access key, or for unsigned
 /// requests the bucket itself. Responses show both.
 pub(crate) async fn check_owner(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (request, header): (&Request, &str),
     bucket: Option<&ResolvedBucket>,
     source: RowSource,
@@ -513,7 +512,7 @@ pub(crate) async fn check_owner(
         return Ok(());
     }
     let row = match expected.len() {
-        1..=KEY_ID_MAX => source.get(cx, view, Table::AccessKey, expected.to_vec()).await?,
+        1..=KEY_ID_MAX => source.get(cx, Table::AccessKey, expected.to_vec()).await?,
         _ => None,
     };
     match decode_live_key(row.as_deref())? {

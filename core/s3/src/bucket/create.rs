@@ -41,12 +41,12 @@ struct CreateBucketXml {
 }
 
 /// The request's key becomes the owner. If it is the owner already, nothing changes.
-pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn create_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket_name = call.request.bucket.as_deref().unwrap_or_default();
     name::check(bucket_name)?;
     let document = call.read_optional_document(cx).await?;
     let configuration = parse_configuration(&document)?;
-    let location = parse_location(call, configuration.location_constraint)?;
+    let location = parse_location(cx, call, configuration.location_constraint)?;
     let tags = configuration.tags.map(tagging::of_new_bucket).transpose()?.flatten();
     let signer = call.signer();
     let found = call.bucket.as_ref().map(|bucket| bucket.id);
@@ -54,9 +54,7 @@ pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
         return handle_name_taken(cx, call, &signer.key, found, tags).await;
     }
     if call.bucket.is_none() {
-        key::check_bucket_limit(cx, &call.view, &signer.key, None)
-            .await
-            .map_err(bucket_limit_error)?;
+        key::check_bucket_limit(cx, &signer.key, None).await.map_err(bucket_limit_error)?;
         crate::quota::admit_bucket(cx, call).await?;
     }
     let owner =
@@ -76,11 +74,11 @@ pub async fn create_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
         document: tags.as_deref().map(|tags| (BucketTagging::NAME, tags)),
     };
     let wanted = NewBucket { name: Some(bucket_name), owner: Some(owner), settings };
-    match domain::bucket::create::create_bucket(cx, &call.view, wanted).await? {
+    match domain::bucket::create::create_bucket(cx, wanted).await? {
         CreateOutcome::New(_) => Ok(created_response(bucket_name)),
         CreateOutcome::NameTaken(owner) => {
             // This node's copy of the key may still lack the permission for the bucket.
-            let key = quorum::get_confirmed_row(cx, &call.view, signer.id.as_bytes()).await?;
+            let key = quorum::get_confirmed_row(cx, signer.id.as_bytes()).await?;
             handle_name_taken(cx, call, key.as_ref().unwrap_or(&signer.key), owner, tags).await
         }
     }
@@ -117,8 +115,12 @@ fn parse_configuration(document: &[u8]) -> Result<CreateBucketXml, S3Error> {
 }
 
 /// The `LocationConstraint` of the request, which GetBucketLocation returns. Clients sign for this region afterwards.
-fn parse_location(call: &S3Call, constraint: Option<String>) -> Result<Option<String>, S3Error> {
-    let config = &call.view.config;
+fn parse_location(
+    cx: &Cx,
+    call: &S3Call,
+    constraint: Option<String>,
+) -> Result<Option<String>, S3Error> {
+    let config = &cx.view().config;
     let Some(region) = constraint.filter(|region| !region.is_empty()) else {
         return Ok(None);
     };
@@ -149,7 +151,7 @@ fn is_aws_region(region: &str) -> bool {
 
 /// Succeeds for the owner of the bucket, who may be retrying, unless the bucket has other tags than the requested ones.
 async fn handle_name_taken(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     key: &AccessKeyRow,
     bucket: Option<BucketId>,
@@ -164,7 +166,7 @@ async fn handle_name_taken(
     };
     if tags.is_some() {
         let row_key = table::key::setting(id, BucketTagging::NAME);
-        let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &call.view, &row_key).await?;
+        let row: Option<SettingRow> = quorum::get_confirmed_row(cx, &row_key).await?;
         if row.and_then(|row| row.document.value) != tags {
             let message = "You already own this bucket, and it has other tags. Change them with \
                  PutBucketTagging.";

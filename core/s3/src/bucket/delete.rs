@@ -14,9 +14,9 @@ use crate::{
 };
 
 /// Deletes an empty bucket with all its aliases and open uploads.
-pub async fn delete_bucket(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn delete_bucket(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let ResolvedBucket { name, id, .. } = call.bucket();
-    match delete::delete_bucket(cx, &call.view, *id).await? {
+    match delete::delete_bucket(cx, *id).await? {
         DeleteOutcome::Done => Ok(Response::empty(204)),
         DeleteOutcome::NotFound => Err(no_such_bucket(name)),
         DeleteOutcome::NotEmpty => {

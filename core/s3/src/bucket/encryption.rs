@@ -76,7 +76,7 @@ impl BlockedTypesXml {
     }
 }
 
-pub(crate) async fn get_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_bucket_encryption(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let Some(document) = print_encryption(&setting::read_bucket_row(cx, call).await?)? else {
         let message = "The server side encryption configuration was not found";
         let error = S3Error::new(Code::ServerSideEncryptionConfigurationNotFoundError, message);
@@ -105,20 +105,20 @@ pub(super) fn print_encryption(row: &BucketRow) -> Result<Option<Bytes>, S3Error
 
 /// A document may set the default encryption, the blocked types, or both. The other part stays, so that a block of
 /// SSE-C does not turn encryption off.
-pub(crate) async fn put_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_bucket_encryption(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let EncryptionXml { rule } = xml::parse_strict(&call.read_document(cx).await?, ROOT)?;
     let blocked = rule.blocked_encryption_types.as_ref();
     let blocks = blocked.map(BlockedTypesXml::blocks_customer_keys).transpose()?;
     let default = rule.apply_server_side_encryption_by_default;
     match &default {
         // Every upload would fail.
-        Some(_) if call.view.config.encryption_keys.is_empty() => return Err(sse::no_key_error()),
+        Some(_) if cx.view().config.encryption_keys.is_empty() => return Err(sse::no_key_error()),
         Some(default) => default.check()?,
         None if blocks.is_some() => {}
         None => return Err(xml::malformed_error("ApplyServerSideEncryptionByDefault is missing")),
     }
     // During an upgrade, options without an effect are not stored.
-    let stores_options = match call.view.check_level(Feature::EncryptionOptions.level()) {
+    let stores_options = match cx.view().check_level(Feature::EncryptionOptions.level()) {
         Err(refusal) if blocks == Some(true) => return Err(refusal.into()),
         checked => checked.is_ok(),
     };
@@ -141,7 +141,7 @@ pub(crate) async fn put_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Respo
     Ok(Response::empty(200))
 }
 
-pub(crate) async fn delete_bucket_encryption(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_bucket_encryption(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         row.encryption.set(false, now);

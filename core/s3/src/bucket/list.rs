@@ -48,9 +48,9 @@ struct BucketEntryXml {
 }
 
 /// Lists the buckets for which the request's key has a permission, sorted by name.
-pub async fn list_buckets(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn list_buckets(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let query = &call.request.query;
-    let region = &call.view.config.region;
+    let region = &cx.view().config.region;
     let limit = parse_max_buckets(call)?;
     let prefix = query.get("prefix").unwrap_or_default();
     let after = query.get("continuation-token").filter(|text| !text.is_empty());
@@ -92,14 +92,14 @@ fn parse_max_buckets(call: &S3Call) -> Result<usize, S3Error> {
     number.ok_or_else(|| S3Error::invalid_argument("max-buckets", text, message))
 }
 
-async fn list_accessible(cx: Cx, call: &S3Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
+async fn list_accessible(cx: &Cx, call: &S3Call) -> Result<Vec<(String, Timestamp)>, S3Error> {
     // This node's copies of the key and of the buckets may be stale.
-    let key = quorum::get_confirmed_row(cx, &call.view, call.signer().id.as_bytes()).await?;
+    let key = quorum::get_confirmed_row(cx, call.signer().id.as_bytes()).await?;
     let key: &AccessKeyRow = key.as_ref().unwrap_or(&call.signer().key);
     let granted = key.buckets.iter().filter(|(_, granted)| granted.value != Permissions::default());
     let by_prefix = key.prefixes.iter().filter(|(_, granted)| !granted.value.is_empty());
     let ids: BTreeSet<_> = granted.map(|(id, _)| *id).chain(by_prefix.map(|(id, _)| *id)).collect();
-    let live = bucket::get_existing(cx, &call.view, ids.into_iter().collect()).await?;
+    let live = bucket::get_existing(cx, ids.into_iter().collect()).await?;
     let mut buckets = Vec::new();
     for (id, row) in &live {
         // A local alias of the key hides the same name of another bucket.

@@ -4,6 +4,8 @@
 
 use serde::Serialize;
 
+use mews_cluster::task::Cx;
+
 use crate::{
     call::{Response, S3Call},
     error::S3Error,
@@ -17,8 +19,8 @@ struct BucketLocationXml<'a> {
 }
 
 /// Clients expect an empty location for `us-east-1`, as on AWS.
-pub(crate) fn get_bucket_location(call: &S3Call) -> Result<Response, S3Error> {
-    let region = call.bucket().row.location.as_ref().unwrap_or(&call.view.config.region).as_str();
+pub(crate) fn get_bucket_location(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
+    let region = call.bucket().row.location.as_ref().unwrap_or(&cx.view().config.region).as_str();
     let region = if region == "us-east-1" { "" } else { region };
     Ok(Response::xml(200, xml::to_xml("LocationConstraint", &BucketLocationXml { region })?))
 }

@@ -3,6 +3,7 @@
 //! <https://docs.aws.amazon.com/AmazonS3/latest/userguide/object-lock.html>
 
 use bytes::Bytes;
+use mews_cluster::task::Cx;
 use mews_store::table::{
     access::{BucketRow, Lww, Versioning},
     lock::{DefaultRetention, ObjectLock, Period},
@@ -72,8 +73,9 @@ impl Setting for BucketLock {
         Err(S3Error::new(Code::InvalidBucketState, message))
     }
 
-    fn check_config(call: &S3Call, lock: &Option<ObjectLock>) -> Result<(), S3Error> {
-        lock.and_then(|lock| lock.default).map_or(Ok(()), |it| check_default_retention(call, it))
+    fn check_config(cx: &Cx, call: &S3Call, lock: &Option<ObjectLock>) -> Result<(), S3Error> {
+        lock.and_then(|lock| lock.default)
+            .map_or(Ok(()), |it| check_default_retention(cx, call, it))
     }
 
     fn parse(document: &[u8]) -> Result<Option<ObjectLock>, S3Error> {

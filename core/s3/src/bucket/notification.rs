@@ -256,13 +256,13 @@ impl From<&NotificationRule> for EventRuleXml {
 
 /// Only the operator can add webhooks. Each new one gets a test event, unless it was written for MinIO, which sends none.
 pub(crate) async fn put_bucket_notification_configuration(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
 ) -> Result<Response, S3Error> {
     let document = call.read_document(cx).await?;
     let rules = Notifications::parse(&document)?;
     let is_known =
-        |arn: &str| webhook_name(arn).is_some_and(|name| call.view.config.has_webhook(name));
+        |arn: &str| webhook_name(arn).is_some_and(|name| cx.view().config.has_webhook(name));
     if let Some(rule) = rules.iter().find(|rule| !is_known(&rule.arn)) {
         let message = "Unable to validate the following destination configurations: the ARN names \
              no webhook of this server. It must look like arn:mews:webhook:::NAME, and the \
@@ -285,7 +285,7 @@ pub(crate) async fn put_bucket_notification_configuration(
 }
 
 /// Queues a test event, beside the events of the bucket's first index shard.
-async fn queue_test_event(cx: Cx, call: &S3Call, webhook: &str) -> Result<(), S3Error> {
+async fn queue_test_event(cx: &Cx, call: &S3Call, webhook: &str) -> Result<(), S3Error> {
     let target = call.bucket().target(b"");
     let version = cx.new_version_after(Stamp(0));
     let sender = call.signer.as_ref().map(|signer| &*signer.id);
@@ -298,9 +298,9 @@ async fn queue_test_event(cx: Cx, call: &S3Call, webhook: &str) -> Result<(), S3
         minio_headers: None,
         rule: String::new(),
         bucket: call.bucket().name.clone(),
-        cause: event::build_cause(cx, &call.view, &call.request, sender),
+        cause: event::build_cause(cx, &call.request, sender),
         arrived_at: None,
     };
     let event = enqueue_op((key::event(webhook, version, &target.row_key), event));
-    event::enqueue_event(cx, &call.view, &target, cx.now().wall, Some(event)).await
+    event::enqueue_event(cx, &target, cx.now().wall, Some(event)).await
 }

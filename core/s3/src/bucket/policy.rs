@@ -25,13 +25,13 @@ struct PolicyStatusXml {
 }
 
 /// Returns the document as it was sent.
-pub(crate) async fn get_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let row = setting::read_bucket_row(cx, call).await?;
     let policy = row.policy.value.ok_or_else(|| no_such_policy(call))?;
     Ok(Response::full(200, policy).header("content-type", "application/json"))
 }
 
-pub(crate) async fn get_bucket_policy_status(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_bucket_policy_status(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let row = setting::read_bucket_row(cx, call).await?;
     let is_public = match (is_public(&row), row.acl.value) {
         (None, Acl::Private) => return Err(no_such_policy(call)),
@@ -40,7 +40,7 @@ pub(crate) async fn get_bucket_policy_status(cx: Cx, call: &S3Call) -> Result<Re
     Ok(Response::xml(200, xml::to_xml("PolicyStatus", &PolicyStatusXml { is_public })?))
 }
 
-pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let document = call.read_document(cx).await?;
     let text = &mews_base::text::decode(&document).map_err(|it| malformed_policy(it.to_owned()))?;
     if text.len() > SIZE_MAX {
@@ -51,9 +51,9 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response,
         |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);
     let policy = BucketPolicy::parse(text, is_own).map_err(malformed_policy)?;
     if policy.has_added_conditions() {
-        call.view.check_level(Feature::PolicyConditions.level())?;
+        cx.view().check_level(Feature::PolicyConditions.level())?;
     }
-    if policy.needs_trusted_proxies() && call.view.config.trusted_proxies.is_none() {
+    if policy.needs_trusted_proxies() && cx.view().config.trusted_proxies.is_none() {
         return Err(malformed_policy(
             "aws:SourceIp, aws:SecureTransport and s3:TlsVersion need the option trusted_proxies \
              in the configuration of the nodes: the addresses of the proxies in front of them, or \
@@ -61,12 +61,10 @@ pub(crate) async fn put_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response,
                 .to_owned(),
         ));
     }
-    if let Some(fault) =
-        denials::find_ineffective_deny(cx, &call.view, &policy, RowSource::Quorum).await?
-    {
+    if let Some(fault) = denials::find_ineffective_deny(cx, &policy, RowSource::Quorum).await? {
         return Err(malformed_policy(fault));
     }
-    let respelled = if call.view.level < Level(3) { respell_id(text) } else { None };
+    let respelled = if cx.view().level < Level(3) { respell_id(text) } else { None };
     let text = respelled.as_deref().unwrap_or(text);
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
@@ -91,7 +89,7 @@ fn respell_id(text: &str) -> Option<String> {
     Some(serde_json::Value::Object(policy).to_string())
 }
 
-pub(crate) async fn delete_bucket_policy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let now = cx.now().wall;
     let change = |row: &mut BucketRow| {
         row.policy.set(None, now);

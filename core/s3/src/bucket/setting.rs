@@ -45,7 +45,7 @@ pub(crate) trait Setting {
     }
 
     /// Checks whether the node's configuration allows this value.
-    fn check_config(_: &S3Call, _: &Self::Value) -> Result<(), S3Error> {
+    fn check_config(_: &Cx, _: &S3Call, _: &Self::Value) -> Result<(), S3Error> {
         Ok(())
     }
 
@@ -91,9 +91,9 @@ impl SettingsRow for SettingRow {
 }
 
 /// Reads a setting from a majority of the nodes. The client may want to change it, and this node's copy may lag behind.
-pub async fn get<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn get<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let bucket = call.bucket();
-    let row = quorum::get_confirmed_row(cx, &call.view, &S::Row::key(bucket, S::NAME)).await?;
+    let row = quorum::get_confirmed_row(cx, &S::Row::key(bucket, S::NAME)).await?;
     let mut row = S::Row::require_live(bucket, row)?;
     let value = &S::field_mut(&mut row).value;
     if let (Some((code, message)), true) = (S::UNSET_ERROR, *value == S::Value::default()) {
@@ -102,7 +102,7 @@ pub async fn get<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error>
     Ok(add_setting_header::<S>(Response::xml(200, S::to_xml(value)?)))
 }
 
-pub async fn put<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn put<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     if S::NEEDS_DIGEST {
         call.require_digest()?;
     }
@@ -118,36 +118,36 @@ fn add_setting_header<S: Setting>(response: Response) -> Response {
     }
 }
 
-pub async fn delete<S: Setting>(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn delete<S: Setting>(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     store_setting::<S>(cx, call, S::Value::default()).await?;
     Ok(Response::empty(204))
 }
 
 /// The bucket's row on a majority of the nodes.
-pub(crate) async fn read_bucket_row(cx: Cx, call: &S3Call) -> Result<BucketRow, S3Error> {
+pub(crate) async fn read_bucket_row(cx: &Cx, call: &S3Call) -> Result<BucketRow, S3Error> {
     let bucket = call.bucket();
-    BucketRow::require_live(bucket, quorum::get_confirmed_row(cx, &call.view, &bucket.id.0).await?)
+    BucketRow::require_live(bucket, quorum::get_confirmed_row(cx, &bucket.id.0).await?)
 }
 
 /// Changes the bucket's row. Once this returns, every reachable node has the change.
 pub(crate) async fn edit_bucket(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     change: impl Fn(&mut BucketRow) -> Result<(), S3Error>,
 ) -> Result<(), S3Error> {
     let bucket = call.bucket();
     let live = |row| BucketRow::require_live(bucket, row);
-    let edited = quorum::edit_row(cx, &call.view, &bucket.id.0, live, change).await?;
+    let edited = quorum::edit_row(cx, &bucket.id.0, live, change).await?;
     edited.map(drop).ok_or_else(S3Error::aborted)
 }
 
 /// Once this returns, every reachable node has the new value, or that of a concurrent request.
 pub(super) async fn store_setting<S: Setting>(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     value: S::Value,
 ) -> Result<(), S3Error> {
-    S::check_config(call, &value)?;
+    S::check_config(cx, call, &value)?;
     let bucket = call.bucket();
     let now = cx.now().wall;
     let live = |row| S::Row::require_live(bucket, row);
@@ -164,10 +164,9 @@ pub(super) async fn store_setting<S: Setting>(
         Ok(())
     };
     let key = S::Row::key(bucket, S::NAME);
-    let row =
-        quorum::edit_row(cx, &call.view, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
+    let row = quorum::edit_row(cx, &key, live, change).await?.ok_or_else(S3Error::aborted)?;
     if S::GUARDS_WRITES {
-        enforce_rules(cx, &call.view, (bucket.id, &bucket.row), key, &row).await?;
+        enforce_rules(cx, (bucket.id, &bucket.row), key, &row).await?;
     }
     Ok(())
 }

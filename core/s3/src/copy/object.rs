@@ -54,7 +54,7 @@ use crate::{
     xml::common::ChecksumXml,
 };
 
-pub(crate) async fn copy_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn copy_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let options = parse_lock_headers(cx, &call.request)?;
     let target = lock::target_with_lock(cx, call, call.target(), options).await?;
     let options = CopyOptions::from_request(call)?;
@@ -159,8 +159,7 @@ fn full_object_checksum(source: &Meta) -> Option<&Checksum> {
 
 /// The checksum of the copy, or else the algorithm by which it must be computed.
 async fn derive_checksum(
-    cx: Cx,
-    call: &S3Call,
+    cx: &Cx,
     from: &Target,
     content: &Content,
     (source, decryptor): (&Meta, Option<&Decryptor>),
@@ -176,7 +175,7 @@ async fn derive_checksum(
     if !algorithm.allows_scope(scope) {
         return Ok((None, Some(algorithm)));
     }
-    let mut all = Manifest::new(source, parts).read_all(cx, &call.view, from.position).await?;
+    let mut all = Manifest::new(source, parts).read_all(cx, from.position).await?;
     all.iter_mut().for_each(|each| each.part.checksum = part_checksum(decryptor, &each.part));
     let combined = parts::combine_checksums(&all, ChecksumKind { algorithm, scope });
     let compute = combined.is_none().then_some(algorithm);
@@ -185,7 +184,7 @@ async fn derive_checksum(
 
 /// One attempt. `base` is set if the object is copied onto itself.
 async fn try_copy(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     from: &Target,
@@ -195,7 +194,7 @@ async fn try_copy(
 ) -> Result<Response, S3Error> {
     let meta = stored.row.content.meta().expect("not a tombstone").clone();
     let modified = stored.row.last_modified();
-    let decryptor = sse::source_decryptor(call, &meta)?;
+    let decryptor = sse::source_decryptor(cx, call, &meta)?;
     let meta = Meta { checksum: object_checksum(decryptor.as_ref(), &meta), ..meta };
     let validators = Validators { etag: &meta.etag, modified, now: cx.now().wall };
     conditions::check(&call.request.head, validators)?;
@@ -211,10 +210,10 @@ async fn try_copy(
         ));
     }
     quota::admit(cx, call, target, quota::Addition::Object(meta.size)).await?;
-    let guards = vec![call.bucket().exists_guard(&call.view, target.position)];
+    let guards = vec![call.bucket().exists_guard(cx.view(), target.position)];
     let condition = WriteCondition::from_headers(call);
     if let Some(condition) = &condition {
-        condition.precheck(cx, &call.view, target).await?;
+        condition.precheck(cx, target).await?;
     }
     let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
     let recode = &Reencryption { decryptor, encryptor };
@@ -222,11 +221,11 @@ async fn try_copy(
         Some(_) => (full_object_checksum(&meta).cloned(), None),
         None => {
             let source = (&meta, recode.decryptor.as_ref());
-            derive_checksum(cx, call, from, &stored.row.content, source).await?
+            derive_checksum(cx, from, &stored.row.content, source).await?
         }
     };
     // The client may never have asked for the source's checksum, which must not reveal an encrypted copy.
-    let keeps_default = default_checksum_algorithm(&call.view, recode.encryptor.as_ref()).is_some();
+    let keeps_default = default_checksum_algorithm(cx.view(), recode.encryptor.as_ref()).is_some();
     let checksum = checksum.filter(|kept| keeps_default || kept.algorithm != Algorithm::DEFAULT);
     let new = Meta { headers: options.headers(&meta), checksum, sse, ..meta };
     let compute =
@@ -243,7 +242,7 @@ async fn try_copy(
             if compute.is_none()
                 && !recode.is_needed()
                 && condition.is_none()
-                && quorum::has_single_replica(&call.view, target.position) =>
+                && quorum::has_single_replica(cx.view(), target.position) =>
         {
             copy.replace_metadata(content, new, base, stored.encoded).await?
         }
@@ -271,7 +270,7 @@ async fn try_copy(
 
 #[derive(Clone)]
 struct ObjectCopy<'a> {
-    cx: Cx,
+    cx: &'a Cx,
     call: &'a S3Call,
     target: &'a Target,
     /// The source, if it is also the target.
@@ -289,16 +288,13 @@ impl ObjectCopy<'_> {
         let result = match (condition, base) {
             (Some(condition), _) => {
                 let name = &call.bucket().name;
-                let write =
-                    conditional_write::write(cx, &call.view, name, target, condition, write);
+                let write = conditional_write::write(cx, name, target, condition, write);
                 return Box::pin(write).await;
             }
-            (None, Some(base)) => {
-                Box::pin(row::write_self_copy(cx, &call.view, target, write, base)).await
-            }
-            (None, None) => Box::pin(row::write(cx, &call.view, target, write, None)).await,
+            (None, Some(base)) => Box::pin(row::write_self_copy(cx, target, write, base)).await,
+            (None, None) => Box::pin(row::write(cx, target, write, None)).await,
         };
-        WriteReport::unconditional(&call.view, target, result)
+        WriteReport::unconditional(cx.view(), target, result)
     }
 
     /// Writes new metadata for the same data: one row. The data stays, because the new row names it, too.
@@ -329,7 +325,7 @@ impl ObjectCopy<'_> {
             if !matches!(written, WriteOutcome::Refused(Guard::Unchanged { .. })) {
                 return Ok((written, new));
             }
-            let stored = row::read(self.cx, &self.call.view, self.target, false).await?;
+            let stored = row::read(self.cx, self.target, false).await?;
             match stored {
                 // Only the tags have changed since the last read.
                 Some(stored) if stored.row.is_same_version(&base.row) => value = stored.encoded,
@@ -343,9 +339,9 @@ impl ObjectCopy<'_> {
                 // The source was replaced. The copy counts as written and overwritten just before that.
                 Some(_) | None => {
                     let version = self.cx.new_version_after(base.row.version.stamp());
-                    let date = self.call.view.choose_date(version.stamp(), self.cx.now());
+                    let date = self.cx.view().choose_date(version.stamp(), self.cx.now());
                     let row = ObjectRow { date, ..ObjectRow::new(version, content) };
-                    event::report_change(self.cx, &self.call.view, self.target, &row).await?;
+                    event::report_change(self.cx, self.target, &row).await?;
                     return Ok((WriteOutcome::of(&row), new));
                 }
             }
@@ -361,17 +357,16 @@ impl ObjectCopy<'_> {
         options: DigestOptions,
     ) -> Result<(WriteOutcome, Meta), S3Error> {
         let cx = self.cx;
-        let view = &self.call.view;
         let position = self.target.position;
         let dest = (position, self.target.row_ref());
         let CopiedData { list, digests, intent, .. } =
-            copy::copy_data(cx, view, dest, slices, options, Stamp(0), self.recode).await?;
+            copy::copy_data(cx, dest, slices, options, Stamp(0), self.recode).await?;
         let new = with_digests(new, digests);
         let content = Content::Blocks(self.encrypt_checksum(&new), list);
         let ops = vec![copy::close_intent_op(position, list.data)];
         let WriteReport { result, is_data_unused } = self.write(content, None, ops).await;
         if is_data_unused {
-            block_writer::drop_data(cx, view, position, list.data, &intent).await;
+            block_writer::drop_data(cx, position, list.data, &intent).await;
         }
         Ok((result?, new))
     }
@@ -390,7 +385,7 @@ impl ObjectCopy<'_> {
 
     /// The metadata to store: with SSE-C, its checksum is encrypted.
     fn encrypt_checksum(&self, new: &Meta) -> Meta {
-        let view = &self.call.view;
+        let view = self.cx.view();
         let encryptor = self.recode.encryptor.as_ref();
         let checksum = encrypt_checksum(view, encryptor, &new.etag, new.checksum.clone());
         Meta { checksum, ..new.clone() }

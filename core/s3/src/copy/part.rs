@@ -40,10 +40,10 @@ use crate::{
 };
 
 /// Copies a range of the source into a part.
-pub(crate) async fn upload_part_copy(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn upload_part_copy(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let upload = requested_upload(call)?;
     let number = upload_part::parse_part_number(call)?;
-    let context = upload_part::prepare_part(&upload, cx, call, number).await?;
+    let context = upload_part::prepare_part(&upload, cx, number).await?;
     let from = source::resolve_and_authorize(cx, call).await?;
     let mut failed_version = None;
     for _ in 0..ATTEMPTS_MAX {
@@ -58,7 +58,7 @@ pub(crate) async fn upload_part_copy(cx: Cx, call: &S3Call) -> Result<Response, 
 }
 
 async fn try_copy(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     upload: &Upload,
     number: u16,
@@ -68,7 +68,7 @@ async fn try_copy(
 ) -> Result<Response, S3Error> {
     let meta = stored.row.content.meta().expect("not a tombstone");
     let modified = stored.row.last_modified();
-    let decryptor = sse::source_decryptor(call, meta)?;
+    let decryptor = sse::source_decryptor(cx, call, meta)?;
     let validators = Validators { etag: &meta.etag, modified, now: cx.now().wall };
     conditions::check(&call.request.head, validators)?;
     let range = match call.request.header("x-amz-copy-source-range") {
@@ -83,16 +83,15 @@ async fn try_copy(
     let encryptor = sse::part_encryptor(cx, call, context.sse.as_ref())?;
     let recode = Reencryption { decryptor, encryptor };
     let requested = context.checksum_kind.map(|kind| kind.algorithm);
-    let default = default_checksum_algorithm(&call.view, recode.encryptor.as_ref());
+    let default = default_checksum_algorithm(cx.view(), recode.encryptor.as_ref());
     let options = DigestOptions { md5: true, checksum: requested.or(default) };
-    let view = &call.view;
     let position = upload.target.position;
     let seen = context.replaced_stamp;
     let body = match BlockSlices::of_object(from.position, stored, range.clone()) {
         Some(slices) if len > 0 => {
             let dest = (position, upload.part_ref(number));
             let CopiedData { list: BlockListRef { data, block_max }, len, digests, intent } =
-                copy::copy_data(cx, view, dest, slices, options, seen, &recode).await?;
+                copy::copy_data(cx, dest, slices, options, seen, &recode).await?;
             let summary = build_summary(len, digests);
             StoredBody { data, summary, block_max, intent: Some(intent), pending_block: None }
         }
@@ -101,11 +100,11 @@ async fn try_copy(
             let (bytes, digests) = recode.convert_inline(stored, &range, options)?;
             let end = Some(build_summary(len, digests));
             let all = PulledChunk { chunk: Chunk::Inline(bytes), end, queued: Default::default() };
-            block_writer::store_body(cx, view, position, upload.part_ref(number), all, seen).await?
+            block_writer::store_body(cx, position, upload.part_ref(number), all, seen).await?
         }
     };
     let encryptor = recode.encryptor.as_ref();
-    let row = upload_part::commit_part(cx, call, upload, number, &body, encryptor).await?;
+    let row = upload_part::commit_part(cx, upload, number, &body, encryptor).await?;
     let checksum = ChecksumXml::of_part(requested.and(body.summary.checksum.as_ref()));
     let response = copy_response("CopyPartResult", &row.etag, checksum, row.data.stamp().wall())?;
     let response = source::add_version_header(response, from, &stored.row);

@@ -25,7 +25,7 @@ pub(crate) struct ResolvedSource {
 
 impl ResolvedSource {
     /// A copy reads its source like GetObject.
-    fn access<'a>(&'a self, cx: Cx, call: &'a S3Call) -> AccessCheck<'a> {
+    fn access<'a>(&'a self, cx: &'a Cx, call: &'a S3Call) -> AccessCheck<'a> {
         AccessCheck {
             bucket: &self.bucket,
             key: Some(self.target.key()),
@@ -37,27 +37,24 @@ impl ResolvedSource {
 }
 
 pub(crate) async fn resolve_and_authorize(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
 ) -> Result<ResolvedSource, S3Error> {
     let header = call.request.header("x-amz-copy-source").unwrap_or_default();
-    let source = parse(header, &call.view.config)?;
+    let source = parse(header, &cx.view().config)?;
     let mut bucket = if source.bucket == call.bucket().name {
         call.bucket().clone()
     } else {
         let key = Some(&*call.signer().key);
         let name = &source.bucket;
-        let found =
-            find_or_confirm(cx, &call.view, key, name, |found| found.permissions.read).await?;
+        let found = find_or_confirm(cx, key, name, |found| found.permissions.read).await?;
         found.ok_or_else(|| no_such_bucket(&source.bucket))?
     };
     bucket.ignores_policy = call.bucket().ignores_policy && bucket.id == call.bucket().id;
     let header = (&call.request, "x-amz-source-expected-bucket-owner");
-    access::check_owner(cx, &call.view, header, Some(&bucket), RowSource::Quorum).await?;
+    access::check_owner(cx, header, Some(&bucket), RowSource::Quorum).await?;
     if bucket.is_in_transit(&source.key) {
-        bucket.row = Box::pin(resharding::wait_until_moved(cx, &call.view, &bucket, &source.key))
-            .await?
-            .into();
+        bucket.row = Box::pin(resharding::wait_until_moved(cx, &bucket, &source.key)).await?.into();
     }
     let target = Target { version: source.version, ..bucket.target(&source.key) };
     let located = ResolvedSource { bucket, target };
@@ -67,7 +64,7 @@ pub(crate) async fn resolve_and_authorize(
 
 /// Checks that a copy may take over the tags of its source.
 pub(super) fn check_tags(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     from: &ResolvedSource,
     stored: &StoredObject,
@@ -83,12 +80,12 @@ pub(super) fn check_tags(
 
 /// Reads the source, with its payload or the beginning of its block list.
 pub(crate) async fn read_object(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     from: &ResolvedSource,
 ) -> Result<StoredObject, S3Error> {
     let found = get::read_requested(cx, call, &from.target, true).await;
-    if Box::pin(resharding::find_row_if_frozen(cx, &call.view, &from.bucket, from.target.key()))
+    if Box::pin(resharding::find_row_if_frozen(cx, &from.bucket, from.target.key()))
         .await?
         .is_some()
     {

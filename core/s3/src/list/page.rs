@@ -93,7 +93,7 @@ pub(crate) fn parse_count(call: &S3Call, name: &str) -> Result<Option<u32>, S3Er
 
 /// Reads one page of a listing of `table`.
 pub async fn read_page(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     table: Table,
     params: &ListRequest<'_>,
@@ -105,7 +105,7 @@ pub async fn read_page(
     }
     let listed = if table == Table::Upload { ListKind::Uploads } else { ListKind::Objects };
     let page = build_query(call, table, params, from);
-    Ok(index::list_page(cx, &call.view, &call.bucket().row, listed, page).await?)
+    Ok(index::list_page(cx, &call.bucket().row, listed, page).await?)
 }
 
 /// The store query for one page, without its shards.

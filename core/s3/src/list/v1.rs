@@ -29,7 +29,7 @@ struct ObjectsXml<'a> {
     encoding_type: Option<&'static str>,
 }
 
-pub async fn list_objects(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub async fn list_objects(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let params = ListRequest::parse(call, "max-keys")?;
     let marker = call.request.query.get("marker").unwrap_or_default();
     let from = match marker {

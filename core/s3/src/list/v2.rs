@@ -36,7 +36,7 @@ struct ObjectsV2Xml<'a> {
     encoding_type: Option<&'static str>,
 }
 
-pub(crate) async fn list_objects_v2(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn list_objects_v2(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let params = ListRequest::parse(call, "max-keys")?;
     let query = &call.request.query;
     let bucket_name = &call.bucket().name;

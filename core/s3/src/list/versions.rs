@@ -8,7 +8,7 @@ use mews_base::{
     date,
     id::{BucketId, VersionId},
 };
-use mews_cluster::{effect::PeerError, flow, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, flow, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     index::{self, ListKind},
@@ -83,7 +83,7 @@ struct VersionXml {
     storage_class: Option<&'static str>,
 }
 
-pub(crate) async fn list_object_versions(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn list_object_versions(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let params = ListRequest::parse(call, "max-keys")?;
     let query = &call.request.query;
     let key_marker = query.get("key-marker").unwrap_or_default();
@@ -165,7 +165,7 @@ struct ResumedKey {
 }
 
 async fn list_entries(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     params: &ListRequest<'_>,
     key: &str,
@@ -181,7 +181,7 @@ async fn list_entries(
     let resumed = read_resumed_key(cx, call, params, key, version).await?;
     let query = page::build_query(call, Table::Object, params, ListStart::Start);
     let [current, versions] = plan_listings(query, key.as_bytes(), resumed.as_ref());
-    let list = |kind, query| index::list_page(cx, &call.view, &call.bucket().row, kind, query);
+    let list = |kind, query| index::list_page(cx, &call.bucket().row, kind, query);
     let (current, versions) =
         flow::join(list(ListKind::Objects, current), list(ListKind::Versions, versions)).await;
     let MergedPage { mut entries, mut truncated, .. } =
@@ -226,8 +226,7 @@ pub struct ListedVersion {
 /// # Errors
 /// 503 if too few replicas answer, or the page would be wrong.
 pub async fn read_version_page(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (bucket, row): (BucketId, &BucketRow),
     prefix: &[u8],
     after: &VersionCursor,
@@ -236,7 +235,7 @@ pub async fn read_version_page(
     let resumed = match after.rank.filter(|_| after.key.starts_with(prefix)) {
         Some(rank) => {
             let target = Target::of(bucket, row, &after.key);
-            Some(ResumedKey::read(cx, view, &target, Version::Id(rank)).await?)
+            Some(ResumedKey::read(cx, &target, Version::Id(rank)).await?)
         }
         None => None,
     };
@@ -244,8 +243,8 @@ pub async fn read_version_page(
         ListQuery { prefix: prefix.to_vec(), ..ListKind::Objects.first_page(bucket, limit) };
     let [current, versions] = plan_listings(query, &after.key, resumed.as_ref());
     // In this order: a write moves the null version from the current row to a version row, and both reads could miss it.
-    let current = index::list_page(cx, view, row, ListKind::Objects, current).await?;
-    let versions = index::list_page(cx, view, row, ListKind::Versions, versions).await?;
+    let current = index::list_page(cx, row, ListKind::Objects, current).await?;
+    let versions = index::list_page(cx, row, ListKind::Versions, versions).await?;
     let MergedPage { entries, truncated, damaged } = merge_listings(current, versions, resumed)?;
     let unavailable = |message: String| Err(S3Error::new(Code::ServiceUnavailable, message));
     if let Some(key) = damaged {
@@ -273,7 +272,7 @@ pub async fn read_version_page(
 
 /// `None` if the page begins with a new key.
 async fn read_resumed_key(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     params: &ListRequest<'_>,
     key: &str,
@@ -291,14 +290,14 @@ async fn read_resumed_key(
         return Ok(None);
     }
     let target = call.bucket().target(key.as_bytes());
-    ResumedKey::read(cx, &call.view, &target, version).await.map(Some)
+    ResumedKey::read(cx, &target, version).await.map(Some)
 }
 
 impl ResumedKey {
     /// `last` is the last version on the previous page.
-    async fn read(cx: Cx, view: &View, target: &Target, last: Version) -> Result<Self, S3Error> {
+    async fn read(cx: &Cx, target: &Target, last: Version) -> Result<Self, S3Error> {
         let null = target.version_row(Version::Null);
-        let read = |target| row::read(cx, view, target, false);
+        let read = |target| row::read(cx, target, false);
         // In this order: a write moves the null version from the current row to its version row.
         let current = read(target).await?.map(|stored| stored.row);
         let null = read(&null).await?.map(|stored| stored.row);

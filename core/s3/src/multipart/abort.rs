@@ -8,8 +8,8 @@ use crate::{
     error::S3Error,
 };
 
-pub(crate) async fn abort_multipart_upload(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
-    match requested_upload(call)?.abort(cx, &call.view).await? {
+pub(crate) async fn abort_multipart_upload(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
+    match requested_upload(call)?.abort(cx).await? {
         true => Ok(Response::empty(204)),
         false => Err(no_such_upload()),
     }

@@ -70,11 +70,11 @@ const ATTEMPTS_MAX: usize = 8;
 ///
 /// A guard protects each part row, because the data of a replaced part is dropped. Retries of a successful completion
 /// get the same response for as long as the closed upload is kept.
-pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let mut upload = requested_upload(call)?;
     let expected = ExpectedObject::from_headers(&call.request)?;
     // Check the upload first, so that the body of a request for a missing upload is never parsed.
-    let mut row = upload.read_row(cx, &call.view).await?;
+    let mut row = upload.read_row(cx).await?;
     if row == (UploadRow::Closed { etag: None }) {
         return Err(no_such_upload());
     }
@@ -91,8 +91,8 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
             }
         };
         sse::check_repeated_method(&call.request, sse.as_ref())?;
-        let decryptor = sse::find_sent_key(call, sse.as_ref())?;
-        let stored = read_all_parts(cx, call, &upload).await?;
+        let decryptor = sse::find_sent_key(cx, call, sse.as_ref())?;
+        let stored = read_all_parts(cx, &upload).await?;
         let is_encrypted = |(part, _): &(PartRow, _)| {
             part.checksum.as_ref().is_some_and(|checksum| checksum.is_encrypted)
         };
@@ -104,13 +104,13 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let decrypted = decrypt_checksums(decryptor.as_ref(), &stored);
         let is_import =
             call.request.header(IMPORT_HEADER).is_some() && call.bucket().permissions.owner;
-        let part_min = if is_import { 0 } else { call.view.config.part_min };
+        let part_min = if is_import { 0 } else { cx.view().config.part_min };
         let chosen = parts::select_listed(&listed, part_min, |number| decrypted.get(&number));
         let chosen = match chosen {
             Ok(chosen) => chosen,
             Err(error) => {
                 // A completion or an abort since the upload was read has removed its parts.
-                row = upload.read_row(cx, &call.view).await?;
+                row = upload.read_row(cx).await?;
                 if row.is_open() {
                     return Err(error);
                 }
@@ -143,17 +143,16 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
         let response =
             expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
-        meta.checksum = encrypt_checksum(&call.view, encryptor.as_ref(), &meta.etag, meta.checksum);
-        let write = build_write(call, &upload, (meta, marks), chosen, &stored);
-        let view = &call.view;
+        meta.checksum = encrypt_checksum(cx.view(), encryptor.as_ref(), &meta.etag, meta.checksum);
+        let write = build_write(cx, call, &upload, (meta, marks), chosen, &stored);
         let name = &call.bucket().name;
         let target = &upload.target;
         let written = match &condition {
             Some(condition) => {
-                let write = conditional_write::write(cx, view, name, target, condition, write);
+                let write = conditional_write::write(cx, name, target, condition, write);
                 Box::pin(write).await.result
             }
-            None => Ok(Box::pin(row::write(cx, view, target, write, None)).await?),
+            None => Ok(Box::pin(row::write(cx, target, write, None)).await?),
         };
         match written? {
             WriteOutcome::Done(version, _) => {
@@ -164,7 +163,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
                 return Err(no_such_bucket(&call.bucket().name));
             }
             // Closed, or a part was replaced, or the object changed: the next round finds out which.
-            WriteOutcome::Refused(_) => row = upload.read_row(cx, &call.view).await?,
+            WriteOutcome::Refused(_) => row = upload.read_row(cx).await?,
         }
     }
     Err(S3Error::new(
@@ -174,7 +173,7 @@ pub(crate) async fn complete_multipart_upload(cx: Cx, call: &S3Call) -> Result<R
     ))
 }
 
-async fn read_part_list(cx: Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Error> {
+async fn read_part_list(cx: &Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Error> {
     let document = call.read_optional_document(cx).await?;
     let mut list = PartListParser::default();
     xml::for_each_element(cx, &document, parts::XML_ROOT, |element| list.add_element(element))
@@ -184,7 +183,7 @@ async fn read_part_list(cx: Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Erro
 
 /// Reads the parts that were uploaded with another algorithm than the completion names.
 async fn compute_missing_crcs(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     upload: &Upload,
     sse: Option<&Sse>,
@@ -195,14 +194,14 @@ async fn compute_missing_crcs(
         if part.checksum.as_ref().is_some_and(|checksum| checksum.algorithm == crc) {
             continue;
         }
-        let decryptor = sse::decryptor_if_encrypted(call, sse, CUSTOMER_PREFIX)?;
+        let decryptor = sse::decryptor_if_encrypted(cx, call, sse, CUSTOMER_PREFIX)?;
         let list = BlockListRef { data: part.data, block_max: part.block_max };
         let source = DataSource::Blocks(list, part.salt);
         let mut slices =
             BlockSlices::new(upload.target.position, &source, part.size, 0..part.size, &[]);
         let mut hasher = Hasher::new(crc);
-        while let Some(slice) = slices.next(cx, &call.view).await? {
-            let load = load_slice(cx, &call.view, slice, decryptor.as_ref());
+        while let Some(slice) = slices.next(cx).await? {
+            let load = load_slice(cx, slice, decryptor.as_ref());
             // Otherwise each retry of a client that has timed out would add a read of the whole object.
             match either(cx.wait_for_disconnect(), load).await {
                 Either::Left(()) => return Err(ClientGone.into()),
@@ -215,6 +214,7 @@ async fn compute_missing_crcs(
 }
 
 fn build_write(
+    cx: &Cx,
     call: &S3Call,
     upload: &Upload,
     (meta, marks): (Meta, MarkValues),
@@ -225,7 +225,7 @@ fn build_write(
         // The manifest keeps the stored checksum, which may be encrypted.
         part.part.checksum.clone_from(&stored[&part.number].0.checksum);
     }
-    let view = &call.view;
+    let view = cx.view();
     let position = upload.target.position;
     let is_sole = quorum::has_single_replica(view, position);
     let mut guards = vec![call.bucket().exists_guard(view, position), upload.open_guard(view)];
@@ -267,11 +267,11 @@ fn decrypt_checksums(
     stored.iter().map(|(number, (part, _))| (*number, open(part))).collect()
 }
 
-async fn read_all_parts(cx: Cx, call: &S3Call, upload: &Upload) -> Result<StoredParts, S3Error> {
+async fn read_all_parts(cx: &Cx, upload: &Upload) -> Result<StoredParts, S3Error> {
     let mut stored = StoredParts::new();
     let mut first = 1;
     loop {
-        let page = upload.read_parts(cx, &call.view, first, PARTS_PER_READ).await?;
+        let page = upload.read_parts(cx, first, PARTS_PER_READ).await?;
         let last = page.last().map(|(number, ..)| *number);
         let is_full_page = page.len() == PARTS_PER_READ;
         stored.extend(page.into_iter().map(|(number, row, bytes)| (number, (row, bytes))));
@@ -284,7 +284,7 @@ async fn read_all_parts(cx: Cx, call: &S3Call, upload: &Upload) -> Result<Stored
 
 /// Answers the retry of a successful completion, if it lists the same parts.
 async fn handle_retry(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     upload: &Upload,
     etag: Option<String>,
@@ -293,16 +293,16 @@ async fn handle_retry(
     let listed_etag = combine_etags(listed.iter().map(|part| &part.etag[..]));
     let etag = etag.filter(|etag| listed_etag.as_ref() == Some(etag)).ok_or_else(no_such_upload)?;
     // The first try may have reached fewer replicas than a write quorum.
-    let current = row::read_from_write_quorum(cx, &call.view, &upload.target).await?;
+    let current = row::read_from_write_quorum(cx, &upload.target).await?;
     let is_from_upload = |row: &ObjectRow| matches!(&row.content, Content::Parts(_, parts) if parts.upload == upload.id);
     let Some(row) = current.map(|stored| stored.row).filter(is_from_upload) else {
         // Overwritten since.
         let meta = Meta { etag, ..Meta::default() };
         return Ok(Response::xml(200, result_xml(call, &meta, listed.len())?));
     };
-    event::report_change(cx, &call.view, &upload.target, &row).await?;
+    event::report_change(cx, &upload.target, &row).await?;
     let meta = row.content.meta().expect("an object");
-    let decryptor = sse::find_sent_key(call, meta.sse.as_ref())?;
+    let decryptor = sse::find_sent_key(cx, call, meta.sse.as_ref())?;
     let meta = &Meta { checksum: object_checksum(decryptor.as_ref(), meta), ..meta.clone() };
     let response = Response::xml(200, result_xml(call, meta, listed.len())?);
     let response = version::add_new_id(response, &upload.target, row.version);

@@ -36,7 +36,7 @@ struct CreatedXml<'a> {
 }
 
 /// Creates an upload, which is one row.
-pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn create_multipart_upload(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let checksum = parse_checksum_algorithm_and_type(&call.request.head)?;
     let ObjectOptions { headers, marks: MarkValues { tags, acl } } =
@@ -53,9 +53,9 @@ pub(crate) async fn create_multipart_upload(cx: Cx, call: &S3Call) -> Result<Res
     let upload_id = upload.id.to_string();
     let created = CreatedXml { bucket, key: key_element(call), upload_id };
     let document = xml::to_xml("InitiateMultipartUploadResult", &created)?;
-    let alive = call.bucket().exists_guard(&call.view, upload.target.position);
+    let alive = call.bucket().exists_guard(cx.view(), upload.target.position);
     let batch = Batch::new(cx.now().wall, vec![upload.merge_op(&row)]).with_guard(alive);
-    match quorum::write(cx, &call.view, upload.target.position, batch).await? {
+    match quorum::write(cx, upload.target.position, batch).await? {
         Outcome::Applied(_) => {}
         Outcome::Refused { .. } => return Err(no_such_bucket(&call.bucket().name)),
     }

@@ -70,17 +70,17 @@ impl PartXml {
     }
 }
 
-pub(crate) async fn list_parts(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn list_parts(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let upload = requested_upload(call)?;
     let max = parse_count(call, "max-parts")?
         .map_or(PAGE_MAX, |max| u16::try_from(max).unwrap_or(PAGE_MAX).min(PAGE_MAX));
     let marker = parse_count(call, "part-number-marker")?.unwrap_or(0);
     let UploadRow::Open(UploadOptions { headers, checksum, initiator, sse, .. }) =
-        upload.read_row(cx, &call.view).await?
+        upload.read_row(cx).await?
     else {
         return Err(no_such_upload());
     };
-    let decryptor = sse::find_sent_key(call, sse.as_ref())?;
+    let decryptor = sse::find_sent_key(cx, call, sse.as_ref())?;
     // Parts of earlier releases have checksums that are not encrypted.
     let lacks_key =
         decryptor.is_none() && sse.is_some_and(|sse| matches!(sse.key, SseKey::Customer(_)));
@@ -93,7 +93,7 @@ pub(crate) async fn list_parts(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     let first = first.filter(|first| *first <= PARTS_MAX && max > 0);
     let mut rows = match first {
         // One more than asked for tells whether there are more.
-        Some(first) => upload.read_parts(cx, &call.view, first, usize::from(max) + 1).await?,
+        Some(first) => upload.read_parts(cx, first, usize::from(max) + 1).await?,
         None => Vec::new(),
     };
     let truncated = rows.len() > usize::from(max);

@@ -56,7 +56,7 @@ struct UploadXml {
 }
 
 /// One page of a bucket's open uploads, by key and then by age.
-pub(crate) async fn list_multipart_uploads(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn list_multipart_uploads(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let query = &call.request.query;
     let params = ListRequest::parse(call, "max-uploads")?;
     let key_marker = query.get("key-marker").unwrap_or_default();

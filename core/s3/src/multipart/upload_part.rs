@@ -29,13 +29,13 @@ use crate::{
 };
 
 /// Stores the body in blocks, and makes them the part of this number. Replaces an earlier one.
-pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn upload_part(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let upload = requested_upload(call)?;
     let number = parse_part_number(call)?;
     // A part may be as long as an object uploaded with one PUT.
     let len = check_length(&call.request)?;
     let PartContext { checksum_kind, replaced_stamp, replaced_size, sse } =
-        prepare_part(&upload, cx, call, number).await?;
+        prepare_part(&upload, cx, number).await?;
     let quotas = QuotaCheck::load(cx, call).await?;
     let added = |size| Addition::Part { size, replaced: replaced_size };
     let room = quotas.admit(cx, &upload.target, added(len)).await?;
@@ -45,19 +45,19 @@ pub(crate) async fn upload_part(cx: Cx, call: &S3Call) -> Result<Response, S3Err
     call.open_object_body(cx, encryptor.as_ref(), algorithm, room)?;
     call.wait_for_uplink(cx, upload.target.position).await;
     let sse = encryptor.as_ref().map(|encryptor| encryptor.stored);
-    let view = &call.view;
+    let view = cx.view();
     let first = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
     let position = upload.target.position;
     let part = upload.part_ref(number);
-    let body = block_writer::store_body(cx, view, position, part, first, replaced_stamp).await;
+    let body = block_writer::store_body(cx, position, part, first, replaced_stamp).await;
     let size = body.as_ref().ok().map(|body| body.summary.len);
     quotas.charge_undeclared(cx, len, room, size).await;
     let body = body?;
     if let Err(error) = quotas.check(cx, &upload.target, added(body.summary.len)).await {
-        block_writer::discard_body(cx, view, position, &body).await;
+        block_writer::discard_body(cx, position, &body).await;
         return Err(error);
     }
-    let row = commit_part(cx, call, &upload, number, &body, encryptor.as_ref()).await?;
+    let row = commit_part(cx, &upload, number, &body, encryptor.as_ref()).await?;
     let response = Response::empty(200).header("etag", format!("\"{}\"", row.etag));
     let response = sse::add_headers(response, call, sse.as_ref());
     // The default checksum is only for the completion.
@@ -91,16 +91,15 @@ pub(crate) struct PartContext {
 /// Checks that the upload is open before the body is read, and reads the existing part.
 pub(crate) async fn prepare_part(
     upload: &Upload,
-    cx: Cx,
-    call: &S3Call,
+    cx: &Cx,
     number: u16,
 ) -> Result<PartContext, S3Error> {
-    let view = &call.view;
-    let read_part = || upload.read_parts(cx, &call.view, number, 1);
+    let view = cx.view();
+    let read_part = || upload.read_parts(cx, number, 1);
     let (row, parts) = if quorum::has_single_replica(view, upload.target.position) {
-        (upload.read_row(cx, view).await?, None)
+        (upload.read_row(cx).await?, None)
     } else {
-        let (row, parts) = Box::pin(flow::join(upload.read_row(cx, view), read_part())).await;
+        let (row, parts) = Box::pin(flow::join(upload.read_row(cx), read_part())).await;
         (row?, Some(parts?))
     };
     let UploadRow::Open(UploadOptions { checksum: checksum_kind, sse, .. }) = row else {
@@ -118,14 +117,13 @@ pub(crate) async fn prepare_part(
 
 /// Makes the stored data the part of this number if the upload is still open. Otherwise, drops the data.
 pub(crate) async fn commit_part(
-    cx: Cx,
-    call: &S3Call,
+    cx: &Cx,
     upload: &Upload,
     number: u16,
     body: &StoredBody,
     encryptor: Option<&Encryptor>,
 ) -> Result<PartRow, S3Error> {
-    let view = &call.view;
+    let view = cx.view();
     let position = upload.target.position;
     let etag = hex::encode(body.summary.md5);
     let row = PartRow {
@@ -149,10 +147,9 @@ pub(crate) async fn commit_part(
         }
         guards
     };
-    let outcome =
-        block_writer::commit_body(cx, view, position, body, build_guards(), vec![op]).await;
+    let outcome = block_writer::commit_body(cx, position, body, build_guards(), vec![op]).await;
     if is_sole && !matches!(outcome, Ok(Outcome::Applied(_))) {
-        block_writer::discard_body(cx, view, position, body).await;
+        block_writer::discard_body(cx, position, body).await;
     }
     let Outcome::Refused { guard } = outcome? else { return Ok(row) };
     let is_closed = Guard::at(&build_guards(), guard)?.checks_row_in(Table::Upload);

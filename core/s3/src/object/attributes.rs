@@ -85,14 +85,14 @@ struct PartElement {
     checksum: ChecksumXml,
 }
 
-pub(crate) async fn get_object_attributes(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object_attributes(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let names = parse_attribute_names(call)?;
     let wants = |name: &str| names.iter().any(|each| each == name);
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, false).await?;
     let content = &stored.row.content;
     let meta = content.meta().expect("not a tombstone");
-    let decryptor = sse::object_decryptor(call, meta)?;
+    let decryptor = sse::object_decryptor(cx, call, meta)?;
     let modified = stored.row.last_modified();
     let current = Validators { etag: &meta.etag, modified, now: cx.now().wall };
     match preconditions::evaluate(&call.request.head, preconditions::OBJECT_HEADERS, current) {
@@ -144,7 +144,7 @@ pub(crate) fn parse_attribute_names(call: &S3Call) -> Result<Vec<String>, S3Erro
 }
 
 async fn read_parts_page(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     manifest: &Manifest,
@@ -161,7 +161,7 @@ async fn read_parts_page(
         let at = usize::from(number) % ManifestRow::PARTS_PER_PAGE;
         let page = usize::from(number) / ManifestRow::PARTS_PER_PAGE;
         let page = u16::try_from(page).expect("20 pages hold all parts");
-        let rows = manifest.read_page(cx, &call.view, target.position, page).await?;
+        let rows = manifest.read_page(cx, target.position, page).await?;
         for ManifestPart { part, .. } in rows.iter().skip(at).take(usize::from(end - number)) {
             number += 1;
             let checksum = ChecksumXml::of_part(part_checksum(decryptor, part).as_ref());

@@ -138,26 +138,20 @@ impl WriteCondition {
     /// the condition first.
     pub(super) async fn prepare_put(
         &self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         target: &Target,
         len: u64,
     ) -> Result<bool, S3Error> {
-        let is_replicated = needs_consensus(cx, view, target).await?;
-        if !is_replicated || len > u64::from(view.config.block_size) {
-            self.precheck(cx, view, target).await?;
+        let is_replicated = needs_consensus(cx, target).await?;
+        if !is_replicated || len > u64::from(cx.view().config.block_size) {
+            self.precheck(cx, target).await?;
         }
         Ok(is_replicated)
     }
 
     /// Fails early if the condition does not hold now, before the client sends a long body.
-    pub(crate) async fn precheck(
-        &self,
-        cx: Cx,
-        view: &View,
-        target: &Target,
-    ) -> Result<(), S3Error> {
-        let current = row::read(cx, view, target, false).await?.map(|stored| stored.row);
+    pub(crate) async fn precheck(&self, cx: &Cx, target: &Target) -> Result<(), S3Error> {
+        let current = row::read(cx, target, false).await?.map(|stored| stored.row);
         // The row may be from an earlier try of this request.
         if current.as_ref().is_some_and(|row| self.is_same_request(row)) {
             return Ok(());
@@ -206,16 +200,15 @@ impl WriteReport {
 
 /// Writes or deletes an object if the condition holds.
 pub async fn write(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: &str,
     target: &Target,
     condition: &WriteCondition,
     write: ObjectWrite,
 ) -> WriteReport {
-    match needs_consensus(cx, view, target).await {
-        Ok(true) => write_by_consensus(cx, view, bucket, target, condition, write, None).await,
-        Ok(false) => write_locally(cx, view, target, condition, write, None).await,
+    match needs_consensus(cx, target).await {
+        Ok(true) => write_by_consensus(cx, bucket, target, condition, write, None).await,
+        Ok(false) => write_locally(cx, target, condition, write, None).await,
         Err(error) => WriteReport { result: Err(error.into()), is_data_unused: true },
     }
 }
@@ -223,16 +216,15 @@ pub async fn write(
 /// Writes where several replicas have to agree. The write's guards apply until it is proposed. `writer` of the new object
 /// may still be on their way to the disks.
 pub(crate) async fn write_by_consensus(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     bucket: &str,
     target: &Target,
     condition: &WriteCondition,
     write: ObjectWrite,
     writer: Option<&mut BlockWriter<'_>>,
 ) -> WriteReport {
-    let view = view.for_deletion();
-    let register = RowRegister { cx, view: &view, target, bucket };
+    let cx = &cx.for_deletion();
+    let register = RowRegister { cx, target, bucket };
     let id = cx.new_version_after(Stamp(0));
     let latest_ballot = Stamp(0);
     let last_proposal = None;
@@ -243,7 +235,7 @@ pub(crate) async fn write_by_consensus(
     // Another writer may have completed the proposal, and it cannot queue this request's event.
     if let (Ok(WriteOutcome::Done(version, at)), Some(_)) = (&result, &target.event_context) {
         let event = target.event_op(&ObjectRow::new(*version, attempt.write.content.clone()));
-        if let Err(error) = Box::pin(event::enqueue_event(cx, &view, target, *at, event)).await {
+        if let Err(error) = Box::pin(event::enqueue_event(cx, target, *at, event)).await {
             result = Err(error);
         }
     }
@@ -252,8 +244,7 @@ pub(crate) async fn write_by_consensus(
 
 /// Writes where one replica decides. Its transaction checks that the row on which the condition held is still current.
 pub(crate) async fn write_locally(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     condition: &WriteCondition,
     mut write: ObjectWrite,
@@ -262,7 +253,7 @@ pub(crate) async fn write_locally(
     let own_guards = write.guards.len();
     write.invocation_id = condition.invocation_id;
     for _ in 0..ROUNDS_MAX {
-        let stored = match row::read(cx, view, target, false).await {
+        let stored = match row::read(cx, target, false).await {
             Ok(stored) => stored,
             Err(error) => return WriteReport { result: Err(error.into()), is_data_unused: true },
         };
@@ -281,7 +272,7 @@ pub(crate) async fn write_locally(
         });
         // After a change of the layout, other nodes may still agree on a write among more replicas.
         write.guards.push(Guard::Absent { table: Table::Claim, key: target.row_key.clone() });
-        let result = row::write(cx, view, target, write.clone(), body).await.map_err(S3Error::from);
+        let result = row::write(cx, target, write.clone(), body).await.map_err(S3Error::from);
         if !matches!(&result, Ok(WriteOutcome::Refused(guard)) if guard.checks_row_in(Table::Object))
         {
             let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)));
@@ -392,7 +383,7 @@ impl ConsensusWrite<'_> {
                 return if self.write.guards.contains(guard) {
                     Ok(Some(WriteOutcome::Refused(guard.clone())))
                 } else {
-                    Err(row::guard_error(cx, self.register.view, target, guard).await.into())
+                    Err(row::guard_error(cx, target, guard).await.into())
                 };
             }
             ProposalOutcome::Accepted
@@ -420,7 +411,7 @@ impl ConsensusWrite<'_> {
         row.marks = MutableAttrs::new(self.id.stamp(), marks);
         row.slot = self.register.target.slot;
         row.lock = self.register.target.lock;
-        row.date = self.register.view.choose_date(self.id.stamp(), self.register.cx.now());
+        row.date = self.register.cx.view().choose_date(self.id.stamp(), self.register.cx.now());
         let row = match self.last_proposal.as_ref() {
             Some(&ObjectRow { version, written_at, date, .. }) => {
                 ObjectRow { version, written_at, date, ..row }
@@ -433,16 +424,20 @@ impl ConsensusWrite<'_> {
 
     /// The write's own guards, then those of its data: it was not dropped, and no record of a drop is forgotten yet.
     fn guards(&self) -> Vec<Guard> {
-        let RowRegister { cx, view, target, .. } = self.register;
+        let RowRegister { cx, target, .. } = self.register;
         let mut guards = self.write.guards.clone();
         guards.extend(target.rules_guard());
         match &self.write.content {
             Content::Deleted | Content::Marker | Content::Inline(_) => {}
             Content::Blocks(_, data) => {
-                guards.extend(block_writer::not_dropped_guards(view, target.position, data.data));
+                guards.extend(block_writer::not_dropped_guards(
+                    cx.view(),
+                    target.position,
+                    data.data,
+                ));
             }
             Content::Parts(..) => {
-                let deadline = cx.now().wall.after(view.config.tombstone_delay / 2);
+                let deadline = cx.now().wall.after(cx.view().config.tombstone_delay / 2);
                 guards.push(Guard::Before { deadline });
             }
         }

@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// Idempotent: deleting an absent object also returns 204, and writes nothing if one replica decides.
-pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let head = &call.request.head;
     if head.get("if-none-match").is_some() {
@@ -38,7 +38,7 @@ pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3E
     if let Some(version) = version::version_to_delete(&target, target.version) {
         let removed = version::delete_by_id(cx, call, &target, version, condition.as_ref());
         let removed = Box::pin(removed).await?;
-        promote_newest_version(cx, &call.view, target.position, &target.row_key).await?;
+        promote_newest_version(cx, target.position, &target.row_key).await?;
         let response = Response::empty(204).header("x-amz-version-id", version.to_string());
         return Ok(match removed {
             RemovedVersion::Marker => response.header("x-amz-delete-marker", "true"),
@@ -47,15 +47,15 @@ pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3E
     }
     // With several replicas, a read first would cost a second round trip, and a tombstone costs little. But the deletion of
     // an absent object is not to be reported.
-    let is_sole = quorum::has_single_replica(&call.view, target.position);
+    let is_sole = quorum::has_single_replica(cx.view(), target.position);
     let reads_first = is_sole || target.event_context.is_some();
     if condition.is_none() && target.slot.is_none() && reads_first {
-        let stored = row::read_from_write_quorum(cx, &call.view, &target).await?;
+        let stored = row::read_from_write_quorum(cx, &target).await?;
         let Some(StoredObject { row, .. }) = stored else { return Ok(Response::empty(204)) };
         if row.content.meta().is_none() {
             if !is_sole {
                 // An earlier try may have reached too few replicas.
-                event::report_change(cx, &call.view, &target, &row).await?;
+                event::report_change(cx, &target, &row).await?;
             }
             return Ok(Response::empty(204));
         }
@@ -68,20 +68,20 @@ pub(crate) async fn delete_object(cx: Cx, call: &S3Call) -> Result<Response, S3E
 
 /// Deletes the current version. Returns the delete marker, if it has made one.
 pub(super) async fn delete_current(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     condition: Option<&WriteCondition>,
 ) -> Result<Option<Version>, S3Error> {
     if !quota::admit_tombstones(cx, call, quota::weigh_tombstone(target)).await {
         // An earlier try may have reached too few replicas.
-        let stored = row::read_from_write_quorum(cx, &call.view, target).await?;
+        let stored = row::read_from_write_quorum(cx, target).await?;
         if stored.as_ref().is_none_or(|stored| stored.row.content.meta().is_none()) {
             condition.map_or(Ok(()), |condition| condition.check(target, None))?;
             if let Some(stored) =
-                stored.filter(|_| !quorum::has_single_replica(&call.view, target.position))
+                stored.filter(|_| !quorum::has_single_replica(cx.view(), target.position))
             {
-                event::report_change(cx, &call.view, target, &stored.row).await?;
+                event::report_change(cx, target, &stored.row).await?;
             }
             return Ok(None);
         }
@@ -89,18 +89,11 @@ pub(super) async fn delete_current(
     let write = ObjectWrite::new(Content::Deleted, MarkValues::default(), Vec::new());
     let written = match condition {
         Some(condition) => {
-            Box::pin(conditional_write::write(
-                cx,
-                &call.view,
-                &call.bucket().name,
-                target,
-                condition,
-                write,
-            ))
-            .await
-            .result
+            Box::pin(conditional_write::write(cx, &call.bucket().name, target, condition, write))
+                .await
+                .result
         }
-        None => row::write(cx, &call.view, target, write, None).await.map_err(S3Error::from),
+        None => row::write(cx, target, write, None).await.map_err(S3Error::from),
     };
     match written? {
         WriteOutcome::Done(version, _) => Ok(marker_version(target, version)),

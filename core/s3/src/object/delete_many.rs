@@ -13,7 +13,6 @@ use mews_cluster::{
     flow::Window,
     quorum::{self, LatestWrite},
     task::{Cx, Reason},
-    view::View,
 };
 use mews_domain::{
     data::{Target, Version},
@@ -119,7 +118,7 @@ struct DeleteErrorXml {
 }
 
 /// Deletes up to 1000 objects, with one commit for each replica set. Each key has its own result.
-pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_objects(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
     let document = call.read_optional_document(cx).await?;
     let mut request = DeleteRequest::default();
@@ -130,7 +129,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
     }
     let refusals = check_entries(cx, call, &request.objects).await;
     let mut groups: Vec<(Position, BTreeMap<Vec<u8>, Target>)> = Vec::new();
-    let is_moving = resharding::is_moving(cx, &call.view, call.bucket()).await?;
+    let is_moving = resharding::is_moving(cx, call.bucket()).await?;
     let accepted = request.objects.iter().zip(&refusals).filter(|(_, refusal)| refusal.is_none());
     // A request that fails from here on may have deleted any of its keys.
     let record_failure = |error: S3Error| {
@@ -153,7 +152,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
             continue;
         }
         let group = groups.iter_mut().find(|(position, _)| {
-            quorum::have_same_replicas(&call.view, *position, target.position)
+            quorum::have_same_replicas(cx.view(), *position, target.position)
         });
         match group {
             Some((_, targets)) => {
@@ -177,7 +176,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
         while !window.is_full()
             && let Some((position, targets)) = waiting.next()
         {
-            window.push(Box::pin(delete_group(cx, &call.view, *position, targets, has_room)));
+            window.push(Box::pin(delete_group(cx, *position, targets, has_room)));
         }
         let Some(deleted) = window.next().await else { break };
         let (_, targets) = done.next().expect("results come in the order of the groups");
@@ -202,9 +201,7 @@ pub(crate) async fn delete_objects(cx: Cx, call: &S3Call) -> Result<Response, S3
     {
         return Err(record_failure(error));
     }
-    if !is_moving
-        && resharding::is_moving(cx, &call.view, call.bucket()).await.map_err(record_failure)?
-    {
+    if !is_moving && resharding::is_moving(cx, call.bucket()).await.map_err(record_failure)? {
         return Err(record_failure(resharding::in_transit_error()));
     }
     let result = build_result(cx, call, request, refusals, (&individual, &markers, &failed));
@@ -219,7 +216,7 @@ type EntryResults<'a> = (
 );
 
 fn build_result(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     request: DeleteRequest,
     refusals: Vec<Option<S3Error>>,
@@ -273,7 +270,7 @@ const POLICY_BUDGET_FACTOR: usize = 32;
 /// The task yields its thread after this many steps of policy evaluation.
 const STEPS_PER_YIELD: usize = 2 * STEPS_MAX;
 
-async fn check_entries(cx: Cx, call: &S3Call, objects: &[DeleteEntry]) -> Vec<Option<S3Error>> {
+async fn check_entries(cx: &Cx, call: &S3Call, objects: &[DeleteEntry]) -> Vec<Option<S3Error>> {
     let max_steps = STEPS_MAX.min(STEPS_MAX * POLICY_BUDGET_FACTOR / objects.len());
     let access = AccessCheck { max_steps, ..call.access(cx) };
     let is_per_object = call.allowed == AccessGrant::ByObject;
@@ -328,7 +325,7 @@ type MarkerId = Option<Option<String>>;
 /// Deletes the objects of entries that name a version or have a condition, or of all if the bucket `is_moving`. Returns the
 /// results by the position of the entry.
 async fn delete_individually(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     objects: &[DeleteEntry],
     refusals: &[Option<S3Error>],
@@ -363,7 +360,7 @@ async fn delete_individually(
 /// Deletes an object of a bucket that moves to more shards, like a request of its own. The outer error fails the whole
 /// request, because clients repeat that, but not single entries.
 async fn delete_while_resharding(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     object: &DeleteEntry,
 ) -> Result<Result<MarkerId, S3Error>, S3Error> {
@@ -373,7 +370,7 @@ async fn delete_while_resharding(
     let target = call.bucket().target(key);
     let deleted = delete_one(cx, &call, &target, object).await;
     if requested_version(&target, object).is_some() {
-        promote_newest_version(cx, &call.view, target.position, &target.row_key).await?;
+        promote_newest_version(cx, target.position, &target.row_key).await?;
     }
     if resharding::passes_freeze_check(cx, &mut call, key).await? {
         Ok(deleted)
@@ -384,7 +381,7 @@ async fn delete_while_resharding(
 
 /// Runs once for each object with deleted versions, because one promotion skips all of them.
 async fn promote_newest_versions(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     objects: &[DeleteEntry],
     results: &mut BTreeMap<usize, Result<MarkerId, S3Error>>,
@@ -403,8 +400,7 @@ async fn promote_newest_versions(
             failed.extend(window.next().await.flatten());
         }
         window.push(Box::pin(async move {
-            let settled =
-                promote_newest_version(cx, &call.view, target.position, &target.row_key).await;
+            let settled = promote_newest_version(cx, target.position, &target.row_key).await;
             settled.err().map(|error| (entries, S3Error::from(error)))
         }));
     }
@@ -417,7 +413,7 @@ async fn promote_newest_versions(
 }
 
 async fn delete_one(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     object: &DeleteEntry,
@@ -442,17 +438,17 @@ type NewMarkers<'a> = Vec<(&'a Vec<u8>, VersionId)>;
 /// Deletes the existing objects among `targets`, and retries those that concurrent writers replaced. Returns the keys
 /// whose deletion is uncertain, and in a bucket with versioning the ids of the delete markers.
 async fn delete_group<'a>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     targets: &'a BTreeMap<Vec<u8>, Target>,
     has_room: bool,
 ) -> Result<(Vec<&'a Vec<u8>>, NewMarkers<'a>), S3Error> {
+    let view = cx.view();
     let is_versioned = targets.values().any(|target| target.slot.is_some());
     let is_reported = targets.values().any(|target| target.event_context.is_some());
     let reads_first = (quorum::has_single_replica(view, position) || is_reported) && !is_versioned;
     let live = if reads_first || !has_room {
-        find_existing(cx, view, position, targets).await?
+        find_existing(cx, position, targets).await?
     } else {
         // A read first would cost a second round trip, and a tombstone costs little.
         targets.iter().collect()
@@ -461,7 +457,7 @@ async fn delete_group<'a>(
         && !quorum::has_single_replica(view, position)
         && quorum::has_late_replica(view, position)
     {
-        let mut markers = Box::pin(delete_once(cx, view, position, &live)).await?;
+        let mut markers = Box::pin(delete_once(cx, position, &live)).await?;
         markers.retain(|_| is_versioned);
         return Ok((Vec::new(), markers));
     }
@@ -476,11 +472,11 @@ async fn delete_group<'a>(
         // Each key has an attempt of its own, because its version is the ID of the delete marker.
         let attempts: Vec<_> = live
             .iter()
-            .map(|(each, tried)| (*each, WriteAttempt::next(cx, view, *tried, seen)))
+            .map(|(each, tried)| (*each, WriteAttempt::next(cx, *tried, seen)))
             .collect();
         let batch = build_deletions(cx, &attempts);
         let mut superseded = Vec::new();
-        let outcomes = quorum::write_each_as_latest(cx, view, position, batch).await?;
+        let outcomes = quorum::write_each_as_latest(cx, position, batch).await?;
         for ((each, attempt), last) in attempts.into_iter().zip(outcomes) {
             match last {
                 LatestWrite::Done if is_versioned => markers.push((each.0, attempt.version)),
@@ -491,7 +487,7 @@ async fn delete_group<'a>(
                 }
                 LatestWrite::Undecided => uncertain.push(each),
                 LatestWrite::Refused { .. } => {
-                    return Err(row::outdated_rules_error(cx, view, each.1).await.into());
+                    return Err(row::outdated_rules_error(cx, each.1).await.into());
                 }
             }
         }
@@ -504,7 +500,7 @@ async fn delete_group<'a>(
         if window.is_full() {
             window.next().await.transpose()?;
         }
-        window.push(Box::pin(row::read(cx, view, target, false)));
+        window.push(Box::pin(row::read(cx, target, false)));
     }
     while let Some(read) = window.next().await {
         read?;
@@ -514,23 +510,22 @@ async fn delete_group<'a>(
 
 /// Reads the stamps of these objects, and deletes them with one write. Returns the new versions.
 async fn delete_once<'a>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     live: &[KeyedTarget<'a>],
 ) -> Result<NewMarkers<'a>, S3Error> {
     let row_keys: Vec<Vec<u8>> = live.iter().map(|(row_key, _)| (*row_key).clone()).collect();
-    let stamps = quorum::read_stamps(cx, view, position, row_keys).await?;
-    let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, view, None, seen));
+    let stamps = quorum::read_stamps(cx, position, row_keys).await?;
+    let attempts = stamps.into_iter().map(|seen| WriteAttempt::next(cx, None, seen));
     let attempts: Vec<_> = live.iter().copied().zip(attempts).collect();
-    let outcome = quorum::write(cx, view, position, build_deletions(cx, &attempts)).await?;
+    let outcome = quorum::write(cx, position, build_deletions(cx, &attempts)).await?;
     if let (Outcome::Refused { .. }, Some((_, target))) = (outcome, live.first()) {
-        return Err(row::outdated_rules_error(cx, view, target).await.into());
+        return Err(row::outdated_rules_error(cx, target).await.into());
     }
     Ok(attempts.into_iter().map(|((row_key, _), attempt)| (row_key, attempt.version)).collect())
 }
 
-fn build_deletions(cx: Cx, attempts: &[(KeyedTarget<'_>, WriteAttempt)]) -> Batch {
+fn build_deletions(cx: &Cx, attempts: &[(KeyedTarget<'_>, WriteAttempt)]) -> Batch {
     let ops = attempts.iter().flat_map(|((_, target), attempt)| {
         attempt.ops(target, &attempt.row(target, Content::Deleted), None)
     });
@@ -539,14 +534,12 @@ fn build_deletions(cx: Cx, attempts: &[(KeyedTarget<'_>, WriteAttempt)]) -> Batc
 }
 
 async fn find_existing<'a>(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     position: Position,
     targets: &'a BTreeMap<Vec<u8>, Target>,
 ) -> Result<Vec<KeyedTarget<'a>>, S3Error> {
     let keys = targets.keys().map(|row_key| (Table::Object, row_key.clone())).collect();
-    let values =
-        quorum::read_from_write_quorum(cx, view, position, Read::Get(keys)).await?.into_values();
+    let values = quorum::read_from_write_quorum(cx, position, Read::Get(keys)).await?.into_values();
     let mut live = Vec::with_capacity(values.len());
     let mut deleted = Vec::new();
     for (target, value) in targets.iter().zip(values) {
@@ -554,11 +547,11 @@ async fn find_existing<'a>(
         let row: ObjectRow = table::decode(Table::Object, &value).map_err(PeerError::Store)?;
         if row.content.meta().is_some() {
             live.push(target);
-        } else if !quorum::has_single_replica(view, position) && !row.is_final_tombstone() {
+        } else if !quorum::has_single_replica(cx.view(), position) && !row.is_final_tombstone() {
             // An earlier try may have reached too few replicas.
             deleted.push((target.1, row));
         }
     }
-    event::report_changes(cx, view, position, deleted).await?;
+    event::report_changes(cx, position, deleted).await?;
     Ok(live)
 }

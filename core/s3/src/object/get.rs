@@ -39,7 +39,7 @@ use crate::{
 /// read.
 pub(crate) const ATTEMPTS_MAX: usize = 3;
 
-pub(crate) async fn get_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let mut failed_version = None;
     for _ in 0..ATTEMPTS_MAX {
@@ -70,7 +70,7 @@ pub(crate) fn needs_reread(
         && failed.replace(version) != Some(version)
 }
 
-pub(crate) async fn head_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn head_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = read_authorized(cx, call, &target, false).await?;
     build_response(cx, call, &target, stored, false).await
@@ -78,7 +78,7 @@ pub(crate) async fn head_object(cx: Cx, call: &S3Call) -> Result<Response, S3Err
 
 /// Reads the current version, or the requested one, if the request may read it. A tombstone results in a 404.
 pub(crate) async fn read_authorized(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     payload: bool,
@@ -91,7 +91,7 @@ pub(crate) async fn read_authorized(
 
 /// Like [`read_authorized`], also while the bucket is resharded. The call then has the bucket's newer row.
 pub(crate) async fn read_in_any_shard(
-    cx: Cx,
+    cx: &Cx,
     call: &mut Cow<'_, S3Call>,
     key: &[u8],
     payload: bool,
@@ -108,7 +108,7 @@ pub(crate) async fn read_in_any_shard(
 
 /// Like [`read_authorized`], but never reuses the row of the call. `tags` are those of the request's document.
 pub(crate) async fn read_authorized_with_tags(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     payload: bool,
@@ -120,14 +120,14 @@ pub(crate) async fn read_authorized_with_tags(
 
 /// Like [`read_authorized`], without the access check.
 pub(crate) async fn read_requested(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     payload: bool,
 ) -> Result<StoredObject, S3Error> {
     let stored = match target.version {
-        None => row::read(cx, &call.view, target, payload).await?,
-        Some(named) => version::read(cx, &call.view, target, named, payload).await?,
+        None => row::read(cx, target, payload).await?,
+        Some(named) => version::read(cx, target, named, payload).await?,
     };
     match stored {
         Some(stored) if stored.row.content.meta().is_some() => Ok(stored),
@@ -141,7 +141,7 @@ pub(crate) fn no_such_key(target: &Target) -> S3Error {
 }
 
 async fn build_response(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     stored: StoredObject,
@@ -152,12 +152,10 @@ async fn build_response(
     let modified = stored.row.last_modified();
     let current = Validators { etag: &meta.etag, modified, now: cx.now().wall };
     let part = match part::parse_number(call)? {
-        Some(number) => {
-            Some(part::find(cx, &call.view, target, &stored.row.content, number).await?)
-        }
+        Some(number) => Some(part::find(cx, target, &stored.row.content, number).await?),
         None => None,
     };
-    let decryptor = sse::object_decryptor(call, meta)?;
+    let decryptor = sse::object_decryptor(cx, call, meta)?;
     match preconditions::evaluate(&request.head, preconditions::OBJECT_HEADERS, current) {
         ConditionResult::Holds => {}
         ConditionResult::NotModified(_) => {
@@ -264,7 +262,7 @@ fn add_part_and_checksum(
 }
 
 async fn build_body(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     stored: &StoredObject,
@@ -279,7 +277,6 @@ async fn build_body(
         let bytes = stored.slice_payload(&range)?;
         return Ok(Body::Full(decrypt(decryptor.as_ref(), place, bytes)));
     };
-    let stream =
-        BodyStream::start(cx, &call.view, slices, call.signer.is_none(), decryptor).await?;
+    let stream = BodyStream::start(cx, slices, call.signer.is_none(), decryptor).await?;
     Ok(Body::Stream(Box::new(stream)))
 }

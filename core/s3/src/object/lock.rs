@@ -52,7 +52,7 @@ struct LegalHold {
     status: String,
 }
 
-pub(crate) async fn get_object_retention(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object_retention(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let retention = read_requested_lock(cx, call).await?.retention.ok_or_else(no_lock_error)?;
     let document = RetentionXml {
         mode: Some(mode_name(retention.mode).to_owned()),
@@ -61,7 +61,7 @@ pub(crate) async fn get_object_retention(cx: Cx, call: &S3Call) -> Result<Respon
     Ok(Response::xml(200, xml::to_xml("Retention", &document)?))
 }
 
-pub(crate) async fn put_object_retention(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_object_retention(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
     let document: RetentionXml = xml::parse_strict(&call.read_document(cx).await?, "Retention")?;
     let retention = match (document.mode, document.retain_until_date) {
@@ -85,13 +85,13 @@ pub(crate) async fn put_object_retention(cx: Cx, call: &S3Call) -> Result<Respon
     change_lock(cx, call, LockChange::Retention(retention)).await
 }
 
-pub(crate) async fn get_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object_legal_hold(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let hold = read_requested_lock(cx, call).await?.legal_hold.ok_or_else(no_lock_error)?;
     let document = LegalHold { status: hold_name(hold).to_owned() };
     Ok(Response::xml(200, xml::to_xml("LegalHold", &document)?))
 }
 
-pub(crate) async fn put_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_object_legal_hold(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
     let LegalHold { status } = xml::parse_strict(&call.read_document(cx).await?, "LegalHold")?;
     let on = parse_hold(&status).ok_or_else(|| xml::malformed_error("Status must be ON or OFF"))?;
@@ -101,13 +101,19 @@ pub(crate) async fn put_object_legal_hold(cx: Cx, call: &S3Call) -> Result<Respo
     change_lock(cx, call, LockChange::Hold { on, by_owner }).await
 }
 
-fn check_retention(cx: Cx, call: &S3Call, retention: Retention) -> Result<(), S3Error> {
+fn check_retention(cx: &Cx, call: &S3Call, retention: Retention) -> Result<(), S3Error> {
     // The client has computed the date by its own clock, which a signature allows to be this far ahead.
     let now = cx.now().wall.after(Duration::from_secs(15 * 60));
-    check_days(call, "The retention", retention.until.0.saturating_sub(now.0).div_ceil(DAY_MILLIS))
+    check_days(
+        cx,
+        call,
+        "The retention",
+        retention.until.0.saturating_sub(now.0).div_ceil(DAY_MILLIS),
+    )
 }
 
 pub(crate) fn check_default_retention(
+    cx: &Cx,
     call: &S3Call,
     default: DefaultRetention,
 ) -> Result<(), S3Error> {
@@ -115,12 +121,12 @@ pub(crate) fn check_default_retention(
         Period::Days(days) => u64::from(days),
         Period::Years(years) => u64::from(years) * 365,
     };
-    check_days(call, "The default retention of this bucket", days)
+    check_days(cx, call, "The default retention of this bucket", days)
 }
 
 /// A retention is refused, never shortened: the client relies on it. A restore brings back any retention.
-fn check_days(call: &S3Call, subject: &str, days: u64) -> Result<(), S3Error> {
-    match call.view.config.retention_days_max {
+fn check_days(cx: &Cx, call: &S3Call, subject: &str, days: u64) -> Result<(), S3Error> {
+    match cx.view().config.retention_days_max {
         Some(max) if days > u64::from(max) && !call.bucket().ignores_policy => {
             let message = format!(
                 "{subject} is {days} days, but this store allows at most {max}. Shorten it, or ask \
@@ -139,52 +145,46 @@ fn no_lock_error() -> S3Error {
     )
 }
 
-async fn check_lock_enabled(cx: Cx, call: &S3Call) -> Result<(), S3Error> {
+async fn check_lock_enabled(cx: &Cx, call: &S3Call) -> Result<(), S3Error> {
     let bucket = call.bucket();
     if bucket.row.lock.value.is_some() {
         return Ok(());
     }
     // This node may have missed the configuration.
-    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &call.view, &bucket.id.0).await?;
+    let row: Option<BucketRow> = quorum::get_confirmed_row(cx, &bucket.id.0).await?;
     if row.is_some_and(|row| row.lock.value.is_some()) {
         return Err(ObjectError::RulesChanged.into());
     }
     Err(S3Error::invalid_request("Bucket is missing Object Lock Configuration"))
 }
 
-async fn read_requested_lock(cx: Cx, call: &S3Call) -> Result<Lock, S3Error> {
+async fn read_requested_lock(cx: &Cx, call: &S3Call) -> Result<Lock, S3Error> {
     check_lock_enabled(cx, call).await?;
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, false).await?;
-    read_version_lock(cx, call, &target, &stored.row).await
+    read_version_lock(cx, &target, &stored.row).await
 }
 
 /// Reads the version row, because the lock in the object row may be outdated.
-async fn read_version_lock(
-    cx: Cx,
-    call: &S3Call,
-    target: &Target,
-    row: &ObjectRow,
-) -> Result<Lock, S3Error> {
-    let version_row =
-        row::read(cx, &call.view, &target.version_row(Version::of(row)), false).await?;
+async fn read_version_lock(cx: &Cx, target: &Target, row: &ObjectRow) -> Result<Lock, S3Error> {
+    let version_row = row::read(cx, &target.version_row(Version::of(row)), false).await?;
     Ok(version_row.and_then(|stored| stored.row.lock).unwrap_or_default())
 }
 
-async fn change_lock(cx: Cx, call: &S3Call, change: LockChange) -> Result<Response, S3Error> {
+async fn change_lock(cx: &Cx, call: &S3Call, change: LockChange) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, true).await?;
     let version = Version::of(&stored.row);
     let bypass = bypasses_governance(cx, call, &target);
     let stored = Some(stored).filter(|_| matches!(target.version, Some(Version::Id(_))));
-    if Box::pin(apply_change(cx, &call.view, &target, version, stored, change, bypass)).await? {
+    if Box::pin(apply_change(cx, &target, version, stored, change, bypass)).await? {
         return Ok(Response::empty(200));
     }
     Err(get::no_such_key(&target))
 }
 
 /// Whether the request may ignore the governance mode of an object.
-pub(crate) fn bypasses_governance(cx: Cx, call: &S3Call, target: &Target) -> bool {
+pub(crate) fn bypasses_governance(cx: &Cx, call: &S3Call, target: &Target) -> bool {
     let requested = call.request.header(BYPASS_HEADER).unwrap_or_default();
     let access = AccessCheck { key: Some(target.key()), ..call.access(cx) };
     requested.eq_ignore_ascii_case(b"true")
@@ -198,7 +198,7 @@ fn is_owner(call: &S3Call) -> bool {
 
 /// Adds the lock of a version to the response of GET or HEAD.
 pub(crate) async fn add_headers(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     row: &ObjectRow,
@@ -207,7 +207,7 @@ pub(crate) async fn add_headers(
     if call.bucket().row.lock.value.is_none() || call.signer.is_none() {
         return Ok(response);
     }
-    let lock = read_version_lock(cx, call, target, row).await?;
+    let lock = read_version_lock(cx, target, row).await?;
     let access = call.access(cx);
     if let Some(Retention { mode, until }) = lock.retention
         && access.may_read_property("GetObjectRetention")
@@ -224,7 +224,7 @@ pub(crate) async fn add_headers(
 
 /// The target of a request that writes a version with this lock, or with the bucket's default.
 pub(crate) async fn target_with_lock(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: Target,
     requested: Option<Lock>,
@@ -235,7 +235,7 @@ pub(crate) async fn target_with_lock(
     let Some(rules) = call.bucket().row.lock.value else { return Ok(target) };
     match (requested.and_then(|lock| lock.retention), rules.default) {
         (Some(retention), _) => check_retention(cx, call, retention)?,
-        (None, Some(default)) => check_default_retention(call, default)?,
+        (None, Some(default)) => check_default_retention(cx, call, default)?,
         (None, None) => {}
     }
     let default = rules.default.map(|DefaultRetention { mode, period }| {

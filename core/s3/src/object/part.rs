@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::{data::Target, object::manifest::Manifest};
 use mews_store::table::{
     object::Content,
@@ -46,8 +46,7 @@ pub fn parse_number(call: &S3Call) -> Result<Option<u16>, S3Error> {
 }
 
 pub async fn find(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     content: &Content,
     number: u16,
@@ -62,8 +61,7 @@ pub async fn find(
             let at = usize::from(number - 1);
             let page =
                 u16::try_from(at / ManifestRow::PARTS_PER_PAGE).expect("20 pages hold all parts");
-            let rows =
-                Manifest::new(meta, parts).read_page(cx, view, target.position, page).await?;
+            let rows = Manifest::new(meta, parts).read_page(cx, target.position, page).await?;
             rows.into_iter().nth(at % ManifestRow::PARTS_PER_PAGE).map(RequestedPart::InManifest)
         }
     };

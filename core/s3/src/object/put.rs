@@ -38,7 +38,7 @@ use crate::{
 };
 
 /// Acknowledges an object once it is durable and current.
-pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let requested_lock = parse_lock_headers(cx, &call.request)?;
     let target = lock::target_with_lock(cx, call, call.target(), requested_lock).await?;
     if target.lock.is_some() && call.request.form.is_none() {
@@ -46,12 +46,12 @@ pub(crate) async fn put_object(cx: Cx, call: &S3Call) -> Result<Response, S3Erro
     }
     let len = check_length(&call.request)?;
     let options = ObjectOptions::from_request(call)?;
-    let view = &*call.view;
+    let view = cx.view();
     let bucket = call.bucket();
     let etag = parse_restored_etag(call)?;
     let condition = WriteCondition::from_headers(call);
     let needs_consensus = match &condition {
-        Some(condition) => condition.prepare_put(cx, view, &target, len).await?,
+        Some(condition) => condition.prepare_put(cx, &target, len).await?,
         None => false,
     };
     let quotas = &QuotaCheck::load(cx, call).await?;
@@ -129,7 +129,7 @@ type PutResult = Result<(WriteOutcome, BodySummary), S3Error>;
 
 impl ObjectPut<'_> {
     /// Receives the body, whose declared length is `len`, and writes the object.
-    async fn store_body(&mut self, cx: Cx, len: u64, needs_consensus: bool) -> PutResult {
+    async fn store_body(&mut self, cx: &Cx, len: u64, needs_consensus: bool) -> PutResult {
         let Self { view, bucket, target, condition, .. } = *self;
         let pulled = cx.pull_chunk(view.config.block_size, view.config.inline_max).await?;
         match &pulled.end {
@@ -148,19 +148,19 @@ impl ObjectPut<'_> {
             ObjectWrite { inline: Some(bytes), ..self.build_write(&summary, Content::Inline) };
         let written = match condition {
             Some(condition) => {
-                Box::pin(conditional_write::write(cx, view, &bucket.name, target, condition, write))
+                Box::pin(conditional_write::write(cx, &bucket.name, target, condition, write))
                     .await
                     .result?
             }
             // `row::write` would keep another copy of `write` in the future.
-            None => row::write_after(cx, view, target, write, None, None).await?,
+            None => row::write_after(cx, target, write, None, None).await?,
         };
         Ok((written, summary))
     }
 
     async fn put_large(
         &mut self,
-        cx: Cx,
+        cx: &Cx,
         first: PulledChunk,
         len: u64,
         needs_consensus: bool,
@@ -176,11 +176,11 @@ impl ObjectPut<'_> {
     }
 
     /// Stores an object in blocks. `first` is the beginning of the body. With a condition, only where one replica decides.
-    async fn put_blocks(&mut self, cx: Cx, first: PulledChunk) -> PutResult {
+    async fn put_blocks(&mut self, cx: &Cx, first: PulledChunk) -> PutResult {
         let Self { view, target, condition, .. } = *self;
         let (body, seen) = flow::join(
-            block_writer::store_body(cx, view, target.position, target.row_ref(), first, Stamp(0)),
-            row::read_stamp_if_replicated(cx, view, target),
+            block_writer::store_body(cx, target.position, target.row_ref(), first, Stamp(0)),
+            row::read_stamp_if_replicated(cx, target),
         )
         .await;
         let body = body?;
@@ -188,7 +188,7 @@ impl ObjectPut<'_> {
         let seen = match size_check.and(seen.map_err(S3Error::from)) {
             Ok(seen) => seen,
             Err(error) => {
-                block_writer::discard_body(cx, view, target.position, &body).await;
+                block_writer::discard_body(cx, target.position, &body).await;
                 return Err(error);
             }
         };
@@ -197,16 +197,15 @@ impl ObjectPut<'_> {
         let write = self.build_write(&summary, |meta| Content::Blocks(meta, data));
         let WriteReport { result, is_data_unused } = match condition {
             Some(condition) => {
-                conditional_write::write_locally(cx, view, target, condition, write, Some(&body))
-                    .await
+                conditional_write::write_locally(cx, target, condition, write, Some(&body)).await
             }
             None => {
-                let result = row::write_after(cx, view, target, write, Some(&body), seen).await;
+                let result = row::write_after(cx, target, write, Some(&body), seen).await;
                 WriteReport::unconditional(view, target, result)
             }
         };
         if is_data_unused {
-            block_writer::discard_body(cx, view, target.position, &body).await;
+            block_writer::discard_body(cx, target.position, &body).await;
         }
         Ok((result?, summary))
     }
@@ -215,14 +214,14 @@ impl ObjectPut<'_> {
     /// key is claimed.
     async fn put_by_consensus(
         &mut self,
-        cx: Cx,
+        cx: &Cx,
         condition: &WriteCondition,
         first: PulledChunk,
     ) -> PutResult {
-        let Self { view, bucket, target, .. } = *self;
+        let Self { bucket, target, .. } = *self;
         let named_by = target.row_ref();
         let ReceivedBody { summary, mut writer } =
-            block_writer::receive_body(cx, view, target.position, named_by, first).await?;
+            block_writer::receive_body(cx, target.position, named_by, first).await?;
         if let Err(error) = self.check_received_size(cx, summary.len).await {
             writer.discard().await;
             return Err(error);
@@ -230,15 +229,14 @@ impl ObjectPut<'_> {
         let data = writer.data_ref();
         let write = self.build_write(&summary, |meta| Content::Blocks(meta, data));
         let WriteReport { result, is_data_unused } =
-            write_by_consensus(cx, view, &bucket.name, target, condition, write, Some(&mut writer))
-                .await;
+            write_by_consensus(cx, &bucket.name, target, condition, write, Some(&mut writer)).await;
         if is_data_unused {
             writer.discard().await;
         }
         Ok((result?, summary))
     }
 
-    async fn check_received_size(&self, cx: Cx, len: u64) -> Result<(), S3Error> {
+    async fn check_received_size(&self, cx: &Cx, len: u64) -> Result<(), S3Error> {
         self.check_form_size(len)?;
         self.quotas.check(cx, self.target, Addition::Object(len)).await.map(drop)
     }

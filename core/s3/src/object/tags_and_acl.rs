@@ -27,12 +27,12 @@ use crate::{
 /// The batch has a deadline, because a tombstone that replaced the version may be collected a day later. The row would
 /// then restore the deleted object.
 pub(crate) async fn update_marks(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     tags: Option<&Tags>,
     change: impl FnOnce(&mut MutableAttrs, Timestamp),
 ) -> Result<ObjectRow, S3Error> {
-    let view = &call.view;
+    let view = cx.view();
     let target = call.target();
     let (read_at, mut stored) = match &call.object {
         Some(object) => (object.read_at, object.stored.clone()),
@@ -44,7 +44,7 @@ pub(crate) async fn update_marks(
     let mut row_key = target.row_key.clone();
     if let Some(version) = target.version {
         // The object row has the marks of this version only while it is the current one.
-        match row::read(cx, view, &target, true).await? {
+        match row::read(cx, &target, true).await? {
             Some(current) if current.row.version == stored.row.version => stored = current,
             Some(_) | None => row_key = target.version_key(version),
         }
@@ -61,10 +61,10 @@ pub(crate) async fn update_marks(
     let lock = stored.row.lock.or(is_locked.then(Lock::default));
     let row = ObjectRow { marks, lock, ..stored.row };
     let found = ObjectReply { row: table::encode(&row), inline: stored.inline, blocks: Vec::new() };
-    let ops = quorum::build_object_ops(cx, view, target.position, &row_key, &found).await?;
+    let ops = quorum::build_object_ops(cx, target.position, &row_key, &found).await?;
     let guards =
         vec![call.bucket().exists_guard(view, target.position), Guard::Before { deadline }];
-    match row::write_lifting_seal(cx, view, &target, &row.content, guards, &ops).await? {
+    match row::write_lifting_seal(cx, &target, &row.content, guards, &ops).await? {
         Ok(()) => Ok(row),
         Err(guard) if guard.checks_row_in(Table::Bucket) => {
             Err(no_such_bucket(&call.bucket().name))
@@ -76,26 +76,26 @@ pub(crate) async fn update_marks(
     }
 }
 
-pub(crate) async fn get_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn get_object_tagging(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let target = call.target();
     let stored = get::read_authorized(cx, call, &target, false).await?;
     let response = Response::xml(200, to_xml(&stored.row.marks.tags.value)?);
     Ok(version::add_read_id(response, &target, &stored.row))
 }
 
-pub(crate) async fn put_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn put_object_tagging(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     call.require_digest()?;
     let document = call.read_document(cx).await?;
     let row = set_object_tags(cx, call, parse_tags(&document, OBJECT_TAGS_MAX)?).await?;
     Ok(version::add_read_id(Response::empty(200), &call.target(), &row))
 }
 
-pub(crate) async fn delete_object_tagging(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn delete_object_tagging(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let row = set_object_tags(cx, call, Tags::new()).await?;
     Ok(version::add_read_id(Response::empty(204), &call.target(), &row))
 }
 
-async fn set_object_tags(cx: Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
+async fn set_object_tags(cx: &Cx, call: &S3Call, tags: Tags) -> Result<ObjectRow, S3Error> {
     let new = tags.clone();
     update_marks(cx, call, Some(&tags), |marks, now| marks.tags.set(new, now)).await
 }

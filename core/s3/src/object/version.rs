@@ -1,7 +1,7 @@
 //! Reads and deletions of versions by id, and their headers.
 
 use mews_base::{date, id::VersionId};
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     object::{
@@ -25,15 +25,14 @@ use crate::{
 
 /// Reads a version. `None` if it does not exist; it may be a delete marker.
 pub async fn read(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     target: &Target,
     version: Version,
     payload: bool,
 ) -> Result<Option<StoredObject>, S3Error> {
     if version == Version::Null {
         // Written before versioning was enabled, and not replaced since.
-        let current = row::read(cx, view, target, payload).await?;
+        let current = row::read(cx, target, payload).await?;
         let null = |stored: &StoredObject| {
             Version::of(&stored.row) == Version::Null && stored.row.content.meta().is_some()
         };
@@ -41,13 +40,13 @@ pub async fn read(
             return Ok(Some(stored));
         }
     }
-    let found = row::read(cx, view, &target.version_row(version), payload).await?;
+    let found = row::read(cx, &target.version_row(version), payload).await?;
     Ok(found.filter(|stored| stored.row.content != Content::Deleted))
 }
 
 /// The error for an object that has no current version, or not the requested one.
 pub(crate) async fn not_found_error(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     stored: Option<StoredObject>,
@@ -62,9 +61,7 @@ pub(crate) async fn not_found_error(
         // The object row does not keep a delete marker for long.
         let marker = match stored.map(|stored| stored.row).filter(|row| row.slot.is_some()) {
             Some(row) => Some(row),
-            None => {
-                version::newest_version(cx, &call.view, target.position, &target.row_key).await?
-            }
+            None => version::newest_version(cx, target.position, &target.row_key).await?,
         };
         let marker = marker.filter(|row| row.content.meta().is_none());
         return Ok(match marker {
@@ -146,25 +143,25 @@ pub(crate) enum RemovedVersion {
 
 /// Deletes a version for good if the condition holds. [`version::promote_newest_version`] must follow, also after an earlier deletion.
 pub(crate) async fn delete_by_id(
-    cx: Cx,
+    cx: &Cx,
     call: &S3Call,
     target: &Target,
     version: Version,
     condition: Option<&WriteCondition>,
 ) -> Result<RemovedVersion, S3Error> {
-    let view = &call.view.for_deletion();
+    let cx = &cx.for_deletion();
     let position = target.position;
     let has_lock = call.bucket().row.lock.value.is_some();
-    let stored = read(cx, view, target, version, has_lock).await?;
+    let stored = read(cx, target, version, has_lock).await?;
     let found = stored.as_ref().map(|stored| stored.row.clone());
     // The deletion affects exactly the row on which the condition holds.
     condition.map_or(Ok(()), |condition| condition.check(target, found.as_ref()))?;
     if found.is_none() {
         // Only one replica may have the tombstone of an earlier deletion, which was not acknowledged.
-        let stored = row::read_from_write_quorum(cx, view, &target.version_row(version)).await?;
+        let stored = row::read_from_write_quorum(cx, &target.version_row(version)).await?;
         if let (Some(StoredObject { row, .. }), Version::Id(id)) = (stored, version) {
             let event = target.removal_event_op(version, id, row.version);
-            event::enqueue_event(cx, view, target, row.last_modified(), event).await?;
+            event::enqueue_event(cx, target, row.last_modified(), event).await?;
         }
     }
     let removal = |row: &ObjectRow| {
@@ -176,19 +173,19 @@ pub(crate) async fn delete_by_id(
             let stored = stored.filter(|_| version != Version::Null);
             let change = LockChange::Delete;
             let bypass = lock::bypasses_governance(cx, call, target);
-            Box::pin(apply_change(cx, view, target, version, stored, change, bypass)).await?;
-            event::enqueue_event(cx, view, target, cx.now().wall, removal).await?;
+            Box::pin(apply_change(cx, target, version, stored, change, bypass)).await?;
+            event::enqueue_event(cx, target, cx.now().wall, removal).await?;
         }
     } else if let Some(row) = &found {
-        let deletion = version::deletion_op(cx, view, target, version, row);
+        let deletion = version::deletion_op(cx, target, version, row);
         let ops = [deletion].into_iter().chain(removal).collect();
-        let mut guards = vec![call.bucket().exists_guard(view, position)];
+        let mut guards = vec![call.bucket().exists_guard(cx.view(), position)];
         guards.extend(target.rules_guard());
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, ops) };
-        match quorum::write(cx, view, position, batch).await?.find_refusal(&guards)? {
+        match quorum::write(cx, position, batch).await?.find_refusal(&guards)? {
             None => {}
             Some(Guard::Rules { .. }) => {
-                return Err(row::outdated_rules_error(cx, view, target).await.into());
+                return Err(row::outdated_rules_error(cx, target).await.into());
             }
             Some(_) => return Err(no_such_bucket(&call.bucket().name)),
         }

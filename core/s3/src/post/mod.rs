@@ -50,7 +50,7 @@ const SIGNATURE_FIELDS: &[&str] =
     &["x-amz-algorithm", "x-amz-credential", "x-amz-date", "x-amz-signature"];
 
 /// Reads the fields of a form, and returns the request that they describe.
-pub(super) async fn read_form(cx: Cx, mut request: Request) -> Result<Request, S3Error> {
+pub(super) async fn read_form(cx: &Cx, mut request: Request) -> Result<Request, S3Error> {
     let boundary = form::parse_boundary(request.header("content-type").unwrap_or_default())?;
     cx.open_body(S3BodyDecoder::for_prefix());
     let max = u32::try_from(form::PREFIX_LEN).expect("some KiB");
@@ -111,7 +111,7 @@ fn insert_file_name(fields: &mut [(String, String)], file_name: &str) -> Result<
     Ok(())
 }
 
-pub(super) async fn post_object(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(super) async fn post_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     let stored = put::put_object(cx, call).await?;
     let upload = call.request.form.as_ref().expect("serve has read the form");
     let bucket = &call.bucket().name;

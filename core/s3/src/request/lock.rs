@@ -42,7 +42,7 @@ pub(crate) fn check_future_date(
     name: &str,
     text: &str,
     date: Timestamp,
-    cx: Cx,
+    cx: &Cx,
 ) -> Result<Timestamp, S3Error> {
     if date > cx.now().wall {
         return Ok(date);
@@ -52,7 +52,7 @@ pub(crate) fn check_future_date(
 }
 
 /// Parses the `x-amz-object-lock-*` headers.
-pub(crate) fn parse_lock_headers(cx: Cx, request: &Request) -> Result<Option<Lock>, S3Error> {
+pub(crate) fn parse_lock_headers(cx: &Cx, request: &Request) -> Result<Option<Lock>, S3Error> {
     let invalid = |name, text: &str, message: &str| S3Error::invalid_argument(name, text, message);
     let get = |name| request.header_text(name).map(|text| text.filter(|text| !text.is_empty()));
     let retention = match (get(MODE_HEADER)?, get(UNTIL_HEADER)?) {

@@ -1,7 +1,5 @@
 //! Sends responses and errors, and logs the errors.
 
-use std::sync::Arc;
-
 use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::api::Api;
 use mews_cluster::{effect::ResponseBody, task::Cx, view::View};
@@ -18,27 +16,22 @@ use crate::{
 const REFUSED_LABEL: &str = "Refused";
 
 /// Sends a complete response. Returns true if it was aborted midway.
-pub async fn send_response(
-    cx: Cx,
-    view: &Arc<View>,
-    visit: &RequestLog,
-    response: Response,
-) -> bool {
-    let Some(stream) = start_response(cx, view, &visit.id, response) else { return false };
+pub async fn send_response(cx: &Cx, visit: &RequestLog, response: Response) -> bool {
+    let Some(stream) = start_response(cx, &visit.id, response) else { return false };
     // Too late for a status: the response ends before its declared length, and the shell closes the connection.
-    let sent = Box::pin(stream.send(cx, view)).await;
+    let sent = Box::pin(stream.send(cx)).await;
     sent.inspect_err(|error| log_error(cx, error, visit)).is_err()
 }
 
 /// Responds with an error, without reading the request.
-pub fn refuse_request(cx: Cx, view: &View, head: &RequestHead, error: &S3Error) {
-    let visit = RequestLog::begin(cx, view, head);
+pub fn refuse_request(cx: &Cx, head: &RequestHead, error: &S3Error) {
+    let visit = RequestLog::begin(cx, head);
     log_error(cx, error, &visit);
-    let response = error_response(error, &visit, &host_id(view));
+    let response = error_response(error, &visit, &host_id(cx.view()));
     let status = response.head.status;
-    let streamed = start_response(cx, view, &visit.id, response);
+    let streamed = start_response(cx, &visit.id, response);
     assert!(streamed.is_none(), "error documents are not streamed");
-    visit.end(cx, view, Api::S3, REFUSED_LABEL, status, false);
+    visit.end(cx, Api::S3, REFUSED_LABEL, status, false);
 }
 
 pub(super) fn host_id(view: &View) -> String {
@@ -46,15 +39,10 @@ pub(super) fn host_id(view: &View) -> String {
 }
 
 /// Sends the head and the body, except a streamed body, which it returns.
-fn start_response(
-    cx: Cx,
-    view: &View,
-    id: &str,
-    Response { head, body }: Response,
-) -> Option<Box<BodyStream>> {
+fn start_response(cx: &Cx, id: &str, Response { head, body }: Response) -> Option<Box<BodyStream>> {
     let head = head
         .header("x-amz-request-id", id)
-        .header("x-amz-id-2", host_id(view))
+        .header("x-amz-id-2", host_id(cx.view()))
         .header("server", "Mews");
     match body {
         Body::Empty => cx.respond(head, ResponseBody::Empty),
@@ -68,7 +56,7 @@ fn start_response(
 }
 
 /// Logs an error response, as a warning if the store is at fault.
-pub(crate) fn log_error(cx: Cx, error: &S3Error, visit: &RequestLog) {
+pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
     let RequestLog { method, path, .. } = visit;
     let cause = error.cause.as_deref().unwrap_or_default();
     if error.code.is_server_fault() {

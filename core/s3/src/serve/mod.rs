@@ -13,7 +13,6 @@ use mews_cluster::{
         uplink::Admission,
     },
     task::Cx,
-    view::View,
 };
 use mews_domain::{bucket::find::find_bucket_locally, request_log::RequestLog};
 use mews_http::RequestHead;
@@ -44,61 +43,61 @@ const INVALID_LABEL: &str = "Invalid";
 const HEALTH_LABEL: &str = "Health";
 
 /// Responds exactly once on every path. Errors are XML documents, and responses to HEAD have no body.
-pub async fn serve_request(cx: Cx, view: Arc<View>, head: RequestHead) {
-    let visit = RequestLog::begin(cx, &view, &head);
+pub async fn serve_request(cx: Cx, head: RequestHead) {
+    let cx = &cx;
+    let visit = RequestLog::begin(cx, &head);
     let mut context = RequestContext::new(&head);
-    let response = match Box::pin(handle_request(cx, view.clone(), head, &mut context)).await {
+    let response = match Box::pin(handle_request(cx, head, &mut context)).await {
         Ok(response) => response,
         Err(error) => {
             log_error(cx, &error, &visit);
-            error_response(&error, &visit, &host_id(&view))
+            error_response(&error, &visit, &host_id(cx.view()))
         }
     };
     let response = match &context.cors_request {
         Some(cors) => {
-            response.headers(&Box::pin(context.load_cors_headers(cx, &view, cors, &visit)).await)
+            response.headers(&Box::pin(context.load_cors_headers(cx, cors, &visit)).await)
         }
         None => response,
     };
     let status = response.head.status;
-    let is_aborted = send_response(cx, &view, &visit, response).await;
-    visit.end(cx, &view, Api::S3, context.operation, status, is_aborted);
+    let is_aborted = send_response(cx, &visit, response).await;
+    visit.end(cx, Api::S3, context.operation, status, is_aborted);
 }
 
 /// Runs a request that the console has signed with an access key, like one of any other client. Refuses requests
 /// without a signature. Also returns the ID of the key.
 pub fn handle_signed_request(
-    cx: Cx,
-    view: &Arc<View>,
+    cx: &Cx,
     head: RequestHead,
 ) -> BoxFuture<'_, Result<(String, Response), S3Error>> {
     Box::pin(async move {
-        let request = request::parse_unchecked(head.clone(), &view.config)?;
+        let request = request::parse_unchecked(head.clone(), &cx.view().config)?;
         // These run without a check of the signature in their head.
         if matches!(request.op, Operation::PostObject | Operation::Options) {
             let message = format!("{} is not available here.", request.op.name());
             return Err(S3Error::new(Code::MethodNotAllowed, message));
         }
-        let key_id = auth::parse_claim(&request, cx.now().wall, &view.config)?.key_id().to_owned();
+        let key_id =
+            auth::parse_claim(&request, cx.now().wall, &cx.view().config)?.key_id().to_owned();
         let mut context = RequestContext::new(&head);
-        let response = Box::pin(handle_request(cx, Arc::clone(view), head, &mut context)).await?;
+        let response = Box::pin(handle_request(cx, head, &mut context)).await?;
         Ok((key_id, response))
     })
 }
 
 /// The stages before the answer.
 async fn handle_request(
-    cx: Cx,
-    view: Arc<View>,
+    cx: &Cx,
     head: RequestHead,
     context: &mut RequestContext,
 ) -> Result<Response, S3Error> {
-    if let Some(response) = health::handle_check(cx, &view, &head).await {
+    if let Some(response) = health::handle_check(cx, &head).await {
         context.operation = HEALTH_LABEL;
         return response;
     }
-    let (request, claim) = parse_request(cx, &view, head, context).await?;
-    let mut call = S3Call::new(view, request);
+    let (request, claim) = parse_request(cx, head, context).await?;
+    let mut call = S3Call::new(request);
     let mut resolver = Resolver::new(claim);
     loop {
         let verdict = match resolver.resolve_call(cx, &mut call).await {
@@ -113,13 +112,13 @@ async fn handle_request(
             break verdict?;
         }
     }
-    if call.view.is_crowded {
+    if cx.view().is_crowded {
         Box::pin(take_share(cx)).await?;
     }
     run_call(cx, &call).await
 }
 
-async fn take_share(cx: Cx) -> Result<(), S3Error> {
+async fn take_share(cx: &Cx) -> Result<(), S3Error> {
     match cx.control(Command::TakeShare(cx.request_id(), cx.tenant())).await {
         Ok(Report::Admission(Admission::Now)) => Ok(()),
         _ => Err(S3Error::new(
@@ -131,13 +130,12 @@ async fn take_share(cx: Cx) -> Result<(), S3Error> {
 
 /// Returns the request with its unverified signature, if any. Reads no rows.
 async fn parse_request(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     head: RequestHead,
     context: &mut RequestContext,
 ) -> Result<(Request, Option<auth::SignatureClaim>), S3Error> {
     health::refuse_minio_admin(&head)?;
-    let mut request = request::parse_unchecked(head, &view.config)?;
+    let mut request = request::parse_unchecked(head, &cx.view().config)?;
     context.operation = request.op.name();
     if context.cors_request.is_some() {
         context.bucket.clone_from(&request.bucket);
@@ -153,7 +151,7 @@ async fn parse_request(
         // Browsers do not sign preflights, but these have the parameters of the presigned request that follows.
         None
     } else if !auth::is_unsigned(&request) {
-        Some(auth::parse_claim(&request, cx.now().wall, &view.config)?)
+        Some(auth::parse_claim(&request, cx.now().wall, &cx.view().config)?)
     } else if request.bucket.is_none() || request.op == Operation::CreateBucket {
         return Err(auth::unsigned_error());
     } else {
@@ -164,19 +162,19 @@ async fn parse_request(
 
 /// Authorises a request, and then checks its headers and parameters, in this order, as AWS does. Reads no body, and can
 /// be repeated.
-pub(crate) async fn authorize_call(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+pub(crate) async fn authorize_call(cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
     history::set_target(cx, call);
-    let S3Call { view, request, signer, bucket, .. } = call;
+    let S3Call { request, signer, bucket, .. } = call;
     let key = signer.as_ref().map(|signer| (&*signer.id, &*signer.key));
     let sender = key.map(|(id, _)| id);
     let found = bucket.as_ref();
-    request.is_upload_encrypted = sse::has_encrypted_upload(cx, view, request, found).await?;
+    request.is_upload_encrypted = sse::has_encrypted_upload(cx, request, found).await?;
     let grants = acl::translate_grant_headers(request, sender, found);
-    let allowed = access::authorize_request(view, cx.now().wall, request, key, found)?;
+    let allowed = access::authorize_request(cx.view(), cx.now().wall, request, key, found)?;
     grants?;
     request::check_supported(request)?;
     if let Some(bucket) = bucket {
-        bucket.event_context = event::build_context(cx, view, request, sender, bucket);
+        bucket.event_context = event::build_context(cx, request, sender, bucket);
     }
     call.allowed = allowed;
     if allowed == AccessGrant::ByObject && !call.awaits_document() {
@@ -186,7 +184,7 @@ pub(crate) async fn authorize_call(cx: Cx, call: &mut S3Call) -> Result<(), S3Er
 }
 
 /// Decides by the ACL and the tags of the object. The call keeps its row, so the operation needs no second read.
-async fn authorize_object(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+async fn authorize_object(cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
     let op = call.request.op;
     let read_at = cx.now().wall;
     if op == Operation::GetObjectAttributes {
@@ -207,9 +205,9 @@ async fn authorize_object(cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
 }
 
 /// Runs the operation of an allowed request.
-pub(crate) async fn run_call(cx: Cx, call: &S3Call) -> Result<Response, S3Error> {
+pub(crate) async fn run_call(cx: &Cx, call: &S3Call) -> Result<Response, S3Error> {
     assert_ne!(call.allowed, AccessGrant::Nothing, "only authorised calls run");
-    call.view.check_level(call.request.op.level())?;
+    cx.view().check_level(call.request.op.level())?;
     let result = run_operation(cx, call).await;
     history::record_call(cx, call, &result);
     match result {
@@ -242,14 +240,13 @@ impl RequestContext {
     /// not resolved, reads this node's copy only, so that no error response waits for other nodes.
     async fn load_cors_headers(
         &self,
-        cx: Cx,
-        view: &View,
+        cx: &Cx,
         request: &CorsRequest,
         visit: &RequestLog,
     ) -> cors::CorsHeaders {
         let mut row = self.bucket_row.clone();
         if let (None, Some(name)) = (&row, &self.bucket) {
-            match find_bucket_locally(cx, view, name).await {
+            match find_bucket_locally(cx, name).await {
                 Ok(bucket) => row = bucket.map(|bucket| bucket.row),
                 Err(error) => log_error(cx, &error.into(), visit),
             }

@@ -48,16 +48,16 @@ impl Resolver {
     }
 
     /// Sets the signer and the bucket of the call, which then needs authorisation.
-    pub(super) async fn resolve_call(&mut self, cx: Cx, call: &mut S3Call) -> Result<(), S3Error> {
+    pub(super) async fn resolve_call(&mut self, cx: &Cx, call: &mut S3Call) -> Result<(), S3Error> {
         call.allowed = AccessGrant::Nothing;
         call.object = None;
-        let S3Call { view, request, signer, bucket, .. } = call;
+        let S3Call { request, signer, bucket, .. } = call;
         let keys = self.list_row_keys(request);
         let confirmed = self.reading != Reading::Local;
         let (source, rows) = if confirmed {
-            (RowSource::Quorum, &quorum::get_confirmed(cx, view, keys).await?)
+            (RowSource::Quorum, &quorum::get_confirmed(cx, keys).await?)
         } else {
-            self.local_rows = quorum::get_local(cx, view, keys).await?;
+            self.local_rows = quorum::get_local(cx, keys).await?;
             (RowSource::Local, &self.local_rows)
         };
         let mut rows = rows.iter();
@@ -68,22 +68,21 @@ impl Resolver {
         if let Some(name) = &request.bucket {
             let key = signer.as_ref().map(|signer| &*signer.key);
             let alias = rows.next().and_then(Option::as_deref);
-            *bucket = resolve_alias(cx, view, key, name, alias, source).await?;
+            *bucket = resolve_alias(cx, key, name, alias, source).await?;
         }
-        access::check_owner(cx, view, (request, access::OWNER_HEADER), bucket.as_ref(), source)
-            .await
+        access::check_owner(cx, (request, access::OWNER_HEADER), bucket.as_ref(), source).await
     }
 
     /// Whether the verdict on the call stands. If not, [`Resolver::resolve_call`] reads newer rows next.
     pub(super) async fn is_final(
         &mut self,
-        cx: Cx,
+        cx: &Cx,
         call: &S3Call,
         verdict: &Result<(), S3Error>,
     ) -> Result<bool, S3Error> {
-        let is_unconfirmed = self.reading == Reading::Local && call.view.may_lack_revocations();
+        let is_unconfirmed = self.reading == Reading::Local && cx.view().may_lack_revocations();
         let refusal = match verdict {
-            _ if quorum::has_single_full_copy(&call.view) => return Ok(true),
+            _ if quorum::has_single_full_copy(cx.view()) => return Ok(true),
             // The body can be read only once, so confirm the permissions before the operation runs.
             Ok(()) if call.awaits_document() => auth::unsigned_error(),
             Err(error) if may_be_stale_refusal(error.code) => error.clone(),
@@ -106,7 +105,7 @@ impl Resolver {
     /// The reading that may still lift a refusal, if any.
     async fn find_next_reading(
         &self,
-        cx: Cx,
+        cx: &Cx,
         call: &S3Call,
         refusal: S3Error,
     ) -> Result<Option<Reading>, S3Error> {
@@ -137,7 +136,7 @@ impl Resolver {
 
     /// Whether the creation of the request's bucket may have granted permissions that a quorum did not have yet.
     /// Anti-entropy can deliver a bucket's name before them.
-    async fn may_have_new_grant(&self, cx: Cx, call: &S3Call) -> Result<bool, PeerError> {
+    async fn may_have_new_grant(&self, cx: &Cx, call: &S3Call) -> Result<bool, PeerError> {
         match finish_bucket_creation(cx, call).await {
             Ok(true) => return Ok(true),
             Ok(false) => {}
@@ -147,7 +146,7 @@ impl Resolver {
             }
         }
         let keys = self.list_row_keys(&call.request);
-        Ok(quorum::get_local(cx, &call.view, keys).await? != self.local_rows)
+        Ok(quorum::get_local(cx, keys).await? != self.local_rows)
     }
 
     /// The rows of the access key, if the request is signed, and of the bucket's alias, if any.
@@ -160,7 +159,7 @@ impl Resolver {
 
 /// Verifies a signature with the row of its access key.
 fn authenticate_request(
-    cx: Cx,
+    cx: &Cx,
     request: &Request,
     claim: &SignatureClaim,
     row: Option<&[u8]>,
@@ -184,16 +183,16 @@ fn authenticate_request(
 }
 
 /// Finishes an interrupted creation of the request's bucket.
-async fn finish_bucket_creation(cx: Cx, call: &S3Call) -> Result<bool, PeerError> {
+async fn finish_bucket_creation(cx: &Cx, call: &S3Call) -> Result<bool, PeerError> {
     match &call.request.bucket {
-        Some(name) => quorum::finish_alias_change(cx, &call.view, name).await,
+        Some(name) => quorum::finish_alias_change(cx, name).await,
         None => Ok(false),
     }
 }
 
 /// Limits how often other nodes are asked on behalf of unauthenticated clients. This node has refused the request with
 /// `error`. See [`lookups`](mews_cluster::node::lookups).
-async fn check_lookup_limit(cx: Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
+async fn check_lookup_limit(cx: &Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
     let is_signed = key.is_some();
     let Ok(Report::Lookup(lookup)) = cx.control(Command::LookUp(key)).await else {
         return Err(S3Error::new(

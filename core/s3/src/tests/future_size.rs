@@ -13,11 +13,10 @@ fn handler_futures_stay_below_the_size_limit() {
     let host = Host::new();
     let call = super::build_call(&host, Req::put("/bucket/k", ""));
     let head = call.request.head.clone();
-    let view = call.view.clone();
     let mut sizes = Vec::new();
     host.with_cx(|cx| {
         sizes = vec![
-            ("serve", size_of_val(&serve::serve_request(cx, view, head))),
+            ("serve", size_of_val(&serve::serve_request(cx.clone(), head))),
             ("put_object", size_of_val(&object::put::put_object(cx, &call))),
             ("get_object", size_of_val(&object::get::get_object(cx, &call))),
             ("head_object", size_of_val(&object::get::head_object(cx, &call))),

@@ -103,7 +103,6 @@ fn build_call(host: &Host, req: Req) -> S3Call {
     let permissions = key.buckets.get(&id).map(|each| each.value).unwrap_or_default();
     let bucket: BucketRow = table::decode(Table::Bucket, &bucket).expect("a bucket");
     S3Call {
-        view: host.view.clone(),
         request,
         object: None,
         allowed: crate::access::AccessGrant::Everything,

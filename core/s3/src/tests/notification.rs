@@ -1,9 +1,6 @@
 //! Notification configuration, and the events of each operation.
 
-use std::sync::Arc;
-
 use mews_base::level::Level;
-use mews_cluster::view::View;
 use mews_core::testing::{Host, Req};
 use mews_job::{Job, events};
 use mews_store::{
@@ -247,7 +244,7 @@ fn event_json_matches_the_golden_file() {
 
 /// The number of dropped events.
 fn count_dropped(host: &mut Host) -> u64 {
-    let state = |cx, view: Arc<View>| async move { events::read_state(cx, &view, "photos").await };
+    let state = |cx| async move { events::read_state(&cx, "photos").await };
     let (queue, state) = host.run_flow(state).expect("the database answers");
     queue.dropped + state.expired
 }

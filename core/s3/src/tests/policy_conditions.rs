@@ -28,8 +28,8 @@ pub(super) fn deny_if(host: &mut Host, condition: Value) {
 }
 
 fn list_warnings(host: &mut Host) -> Vec<String> {
-    host.run_flow(|cx, view| async move {
-        mews_domain::policy::denials::report_policy_problems(cx, &view).await;
+    host.run_flow(|cx| async move {
+        mews_domain::policy::denials::report_policy_problems(&cx).await;
     });
     host.problems.iter().map(mews_cluster::problem::Problem::text).collect()
 }

@@ -21,15 +21,14 @@ pub fn find_token<'a>(head: &'a RequestHead, view: &View) -> Option<&'a str> {
 
 /// Answers the request if the token belongs to a pending challenge. Otherwise, it returns false.
 pub async fn try_respond(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     head: &RequestHead,
     (api, operation): (Api, &'static str),
 ) -> bool {
-    let Some(token) = find_token(head, view) else { return false };
+    let Some(token) = find_token(head, cx.view()) else { return false };
     let host = host::normalize_name(&String::from_utf8_lossy(head.get("host").unwrap_or_default()));
     let keys = vec![(Table::Setting, certificate::row_key(ACME_ORDER_KEY_PREFIX, &host))];
-    let order = quorum::get_local(cx, view, keys).await.and_then(|rows| {
+    let order = quorum::get_local(cx, keys).await.and_then(|rows| {
         certificate::decode_value::<OrderState>(rows.into_iter().next().flatten().as_deref())
     });
     let order = order.unwrap_or_else(|error| {
@@ -41,11 +40,11 @@ pub async fn try_respond(
     let Some(challenge) = challenge.filter(|challenge| challenge.token == token) else {
         return false;
     };
-    let visit = RequestLog::begin(cx, view, head).with_host(&host);
+    let visit = RequestLog::begin(cx, head).with_host(&host);
     let answer = Bytes::from(challenge.answer.clone());
     let response = ResponseHead::new(200, answer.len() as u64);
     let response = response.header("content-type", "application/octet-stream");
     cx.respond(response, ResponseBody::Full(answer));
-    visit.end(cx, view, api, operation, 200, false);
+    visit.end(cx, api, operation, 200, false);
     true
 }

@@ -1,8 +1,8 @@
 //! Serves one request to a website: an object, a redirect or an error page.
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
 
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::task::Cx;
 use mews_domain::{object::row::StoredObject, request_log::RequestLog, site::Site};
 use mews_http::RequestHead;
 use mews_store::table::access::Website;
@@ -41,19 +41,18 @@ pub(super) struct PageRequest {
 }
 
 impl PageRequest {
-    pub(super) fn new(view: &Arc<View>, head: RequestHead, host: String, site: Site) -> Self {
+    pub(super) fn new(head: RequestHead, host: String, site: Site) -> Self {
         let Site { bucket, website } = site;
         let op = if head.method == "HEAD" { Operation::HeadObject } else { Operation::GetObject };
         let request = Request::for_object_read(head, &bucket.name, Vec::new(), op);
-        let view = Arc::clone(view);
         let bucket = Some(bucket);
-        let call = S3Call { bucket, allowed: AccessGrant::Website, ..S3Call::new(view, request) };
+        let call = S3Call { bucket, allowed: AccessGrant::Website, ..S3Call::new(request) };
         Self { call, website, requested_key: Vec::new(), host }
     }
 
-    pub(super) async fn respond(mut self, cx: Cx, visit: &RequestLog) -> Response {
+    pub(super) async fn respond(mut self, cx: &Cx, visit: &RequestLog) -> Response {
         let head = &self.call.request.head;
-        let config = &self.call.view.config;
+        let config = &cx.view().config;
         if head.client_scheme() == "https" {
             self.website.rules.retain(|rule| !rule::is_https_upgrade(rule, &self.host));
         } else if config.web.redirect_to_https {
@@ -66,7 +65,7 @@ impl PageRequest {
         }
     }
 
-    async fn serve_page(&mut self, cx: Cx) -> Result<Response, S3Error> {
+    async fn serve_page(&mut self, cx: &Cx) -> Result<Response, S3Error> {
         let (path, _) = self.call.request.head.path_and_query();
         self.requested_key = decode_path(path)?.split_off(1);
         match rule::route_request(&self.website, &self.requested_key, &self.host) {
@@ -79,7 +78,7 @@ impl PageRequest {
     }
 
     /// Returns the object at the path.
-    async fn serve_requested_key(&mut self, cx: Cx) -> Result<Response, S3Error> {
+    async fn serve_requested_key(&mut self, cx: &Cx) -> Result<Response, S3Error> {
         let key = self.resolve_index(self.requested_key.clone());
         let is_folder = key != self.requested_key;
         match self.serve_object(cx, key).await {
@@ -98,7 +97,7 @@ impl PageRequest {
     /// Returns another object, which a rule has selected.
     async fn serve_rewritten(
         &mut self,
-        cx: Cx,
+        cx: &Cx,
         status: u16,
         key: Vec<u8>,
     ) -> Result<Response, S3Error> {
@@ -117,7 +116,7 @@ impl PageRequest {
         key
     }
 
-    async fn serve_object(&mut self, cx: Cx, key: Vec<u8>) -> Result<Response, S3Error> {
+    async fn serve_object(&mut self, cx: &Cx, key: Vec<u8>) -> Result<Response, S3Error> {
         if key.len() > KEY_MAX {
             return Err(S3Error::new(Code::KeyTooLongError, "The path is too long."));
         }
@@ -134,18 +133,18 @@ impl PageRequest {
     }
 
     /// The redirect of the object, if any.
-    async fn read_redirect(&self, cx: Cx) -> Result<Option<Vec<u8>>, S3Error> {
+    async fn read_redirect(&self, cx: &Cx) -> Result<Option<Vec<u8>>, S3Error> {
         let stored = Box::pin(self.read_current_row(cx, self.call.target().key())).await?;
         let meta = stored.row.content.meta().expect("not a tombstone");
         Ok(find_redirect(&meta.headers))
     }
 
     /// Reads the row of an object, also while its bucket is resharded.
-    async fn read_current_row(&self, cx: Cx, key: &[u8]) -> Result<StoredObject, S3Error> {
+    async fn read_current_row(&self, cx: &Cx, key: &[u8]) -> Result<StoredObject, S3Error> {
         get::read_in_any_shard(cx, &mut Cow::Borrowed(&self.call), key, false).await
     }
 
-    async fn has_object(&self, cx: Cx, key: Vec<u8>) -> Result<bool, S3Error> {
+    async fn has_object(&self, cx: &Cx, key: Vec<u8>) -> Result<bool, S3Error> {
         if key.len() > KEY_MAX {
             return Ok(false);
         }
@@ -166,7 +165,7 @@ impl PageRequest {
     }
 
     /// Handles an error: applies the matching rule, or returns an error page.
-    async fn handle_error(mut self, cx: Cx, error: S3Error, visit: &RequestLog) -> Response {
+    async fn handle_error(mut self, cx: &Cx, error: S3Error, visit: &RequestLog) -> Response {
         log_error(cx, &error, visit);
         let status = error.code.status();
         match rule::route_error(&self.website, &self.requested_key, status, &self.host) {
@@ -184,7 +183,7 @@ impl PageRequest {
     /// Returns the website's own error page if possible, otherwise the built-in one.
     async fn serve_error_document(
         &mut self,
-        cx: Cx,
+        cx: &Cx,
         error: S3Error,
         visit: &RequestLog,
     ) -> Response {

@@ -1,12 +1,7 @@
 //! Serves requests for pages: finds the website and sends the page.
 
-use std::sync::Arc;
-
 use mews_base::api::Api;
-use mews_cluster::{
-    task::Cx,
-    view::{Consistency, View},
-};
+use mews_cluster::{task::Cx, view::Consistency};
 use mews_domain::{request_log::RequestLog, site::Site};
 use mews_http::{RequestHead, ResponseHead};
 
@@ -28,65 +23,54 @@ const METHODS: &str = "GET, HEAD, OPTIONS";
 const STALE_HEADER: &str = "x-mews-stale";
 
 /// Every path through it responds exactly once.
-pub async fn serve(cx: Cx, view: Arc<View>, head: RequestHead) {
-    let (visit, method) = begin_request(cx, &view, &head);
-    let may_be_stale =
-        view.config.web.serve_stale && view.config.consistency == Consistency::Consistent;
+pub async fn serve(mut cx: Cx, head: RequestHead) {
+    let (visit, method) = begin_request(&cx, &head);
+    let config = &cx.view().config;
+    let may_be_stale = config.web.serve_stale && config.consistency == Consistency::Consistent;
     let retry_head = may_be_stale.then(|| head.clone());
-    let mut response = build_response(cx, &view, head, &visit).await;
-    let mut view = view;
+    let mut response = build_response(&cx, head, &visit).await;
     if let Some(head) =
         retry_head.filter(|_| response.head.status == Code::ServiceUnavailable.status())
     {
-        view = Arc::new(view.for_stale_reads());
-        response = build_response(cx, &view, head, &visit).await.header(STALE_HEADER, "true");
+        cx = cx.for_stale_reads();
+        response = build_response(&cx, head, &visit).await.header(STALE_HEADER, "true");
     }
-    respond_and_log(cx, &view, visit, method, response).await;
+    respond_and_log(&cx, visit, method, response).await;
 }
 
-async fn build_response(
-    cx: Cx,
-    view: &Arc<View>,
-    head: RequestHead,
-    visit: &RequestLog,
-) -> Response {
-    let result = Box::pin(handle_request(cx, view, head, visit)).await;
+async fn build_response(cx: &Cx, head: RequestHead, visit: &RequestLog) -> Response {
+    let result = Box::pin(handle_request(cx, head, visit)).await;
     result.unwrap_or_else(|error| log_error_page(cx, &error, visit))
 }
 
 /// Responds with an error, without reading the request.
-pub async fn refuse_request(cx: Cx, view: Arc<View>, head: RequestHead, error: S3Error) {
-    let (visit, method) = begin_request(cx, &view, &head);
+pub async fn refuse_request(cx: Cx, head: RequestHead, error: S3Error) {
+    let cx = &cx;
+    let (visit, method) = begin_request(cx, &head);
     let response = log_error_page(cx, &error, &visit);
-    respond_and_log(cx, &view, visit, method, response).await;
+    respond_and_log(cx, visit, method, response).await;
 }
 
-fn log_error_page(cx: Cx, error: &S3Error, visit: &RequestLog) -> Response {
+fn log_error_page(cx: &Cx, error: &S3Error, visit: &RequestLog) -> Response {
     log_error(cx, error, visit);
     error_page(error, None, visit)
 }
 
-async fn respond_and_log(
-    cx: Cx,
-    view: &Arc<View>,
-    visit: RequestLog,
-    method: &'static str,
-    response: Response,
-) {
+async fn respond_and_log(cx: &Cx, visit: RequestLog, method: &'static str, response: Response) {
     let status = response.head.status;
-    let is_aborted = send_response(cx, view, &visit, response).await;
-    visit.end(cx, view, Api::Web, method, status, is_aborted);
+    let is_aborted = send_response(cx, &visit, response).await;
+    visit.end(cx, Api::Web, method, status, is_aborted);
 }
 
 /// Also returns the method for the metrics.
-fn begin_request(cx: Cx, view: &View, head: &RequestHead) -> (RequestLog, &'static str) {
+fn begin_request(cx: &Cx, head: &RequestHead) -> (RequestLog, &'static str) {
     let method = match head.method.as_str() {
         "GET" => "GET",
         "HEAD" => "HEAD",
         "OPTIONS" => "OPTIONS",
         _ => "other",
     };
-    (RequestLog::begin(cx, view, head).with_host(&request_host(head)), method)
+    (RequestLog::begin(cx, head).with_host(&request_host(head)), method)
 }
 
 /// The requested host. [`mews_http::check::check_head`] requires one, except from HTTP/1.0 clients.
@@ -95,15 +79,14 @@ fn request_host(head: &RequestHead) -> String {
 }
 
 async fn handle_request(
-    cx: Cx,
-    view: &Arc<View>,
+    cx: &Cx,
     head: RequestHead,
     visit: &RequestLog,
 ) -> Result<Response, S3Error> {
     match head.method.as_str() {
         "GET" | "HEAD" => {}
         "OPTIONS" if CorsRequest::is_preflight(&head) => {
-            return Box::pin(handle_preflight(cx, view, &head)).await;
+            return Box::pin(handle_preflight(cx, &head)).await;
         }
         "OPTIONS" => return Ok(Response::empty(200).header("allow", METHODS)),
         method => {
@@ -112,7 +95,7 @@ async fn handle_request(
         }
     }
     let host = request_host(&head);
-    let site = Site::find(cx, view, &host).await?.ok_or_else(|| no_such_website(&host))?;
+    let site = Site::find(cx, &host).await?.ok_or_else(|| no_such_website(&host))?;
     cx.with_facts(|facts| {
         facts.bucket_id = Some(site.bucket.id);
         facts.bucket = site.bucket.name.clone();
@@ -121,13 +104,13 @@ async fn handle_request(
     });
     let fields =
         cors::response_headers(&site.bucket.row.cors.value, CorsRequest::parse(&head).as_ref());
-    Ok(PageRequest::new(view, head, host, site).respond(cx, visit).await.headers(&fields))
+    Ok(PageRequest::new(head, host, site).respond(cx, visit).await.headers(&fields))
 }
 
 /// Answers a CORS preflight. The error does not reveal which websites exist.
-async fn handle_preflight(cx: Cx, view: &View, head: &RequestHead) -> Result<Response, S3Error> {
+async fn handle_preflight(cx: &Cx, head: &RequestHead) -> Result<Response, S3Error> {
     let cors_request = cors::request::parse_preflight(head)?;
-    let site = Site::find_matching(cx, view, &request_host(head), |bucket| {
+    let site = Site::find_matching(cx, &request_host(head), |bucket| {
         cors::find_rule(&bucket.row.cors.value, &cors_request).is_some()
     })
     .await?;

@@ -32,7 +32,7 @@ impl Element<'_> {
 
 /// Visits each child of the root element.
 pub async fn for_each_element(
-    cx: Cx,
+    cx: &Cx,
     document: &[u8],
     root: &str,
     mut visit: impl FnMut(&Element<'_>) -> Result<(), S3Error>,

@@ -34,8 +34,8 @@ impl Host {
     pub(crate) fn create_snapshot_task(&self, is_daily: bool, rng: &mut Rng) -> Option<Task> {
         let view = self.view()?;
         // A failing disk may refuse it.
-        let take = move |cx| async move { drop(snapshot::take(cx, &view, is_daily).await) };
-        Some(Task::new("snapshot", rng.seed(), take))
+        let take = move |cx| async move { drop(snapshot::take(&cx, is_daily).await) };
+        Some(Task::new("snapshot", rng.seed(), view, take))
     }
 
     pub(crate) fn list_snapshots(&self) -> Vec<SnapshotId> {

@@ -139,9 +139,9 @@ impl Stress {
             return;
         };
         let publish = |cx| async move {
-            held_rows::request_publication(cx, &view).await.expect("its database works");
+            held_rows::request_publication(&cx).await.expect("its database works");
         };
-        self.cluster.start_task(host, Task::new("publish", self.rng.seed(), publish));
+        self.cluster.start_task(host, Task::new("publish", self.rng.seed(), view, publish));
     }
 }
 

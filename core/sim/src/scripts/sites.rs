@@ -120,8 +120,8 @@ fn set_primary_zone(stress: &mut Stress) -> Result<(), String> {
 fn submit_request(stress: &mut Stress, request: KeepRequest) -> Result<(), String> {
     for host in SITE {
         let view = stress.cluster.hosts[host].view().ok_or("it is down")?;
-        let task = Task::new("operator", stress.rng.seed(), |cx| async move {
-            keep::submit_request(cx, &view, request).await.expect("the first request is accepted");
+        let task = Task::new("operator", stress.rng.seed(), view, |cx| async move {
+            keep::submit_request(&cx, request).await.expect("the first request is accepted");
         });
         stress.cluster.start_task(host, task);
     }

@@ -65,10 +65,9 @@ impl Stress {
     pub(crate) fn confirm_clocks_of(&mut self, hosts: Vec<usize>) -> Result<(), String> {
         for host in hosts {
             let view = self.cluster.hosts[host].view().ok_or("it is down")?;
-            let confirm = |cx| async move {
-                watch::confirm_clock(cx, &view).await.expect("its database works")
-            };
-            self.cluster.start_task(host, Task::new("confirm", self.rng.seed(), confirm));
+            let confirm =
+                |cx| async move { watch::confirm_clock(&cx).await.expect("its database works") };
+            self.cluster.start_task(host, Task::new("confirm", self.rng.seed(), view, confirm));
         }
         Ok(())
     }

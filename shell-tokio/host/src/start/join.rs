@@ -222,7 +222,7 @@ impl PendingJoin<'_> {
         let contact = Contact { id: Some(self.token.node), address: self.token.address.clone() };
         host.with_node_now(|node, now| node.connect(now, contact));
         let (task, result) = join::create_role_task(
-            host.id,
+            host.with_node(|node| Arc::clone(node.view())),
             self.token.node,
             self.options,
             Seed::new(random_bytes()?),

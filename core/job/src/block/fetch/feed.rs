@@ -15,8 +15,8 @@ use mews_cluster::{
     flow::{BoxFuture, Either, Window, either},
     node::pace::WorkKind,
     quorum,
-    task::Reason,
-    view::{Pace, View},
+    task::{Cx, Reason},
+    view::Pace,
 };
 use mews_domain::pager::Pager;
 use mews_store::{Table, table::key};
@@ -44,8 +44,8 @@ struct QueueFeed<'a> {
     in_flight: BTreeSet<Hash>,
     /// The mean size of the last blocks. The queue is in order of hash, so the next ones are alike.
     mean_bytes: u32,
-    /// The view with newer rates.
-    refreshed: Option<Box<View>>,
+    /// With newer rates in its view.
+    refreshed: Option<Cx>,
     has_postponed: bool,
     progress: FetchedRow,
     saved: (FetchedRow, Instant),
@@ -56,20 +56,20 @@ struct QueueFeed<'a> {
 
 /// Ends with the queue, or with the time slice.
 pub(super) async fn process_queue(run: &FetchRun<'_>) -> Result<(), PeerError> {
-    let FetchRun { cx, view, slice, .. } = *run;
-    let progress = load_progress(cx, view).await?;
+    let FetchRun { cx, slice, .. } = *run;
+    let progress = load_progress(cx).await?;
     let since = if progress.checked == 0 { cx.now().wall } else { progress.since };
     let progress = FetchedRow { since, ..progress };
     let mut feed = QueueFeed {
         run,
         window: Window::new(slice.blocks_in_flight()),
         in_flight: BTreeSet::new(),
-        mean_bytes: view.config.block_size,
+        mean_bytes: cx.view().config.block_size,
         refreshed: None,
         has_postponed: false,
         progress,
         saved: (progress, cx.now().mono),
-        round: catch_up::Step::begin_fetch(cx, view).await?,
+        round: catch_up::Step::begin_fetch(cx).await?,
         open_pages: VecDeque::new(),
     };
     let mut from = feed.round.first_key();
@@ -93,8 +93,8 @@ pub(super) async fn process_queue(run: &FetchRun<'_>) -> Result<(), PeerError> {
 
 impl QueueFeed<'_> {
     async fn scan_queue(&mut self, from: Vec<u8>) -> Result<(), PeerError> {
-        let run @ &FetchRun { cx, view, slice, .. } = self.run;
-        let mut pager = Pager::local(cx, view, Table::Fetch, (from, None)).limit(PAGE_BLOCKS);
+        let run @ &FetchRun { cx, slice, .. } = self.run;
+        let mut pager = Pager::local(cx, Table::Fetch, (from, None)).limit(PAGE_BLOCKS);
         while let Some(rows) = self.window.run_during(pager.next_page()).await? {
             let mut blocks = Vec::new();
             let begun = self.in_flight.clone();
@@ -118,7 +118,8 @@ impl QueueFeed<'_> {
                 break;
             }
             // While slow lines set the pace, the disk rests anyway.
-            let has_slow_line = view.peers.values().any(|peer| peer.slow_rates.incoming.is_some());
+            let has_slow_line =
+                cx.view().peers.values().any(|peer| peer.slow_rates.incoming.is_some());
             if !has_slow_line || self.window.max() == slice.blocks_in_flight() {
                 self.window.run_during(rest_after_page(&pager, WorkKind::Recovery)).await;
             }
@@ -128,7 +129,7 @@ impl QueueFeed<'_> {
 
     /// Counts the next block that ends, if one does so soon.
     async fn wait_for_block(&mut self) -> Result<(), PeerError> {
-        let FetchRun { cx, view, slice, .. } = *self.run;
+        let FetchRun { cx, slice, .. } = *self.run;
         let pause = cx.sleep(RESCAN_INTERVAL, Reason("blocks are on their way"));
         let Either::Left(Some(ended)) = either(self.window.next_ready(), pause).await else {
             return Ok(());
@@ -151,14 +152,14 @@ impl QueueFeed<'_> {
         let most = self.window.len() + 4;
         self.window.resize(wanted.min(most).max(least).max(slice.blocks_in_flight()));
         if cx.now().mono.since(self.saved.1) >= SAVE_INTERVAL {
-            self.refreshed = self.window.run_during(quorum::refresh_line_rates(cx, view)).await;
+            self.refreshed = self.window.run_during(quorum::refresh_line_rates(cx)).await;
             self.save_progress().await?;
         }
         Ok(())
     }
 
     fn size_window(&self, block: Hash) -> usize {
-        let view = self.refreshed.as_deref().unwrap_or(self.run.view);
+        let view = self.refreshed.as_ref().unwrap_or(self.run.cx).view();
         if view.config.tuning.pace == Pace::Idle || !view.supports(Feature::WideFetches) {
             return 0;
         }
@@ -169,16 +170,16 @@ impl QueueFeed<'_> {
     }
 
     async fn save_progress(&mut self) -> Result<(), PeerError> {
-        let FetchRun { cx, view, .. } = *self.run;
+        let FetchRun { cx, .. } = *self.run;
         if std::mem::replace(&mut self.saved, (self.progress, cx.now().mono)).0 != self.progress {
             let ops = vec![set_meta_op(PROGRESS_KEY, &self.progress), presence::request_check_op()];
-            self.window.run_during(commit_local(cx, view, ops)).await?;
+            self.window.run_during(commit_local(cx, ops)).await?;
         }
         let is_open = |blocks: &[Hash]| blocks.iter().any(|block| self.in_flight.contains(block));
         let ended = self.open_pages.iter().take_while(|(blocks, _)| !is_open(blocks)).count();
         for (blocks, next) in self.open_pages.drain(..ended) {
             let keys = blocks.into_iter().map(key::block_count).collect();
-            self.window.run_during(self.round.end_page(cx, view, keys, next)).await?;
+            self.window.run_during(self.round.end_page(cx, keys, next)).await?;
         }
         Ok(())
     }

@@ -29,10 +29,10 @@ pub(super) fn list_unreached(view: &View, block: Hash, reason: &str) -> Vec<Node
 /// After the known holders, all other nodes are asked. Of two layouts that were applied at the same time, one is
 /// forgotten, and with it the holders of the blocks that were written under it.
 pub(super) async fn load_block(
-    cx: Cx,
-    view: &View,
+    cx: &Cx,
     (block, bytes): (Hash, u32),
 ) -> Result<Payload, FetchError> {
+    let view = cx.view();
     let known = view.ring.sources(Position::of_block(block));
     let others = view.peers.keys().filter(|node| view.is_up(**node) && !known.contains(node));
     let nodes = known.iter().chain(others).copied().filter(|node| *node != view.node);
@@ -46,7 +46,7 @@ pub(super) async fn load_block(
         errors.push((node, if is_yielding { PeerError::Busy } else { error }));
     };
     let wanted = (block, bytes, Lane::Background);
-    if let Some(payload) = quorum::load_from_sources(cx, view, wanted, up, on_failure).await {
+    if let Some(payload) = quorum::load_from_sources(cx, wanted, up, on_failure).await {
         Ok(payload)
     } else if errors.is_empty() {
         Err(FetchError::AllFailed("no other node stores it".to_owned()))
