@@ -18,7 +18,7 @@ use crate::{
 };
 
 pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
-    let folder = Folder::open_for_reading(dir).map_err(Failure::Failed)?;
+    let folder = Folder::open_for_reading(dir).map_err(Failure::failed)?;
     let status = StatusLine::new();
     let format_read = |report: &VerifyReport| {
         format!("{}, {}", format_count(report.files, "file", "files"), BinarySize(report.bytes))
@@ -27,7 +27,7 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
         status.update(|| format!("read {}", format_read(report)))
     });
     terminal::clear_status_line();
-    let report = verified.map_err(Failure::Failed)?;
+    let report = verified.map_err(Failure::failed)?;
     let VerifyReport { files, bytes, damage, omissions } = &report;
     let json = json!({
         "files": files,
@@ -56,16 +56,16 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
 }
 
 pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
-    let folder = Folder::open_for_reading(dir).map_err(Failure::Failed)?;
+    let folder = Folder::open_for_reading(dir).map_err(Failure::failed)?;
     let mut rows = Vec::new();
     let mut json = Vec::new();
     let mut damage = Vec::new();
-    for number in folder.list_runs().map_err(Failure::Failed)? {
+    for number in folder.list_runs().map_err(Failure::failed)? {
         let RunRecord { started, finished, omissions, buckets, .. } = match folder.read_run(number)
         {
             Ok(run) => run,
-            Err(reason) => {
-                damage.push(reason);
+            Err(error) => {
+                damage.push(error.to_string());
                 continue;
             }
         };

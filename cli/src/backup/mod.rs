@@ -237,11 +237,11 @@ impl Backup<'_> {
             omissions: Vec::new(),
         };
         let mut folder =
-            Folder::open_for_run(dir, &store.cluster_id, adopts).map_err(Failure::Failed)?;
+            Folder::open_for_run(dir, &store.cluster_id, adopts).map_err(Failure::failed)?;
         let operator = TerminalOperator { dir, status: StatusLine::new(), begun: Instant::now() };
         let report = mews_backup::run_backup(&mut folder, &source, options, &operator);
         terminal::clear_status_line();
-        report.map_err(Failure::Failed)
+        report.map_err(Failure::failed)
     }
 
     fn show_report(&self, report: &RunReport) -> Output {
@@ -263,7 +263,8 @@ impl Backup<'_> {
         let lacks = (report.omissions.count > 0)
             .then(|| "see the lines with an exclamation mark".to_owned());
         let page = append_findings(Page::new(), &report.omissions).lines(report.summarize());
-        Output::with_page(json, page).with_failure(report.abort.clone().or(lacks))
+        let abort = report.abort.as_ref().map(ToString::to_string);
+        Output::with_page(json, page).with_failure(abort.or(lacks))
     }
 }
 

@@ -67,7 +67,7 @@ impl Fixture {
         let response = fixture.send_request(S3Request::bucket("PUT"))?;
         match response.status {
             200 => fixture.created_bucket = true,
-            409 if response.text().contains("BucketAlreadyOwnedByYou") => {}
+            409 if response.code() == "BucketAlreadyOwnedByYou" => {}
             _ => return Err(fixture.response_error("cannot create the bucket", &response)),
         }
         Ok(fixture)
@@ -193,7 +193,7 @@ impl Fixture {
         );
         let request = S3Request::bucket("POST").query("delete=").body_with_md5(body.as_bytes());
         let response = self.send_request(request)?;
-        if response.status >= 300 || response.text().contains("<Error>") {
+        if response.status >= 300 || response.element("Error").is_some() {
             return Err(self.response_error("cannot delete the objects", &response));
         }
         Ok(())

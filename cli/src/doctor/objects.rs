@@ -231,7 +231,7 @@ fn probe_multipart(session: &mut Session) -> ProbeResult {
         format!("{list}<Part><PartNumber>3</PartNumber><ETag>\"{:032}\"</ETag></Part>", 0);
     let refused = complete(session, &missing)?;
     // S3 may answer 200 before the result is known, and report a failure in the body.
-    if refused.is_success() && !refused.text().contains("<Error>") {
+    if refused.is_success() && refused.element("Error").is_none() {
         return Ok(Finding::wrong("completed with a missing part"));
     }
     require_success(complete(session, &list)?)?;

@@ -7,7 +7,8 @@ use mews_s3::bucket::document::{POLICY_SIZE_MAX, check_policy};
 use serde_json::{Value, json};
 
 use super::{
-    inventory::{InventoryBucket, KeyStatement},
+    inventory::{InventoryBucket, KeyStatement, Permissions},
+    parsed::Website,
     settings::{POLICY, WEBSITE},
 };
 use crate::admin::value::{as_list, to_text};
@@ -31,6 +32,21 @@ fn parse_statements(document: &str) -> Vec<Value> {
 
 pub fn has_deny(document: &str) -> bool {
     parse_statements(document).iter().any(|statement| statement["Effect"] == "Deny")
+}
+
+/// Whether a principal or a condition of the policy has the ARN of this access key.
+pub fn names_key(document: &str, key: &str) -> bool {
+    let suffix = format!(":user/{key}");
+    parse_statements(document).iter().any(|statement| has_text_with_suffix(statement, &suffix))
+}
+
+fn has_text_with_suffix(json: &Value, suffix: &str) -> bool {
+    match json {
+        Value::String(text) => text.ends_with(suffix),
+        Value::Array(list) => list.iter().any(|it| has_text_with_suffix(it, suffix)),
+        Value::Object(fields) => fields.values().any(|it| has_text_with_suffix(it, suffix)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
 }
 
 /// Whether two policies differ only in white space and order. MinIO lists actions in any order.
@@ -207,15 +223,14 @@ impl InventoryBucket {
     /// Removes the permissions of some keys. Their local aliases stay, because they may be the bucket's only names.
     pub fn withhold_grants(&mut self, is_selected: impl Fn(&str) -> bool) {
         for grant in self.grants.iter_mut().filter(|grant| is_selected(&grant.key)) {
-            grant.permissions = [false; 3];
+            grant.permissions = Permissions::NONE;
             grant.prefixes = Vec::new();
         }
     }
 
     /// On AWS, a website shows only public objects. In Mews, it shows all that the policy does not deny.
     pub fn remove_partly_public_website(&mut self) {
-        let shows_objects =
-            self.find_setting(WEBSITE).is_some_and(|it| !it.contains("<RedirectAllRequestsTo>"));
+        let shows_objects = self.parse_setting::<Website>().is_some_and(|it| !it.redirects_all);
         let all = format!("{ARN_PREFIX}{}/*", self.name());
         let publishes_all = |statement: &Value| {
             let reads = |action: &String| super::glob::matches(action, "s3:GetObject");
@@ -301,7 +316,7 @@ mod tests {
         let mut bucket =
             bucket_with_policy(json!([read_statement("Allow", json!("*"), "*"), deny]));
         bucket.finish_policy(&["app"]);
-        assert!(bucket.settings.is_empty() && bucket.grants[0].permissions == [false; 3]);
+        assert!(bucket.settings.is_empty() && bucket.grants[0].permissions == Permissions::NONE);
         assert!(bucket.notes.omissions[0].contains("statement 2"), "{:?}", bucket.notes);
     }
 

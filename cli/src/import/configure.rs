@@ -3,6 +3,7 @@
 use super::{
     bucket_policy,
     inventory::{InventoryBucket, Notes},
+    parsed::{AccessBlock, ObjectLock, Ownership, ParsedSetting, Versioning},
     settings::{
         ACCESS_BLOCK, ACL, LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting,
         SettingKind, VERSIONING, WEBSITE, find_document, list_cluster_kinds,
@@ -12,8 +13,6 @@ use crate::client::{S3Bucket, S3Connection, S3Request};
 
 /// Settings that give access or delete objects. It matters if only the cluster has them.
 const RISKY_KINDS: [SettingKind; 4] = [LIFECYCLE, POLICY, ACL, WEBSITE];
-
-const BLOCKS_ACLS: &str = "<BlockPublicAcls>true";
 
 const VERSIONING_ENABLED: &str =
     "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -50,76 +49,131 @@ pub fn plan_settings(
     let mut plan = SettingsPlan::default();
     for kind in list_cluster_kinds() {
         let present = find_document(existing, kind);
-        let default = source.default_settings.iter().find(|(each, _)| *each == kind);
-        if let (Some((_, notes)), None) = (default, present) {
-            plan.notes.append(kind.0, notes);
+        let default_notes = source.default_settings.iter().find(|(each, _)| *each == kind);
+        if let (Some((_, notes)), None) = (default_notes, present) {
+            plan.notes.append(kind.name, notes);
         }
-        let is_kept = source.is_partial || (default.is_some() && present.is_some());
+        let is_kept = source.is_partial || (default_notes.is_some() && present.is_some());
         let wanted = if is_kept { present } else { source.find_setting(kind) };
-        let is_equal = match (wanted, present) {
-            (Some(one), Some(other)) if kind == POLICY => bucket_policy::is_equal(one, other),
-            (None, _) if !RISKY_KINDS.contains(&kind) => true,
-            (None, _) if source.unknown_settings.contains(&kind) => true,
-            _ => wanted == present,
-        };
-        // Like permissions, the statements for keys follow the source, as long as nobody has edited them.
-        let is_ours = kind == POLICY
-            && match present {
-                Some(present) => bucket_policy::is_generated(present),
-                None => wanted.is_some_and(bucket_policy::is_only_for_keys),
-            };
-        // Versioning and object lock cannot be removed, so nobody has decided against them since a backup.
-        let is_safe = match (source.is_from_files(), source.is_unfinished) {
-            (false, _) => is_ours || (present.is_none() && !has_objects),
-            (true, true) => present.is_none() || matches!(kind, VERSIONING | ACCESS_BLOCK),
-            (true, false) => {
-                present.is_none() && !has_objects && matches!(kind, VERSIONING | OBJECT_LOCK)
-            }
-        };
-        let opens_bucket = plan.features.lacks_denial && matches!(kind, ACL | WEBSITE);
-        // The new policy lacks the statements that limit this key.
-        let unreadable = source.unreadable_keys.iter().find(|key| {
-            kind == POLICY && present.is_some_and(|it| it.contains(&format!(":user/{key}\"")))
-        });
-        let mut result = present;
-        if !is_equal && (is_safe || overwrites) && !opens_bucket && unreadable.is_none() {
-            plan.writes.push((kind, wanted.map(str::to_owned)));
-            result = wanted;
-        } else if !is_equal {
-            let mut note = match unreadable {
-                Some(key) => {
-                    format!("policy: unchanged. Repeat the command when key {key} can be read")
-                }
-                None => format!("{}: different in the cluster. Add --overwrite", kind.0),
-            };
-            if kind == POLICY && wanted.is_some_and(bucket_policy::has_deny) {
-                plan.features.lacks_denial = true;
-                note.push_str(". Until then, no key gets further permissions");
-            }
-            plan.notes.omit(note);
-        } else if source.is_from_files() && wanted.is_none() && present.is_some() {
-            plan.notes.hint(format!("{}: only in the cluster, not removed", kind.0));
-        }
-        let is_deferred = source.is_from_files() && plan.defer_for_restore(kind);
-        let refuses_acls =
-            |it: &str| it.contains(BLOCKS_ACLS) || it.contains(">BucketOwnerEnforced<");
-        plan.features.refuses_acls |= matches!(kind, ACCESS_BLOCK | OWNERSHIP)
-            && !is_deferred
-            && result.is_some_and(refuses_acls);
-        if kind == VERSIONING {
-            plan.plan_versioning(result);
-        } else if kind == OBJECT_LOCK {
-            plan.features.has_object_lock = result.is_some();
-            plan.features.has_default_retention =
-                result.is_some_and(|it| it.contains("<DefaultRetention>"));
+        let setting = SettingPair { source, kind, wanted, present };
+        let may_replace = overwrites || setting.is_safe_to_write(has_objects);
+        let result = plan.plan_setting(&setting, may_replace);
+        if !(source.is_from_files() && plan.defer_for_restore(kind)) {
+            plan.update_features(kind, result);
         }
     }
     plan
 }
 
+/// One setting of a bucket, at the source and in the cluster.
+struct SettingPair<'a> {
+    source: &'a InventoryBucket,
+    kind: SettingKind,
+    wanted: Option<&'a str>,
+    present: Option<&'a str>,
+}
+
+impl SettingPair<'_> {
+    fn needs_change(&self) -> bool {
+        let kind = self.kind;
+        match (self.wanted, self.present) {
+            (_, None) => self.wanted.is_some(),
+            (Some(wanted), Some(present)) if kind == POLICY => {
+                !bucket_policy::is_equal(wanted, present)
+            }
+            (Some(wanted), Some(present)) => wanted != present,
+            (None, Some(_)) => {
+                RISKY_KINDS.contains(&kind) && !self.source.unknown_settings.contains(&kind)
+            }
+        }
+    }
+
+    /// Whether the change needs no `--overwrite`.
+    fn is_safe_to_write(&self, has_objects: bool) -> bool {
+        let is_unused = self.present.is_none() && !has_objects;
+        if !self.source.is_from_files() {
+            is_unused || self.is_generated_policy()
+        } else if self.source.is_unfinished {
+            self.present.is_none() || matches!(self.kind, VERSIONING | ACCESS_BLOCK)
+        } else {
+            // These cannot be removed, so nobody has decided against them since the backup.
+            is_unused && matches!(self.kind, VERSIONING | OBJECT_LOCK)
+        }
+    }
+
+    /// Like permissions, the statements for keys follow the source, until somebody edits them.
+    fn is_generated_policy(&self) -> bool {
+        self.kind == POLICY
+            && match self.present {
+                Some(present) => bucket_policy::is_generated(present),
+                None => self.wanted.is_some_and(bucket_policy::is_only_for_keys),
+            }
+    }
+
+    /// A key that the cluster's policy limits, and for which the new policy lacks the statements.
+    fn find_unreadable_key(&self) -> Option<&String> {
+        let policy = self.present.filter(|_| self.kind == POLICY)?;
+        self.source.unreadable_keys.iter().find(|key| bucket_policy::names_key(policy, key))
+    }
+}
+
 impl SettingsPlan {
-    fn plan_versioning(&mut self, result: Option<&str>) {
-        self.features.keeps_versions = result.is_some_and(|it| it.contains(">Enabled<"));
+    /// Plans the write, or notes why there is none. Returns the document that the bucket then has.
+    fn plan_setting<'a>(
+        &mut self,
+        setting: &SettingPair<'a>,
+        may_replace: bool,
+    ) -> Option<&'a str> {
+        let SettingPair { source, kind, wanted, present } = *setting;
+        let name = kind.name;
+        if !setting.needs_change() {
+            if source.is_from_files() && wanted.is_none() && present.is_some() {
+                self.notes.hint(format!("{name}: only in the cluster, not removed"));
+            }
+            return present;
+        }
+        let mut note = if let Some(key) = setting.find_unreadable_key() {
+            format!("policy: unchanged. Repeat the command when key {key} can be read")
+        } else if !may_replace || self.would_bypass_denial(kind) {
+            format!("{name}: different in the cluster. Add --overwrite")
+        } else {
+            self.writes.push((kind, wanted.map(str::to_owned)));
+            return wanted;
+        };
+        if kind == POLICY && wanted.is_some_and(bucket_policy::has_deny) {
+            self.features.lacks_denial = true;
+            note.push_str(". Until then, no key gets further permissions");
+        }
+        self.notes.omit(note);
+        present
+    }
+
+    /// Whether this setting could publish objects that a `Deny` of the source protects.
+    fn would_bypass_denial(&self, kind: SettingKind) -> bool {
+        self.features.lacks_denial && matches!(kind, ACL | WEBSITE)
+    }
+
+    /// `document` is the setting after the planned writes.
+    fn update_features(&mut self, kind: SettingKind, document: Option<&str>) {
+        let features = &mut self.features;
+        match (kind, document) {
+            (VERSIONING, _) => self.plan_versioning(document),
+            (OBJECT_LOCK, Some(document)) => {
+                features.has_object_lock = true;
+                features.has_default_retention = ObjectLock::parse(document).has_default_retention;
+            }
+            (OWNERSHIP, Some(document)) => {
+                features.refuses_acls |= Ownership::parse(document).disables_acls
+            }
+            (ACCESS_BLOCK, Some(document)) => {
+                features.refuses_acls |= AccessBlock::parse(document).blocks_public_acls
+            }
+            _ => {}
+        }
+    }
+
+    fn plan_versioning(&mut self, document: Option<&str>) {
+        self.features.keeps_versions = document.is_some_and(|it| Versioning::parse(it).is_enabled);
         if let (false, Some((VERSIONING, document))) =
             (self.features.keeps_versions, self.writes.last_mut())
         {
@@ -136,8 +190,10 @@ impl SettingsPlan {
         let document = write.clone();
         if kind == NOTIFICATIONS {
             self.writes.pop();
-        } else if kind == ACCESS_BLOCK && document.contains(BLOCKS_ACLS) {
-            *write = document.replace(BLOCKS_ACLS, "<BlockPublicAcls>false");
+        } else if kind == ACCESS_BLOCK
+            && let Some(open) = AccessBlock::unblock_public_acls(&document)
+        {
+            *write = open;
         } else {
             return false;
         }
@@ -147,25 +203,30 @@ impl SettingsPlan {
 
     /// The names of the settings that change.
     pub fn list_changes(&self) -> Vec<String> {
-        let describe = |((name, _), document): &(SettingKind, Option<String>)| match document {
-            Some(_) => (*name).to_owned(),
-            None => format!("no {name}"),
-        };
+        let describe =
+            |(SettingKind { name, .. }, document): &(SettingKind, Option<String>)| match document {
+                Some(_) => (*name).to_owned(),
+                None => format!("no {name}"),
+            };
         let later = self.deferred.iter().filter(|(kind, _)| *kind == NOTIFICATIONS);
-        self.writes.iter().map(describe).chain(later.map(|(kind, _)| kind.0.to_owned())).collect()
+        self.writes
+            .iter()
+            .map(describe)
+            .chain(later.map(|(kind, _)| kind.name.to_owned()))
+            .collect()
     }
 
     /// Writes the settings, and notes those that the cluster refuses. Fails if the bucket must not get objects.
     pub fn write_settings(&mut self, target: &S3Bucket) -> Result<(), String> {
         let mut connection = S3Connection::new(&target.store);
         for (kind, document) in std::mem::take(&mut self.writes) {
-            if self.features.lacks_denial && matches!(kind, ACL | WEBSITE) {
+            if self.would_bypass_denial(kind) {
                 continue;
             }
             let mut write =
                 |document: Option<&str>| write_setting(&mut connection, target, kind, document);
             let Err(reason) = write(document.as_deref()) else { continue };
-            let refusal = format!("{}: refused by the cluster: {reason}", kind.0);
+            let refusal = format!("{}: refused by the cluster: {reason}", kind.name);
             if matches!(kind, VERSIONING | OBJECT_LOCK | ACCESS_BLOCK) {
                 return Err(refusal);
             }
@@ -188,7 +249,7 @@ impl SettingsPlan {
         let mut connection = S3Connection::new(&target.store);
         self.deferred.iter().try_for_each(|(kind, document)| {
             write_setting(&mut connection, target, *kind, Some(document))
-                .map_err(|reason| format!("{}: refused by the cluster: {reason}", kind.0))
+                .map_err(|reason| format!("{}: refused by the cluster: {reason}", kind.name))
         })
     }
 }
@@ -204,7 +265,7 @@ fn write_setting(
         (_, Some(document)) => S3Request::bucket("PUT").body_with_md5(document.as_bytes()),
         (_, None) => S3Request::bucket("DELETE"),
     };
-    let request = request.query(format!("{}=", kind.1));
+    let request = request.query(format!("{}=", kind.parameter));
     smol::block_on(connection.send(target, &request))?.require_success().map(|_| ())
 }
 

@@ -76,11 +76,12 @@ fn list_backup<'a>(
     state: &'a BucketState,
     prefix: &str,
 ) -> Result<FileKeys<'a>, String> {
-    let mut reader = Catalog::open(folder, &state.folder)?.read_keys(prefix);
+    let catalog = Catalog::open(folder, &state.folder).map_err(|error| error.to_string())?;
+    let mut reader = catalog.read_keys(prefix);
     let recorded = state.objects.filter(|_| prefix.is_empty());
     let mut count = 0;
     let mut read_key = move || {
-        while let Some(mut entries) = reader.next_key()? {
+        while let Some(mut entries) = reader.next_key().map_err(|error| error.to_string())? {
             entries.retain(|entry| entry.is_in_run(run));
             let Some(key) = entries.first().map(|entry| entry.object.key.clone()) else { continue };
             count += entries.len() as u64;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::{
     args::Garage,
     bucket_policy::ARN_PREFIX,
-    inventory::{Grant, Inventory, InventoryBucket, InventoryKey, KeyStatement},
+    inventory::{Grant, Inventory, InventoryBucket, InventoryKey, KeyStatement, Permissions},
     s3::Credentials,
     settings::{self, CORS, KINDS, LIFECYCLE, WEBSITE},
     source::ObjectSource,
@@ -88,7 +88,8 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
         }
     }
     let mut grants = inventory.buckets.iter().flat_map(|bucket| &bucket.grants);
-    if answers.buckets.iter().any(is_garage) && grants.any(|it| it.permissions != [true; 3]) {
+    if answers.buckets.iter().any(is_garage) && grants.any(|it| it.permissions != Permissions::ALL)
+    {
         inventory.notes.hint("only owners of a bucket may read or change its lifecycle rules");
     }
     Ok(inventory)
@@ -136,7 +137,7 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
 fn limit_partial_grants(bucket: &mut InventoryBucket) {
     let Some(name) = bucket.list_policy_names().into_iter().next() else { return };
     let resources = [format!("{ARN_PREFIX}{name}"), format!("{ARN_PREFIX}{name}/*")];
-    for Grant { key, permissions: [read, write, owner], .. } in &mut bucket.grants {
+    for Grant { key, permissions: Permissions { read, write, owner }, .. } in &mut bucket.grants {
         let mut add_statement = |effect: &str, actions: &[&str]| {
             let statement = json!({ "Effect": effect, "Action": actions, "Resource": resources });
             bucket.statements.push(KeyStatement { key: Some(key.clone()), statement });
@@ -253,9 +254,9 @@ impl AdminResponses {
 
     /// A key that may read the bucket, and whether it is an owner. Owners come first, because they may read the settings.
     fn find_access(&self, bucket: &InventoryBucket, store: &S3Store) -> Option<(S3Bucket, bool)> {
-        let usable = |grant: &&Grant| grant.permissions[0];
+        let usable = |grant: &&Grant| grant.permissions.read;
         let mut grants: Vec<&Grant> = bucket.grants.iter().filter(usable).collect();
-        grants.sort_by_key(|grant| !grant.permissions[2]);
+        grants.sort_by_key(|grant| !grant.permissions.owner);
         grants.into_iter().find_map(|grant| {
             let key = self
                 .keys
@@ -271,7 +272,7 @@ impl AdminResponses {
             };
             let shared = bucket.aliases.iter().filter(|name| !hidden(name));
             let name = grant.aliases.iter().chain(shared).next()?;
-            Some((store.with_key(&grant.key, secret).bucket(name), grant.permissions[2]))
+            Some((store.with_key(&grant.key, secret).bucket(name), grant.permissions.owner))
         })
     }
 }
@@ -293,14 +294,21 @@ fn parse_key(key: &Value) -> InventoryKey {
     }
 }
 
+fn parse_permissions(flags: &Value) -> Permissions {
+    Permissions {
+        read: flags["read"] == true,
+        write: flags["write"] == true,
+        owner: flags["owner"] == true,
+    }
+}
+
 fn parse_grant(key: &Value) -> Grant {
-    let may = |what: &Value, name: &str| what[name] == true;
-    let permissions = &key["permissions"];
-    let prefix =
-        |part: &Value| (to_text(&part["prefix"]), ["read", "write"].map(|it| may(part, it)));
+    let prefix = |part: &Value| {
+        (to_text(&part["prefix"]), Permissions { owner: false, ..parse_permissions(part) })
+    };
     Grant {
         key: to_text(&key["accessKeyId"]),
-        permissions: ["read", "write", "owner"].map(|name| may(permissions, name)),
+        permissions: parse_permissions(&key["permissions"]),
         prefixes: as_list(&key["prefixes"]).iter().map(prefix).collect(),
         aliases: to_strings(&key["bucketLocalAliases"]),
     }
@@ -316,7 +324,8 @@ mod tests {
     use crate::import::settings::{ACCESS_BLOCK, POLICY};
 
     fn read_bucket(info: &Value) -> InventoryBucket {
-        let writer = Grant { permissions: [false, true, true], ..Grant::full("writer") };
+        let permissions = Permissions { read: false, ..Permissions::ALL };
+        let writer = Grant { permissions, ..Grant::full("writer") };
         let aliases = vec!["app".to_owned()];
         let grants = vec![writer];
         let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
@@ -329,7 +338,7 @@ mod tests {
     fn key_of_garage_that_only_writes_can_neither_list_nor_publish() {
         let bucket = read_bucket(&json!({ "corsRules": null, "lifecycleRules": null }));
         assert!(bucket.find_setting(POLICY).is_some_and(|it| it.contains("user/writer")));
-        assert_eq!(bucket.grants[0].permissions, [false, true, false]);
+        assert_eq!(bucket.grants[0].permissions, Permissions { write: true, ..Permissions::NONE });
         let block = bucket.find_setting(ACCESS_BLOCK);
         assert!(block.is_some_and(|it| it.contains("<IgnorePublicAcls>true")), "{block:?}");
         assert_eq!(bucket.notes.omissions, [""; 0]);
@@ -338,6 +347,9 @@ mod tests {
     #[test]
     fn unreadable_policy_of_mews_withholds_all_permissions() {
         let bucket = read_bucket(&json!({ "publicRead": { "enabled": false } }));
-        assert_eq!((bucket.grants[0].permissions, bucket.notes.omissions.len()), ([false; 3], 2));
+        assert_eq!(
+            (bucket.grants[0].permissions, bucket.notes.omissions.len()),
+            (Permissions::NONE, 2)
+        );
     }
 }

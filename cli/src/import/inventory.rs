@@ -5,7 +5,8 @@ use std::{fmt, rc::Rc};
 use serde_json::Value;
 
 use super::{
-    settings::{Setting, SettingKind},
+    bucket_policy,
+    settings::{POLICY, Setting, SettingKind},
     source::ObjectSource,
 };
 
@@ -65,28 +66,54 @@ pub struct InventoryKey {
     pub notes: Notes,
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Permissions {
+    pub read: bool,
+    pub write: bool,
+    pub owner: bool,
+}
+
+impl Permissions {
+    pub const NONE: Self = Self { read: false, write: false, owner: false };
+    pub const ALL: Self = Self { read: true, write: true, owner: true };
+
+    pub fn subtract(self, other: Self) -> Self {
+        Self {
+            read: self.read && !other.read,
+            write: self.write && !other.write,
+            owner: self.owner && !other.owner,
+        }
+    }
+}
+
+/// In the order of [`KeyAccess`](crate::admin::change::KeyAccess).
+impl From<Permissions> for [bool; 3] {
+    fn from(Permissions { read, write, owner }: Permissions) -> Self {
+        [read, write, owner]
+    }
+}
+
 /// The permissions of a key for a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Grant {
     /// The key's ID.
     pub key: String,
-    /// To read, to write, and to own.
-    pub permissions: [bool; 3],
-    /// Permissions to read and to write objects with a prefix.
-    pub prefixes: Vec<(String, [bool; 2])>,
+    pub permissions: Permissions,
+    /// Permissions for the objects with a prefix. They never include `owner`.
+    pub prefixes: Vec<(String, Permissions)>,
     /// The key's local aliases for the bucket.
     pub aliases: Vec<String>,
 }
 
 impl Grant {
     pub fn full(key: &str) -> Self {
-        Self { key: key.to_owned(), permissions: [true; 3], ..Self::default() }
+        Self { key: key.to_owned(), permissions: Permissions::ALL, ..Self::default() }
     }
 
     /// The permissions for the whole bucket, then those for each prefix.
-    pub fn list_scopes(&self) -> impl Iterator<Item = (Option<&str>, [bool; 3])> {
+    pub fn list_scopes(&self) -> impl Iterator<Item = (Option<&str>, Permissions)> {
         let prefixes = self.prefixes.iter();
-        let prefixes = prefixes.map(|(it, [read, write])| (Some(&**it), [*read, *write, false]));
+        let prefixes = prefixes.map(|(prefix, permissions)| (Some(&**prefix), *permissions));
         [(None, self.permissions)].into_iter().chain(prefixes)
     }
 }
@@ -176,10 +203,9 @@ impl InventoryBucket {
 
     /// Whether a key has permissions for it, or is in its policy.
     pub fn mentions_key(&self, key: &str) -> bool {
-        let principal = format!(":user/{key}\"");
         self.find_grant(key).is_some()
             || self.statements.iter().any(|it| it.key.as_deref() == Some(key))
-            || self.settings.iter().any(|it| it.document.contains(&principal))
+            || self.find_setting(POLICY).is_some_and(|it| bucket_policy::names_key(it, key))
     }
 
     pub fn find_grant(&self, key: &str) -> Option<&Grant> {

@@ -2,7 +2,7 @@
 //!
 //! MinIO exports them for `mc admin cluster iam export`: a ZIP archive of JSON files, with the secrets of all users.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fmt};
 
 use mews_base::date;
 use serde_json::Value;
@@ -44,16 +44,18 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
             for bucket in &mut inventory.buckets {
                 match fetch_quota(&store, &bucket.name()) {
                     Ok(quota) => bucket.max_size = quota,
-                    Err(reason) => bucket.notes.omit(format!("cannot read its quota: {reason}")),
+                    Err(error) => bucket.notes.omit(format!("cannot read its quota: {error}")),
                 }
             }
             users.add_to_inventory(&mut inventory, &key.id, &names);
         }
-        Err(reason) => {
-            let advice =
-                if reason.starts_with("403") { ". Use the key of an administrator" } else { "" };
+        Err(error) => {
+            let advice = match error {
+                MinioError::Forbidden(_) => ". Use the key of an administrator",
+                MinioError::Other(_) => "",
+            };
             let what = "users, service accounts and quotas are not imported";
-            inventory.notes.omit(format!("{what}: {reason}{advice}"));
+            inventory.notes.omit(format!("{what}: {error}{advice}"));
         }
     }
     // Any other key than the root user's is in the export, with its own policies.
@@ -71,16 +73,16 @@ pub fn read_source(args: Minio) -> Result<Inventory, Failure> {
 /// Null if it cannot be read. Notes the settings that only the configuration of the nodes can carry over.
 fn fetch_server_info(store: &S3Store, notes: &mut Notes) -> Value {
     let answer = call_admin_api(store, "info", "");
-    let info = answer.and_then(|it| serde_json::from_slice(&it).map_err(|error| error.to_string()));
-    let info = info.unwrap_or_else(|reason| {
-        if reason.starts_with("403") {
+    let info = answer.and_then(|it| parse_json(&it));
+    let info = info.unwrap_or_else(|error| {
+        if matches!(error, MinioError::Forbidden(_)) {
             notes.hint(
                 "the key lacks admin:ServerInfo, so the import assumes that \
                  MINIO_KMS_AUTO_ENCRYPTION is off, and leaves out the origins in \
                  MINIO_API_CORS_ALLOW_ORIGIN",
             );
         } else {
-            notes.omit(format!("cannot read whether MinIO encrypts all uploads: {reason}"));
+            notes.omit(format!("cannot read whether MinIO encrypts all uploads: {error}"));
         }
         Value::Null
     });
@@ -133,28 +135,51 @@ fn convert_bucket_policy(bucket: &mut InventoryBucket) {
     bucket.statements.extend(statements.map(|statement| KeyStatement { key: None, statement }));
 }
 
+/// Why a call of the admin API has failed.
+enum MinioError {
+    /// The key may not make this call.
+    Forbidden(String),
+    Other(String),
+}
+
+impl fmt::Display for MinioError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Forbidden(reason) | Self::Other(reason)) = self;
+        f.write_str(reason)
+    }
+}
+
+fn parse_json(text: &[u8]) -> Result<Value, MinioError> {
+    serde_json::from_slice(text).map_err(|error| MinioError::Other(error.to_string()))
+}
+
 /// Calls the admin API.
-fn call_admin_api(store: &S3Store, path: &str, query: &str) -> Result<Vec<u8>, String> {
+fn call_admin_api(store: &S3Store, path: &str, query: &str) -> Result<Vec<u8>, MinioError> {
     let path = format!("admin/v3/{path}");
     let request = S3Request::object("GET", &path).query(query);
-    let answer = smol::block_on(S3Connection::new(store).send(&store.bucket("minio"), &request))?;
-    Ok(answer.require_success()?.body)
+    let answer = smol::block_on(S3Connection::new(store).send(&store.bucket("minio"), &request));
+    let answer = answer.map_err(MinioError::Other)?;
+    match answer.status {
+        200..300 => Ok(answer.body),
+        403 => Err(MinioError::Forbidden(answer.error_text())),
+        _ => Err(MinioError::Other(answer.error_text())),
+    }
 }
 
 /// The quota of a bucket in bytes.
-fn fetch_quota(store: &S3Store, bucket: &str) -> Result<Option<u64>, String> {
+fn fetch_quota(store: &S3Store, bucket: &str) -> Result<Option<u64>, MinioError> {
     let query = format!("bucket={}", uri_encode(bucket, false));
     let answer = call_admin_api(store, "get-bucket-quota", &query)?;
-    let quota: Value = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
+    let quota = parse_json(&answer)?;
     Ok(["size", "quota"].iter().find_map(|name| quota[name].as_u64().filter(|bytes| *bytes > 0)))
 }
 
-fn fetch_iam_export(store: &S3Store) -> Result<IamExport, String> {
-    let files = zip::read(&call_admin_api(store, "export-iam", "")?)?;
+fn fetch_iam_export(store: &S3Store) -> Result<IamExport, MinioError> {
+    let archive = call_admin_api(store, "export-iam", "")?;
+    let files = zip::read(&archive).map_err(MinioError::Other)?;
     let files = files.into_iter().map(|(name, content)| {
         let name = name.rsplit('/').next().unwrap_or_default().to_owned();
-        let content = serde_json::from_slice(&content);
-        content.map(|content| (name, content)).map_err(|error| error.to_string())
+        parse_json(&content).map(|content| (name, content))
     });
     Ok(IamExport(files.collect::<Result<_, _>>()?))
 }

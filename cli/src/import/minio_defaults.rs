@@ -71,6 +71,6 @@ fn add_cors_rule(
     ];
     let rule = rule.map(to_elements).concat();
     let document = format!("<CORSConfiguration><CORSRule>{rule}</CORSRule></CORSConfiguration>");
-    bucket.replace_setting(CORS, Some(normalize_setting(CORS.1, &document)?));
+    bucket.replace_setting(CORS, Some(normalize_setting(CORS.parameter, &document)?));
     Ok(())
 }

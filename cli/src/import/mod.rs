@@ -18,6 +18,7 @@ mod listing;
 mod minio;
 mod minio_defaults;
 mod object;
+mod parsed;
 mod parts;
 mod plain_folder;
 mod plan;
@@ -46,6 +47,7 @@ pub use glob::matches as matches_pattern;
 use inventory::{Inventory, InventoryBucket};
 use listing::KeyPair;
 use mews_admin_api::call::Call;
+use parsed::Encryption;
 use plan::{Destination, ImportPlan};
 use progress::Progress;
 use report::{ImportSummary, Preview};
@@ -126,7 +128,7 @@ fn note_obstacles(bucket: &mut InventoryBucket, can_encrypt: bool) {
     if bucket.access.is_none() && bucket.objects != Some(0) {
         bucket.notes.omit("no key may read its objects. Allow it to one, and repeat the command");
     }
-    if !can_encrypt && bucket.find_setting(ENCRYPTION).is_some_and(|it| it.contains("AES256")) {
+    if !can_encrypt && bucket.parse_setting::<Encryption>().is_some_and(|it| it.encrypts_uploads) {
         bucket
             .notes
             .omit("default encryption: not imported, because the cluster has no encryption_key");

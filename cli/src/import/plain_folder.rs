@@ -7,7 +7,7 @@ use std::{
 };
 
 use mews_admin_api::api::{HeaderRecord, ObjectRecord};
-use mews_backup::{Entry, Folder};
+use mews_backup::{Entry, Folder, MissingReason};
 use mews_base::{date, time::Timestamp};
 
 use super::files::SourceFile;
@@ -96,7 +96,8 @@ fn list_children(dir: &Path, parent: &str, prefix: &str) -> io::Result<Vec<(Stri
 
 fn build_unreadable(key: String, reason: String) -> SourceFile {
     let object = ObjectRecord { key, ..ObjectRecord::default() };
-    let entry = Entry { object, missing: Some(reason), ..Entry::default() };
+    let entry =
+        Entry { object, missing: Some(MissingReason::NotCopied(reason)), ..Entry::default() };
     SourceFile { entry, path: None, is_backed_up: false }
 }
 

@@ -4,7 +4,7 @@ use mews_base::date;
 use mews_domain as domain;
 
 use super::{
-    inventory::{Grant, Inventory, InventoryBucket, InventoryKey, Notes},
+    inventory::{Grant, Inventory, InventoryBucket, InventoryKey, Notes, Permissions},
     temporary_key::TEMPORARY_KEY_NAME,
     unfinished::build_mark,
 };
@@ -85,6 +85,7 @@ pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool)
             for (permissions, prefix) in subtract_grant(grant, granted.filter(is_kept)) {
                 let bucket = bucket.name();
                 let key = grant.key.clone();
+                let permissions = permissions.into();
                 let change = Change::Allow(KeyAccess { bucket, key, permissions, prefix });
                 if may_be_revoked { plan.plan_overwrite(change) } else { plan.changes.push(change) }
             }
@@ -94,16 +95,14 @@ pub fn plan_import(source: &mut Inventory, target: &Inventory, overwrites: bool)
 }
 
 /// The permissions of a grant that another one does not give, for the bucket and for prefixes.
-fn subtract_grant(grant: &Grant, other: Option<&Grant>) -> Vec<([bool; 3], Option<String>)> {
-    let subtract = |(prefix, permissions): (Option<&str>, [bool; 3])| {
-        let is_given = |at: usize| {
-            let mut scopes = other.into_iter().flat_map(Grant::list_scopes);
-            scopes.any(|(wider, given)| {
-                given[at] && prefix.unwrap_or_default().starts_with(wider.unwrap_or_default())
-            })
-        };
-        let rest: [bool; 3] = std::array::from_fn(|at| permissions[at] && !is_given(at));
-        (rest != [false; 3]).then(|| (rest, prefix.map(str::to_owned)))
+fn subtract_grant(grant: &Grant, other: Option<&Grant>) -> Vec<(Permissions, Option<String>)> {
+    let subtract = |(prefix, permissions): (Option<&str>, Permissions)| {
+        let rest = other
+            .into_iter()
+            .flat_map(Grant::list_scopes)
+            .filter(|(wider, _)| prefix.unwrap_or_default().starts_with(wider.unwrap_or_default()))
+            .fold(permissions, |rest, (_, given)| rest.subtract(given));
+        (rest != Permissions::NONE).then(|| (rest, prefix.map(str::to_owned)))
     };
     grant.list_scopes().filter_map(subtract).collect()
 }
@@ -296,6 +295,7 @@ impl ImportPlan {
                 for (permissions, prefix) in subtract_grant(grant, source.find_grant(key)) {
                     let bucket = bucket.clone();
                     let key = key.clone();
+                    let permissions = permissions.into();
                     let access = KeyAccess { bucket, key, permissions, prefix };
                     self.plan_overwrite(Change::Revoke(access));
                 }

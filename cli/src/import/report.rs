@@ -63,7 +63,8 @@ impl Preview {
             {
                 preview.notes.hint("copies have other version IDs than at the source");
             }
-            let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.0).collect();
+            let settings: Vec<_> =
+                bucket.settings.iter().map(|setting| setting.kind.name).collect();
             buckets.push(json!({
                 "bucket": bucket.name(),
                 "settings": settings,

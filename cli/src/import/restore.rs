@@ -15,7 +15,9 @@ use super::{
     args::CommonArgs,
     files::{FileBucket, FileOrigin},
     garage,
-    inventory::{Grant, Inventory, InventoryBucket, InventoryKey, Notes, ObjectFeatures},
+    inventory::{
+        Grant, Inventory, InventoryBucket, InventoryKey, Notes, ObjectFeatures, Permissions,
+    },
     plan::find_target_bucket,
     settings::{LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, Setting, list_cluster_kinds},
     source::ObjectSource,
@@ -163,7 +165,7 @@ fn build_source(origin: FileOrigin, args: &RestoreArgs) -> ObjectSource {
 }
 
 fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<Inventory, Failure> {
-    let folder = Rc::new(Folder::open_for_reading(&args.dir).map_err(Failure::Failed)?);
+    let folder = Rc::new(Folder::open_for_reading(&args.dir).map_err(Failure::failed)?);
     let mut source = Inventory { is_complete: true, is_restore: true, ..Inventory::default() };
     let run = select_run(&folder, args.at.as_deref(), &mut source.notes)?;
     let states = select_states(&run, args)?;
@@ -220,7 +222,7 @@ fn note_state(
     }
     let Some(ObjectSource::Files(files)) = &bucket.access else { return Ok(()) };
     let is_selected = args.prefix.is_some() || !args.bucket.is_empty();
-    if is_selected && files.list_keys().map_err(Failure::Failed)?.next().is_none() {
+    if is_selected && files.list_keys().map_err(Failure::failed)?.next().is_none() {
         let text = format!(
             "run {run} has no objects in {}/{}. Earlier runs may have; see --at",
             state.folder, files.prefix
@@ -257,13 +259,13 @@ fn select_run(folder: &Folder, at: Option<&str>, notes: &mut Notes) -> Result<Ru
         )
     };
     let choice = at.map(|text| parse_choice(text, wall_clock()).ok_or_else(invalid)).transpose()?;
-    let mut numbers = folder.list_runs().map_err(Failure::Failed)?;
+    let mut numbers = folder.list_runs().map_err(Failure::failed)?;
     if let Some(RunChoice::Number(wanted)) = choice {
         numbers.retain(|number| *number == wanted);
     }
     for number in numbers.into_iter().rev() {
         match (folder.read_run(number), &choice) {
-            (Err(reason), _) => notes.omit(reason),
+            (Err(error), _) => notes.omit(error.to_string()),
             (Ok(run), Some(RunChoice::Before(time))) if run.start_time() > *time => {}
             (Ok(run), _) => {
                 let advice =
@@ -317,12 +319,12 @@ fn select_states<'a>(
 
 /// The keys of this run, or of the last one before it that has stored them.
 fn read_keys(folder: &Folder, run: u64) -> Result<Vec<InventoryKey>, Failure> {
-    let numbers = folder.list_runs().map_err(Failure::Failed)?;
+    let numbers = folder.list_runs().map_err(Failure::failed)?;
     let mut earlier = numbers.into_iter().rev().filter(|number| *number <= run);
     let found = earlier.find_map(|number| folder.read_keys(number).transpose());
     let missing = "the backup has no access keys, because it was made without --keys. Restore \
          without --keys, and create new ones";
-    let keys = found.ok_or_else(|| Failure::failed(missing))?.map_err(Failure::Failed)?;
+    let keys = found.ok_or_else(|| Failure::failed(missing))?.map_err(Failure::failed)?;
     let has_passed = |time: &String| date::parse_iso8601(time.as_bytes()) < Some(wall_clock());
     let convert = |key: KeyRecord| InventoryKey {
         id: key.access_key_id,
@@ -341,11 +343,13 @@ fn to_inventory_bucket(state: &BucketState) -> InventoryBucket {
     let record = &state.bucket;
     let to_grant = |grant: &GrantRecord| Grant {
         key: grant.access_key_id.clone(),
-        permissions: [grant.read, grant.write, grant.owner],
+        permissions: Permissions { read: grant.read, write: grant.write, owner: grant.owner },
         prefixes: grant
             .prefixes
             .iter()
-            .map(|it| (it.prefix.clone(), [it.read, it.write]))
+            .map(|it| {
+                (it.prefix.clone(), Permissions { read: it.read, write: it.write, owner: false })
+            })
             .collect(),
         aliases: grant.local_aliases.clone(),
     };
@@ -363,7 +367,7 @@ fn to_inventory_bucket(state: &BucketState) -> InventoryBucket {
     // Messages then call it by its folder.
     bucket.aliases.sort_by_key(|alias| *alias != state.folder);
     for (parameter, document) in &record.settings {
-        match list_cluster_kinds().find(|kind| kind.1 == parameter) {
+        match list_cluster_kinds().find(|kind| kind.parameter == parameter) {
             Some(kind) => bucket.settings.push(Setting { kind, document: document.clone() }),
             None => {
                 bucket.notes.omit(format!("this release does not know its setting {parameter}"))

@@ -6,6 +6,7 @@ use serde_json::Value;
 use super::{
     attributes::parse_acl,
     inventory::{InventoryBucket, Notes},
+    parsed::{AccessBlock, Ownership},
     xml::{Element, escape_xml},
 };
 use crate::client::{S3Bucket, S3Connection, S3Request};
@@ -18,21 +19,32 @@ pub struct Setting {
     pub document: String,
 }
 
-/// The display name, and the query parameter.
-pub type SettingKind = (&'static str, &'static str);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SettingKind {
+    /// For messages.
+    pub name: &'static str,
+    /// The query parameter of its requests.
+    pub parameter: &'static str,
+}
 
-pub const VERSIONING: SettingKind = ("versioning", "versioning");
-pub const OBJECT_LOCK: SettingKind = ("object lock", "object-lock");
-pub const CORS: SettingKind = ("CORS rules", "cors");
-pub const LIFECYCLE: SettingKind = ("lifecycle rules", "lifecycle");
-const TAGS: SettingKind = ("tags", "tagging");
-pub const ENCRYPTION: SettingKind = ("default encryption", "encryption");
-pub const OWNERSHIP: SettingKind = ("ownership controls", "ownershipControls");
-pub const POLICY: SettingKind = ("policy", "policy");
-pub const ACL: SettingKind = ("ACL", "acl");
-pub const ACCESS_BLOCK: SettingKind = ("public access block", "publicAccessBlock");
-pub const WEBSITE: SettingKind = ("website", "website");
-pub const NOTIFICATIONS: SettingKind = ("event notifications", "notification");
+impl SettingKind {
+    const fn new(name: &'static str, parameter: &'static str) -> Self {
+        Self { name, parameter }
+    }
+}
+
+pub const VERSIONING: SettingKind = SettingKind::new("versioning", "versioning");
+pub const OBJECT_LOCK: SettingKind = SettingKind::new("object lock", "object-lock");
+pub const CORS: SettingKind = SettingKind::new("CORS rules", "cors");
+pub const LIFECYCLE: SettingKind = SettingKind::new("lifecycle rules", "lifecycle");
+const TAGS: SettingKind = SettingKind::new("tags", "tagging");
+pub const ENCRYPTION: SettingKind = SettingKind::new("default encryption", "encryption");
+pub const OWNERSHIP: SettingKind = SettingKind::new("ownership controls", "ownershipControls");
+pub const POLICY: SettingKind = SettingKind::new("policy", "policy");
+pub const ACL: SettingKind = SettingKind::new("ACL", "acl");
+pub const ACCESS_BLOCK: SettingKind = SettingKind::new("public access block", "publicAccessBlock");
+pub const WEBSITE: SettingKind = SettingKind::new("website", "website");
+pub const NOTIFICATIONS: SettingKind = SettingKind::new("event notifications", "notification");
 
 /// In the order in which they can be set: object lock needs versioning, and a public access block may refuse the policy
 /// and the ACL that are older than it.
@@ -51,8 +63,11 @@ pub const KINDS: [SettingKind; 11] = [
 ];
 
 /// Settings that refer to other services of the source.
-const FOREIGN_KINDS: [SettingKind; 3] =
-    [NOTIFICATIONS, ("replication", "replication"), ("access logging", "logging")];
+const FOREIGN_KINDS: [SettingKind; 3] = [
+    NOTIFICATIONS,
+    SettingKind::new("replication", "replication"),
+    SettingKind::new("access logging", "logging"),
+];
 
 /// The settings that a bucket of the cluster can have.
 pub fn list_cluster_kinds() -> impl Iterator<Item = SettingKind> {
@@ -72,7 +87,7 @@ pub fn website_from_config(config: &Value) -> Option<String> {
         .map(|key| format!("<ErrorDocument><Key>{}</Key></ErrorDocument>", escape_xml(key)));
     let error = error.unwrap_or_default();
     let document = format!("<WebsiteConfiguration>{index}{error}</WebsiteConfiguration>");
-    Some(normalize_setting(WEBSITE.1, &document).unwrap_or(document))
+    Some(normalize_setting(WEBSITE.parameter, &document).unwrap_or(document))
 }
 
 /// The answer to a request for a setting.
@@ -88,18 +103,20 @@ async fn fetch_setting(
     access: &S3Bucket,
     kind: SettingKind,
 ) -> Result<FetchedSetting, String> {
-    let request = S3Request::bucket("GET").query(format!("{}=", kind.1));
+    let request = S3Request::bucket("GET").query(format!("{}=", kind.parameter));
     let response = connection.send(access, &request).await?;
     let document = response.text();
+    let root = Element::parse_any(&document).ok();
     // SeaweedFS ignores parameters that it does not know, and lists the bucket.
-    Ok(if response.is_unsupported() || document.contains("<ListBucketResult") {
+    let is_listing = root.as_ref().is_some_and(|root| root.name == "ListBucketResult");
+    Ok(if response.is_unsupported() || is_listing {
         FetchedSetting::Unsupported
     } else if response.status == 404 {
         FetchedSetting::Unset
     } else if !response.is_success() {
         FetchedSetting::Refused(response.summary())
     } else if document.trim().is_empty()
-        || Element::parse_any(&document).is_ok_and(|root| kind != POLICY && root.is_blank())
+        || root.is_some_and(|root| kind != POLICY && root.is_blank())
     {
         FetchedSetting::Unset
     } else {
@@ -122,7 +139,7 @@ pub fn read_from_cluster(access: &S3Bucket, is_exact: bool) -> Result<Vec<Settin
             }
             FetchedSetting::Unset | FetchedSetting::Unsupported => {}
             FetchedSetting::Refused(reason) => {
-                return Err(format!("cannot read its {} in the cluster: {reason}", kind.0));
+                return Err(format!("cannot read its {} in the cluster: {reason}", kind.name));
             }
         }
     }
@@ -147,14 +164,14 @@ pub fn read_from_source(
                 match convert_setting(kind, &document, &mut bucket.notes) {
                     Ok(document) => bucket.replace_setting(kind, document),
                     Err(reason) => {
-                        bucket.notes.omit(format!("{}: not imported: {reason}", kind.0));
+                        bucket.notes.omit(format!("{}: not imported: {reason}", kind.name));
                         bucket.unknown_settings.push(kind);
                     }
                 }
             }
             FetchedSetting::Unset | FetchedSetting::Unsupported => {}
             FetchedSetting::Refused(reason) => {
-                unreadable.push(format!("{} ({reason})", kind.0));
+                unreadable.push(format!("{} ({reason})", kind.name));
                 bucket.unknown_settings.push(kind);
             }
         }
@@ -163,15 +180,14 @@ pub fn read_from_source(
         if let FetchedSetting::Set(_) =
             smol::block_on(fetch_setting(&mut connection, access, kind))?
         {
-            bucket.notes.omit(format!("{}: not imported", kind.0));
+            bucket.notes.omit(format!("{}: not imported", kind.name));
         }
     }
     if !unreadable.is_empty() {
         bucket.notes.omit(format!("cannot read its settings: {}", unreadable.join(", ")));
     }
-    let contains = |kind, text: &str| bucket.find_setting(kind).is_some_and(|it| it.contains(text));
-    let ignores_acls = contains(OWNERSHIP, "BucketOwnerEnforced")
-        || contains(ACCESS_BLOCK, "<IgnorePublicAcls>true");
+    let ignores_acls = bucket.parse_setting::<Ownership>().is_some_and(|it| it.disables_acls)
+        || bucket.parse_setting::<AccessBlock>().is_some_and(|it| it.ignores_public_acls);
     bucket.features.has_acls &= !ignores_acls;
     bucket.features.hides_locks = bucket.find_setting(OBJECT_LOCK).is_some();
     bucket.features.has_attributes = true;
@@ -198,7 +214,10 @@ impl InventoryBucket {
     pub fn ignore_public_acls(&mut self) {
         let document = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls></\
              PublicAccessBlockConfiguration>";
-        self.replace_setting(ACCESS_BLOCK, normalize_setting(ACCESS_BLOCK.1, document).ok());
+        self.replace_setting(
+            ACCESS_BLOCK,
+            normalize_setting(ACCESS_BLOCK.parameter, document).ok(),
+        );
     }
 }
 
@@ -234,7 +253,7 @@ fn convert_setting(
     if root.children.is_empty() {
         return Ok(None);
     }
-    normalize_setting(kind.1, &root.to_xml()).map(Some)
+    normalize_setting(kind.parameter, &root.to_xml()).map(Some)
 }
 
 /// Keeps the default encryption, and a block of SSE-C.
@@ -273,7 +292,7 @@ fn convert_lifecycle(root: &mut Element, notes: &mut Notes) {
             notes.omit(format!("lifecycle rule {name}: its transitions are not imported"));
         }
         let alone = format!("<{0}>{1}</{0}>", root.name, rule.to_xml());
-        match normalize_setting(LIFECYCLE.1, &alone) {
+        match normalize_setting(LIFECYCLE.parameter, &alone) {
             Ok(_) => root.children.push(rule),
             Err(reason) => notes.omit(format!("lifecycle rule {name}: not imported: {reason}")),
         }

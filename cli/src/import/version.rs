@@ -137,6 +137,11 @@ pub struct Inspector<'a> {
     pub key: &'a str,
 }
 
+/// Reads a value of `x-amz-restore`, such as `ongoing-request="false", expiry-date="..."`.
+fn is_restore_finished(header: &str) -> bool {
+    header.contains("\"false\"")
+}
+
 impl Inspector<'_> {
     /// Fails if the store does not answer.
     pub async fn inspect_version(&mut self, listed: &ListedVersion) -> Result<Inspection, String> {
@@ -147,7 +152,7 @@ impl Inspector<'_> {
         let head = self.send_request("HEAD", "", &info).await?;
         let is_archived = matches!(head.header(CLASS_HEADER), Some("GLACIER" | "DEEP_ARCHIVE"))
             || head.header("x-amz-archive-status").is_some();
-        let is_restored = head.header("x-amz-restore").is_some_and(|it| it.contains("\"false\""));
+        let is_restored = head.header("x-amz-restore").is_some_and(is_restore_finished);
         let reason = match (head.status, head.content_length()) {
             (404, _) => return Ok(Inspection::Missing),
             (200, _) if is_archived && !is_restored => "archived; restore it first".to_owned(),

@@ -10,6 +10,7 @@ use std::{
 
 use crate::{
     durable::parent_of,
+    error::BackupError,
     folder::Folder,
     format::{self, CATALOG_DIR, Entry, STAGING_DIR},
     journal::Rename,
@@ -61,7 +62,7 @@ fn parse_entry(line: &[u8]) -> Option<Entry> {
 }
 
 /// The names of the buckets that have a catalog.
-pub fn list_buckets(folder: &Folder) -> Result<Vec<String>, String> {
+pub fn list_buckets(folder: &Folder) -> Result<Vec<String>, BackupError> {
     let mut names = BTreeSet::from_iter(folder.root.list_names(CATALOG_DIR)?);
     let pending = folder.pending.keys().filter_map(|file| file.strip_prefix(CATALOG_DIR));
     names.extend(pending.map(|rest| parent_of(rest).trim_start_matches('/').to_owned()));
@@ -70,7 +71,7 @@ pub fn list_buckets(folder: &Folder) -> Result<Vec<String>, String> {
 }
 
 impl<'a> Catalog<'a> {
-    pub fn open(folder: &'a Folder, bucket: &str) -> Result<Self, String> {
+    pub fn open(folder: &'a Folder, bucket: &str) -> Result<Self, BackupError> {
         let dir = format!("{CATALOG_DIR}/{bucket}");
         let mut names = BTreeSet::from_iter(folder.root.list_names(&dir)?);
         let pending = folder.pending.keys().filter(|file| parent_of(file) == dir);
@@ -97,7 +98,7 @@ impl<'a> Catalog<'a> {
         self.segments.values().chain(&self.unreadable).map(|number| self.segment_file(*number))
     }
 
-    fn read_first_key(&self, number: u64) -> Result<Option<String>, String> {
+    fn read_first_key(&self, number: u64) -> Result<Option<String>, BackupError> {
         let file = self.segment_file(number);
         self.folder.root.attempt("read", &file, |_| {
             for line in BufReader::new(File::open(self.folder.locate_file(&file))?).split(b'\n') {
@@ -130,7 +131,10 @@ impl<'a> Catalog<'a> {
     }
 
     /// Stages the segments with these changes, and returns the renames that put them into place.
-    pub(crate) fn stage_changes(&mut self, mut changes: KeyChanges) -> Result<Vec<Rename>, String> {
+    pub(crate) fn stage_changes(
+        &mut self,
+        mut changes: KeyChanges,
+    ) -> Result<Vec<Rename>, BackupError> {
         let mut renames = Vec::new();
         // From the end, so that a new first key moves no other change to another segment.
         while let Some((last, _)) = changes.last_key_value() {
@@ -189,7 +193,7 @@ fn split_segment(keys: KeyChanges) -> Vec<(String, Vec<u8>)> {
     segments
 }
 
-fn read_segment(folder: &Folder, file: &str) -> Result<Segment, String> {
+fn read_segment(folder: &Folder, file: &str) -> Result<Segment, BackupError> {
     let text = folder.root.attempt("read", file, |_| std::fs::read(folder.locate_file(file)))?;
     Ok(Segment::parse(&text))
 }
@@ -206,7 +210,7 @@ pub struct CatalogReader<'a> {
 
 impl CatalogReader<'_> {
     /// The key that [`Self::next_key`] returns.
-    pub fn peek_key(&mut self) -> Result<Option<&str>, String> {
+    pub fn peek_key(&mut self) -> Result<Option<&str>, BackupError> {
         while self.entries.is_empty() {
             let Some(file) = self.files.pop_front() else { break };
             let Segment { mut entries, damaged } = read_segment(self.folder, &file)?;
@@ -217,7 +221,7 @@ impl CatalogReader<'_> {
         Ok(self.entries.front().map(|entry| entry.object.key.as_str()))
     }
 
-    pub fn next_key(&mut self) -> Result<Option<Vec<Entry>>, String> {
+    pub fn next_key(&mut self) -> Result<Option<Vec<Entry>>, BackupError> {
         self.peek_key()?;
         let Some(first) = self.entries.front() else { return Ok(None) };
         let count = self.entries.iter().take_while(|it| it.object.key == first.object.key).count();

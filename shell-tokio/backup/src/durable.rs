@@ -10,7 +10,7 @@ use std::{
 
 use serde::Serialize;
 
-use crate::format;
+use crate::{error::BackupError, format};
 
 pub struct Root {
     pub path: PathBuf,
@@ -21,9 +21,9 @@ pub struct Root {
 }
 
 impl Root {
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path) -> Result<Self, BackupError> {
         let whole_disk = system::open_for_syncs(path);
-        let whole_disk = whole_disk.map_err(|error| format!("{}: {error}", path.display()))?;
+        let whole_disk = whole_disk.map_err(|error| BackupError::inaccessible(path, error))?;
         Ok(Self {
             path: path.to_owned(),
             whole_disk,
@@ -36,38 +36,38 @@ impl Root {
         self.path.join(relative)
     }
 
-    /// The message for a failed action on a path.
-    pub fn describe_error(&self, action: &str, relative: &str, error: &io::Error) -> String {
-        let path = self.join(relative);
+    /// The error for a failed action on a path.
+    pub fn build_error(
+        &self,
+        action: &'static str,
+        relative: &str,
+        error: io::Error,
+    ) -> BackupError {
         if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-            let path = self.path.display();
-            return format!(
-                "{path} is full. Earlier runs are intact. Make room, or shorten --keep; the next \
-                 run continues"
-            );
+            return BackupError::DiskFull(self.path.clone());
         }
-        format!("cannot {action} {}: {error}", path.display())
+        BackupError::Io { action, path: self.join(relative), error: error.into() }
     }
 
-    /// Runs an action on a path, and describes its error.
+    /// Runs an action on a path, and adds both to its error.
     pub fn attempt<T>(
         &self,
-        action: &str,
+        action: &'static str,
         relative: &str,
         work: impl FnOnce(&Path) -> io::Result<T>,
-    ) -> Result<T, String> {
+    ) -> Result<T, BackupError> {
         #[cfg(test)]
         self.kill.take_step()?;
-        work(&self.join(relative)).map_err(|error| self.describe_error(action, relative, &error))
+        work(&self.join(relative)).map_err(|error| self.build_error(action, relative, error))
     }
 
     /// Like [`Self::attempt`]; `None` if the path does not exist.
     pub fn attempt_if_present<T>(
         &self,
-        action: &str,
+        action: &'static str,
         relative: &str,
         work: impl FnOnce(&Path) -> io::Result<T>,
-    ) -> Result<Option<T>, String> {
+    ) -> Result<Option<T>, BackupError> {
         self.attempt(action, relative, |path| match work(path) {
             Err(error)
                 if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) =>
@@ -79,24 +79,24 @@ impl Root {
     }
 
     /// Does not follow a symbolic link.
-    pub fn examine(&self, relative: &str) -> Result<Option<fs::Metadata>, String> {
+    pub fn examine(&self, relative: &str) -> Result<Option<fs::Metadata>, BackupError> {
         self.attempt_if_present("examine", relative, |path| fs::symlink_metadata(path))
     }
 
-    pub fn read_file(&self, relative: &str) -> Result<Option<Vec<u8>>, String> {
+    pub fn read_file(&self, relative: &str) -> Result<Option<Vec<u8>>, BackupError> {
         self.attempt_if_present("read", relative, |path| fs::read(path))
     }
 
-    pub fn remove_file(&self, relative: &str) -> Result<(), String> {
+    pub fn remove_file(&self, relative: &str) -> Result<(), BackupError> {
         self.attempt_if_present("delete", relative, |path| fs::remove_file(path)).map(drop)
     }
 
-    pub fn create_folders(&self, relative: &str) -> Result<(), String> {
+    pub fn create_folders(&self, relative: &str) -> Result<(), BackupError> {
         self.attempt("create", relative, |path| fs::create_dir_all(path))
     }
 
     /// Returns false if the folder has other contents.
-    pub fn remove_empty_folder(&self, relative: &str) -> Result<bool, String> {
+    pub fn remove_empty_folder(&self, relative: &str) -> Result<bool, BackupError> {
         let removed =
             self.attempt_if_present("delete", relative, |path| match fs::remove_dir(path) {
                 Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
@@ -106,7 +106,7 @@ impl Root {
     }
 
     /// The names in a folder; none if it does not exist.
-    pub fn list_names(&self, relative: &str) -> Result<Vec<String>, String> {
+    pub fn list_names(&self, relative: &str) -> Result<Vec<String>, BackupError> {
         let names = self.attempt_if_present("list", relative, |path| {
             let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name()));
             names.map(|name: io::Result<_>| Ok(name?.to_string_lossy().into_owned())).collect()
@@ -120,7 +120,7 @@ impl Root {
     }
 
     /// Writes a file that becomes durable with [`Self::sync_changes`].
-    pub fn stage_file(&self, relative: &str, bytes: &[u8]) -> Result<(), String> {
+    pub fn stage_file(&self, relative: &str, bytes: &[u8]) -> Result<(), BackupError> {
         self.attempt("write", relative, |path| {
             let mut file = File::create(path)?;
             file.write_all(bytes)?;
@@ -129,7 +129,10 @@ impl Root {
     }
 
     /// Makes staged files durable, and the creation, renaming or removal of these paths.
-    pub fn sync_changes<'a>(&self, paths: impl Iterator<Item = &'a str>) -> Result<(), String> {
+    pub fn sync_changes<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a str>,
+    ) -> Result<(), BackupError> {
         if let Some(folder) = &self.whole_disk {
             return self.attempt("sync", "", |_| system::sync_file_system(folder));
         }
@@ -138,7 +141,7 @@ impl Root {
         folders.into_iter().try_for_each(|folder| self.sync_folder(folder))
     }
 
-    pub fn sync_folder(&self, relative: &str) -> Result<(), String> {
+    pub fn sync_folder(&self, relative: &str) -> Result<(), BackupError> {
         let sync = |path: &Path| match File::open(path)?.sync_all() {
             // Network file systems have no such call, because their server changes folders at once.
             Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
@@ -148,7 +151,12 @@ impl Root {
     }
 
     /// Replaces a file atomically and durably.
-    pub fn replace_file(&self, relative: &str, bytes: &[u8], access: Access) -> Result<(), String> {
+    pub fn replace_file(
+        &self,
+        relative: &str,
+        bytes: &[u8],
+        access: Access,
+    ) -> Result<(), BackupError> {
         let temporary = format!("{}/document.tmp", format::META_DIR);
         self.remove_file(&temporary)?;
         self.attempt("write", relative, |path| {
@@ -173,7 +181,7 @@ impl Root {
         relative: &str,
         document: &impl Serialize,
         access: Access,
-    ) -> Result<(), String> {
+    ) -> Result<(), BackupError> {
         let mut line = Vec::new();
         format::push_line(&mut line, document);
         self.replace_file(relative, &line, access)

@@ -7,6 +7,7 @@ use mews_base::time::Timestamp;
 use crate::{
     catalog::{self, Catalog, Segment},
     durable::Access,
+    error::BackupError,
     folder::Folder,
     format::{self, CATALOG_DIR, DAMAGED_LINES_FILE, Entry, RUNS_DIR},
     report::Findings,
@@ -32,7 +33,7 @@ pub fn expire_runs(
     now: Timestamp,
     keep: Duration,
     findings: &mut Findings,
-) -> Result<(), String> {
+) -> Result<(), BackupError> {
     let numbers = folder.list_runs()?;
     // A damaged run expires with the one after it, and the verification names it.
     let runs = numbers.iter().filter_map(|number| folder.read_run(*number).ok());
@@ -56,7 +57,7 @@ fn expire_segment(
     file: &str,
     oldest: u64,
     findings: &mut Findings,
-) -> Result<(), String> {
+) -> Result<(), BackupError> {
     let root = &folder.root;
     // No segment is empty, so such a file counts as one damaged line.
     let text =
@@ -87,7 +88,7 @@ fn expire_segment(
         findings.add(format!(
             "{}: check its disk. Versions that the store still has are copied again. The damaged \
              lines are in {DAMAGED_LINES_FILE}",
-            folder.describe_damage(file)
+            folder.build_damage_error(file)
         ));
     }
     let mut text = Vec::new();

@@ -16,7 +16,8 @@ use mews_admin_api::api::{BucketRecord, ObjectRecord};
 use crate::{
     content::{ContentFacts, ContentVerifier},
     durable::{Root, parent_of},
-    format::{self, Entry, LOST_FILE, STAGING_DIR, has_content, identify_content, is_in_tree},
+    error::BackupError,
+    format::{self, Entry, MissingReason, STAGING_DIR, has_content, identify_content, is_in_tree},
     history::merge_history,
     journal::Journal,
     names::mirror_file,
@@ -57,7 +58,7 @@ pub struct KeyOutcome {
 pub struct Transfer {
     pub copied_bytes: AtomicU64,
     /// Why the run ends early.
-    pub abort: OnceLock<String>,
+    pub abort: OnceLock<BackupError>,
     /// In bytes per second.
     pub rate: Option<u64>,
     /// When the rate allows the next byte.
@@ -107,6 +108,13 @@ struct Content {
     is_intact: bool,
 }
 
+/// Why a content was not staged.
+enum StageError {
+    Read(ReadError),
+    /// Ends the run.
+    Write(BackupError),
+}
+
 pub struct KeyFetcher<'a> {
     pub root: &'a Root,
     pub folder: &'a str,
@@ -120,7 +128,7 @@ pub struct KeyFetcher<'a> {
 
 impl KeyFetcher<'_> {
     /// An error ends the run.
-    pub fn fetch_key(&mut self, mut task: KeyTask) -> Result<KeyOutcome, String> {
+    pub fn fetch_key(&mut self, mut task: KeyTask) -> Result<KeyOutcome, BackupError> {
         let mut contents: HashMap<String, Content> = HashMap::new();
         for entry in &task.old {
             let Some(file) = entry.content_file() else { continue };
@@ -138,7 +146,8 @@ impl KeyFetcher<'_> {
                 break entries;
             }
             changes += 1;
-            task.listed = self.reader.look_up_key(self.bucket, &task.key)?;
+            let listed = self.reader.look_up_key(self.bucket, &task.key);
+            task.listed = listed.map_err(BackupError::SourceUnreachable)?;
         };
         self.plan_renames(&task, entries, contents)
     }
@@ -149,7 +158,7 @@ impl KeyFetcher<'_> {
         task: &KeyTask,
         entries: &mut [Entry],
         contents: &mut HashMap<String, Content>,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, BackupError> {
         let mut is_listed_right = true;
         let present = entries.iter_mut().filter(|entry| entry.gone_in_run.is_none());
         // The current version first, because its content gets its time.
@@ -175,12 +184,17 @@ impl KeyFetcher<'_> {
                     content.is_intact = true;
                     None
                 }
-                Err(ReadError::Changed) => {
+                Err(StageError::Read(ReadError::Changed)) => {
                     is_listed_right = false;
-                    Some("it changes during each copy".to_owned())
+                    Some(MissingReason::NotCopied("it changes during each copy".to_owned()))
                 }
-                Err(ReadError::Failed(reason)) => Some(reason),
-                Err(ReadError::Unreachable(reason)) => return Err(reason),
+                Err(StageError::Read(ReadError::Failed(reason))) => {
+                    Some(MissingReason::NotCopied(reason))
+                }
+                Err(StageError::Read(ReadError::Unreachable(reason))) => {
+                    return Err(BackupError::SourceUnreachable(reason));
+                }
+                Err(StageError::Write(error)) => return Err(error),
             };
         }
         Ok(is_listed_right)
@@ -192,7 +206,7 @@ impl KeyFetcher<'_> {
         content: &Content,
         entry: &Entry,
         is_current: bool,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, BackupError> {
         let object = &entry.object;
         let Some(file) = &content.stored else { return Ok(false) };
         let found = self.root.examine(file)?.filter(|found| looks_intact(found, object, false));
@@ -217,22 +231,29 @@ impl KeyFetcher<'_> {
         object: &ObjectRecord,
         staged: &str,
         decrypts: bool,
-    ) -> Result<ContentFacts, ReadError> {
-        let fail = |reason: &str| Err(ReadError::Failed(reason.to_owned()));
+    ) -> Result<ContentFacts, StageError> {
+        let omit = |reason: &str| StageError::Read(ReadError::Failed(reason.to_owned()));
         match object.encryption.as_deref() {
-            Some(ObjectRecord::SSE_C) => return fail("encrypted with a key of its client (SSE-C)"),
+            Some(ObjectRecord::SSE_C) => {
+                return Err(omit("encrypted with a key of its client (SSE-C)"));
+            }
             Some(_) if !decrypts => {
-                return fail("encrypted (SSE-S3). To store such objects decrypted, add --yes once");
+                return Err(omit(
+                    "encrypted (SSE-S3). To store such objects decrypted, add --yes once",
+                ));
             }
             Some(_) | None => {}
         }
         let has_parts = object.etag.contains('-');
-        let parts =
-            if has_parts { self.reader.list_parts(self.bucket, object)? } else { Vec::new() };
+        let parts = if has_parts {
+            self.reader.list_parts(self.bucket, object).map_err(StageError::Read)?
+        } else {
+            Vec::new()
+        };
         let root = self.root;
         let to_error = |error: io::Error| match error.kind() == ErrorKind::FileTooLarge {
-            true => ReadError::Failed("too large for this file system".to_owned()),
-            false => ReadError::Unreachable(root.describe_error("write", staged, &error)),
+            true => omit("too large for this file system"),
+            false => StageError::Write(root.build_error("write", staged, error)),
         };
         let file = File::create(root.join(staged)).map_err(to_error)?;
         let facts = ContentFacts { parts, crc64nvme: None };
@@ -242,10 +263,8 @@ impl KeyFetcher<'_> {
         let (is_match, crc64nvme) = sink.verifier.finish();
         let result = match (sink.error, read) {
             (Some(error), _) => Err(to_error(error)),
-            (None, Ok(())) if !is_match => {
-                Err(ReadError::Failed("its content does not match its checksum".to_owned()))
-            }
-            (None, read) => read,
+            (None, Ok(())) if !is_match => Err(omit("its content does not match its checksum")),
+            (None, read) => read.map_err(StageError::Read),
         };
         match result {
             Ok(()) => {
@@ -263,7 +282,7 @@ impl KeyFetcher<'_> {
         task: &KeyTask,
         mut entries: Vec<Entry>,
         mut contents: HashMap<String, Content>,
-    ) -> Result<KeyOutcome, String> {
+    ) -> Result<KeyOutcome, BackupError> {
         let current = task.listed.last();
         let current_id =
             current.filter(|it| has_content(it)).map(|it| identify_content(self.folder, it));
@@ -300,7 +319,7 @@ impl KeyFetcher<'_> {
                     entry.missing.take_if(|_| *is_intact);
                 }
                 None if entry.file.take().is_some() => {
-                    entry.missing.get_or_insert(LOST_FILE.to_owned());
+                    entry.missing.get_or_insert(MissingReason::LostFile);
                 }
                 None => {}
             }
@@ -314,7 +333,7 @@ impl KeyFetcher<'_> {
         (object, content): (&ObjectRecord, &Content),
         (id, file): (&str, &str),
         outcome: &mut KeyOutcome,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, BackupError> {
         let Journal { leave, enter, .. } = &mut outcome.renames;
         let mut stored = content.stored.as_deref();
         if let Some(old) = stored.filter(|old| *old != file) {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     durable::{Access, Root},
+    error::BackupError,
     format::{
         self, FORMAT, IDENTITY_FILE, Identity, KeyRecord, LOCK_FILE, META_DIR, RUNS_DIR, RunRecord,
         STAGING_DIR,
@@ -52,12 +53,9 @@ impl Folder {
     }
 
     /// Opens a backup without writing to it.
-    pub fn open_for_reading(dir: &Path) -> Result<Self, String> {
+    pub fn open_for_reading(dir: &Path) -> Result<Self, BackupError> {
         if !Self::is_backup(dir) {
-            let dir = dir.display();
-            return Err(format!(
-                "{dir} has no backup. Check the path, and that its disk is mounted"
-            ));
+            return Err(BackupError::NoBackup(dir.to_owned()));
         }
         let root = Root::open(dir)?;
         let lock = root.attempt_if_present("open", LOCK_FILE, |path| File::open(path))?;
@@ -68,7 +66,7 @@ impl Folder {
     }
 
     /// Opens or creates the backup of a cluster. With `adopts`, it may continue that of another cluster.
-    pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, String> {
+    pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, BackupError> {
         let is_new = !Self::is_backup(dir);
         if is_new {
             create_folder(dir)?;
@@ -78,29 +76,18 @@ impl Folder {
         let open = |path: &Path| OpenOptions::new().append(true).create(true).open(path);
         let lock = root.attempt("write", LOCK_FILE, open)?;
         check_lock(&root, lock.try_lock())?;
-        let dir = dir.display();
         let cluster_id = cluster_id.to_owned();
         let stored = read_identity(&root)?;
         let identity = match stored.clone() {
             Some(identity) if adopts || identity.cluster_id == cluster_id => {
                 Identity { cluster_id, ..identity }
             }
-            Some(_) => {
-                return Err(format!(
-                    "{dir} is the backup of another store. Choose another folder. If this store \
-                     was restored from it, continue it with `mews backup --adopt`"
-                ));
-            }
+            Some(_) => return Err(BackupError::OtherStore(dir.to_owned())),
             None if is_new || adopts => {
                 let keep_secs = DEFAULT_KEEP.as_secs();
                 Identity { format: FORMAT, cluster_id, last_run: 0, keep_secs, decrypts: false }
             }
-            None => {
-                return Err(format!(
-                    "{dir}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run \
-                     `mews backup` with --adopt and your --keep"
-                ));
-            }
+            None => return Err(BackupError::DamagedIdentity(dir.to_owned())),
         };
         let mut folder =
             Self { root, identity: stored, pending: BTreeMap::new(), _lock: Some(lock) };
@@ -114,14 +101,14 @@ impl Folder {
     }
 
     /// Finishes the committed transaction, if there is one, and discards all other staged files.
-    pub(crate) fn recover(&self) -> Result<(), String> {
+    pub(crate) fn recover(&self) -> Result<(), BackupError> {
         self.root.remove_file(RESERVE_FILE)?;
         Journal::read(&self.root)?.map(|journal| journal.replay(&self.root)).transpose()?;
         let remove = |path: &Path| std::fs::remove_dir_all(path);
         self.root.attempt_if_present("delete", STAGING_DIR, remove).map(drop)
     }
 
-    pub(crate) fn update_identity(&mut self, identity: Identity) -> Result<(), String> {
+    pub(crate) fn update_identity(&mut self, identity: Identity) -> Result<(), BackupError> {
         if self.identity.as_ref() != Some(&identity) {
             self.root.write_document(IDENTITY_FILE, &identity, Access::Usual)?;
             self.identity = Some(identity);
@@ -135,7 +122,7 @@ impl Folder {
     }
 
     /// The numbers of the kept runs, the oldest first.
-    pub fn list_runs(&self) -> Result<Vec<u64>, String> {
+    pub fn list_runs(&self) -> Result<Vec<u64>, BackupError> {
         let names = self.root.list_names(RUNS_DIR)?;
         let parse = |name: &String| name.strip_suffix(".json")?.parse().ok();
         let mut numbers: Vec<u64> = names.iter().filter_map(parse).collect();
@@ -143,23 +130,23 @@ impl Folder {
         Ok(numbers)
     }
 
-    pub fn read_run(&self, number: u64) -> Result<RunRecord, String> {
+    pub fn read_run(&self, number: u64) -> Result<RunRecord, BackupError> {
         let is_valid = |run: &RunRecord| {
             run.number == number && run.buckets.iter().all(|it| format::is_contained(&it.folder))
         };
         let file = run_file(number, "json");
         let run = self.root.read_file(&file)?.and_then(|line| format::parse_line(&line));
-        run.filter(is_valid).ok_or_else(|| self.describe_damage(&file))
+        run.filter(is_valid).ok_or_else(|| self.build_damage_error(&file))
     }
 
-    pub(crate) fn write_run(&self, run: &RunRecord) -> Result<(), String> {
+    pub(crate) fn write_run(&self, run: &RunRecord) -> Result<(), BackupError> {
         self.root.create_folders(RUNS_DIR)?;
         self.root.write_document(&run_file(run.number, "json"), run, Access::Usual)?;
         self.root.sync_folder(META_DIR)
     }
 
     /// Its access keys pass to the next run, unless that has its own.
-    pub(crate) fn remove_run(&self, number: u64, next: u64) -> Result<(), String> {
+    pub(crate) fn remove_run(&self, number: u64, next: u64) -> Result<(), BackupError> {
         let keys = run_file(number, "keys.json");
         let next_keys = run_file(next, "keys.json");
         if self.root.examine(&next_keys)?.is_none() {
@@ -171,20 +158,20 @@ impl Folder {
     }
 
     /// `None` if this run has not stored the access keys.
-    pub fn read_keys(&self, number: u64) -> Result<Option<Vec<KeyRecord>>, String> {
+    pub fn read_keys(&self, number: u64) -> Result<Option<Vec<KeyRecord>>, BackupError> {
         let file = run_file(number, "keys.json");
         let Some(line) = self.root.read_file(&file)? else { return Ok(None) };
         let document = format::parse_line::<KeysDocument>(&line);
-        document.map(|it| Some(it.keys)).ok_or_else(|| self.describe_damage(&file))
+        document.map(|it| Some(it.keys)).ok_or_else(|| self.build_damage_error(&file))
     }
 
-    pub(crate) fn write_keys(&self, number: u64, keys: Vec<KeyRecord>) -> Result<(), String> {
+    pub(crate) fn write_keys(&self, number: u64, keys: Vec<KeyRecord>) -> Result<(), BackupError> {
         let file = run_file(number, "keys.json");
         self.root.write_document(&file, &KeysDocument { keys }, Access::Private)
     }
 
-    pub(crate) fn describe_damage(&self, file: &str) -> String {
-        format!("{} is damaged", self.root.join(file).display())
+    pub(crate) fn build_damage_error(&self, file: &str) -> BackupError {
+        BackupError::DamagedFile(self.root.join(file))
     }
 }
 
@@ -193,52 +180,45 @@ fn run_file(number: u64, extension: &str) -> String {
 }
 
 /// `None` if it is missing or damaged. Fails for a later format, whose other documents may differ.
-fn read_identity(root: &Root) -> Result<Option<Identity>, String> {
+fn read_identity(root: &Root) -> Result<Option<Identity>, BackupError> {
     let line = root.read_file(IDENTITY_FILE)?.unwrap_or_default();
     let document = format::parse_line::<serde_json::Value>(&line).unwrap_or_default();
     match document["format"].as_u64() {
-        Some(format) if format > FORMAT.into() => Err(format!(
-            "{} has format {format}, which a later release has written. Upgrade Mews on this \
-             machine",
-            root.path.display()
-        )),
+        Some(format) if format > FORMAT.into() => {
+            Err(BackupError::LaterFormat { dir: root.path.clone(), format })
+        }
         _ => Ok(serde_json::from_value(document).ok()),
     }
 }
 
-fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), String> {
+fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), BackupError> {
     result.map_err(|error| match error {
-        TryLockError::WouldBlock => format!(
-            "{} is in use by another backup, restore or verification. Wait until that ends",
-            root.path.display()
-        ),
-        TryLockError::Error(error) => root.describe_error("lock", LOCK_FILE, &error),
+        TryLockError::WouldBlock => BackupError::InUse(root.path.clone()),
+        TryLockError::Error(error) => root.build_error("lock", LOCK_FILE, error),
     })
 }
 
-fn create_folder(dir: &Path) -> Result<(), String> {
-    let shown = dir.display();
-    let absolute = std::path::absolute(dir).map_err(|error| format!("{shown}: {error}"))?;
-    if let Some(point) = fstab::find_missing_mount(&absolute) {
-        return Err(format!("{shown} is below {point}, which is not mounted. Mount it first"));
+fn create_folder(dir: &Path) -> Result<(), BackupError> {
+    let absolute =
+        std::path::absolute(dir).map_err(|error| BackupError::inaccessible(dir, error))?;
+    if let Some(mount_point) = fstab::find_missing_mount(&absolute) {
+        return Err(BackupError::NotMounted { dir: dir.to_owned(), mount_point });
     }
     // The objects are as private here as in the store.
     match DirBuilder::new().mode(0o700).create(dir) {
         Ok(()) => return Root::open(absolute.parent().unwrap_or(dir))?.sync_folder(""),
         Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            return Err(format!(
-                "the folder above {shown} does not exist. Check that its disk is mounted"
-            ));
+            return Err(BackupError::NoParent(dir.to_owned()));
         }
-        Err(error) => return Err(format!("cannot create {shown}: {error}")),
+        Err(error) => {
+            let path = dir.to_owned();
+            return Err(BackupError::Io { action: "create", path, error: error.into() });
+        }
     }
     let is_foreign = |name: &String| !name.starts_with('.') && !SYSTEM_NAMES.contains(&&**name);
     match Root::open(dir)?.list_names("")?.into_iter().find(is_foreign) {
         None => Ok(()),
-        Some(name) => Err(format!(
-            "{shown} is no backup, and contains other files, such as {name}. Choose a new or empty \
-             folder"
-        )),
+        Some(name) => Err(BackupError::ForeignFile { dir: dir.to_owned(), name }),
     }
 }

@@ -84,8 +84,8 @@ pub struct KeyRecord {
     pub expiration: Option<String>,
 }
 
-/// The value of [`Entry::missing`] for a content that the backup once had.
-pub const LOST_FILE: &str = "its file is gone from the backup, and the store no longer has it";
+/// The stored text of [`MissingReason::LostFile`]. Existing backups have it, so it must not change.
+const LOST_FILE: &str = "its file is gone from the backup, and the store no longer has it";
 
 /// A line of the catalog: a version as some consecutive runs have seen it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,7 +107,37 @@ pub struct Entry {
     pub crc64nvme: Option<String>,
     /// Why the backup lacks its content.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub missing: Option<String>,
+    pub missing: Option<MissingReason>,
+}
+
+/// Why the backup lacks the content of a version. The catalog stores its text.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum MissingReason {
+    /// The backup had a file for it.
+    LostFile,
+    NotCopied(String),
+}
+
+impl std::fmt::Display for MissingReason {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::LostFile => f.write_str(LOST_FILE),
+            Self::NotCopied(reason) => f.write_str(reason),
+        }
+    }
+}
+
+impl From<String> for MissingReason {
+    fn from(stored: String) -> Self {
+        if stored == LOST_FILE { Self::LostFile } else { Self::NotCopied(stored) }
+    }
+}
+
+impl From<MissingReason> for String {
+    fn from(reason: MissingReason) -> Self {
+        reason.to_string()
+    }
 }
 
 impl Entry {

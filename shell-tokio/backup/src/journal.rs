@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     durable::{Access, Root, parent_of},
+    error::BackupError,
     format::{self, JOURNAL_FILE},
 };
 
@@ -28,15 +29,12 @@ pub struct Journal {
 
 impl Journal {
     /// The journal of an interrupted run.
-    pub fn read(root: &Root) -> Result<Option<Self>, String> {
+    pub fn read(root: &Root) -> Result<Option<Self>, BackupError> {
         let Some(line) = root.read_file(JOURNAL_FILE)? else { return Ok(None) };
         let journal = format::parse_line::<Self>(&line);
         match journal.filter(|journal| journal.list_paths().all(format::is_contained)) {
             Some(journal) => Ok(Some(journal)),
-            None => Err(format!(
-                "{} is damaged. Delete it, and run the backup with --repair",
-                root.join(JOURNAL_FILE).display()
-            )),
+            None => Err(BackupError::DamagedJournal(root.join(JOURNAL_FILE))),
         }
     }
 
@@ -45,13 +43,13 @@ impl Journal {
         list_paths(&self.leave).chain(list_paths(&self.enter)).chain(vacated)
     }
 
-    pub fn commit(&self, root: &Root) -> Result<(), String> {
+    pub fn commit(&self, root: &Root) -> Result<(), BackupError> {
         root.sync_changes(self.enter.iter().map(|(from, _)| from.as_str()))?;
         root.write_document(JOURNAL_FILE, self, Access::Usual)?;
         self.replay(root)
     }
 
-    pub fn replay(&self, root: &Root) -> Result<(), String> {
+    pub fn replay(&self, root: &Root) -> Result<(), BackupError> {
         for rename in &self.leave {
             if root.examine(&rename.1)?.is_none() {
                 rename_if_present(root, rename)?;
@@ -74,7 +72,7 @@ impl Journal {
     }
 
     /// The renames that are not done: the source for each destination.
-    pub fn list_pending(self, root: &Root) -> Result<BTreeMap<String, String>, String> {
+    pub fn list_pending(self, root: &Root) -> Result<BTreeMap<String, String>, BackupError> {
         let mut pending = BTreeMap::new();
         for (from, to) in self.leave {
             if root.examine(&to)?.is_none() {
@@ -94,7 +92,7 @@ fn list_paths(renames: &[Rename]) -> impl Iterator<Item = &str> {
     renames.iter().flat_map(|(from, to)| [from.as_str(), to.as_str()])
 }
 
-fn rename_if_present(root: &Root, (from, to): &Rename) -> Result<(), String> {
+fn rename_if_present(root: &Root, (from, to): &Rename) -> Result<(), BackupError> {
     let rename = || root.attempt_if_present("write", to, |to| fs::rename(root.join(from), to));
     if rename()?.is_none() && root.examine(from)?.is_some() {
         root.create_folders(parent_of(to))?;

@@ -10,6 +10,7 @@
 mod catalog;
 mod content;
 mod durable;
+mod error;
 mod expiry;
 mod fetch;
 mod folder;
@@ -27,8 +28,9 @@ mod verify;
 mod walk;
 
 pub use catalog::{Catalog, CatalogReader};
+pub use error::BackupError;
 pub use folder::{DEFAULT_KEEP, Folder};
-pub use format::{BucketState, Entry, KeyRecord, RunRecord};
+pub use format::{BucketState, Entry, KeyRecord, MissingReason, RunRecord};
 pub use report::{Findings, RunProgress, RunReport};
 pub use run::{Operator, RunOptions, run_backup};
 pub use source::{KeyListing, ObjectReader, ReadError, Source};

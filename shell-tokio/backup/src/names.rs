@@ -14,6 +14,7 @@ use mews_domain::digest;
 
 use crate::{
     durable::{Root, parent_of},
+    error::BackupError,
     format::{BucketState, FOUND_DIR},
 };
 
@@ -103,7 +104,7 @@ pub struct PathChooser<'a> {
 }
 
 impl<'a> PathChooser<'a> {
-    pub fn new(root: &'a Root, bucket: &'a str, run: u64) -> Result<Self, String> {
+    pub fn new(root: &'a Root, bucket: &'a str, run: u64) -> Result<Self, BackupError> {
         let device = root.attempt("examine", "", |path| fs::metadata(path))?.dev();
         Ok(Self { root, bucket, run, device, set_aside: 0, folders: Vec::new() })
     }
@@ -114,7 +115,7 @@ impl<'a> PathChooser<'a> {
     }
 
     /// Reserves the path for a key. Returns `own`, its present path, if no better one is free.
-    pub fn choose_file(&mut self, key: &str, own: Option<&str>) -> Result<String, String> {
+    pub fn choose_file(&mut self, key: &str, own: Option<&str>) -> Result<String, BackupError> {
         let (folders, name) = split_key(key);
         let parent = self.choose_parent(folders)?;
         let plain = format!("{parent}/{name}");
@@ -128,7 +129,7 @@ impl<'a> PathChooser<'a> {
             let mirror = mirror_file(path);
             match File::create_new(self.root.join(&mirror)) {
                 Err(error) if is_refusal(&error) => Ok(false),
-                Err(error) => Err(self.root.describe_error("create", &mirror, &error)),
+                Err(error) => Err(self.root.build_error("create", &mirror, error)),
                 Ok(_) if self.root.examine(path)?.is_none() => Ok(true),
                 Ok(_) => self.root.remove_file(&mirror).map(|()| false),
             }
@@ -136,7 +137,7 @@ impl<'a> PathChooser<'a> {
     }
 
     /// Moves a file away that no entry can own, such as one whose line was damaged. It would pass for the current version.
-    fn clear_place(&mut self, path: &str) -> Result<(), String> {
+    fn clear_place(&mut self, path: &str) -> Result<(), BackupError> {
         // An invalid name has no file.
         let is_taken =
             fs::symlink_metadata(self.root.join(path)).is_ok_and(|found| found.is_file());
@@ -150,35 +151,31 @@ impl<'a> PathChooser<'a> {
     }
 
     /// Whether the file system tells all names apart, so that no file there belongs to a similar key.
-    fn has_exact_names(&self) -> Result<bool, String> {
+    fn has_exact_names(&self) -> Result<bool, BackupError> {
         self.root.create_folders(&format!("{MIRROR_DIR}/.Caf\u{e9}"))?;
         let exists = |name: &&str| self.root.join(&format!("{MIRROR_DIR}/{name}")).exists();
         Ok(![".caf\u{e9}", ".Cafe\u{301}", ".Caf\u{e9}."].iter().any(exists))
     }
 
     /// Fails if a folder above a file has become a way out of the backup.
-    pub fn check_parents(&self, file: &str) -> Result<(), String> {
+    pub fn check_parents(&self, file: &str) -> Result<(), BackupError> {
         for (at, _) in file.match_indices('/') {
             let found = self.root.examine(&file[..at])?;
             if found.is_some_and(|it| it.is_symlink() || (it.is_dir() && it.dev() != self.device)) {
-                let folder = self.root.join(&file[..at]);
-                return Err(format!(
-                    "{} is a symbolic link or another disk. Put the folder itself back there",
-                    folder.display()
-                ));
+                return Err(BackupError::ReplacedFolder(self.root.join(&file[..at])));
             }
         }
         Ok(())
     }
 
     /// Creates the folder for a key that ends with a slash, or for the bucket if the key is empty.
-    pub fn create_folder(&mut self, key: &str) -> Result<String, String> {
+    pub fn create_folder(&mut self, key: &str) -> Result<String, BackupError> {
         let path = self.choose_parent(split_key(key).0)?;
         self.root.create_folders(&path)?;
         Ok(format!("{path}/"))
     }
 
-    fn choose_parent(&mut self, folders: Option<&str>) -> Result<String, String> {
+    fn choose_parent(&mut self, folders: Option<&str>) -> Result<String, BackupError> {
         if self.folders.is_empty() {
             self.root.create_folders(MIRROR_DIR)?;
         }
@@ -196,14 +193,14 @@ impl<'a> PathChooser<'a> {
         Ok(parent)
     }
 
-    fn reserve_folder(&self, path: &str) -> Result<bool, String> {
+    fn reserve_folder(&self, path: &str) -> Result<bool, BackupError> {
         let mirror = mirror_file(path);
         match fs::create_dir(self.root.join(&mirror)) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 return Ok(self.root.examine(&mirror)?.is_some_and(|found| found.is_dir()));
             }
             Err(error) if is_refusal(&error) => return Ok(false),
-            Err(error) => return Err(self.root.describe_error("create", &mirror, &error)),
+            Err(error) => return Err(self.root.build_error("create", &mirror, error)),
             Ok(()) => {}
         }
         // A symbolic link or another disk would lead out of the backup.
@@ -218,15 +215,15 @@ impl<'a> PathChooser<'a> {
         &self,
         parent: &str,
         name: &str,
-        reserve: impl Fn(&str) -> Result<bool, String>,
-    ) -> Result<String, String> {
+        reserve: impl Fn(&str) -> Result<bool, BackupError>,
+    ) -> Result<String, BackupError> {
         for candidate in list_candidates(name) {
             let path = if parent.is_empty() { candidate } else { format!("{parent}/{candidate}") };
             if reserve(&path)? {
                 return Ok(path);
             }
         }
-        Err(format!("cannot create a file for {name} in {}", self.root.join(parent).display()))
+        Err(BackupError::NoFileName { name: name.to_owned(), parent: self.root.join(parent) })
     }
 }
 

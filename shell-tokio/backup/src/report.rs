@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_cluster::placement::explain::BinarySize;
 
-use crate::format::FOUND_DIR;
+use crate::{error::BackupError, format::FOUND_DIR};
 
 const LISTED_FINDINGS_MAX: usize = 1000;
 
@@ -52,7 +52,7 @@ impl RunProgress {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct RunReport {
     pub run: u64,
     pub progress: RunProgress,
@@ -67,7 +67,7 @@ pub struct RunReport {
     pub keep: Duration,
     pub omissions: Findings,
     /// Why the run has ended early.
-    pub abort: Option<String>,
+    pub abort: Option<BackupError>,
 }
 
 impl RunReport {
@@ -77,7 +77,7 @@ impl RunReport {
             1 => format!("incomplete: {first}"),
             count => format!("incomplete in {count} places, such as {first}"),
         });
-        self.abort.clone().or(omission)
+        self.abort.as_ref().map(BackupError::to_string).or(omission)
     }
 
     /// The lines after the omissions.

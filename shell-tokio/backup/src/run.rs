@@ -11,7 +11,9 @@ use mews_admin_api::api::{BucketRecord, ObjectRecord};
 use mews_base::{date, time::Timestamp};
 
 use crate::{
-    catalog, expiry,
+    catalog,
+    error::BackupError,
+    expiry,
     fetch::Transfer,
     folder::Folder,
     format::{BucketState, Identity, KeyRecord, RunRecord},
@@ -75,7 +77,7 @@ impl Run<'_> {
         record: &mut RunRecord,
         selected: &BTreeSet<String>,
         report: &mut RunReport,
-    ) -> Result<(), String> {
+    ) -> Result<(), BackupError> {
         let root = &self.folder.root;
         for state in record.buckets.iter_mut().filter(|state| selected.contains(&state.folder)) {
             PathChooser::new(root, &state.folder, report.run)?.create_folder("")?;
@@ -103,7 +105,7 @@ fn plan_buckets(
     buckets: Vec<BucketRecord>,
     selection: &[String],
     previous: Vec<BucketState>,
-) -> Result<(Vec<BucketState>, BTreeSet<String>), String> {
+) -> Result<(Vec<BucketState>, BTreeSet<String>), BackupError> {
     let to_state = |bucket: BucketRecord| BucketState {
         folder: name_bucket(&bucket, &previous),
         bucket,
@@ -111,7 +113,7 @@ fn plan_buckets(
     };
     let mut states: Vec<_> = buckets.into_iter().map(to_state).collect();
     if let Some(name) = selection.iter().find(|name| !states.iter().any(|it| it.is_named(name))) {
-        return Err(format!("the store has no bucket {name}"));
+        return Err(BackupError::UnknownBucket(name.clone()));
     }
     states.retain(|it| selection.is_empty() || selection.iter().any(|name| it.is_named(name)));
     let mut selected = BTreeSet::new();
@@ -135,9 +137,9 @@ pub fn run_backup(
     source: &dyn Source,
     options: RunOptions,
     operator: &dyn Operator,
-) -> Result<RunReport, String> {
+) -> Result<RunReport, BackupError> {
     let begun = Instant::now();
-    let identity = folder.identity.clone().ok_or("the backup was not opened for a run")?;
+    let identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
     let numbers = folder.list_runs()?;
     let previous = numbers.iter().rev().find_map(|number| folder.read_run(*number).ok());
     let (mut buckets, selected) =
@@ -160,8 +162,8 @@ pub fn run_backup(
     let time = date::to_iso8601(started);
     let mut record = RunRecord { number, started: time, buckets, ..RunRecord::default() };
     folder.write_run(&record)?;
-    if let Some(Err(reason)) = options.keys.map(|keys| folder.write_keys(number, keys)) {
-        report.omissions.add(format!("access keys: {reason}"));
+    if let Some(Err(error)) = options.keys.map(|keys| folder.write_keys(number, keys)) {
+        report.omissions.add(format!("access keys: {error}"));
     }
     let run = Run {
         folder,

@@ -28,10 +28,10 @@ pub struct KillSwitch {
 }
 
 impl KillSwitch {
-    pub fn take_step(&self) -> Result<(), String> {
+    pub fn take_step(&self) -> Result<(), BackupError> {
         let step = self.steps.fetch_add(1, Ordering::Relaxed);
         if self.last_step.is_some_and(|last| step > last) {
-            Err("killed".to_owned())
+            Err(BackupError::ThreadsEnded)
         } else {
             Ok(())
         }
@@ -254,7 +254,8 @@ fn symbolic_links_are_not_followed_and_foreign_files_are_kept() {
     fs::rename(bench.dir.join("files/moved"), &outside).unwrap();
     std::os::unix::fs::symlink(&outside, bench.dir.join("files/moved")).unwrap();
     let report = bench.run_with(&MemoryStore::default(), bench.options());
-    assert!(report.abort.unwrap().contains("is a symbolic link") && outside.join("a").exists());
+    assert!(matches!(report.abort, Some(BackupError::ReplacedFolder(_))));
+    assert!(outside.join("a").exists());
 }
 
 #[test]
@@ -487,11 +488,12 @@ fn kill_at_any_step_damages_no_earlier_state_and_the_next_run_continues() {
 #[test]
 fn foreign_busy_and_unmounted_targets_are_refused() {
     let bench = Bench::new();
-    let refusal = |dir: &Path, cluster| Folder::open_for_run(dir, cluster, false).err().unwrap();
+    let refusal =
+        |dir: &Path, cluster| Folder::open_for_run(dir, cluster, false).err().unwrap().to_string();
     assert!(refusal(&bench.dir.join("below"), "cluster").contains("is mounted"));
     let running = Folder::open_for_run(&bench.dir, "cluster", false).unwrap();
     assert!(refusal(&bench.dir, "cluster").contains("in use"));
-    assert!(Folder::open_for_reading(&bench.dir).err().unwrap().contains("in use"));
+    assert!(Folder::open_for_reading(&bench.dir).err().unwrap().to_string().contains("in use"));
     drop(running);
     assert!(refusal(&bench.dir, "other").contains("another store"));
     assert!(
@@ -508,6 +510,12 @@ fn later_format_is_refused() {
     bench.back_up("a=1");
     format::push_line(&mut line, &serde_json::json!({ "format": 2 }));
     fs::write(bench.dir.join(format::IDENTITY_FILE), line).unwrap();
-    assert!(Folder::open_for_reading(&bench.dir).err().unwrap().contains("format 2"));
-    assert!(Folder::open_for_run(&bench.dir, "cluster", true).err().unwrap().contains("format 2"));
+    assert!(Folder::open_for_reading(&bench.dir).err().unwrap().to_string().contains("format 2"));
+    assert!(
+        Folder::open_for_run(&bench.dir, "cluster", true)
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("format 2")
+    );
 }

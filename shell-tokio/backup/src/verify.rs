@@ -5,8 +5,9 @@ use std::{collections::BTreeMap, io::ErrorKind};
 use crate::{
     catalog::{self, Catalog},
     content::{ContentFacts, ContentVerifier},
+    error::BackupError,
     folder::Folder,
-    format::{CATALOG_DIR, Entry, IDENTITY_FILE, LOST_FILE},
+    format::{CATALOG_DIR, Entry, IDENTITY_FILE, MissingReason},
     report::Findings,
     walk::format_version,
 };
@@ -28,7 +29,7 @@ type RecordedCounts = BTreeMap<String, BTreeMap<u64, u64>>;
 pub fn verify_backup(
     folder: &Folder,
     show_progress: &mut dyn FnMut(&VerifyReport),
-) -> Result<VerifyReport, String> {
+) -> Result<VerifyReport, BackupError> {
     let mut report = VerifyReport::default();
     let mut counts = verify_runs(folder, &mut report)?;
     for bucket in catalog::list_buckets(folder)? {
@@ -53,16 +54,16 @@ pub fn verify_backup(
         let short = recorded.iter().rfind(is_short);
         if reader.damaged_lines > 0 || short.is_some() {
             let which = short.map(|(run, _)| format!(": it lacks objects of run {run}"));
-            let damage = folder.describe_damage(&format!("{CATALOG_DIR}/{bucket}"));
-            report.damage.add(damage + &which.unwrap_or_default());
+            let damage = folder.build_damage_error(&format!("{CATALOG_DIR}/{bucket}"));
+            report.damage.add(format!("{damage}{}", which.unwrap_or_default()));
         }
     }
     Ok(report)
 }
 
-fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCounts, String> {
+fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCounts, BackupError> {
     if folder.identity.is_none() {
-        report.damage.add(folder.describe_damage(IDENTITY_FILE));
+        report.damage.add(folder.build_damage_error(IDENTITY_FILE).to_string());
     }
     let numbers = folder.list_runs()?;
     let mut counts = RecordedCounts::new();
@@ -72,8 +73,8 @@ fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCou
     for number in &numbers {
         let run = match folder.read_keys(*number).and_then(|_| folder.read_run(*number)) {
             Ok(run) => run,
-            Err(reason) => {
-                report.damage.add(reason);
+            Err(error) => {
+                report.damage.add(error.to_string());
                 continue;
             }
         };
@@ -101,7 +102,9 @@ fn verify_key(
     let mut files = BTreeMap::new();
     for entry in entries {
         files.extend(entry.content_file().map(|file| (file, entry)));
-        let matters = |reason: &&String| entry.gone_in_run.is_none() || *reason == LOST_FILE;
+        let matters = |reason: &&MissingReason| {
+            entry.gone_in_run.is_none() || **reason == MissingReason::LostFile
+        };
         if let Some(reason) = entry.missing.as_ref().filter(matters) {
             report.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
         }

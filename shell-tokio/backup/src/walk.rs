@@ -15,10 +15,11 @@ use mews_admin_api::api::ObjectRecord;
 use crate::{
     catalog::{Catalog, KeyChanges},
     durable::parent_of,
+    error::BackupError,
     fetch::{KeyFetcher, KeyOutcome, KeyTask, looks_intact},
     folder::RESERVE_FILE,
     format::{
-        BucketState, Entry, LOST_FILE, STAGING_DIR, has_content, is_folder_marker, is_in_tree,
+        BucketState, Entry, MissingReason, STAGING_DIR, has_content, is_folder_marker, is_in_tree,
     },
     journal::Journal,
     names::PathChooser,
@@ -61,7 +62,7 @@ struct BucketWalk<'a> {
     catalog: Catalog<'a>,
     paths: PathChooser<'a>,
     tasks: Sender<(Ticket, KeyTask)>,
-    results: Receiver<(Ticket, Result<KeyOutcome, String>)>,
+    results: Receiver<(Ticket, Result<KeyOutcome, BackupError>)>,
     queued_entries: usize,
     batch: Batch,
     last_commit: Instant,
@@ -77,7 +78,7 @@ pub fn walk_bucket(
     state: &BucketState,
     listing: KeyListing<'_>,
     report: &mut RunReport,
-) -> Result<bool, String> {
+) -> Result<bool, BackupError> {
     let root = &run.folder.root;
     let name = state.folder.as_str();
     let (tasks, queue) = mpsc::channel();
@@ -103,7 +104,7 @@ pub fn walk_bucket(
                     let fetch =
                         AssertUnwindSafe(|| abort.map_or_else(|| fetcher.fetch_key(task), Err));
                     let result =
-                        catch_unwind(fetch).unwrap_or_else(|_| Err(THREADS_ENDED.to_owned()));
+                        catch_unwind(fetch).unwrap_or_else(|_| Err(BackupError::ThreadsEnded));
                     if let Err(reason) = &result {
                         transfer.abort.get_or_init(|| reason.clone());
                     }
@@ -136,7 +137,7 @@ pub fn walk_bucket(
 }
 
 impl BucketWalk<'_> {
-    fn compare_keys(&mut self, listing: KeyListing<'_>) -> Result<bool, String> {
+    fn compare_keys(&mut self, listing: KeyListing<'_>) -> Result<bool, BackupError> {
         let mut stored = self.catalog.read_keys("");
         let mut last_key = None;
         for listed in listing {
@@ -169,7 +170,11 @@ impl BucketWalk<'_> {
         Ok(true)
     }
 
-    fn compare_key(&mut self, old: Vec<Entry>, listed: Vec<ObjectRecord>) -> Result<(), String> {
+    fn compare_key(
+        &mut self,
+        old: Vec<Entry>,
+        listed: Vec<ObjectRecord>,
+    ) -> Result<(), BackupError> {
         let Some(object) = listed.first().or(old.first().map(|entry| &entry.object)) else {
             return Ok(());
         };
@@ -213,7 +218,7 @@ impl BucketWalk<'_> {
     }
 
     /// Whether the catalog has these versions, and the older ones have their files.
-    fn is_unchanged(&self, old: &[Entry], listed: &[ObjectRecord]) -> Result<bool, String> {
+    fn is_unchanged(&self, old: &[Entry], listed: &[ObjectRecord]) -> Result<bool, BackupError> {
         let present = || old.iter().filter(|entry| entry.gone_in_run.is_none());
         if (self.run.repairs && !listed.is_empty()) || !present().map(|it| &it.object).eq(listed) {
             return Ok(false);
@@ -235,10 +240,10 @@ impl BucketWalk<'_> {
         for Entry { object, gone_in_run, missing, .. } in entries {
             if *gone_in_run == Some(report.run) {
                 report.retired += 1;
-                if missing.as_deref() == Some(LOST_FILE) {
+                if let Some(reason @ MissingReason::LostFile) = missing {
                     report
                         .omissions
-                        .add(format!("{}: {LOST_FILE}", format_version(self.name, object)));
+                        .add(format!("{}: {reason}", format_version(self.name, object)));
                 }
             }
             if gone_in_run.is_some() {
@@ -252,7 +257,7 @@ impl BucketWalk<'_> {
         }
     }
 
-    fn queue_task(&mut self, task: KeyTask) -> Result<(), String> {
+    fn queue_task(&mut self, task: KeyTask) -> Result<(), BackupError> {
         if !std::mem::replace(&mut self.has_reserve, true) {
             self.run.folder.root.create_folders(STAGING_DIR)?;
             self.run.folder.root.stage_file(RESERVE_FILE, &vec![0xff; RESERVE_LEN])?;
@@ -261,11 +266,11 @@ impl BucketWalk<'_> {
         let entries = task.old.len() + task.listed.len();
         self.queued_entries += entries;
         let ticket = Ticket { key: task.key.clone(), entries, kept_folder };
-        self.tasks.send((ticket, task)).map_err(|_| THREADS_ENDED.to_owned())
+        self.tasks.send((ticket, task)).map_err(|_| BackupError::ThreadsEnded)
     }
 
     /// Takes the finished results, and waits until no more than `queued_max` entries are left.
-    fn collect_results(&mut self, queued_max: usize) -> Result<(), String> {
+    fn collect_results(&mut self, queued_max: usize) -> Result<(), BackupError> {
         loop {
             if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
                 self.last_progress = Instant::now();
@@ -294,7 +299,7 @@ impl BucketWalk<'_> {
                 }
                 Err(RecvTimeoutError::Timeout) if must_wait => {}
                 Err(RecvTimeoutError::Timeout) => return Ok(()),
-                Err(RecvTimeoutError::Disconnected) => return Err(THREADS_ENDED.to_owned()),
+                Err(RecvTimeoutError::Disconnected) => return Err(BackupError::ThreadsEnded),
             }
         }
     }
@@ -317,7 +322,7 @@ impl BucketWalk<'_> {
         }
     }
 
-    fn commit_batch(&mut self) -> Result<(), String> {
+    fn commit_batch(&mut self) -> Result<(), BackupError> {
         let Batch { changes, mut journal, .. } = std::mem::take(&mut self.batch);
         journal.enter.extend(self.catalog.stage_changes(changes)?);
         if !journal.enter.is_empty() {
@@ -328,7 +333,7 @@ impl BucketWalk<'_> {
     }
 
     /// Also commits the finished keys of an aborted run.
-    fn finish(&mut self) -> Result<(), String> {
+    fn finish(&mut self) -> Result<(), BackupError> {
         self.report.set_aside += self.paths.set_aside;
         self.collect_results(0)?;
         self.run.folder.root.remove_file(RESERVE_FILE)?;
@@ -336,8 +341,6 @@ impl BucketWalk<'_> {
         self.run.transfer.abort.get().cloned().map_or(Ok(()), Err)
     }
 }
-
-const THREADS_ENDED: &str = "the threads of the backup have ended unexpectedly";
 
 /// Names a version for people.
 pub fn format_version(bucket: &str, object: &ObjectRecord) -> String {

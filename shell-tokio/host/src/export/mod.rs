@@ -54,18 +54,20 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
         omissions: Vec::from_iter(source.take_gap()),
     };
     let cluster = cluster.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
-    let mut folder = Folder::open_for_run(Path::new(&args.target), &cluster, false)?;
+    let mut folder = Folder::open_for_run(Path::new(&args.target), &cluster, false)
+        .map_err(|error| error.to_string())?;
     let terminal = Terminal { begun: Instant::now(), logged_at: Cell::default() };
     let report = run_backup(&mut folder, &source, options, &terminal);
     terminal.clear_progress();
     let warnings = nodes.list_warnings().into_iter().map(|text| format!("warning: {text}"));
     print_to_stderr(&format_lines(warnings));
-    let report = report.map_err(|reason| escape_text(&reason))?;
+    let report = report.map_err(|error| escape_text(&error.to_string()))?;
     let summary = format_lines(report.summarize());
     if report.describe_failure().is_none() {
         return Ok(summary);
     }
-    let findings = report.omissions.to_lines().into_iter().chain(report.abort);
+    let abort = report.abort.map(|error| error.to_string());
+    let findings = report.omissions.to_lines().into_iter().chain(abort);
     let findings = format_lines(findings.map(|text| format!("  {text}")));
     Err(format!("the export is incomplete:\n{findings}{}", summary.trim_end()))
 }

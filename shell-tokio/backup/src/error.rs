@@ -1,0 +1,75 @@
+//! Why a backup cannot be opened, read or continued.
+
+use std::{io, path::PathBuf, sync::Arc};
+
+use crate::format::IDENTITY_FILE;
+
+/// `Clone`, because the first error of a run ends all its threads.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error("{0} has no backup. Check the path, and that its disk is mounted")]
+    NoBackup(PathBuf),
+    #[error("{dir} is below {mount_point}, which is not mounted. Mount it first")]
+    NotMounted { dir: PathBuf, mount_point: String },
+    #[error("the folder above {0} does not exist. Check that its disk is mounted")]
+    NoParent(PathBuf),
+    #[error(
+        "{dir} is no backup, and contains other files, such as {name}. Choose a new or empty \
+         folder"
+    )]
+    ForeignFile { dir: PathBuf, name: String },
+    #[error(
+        "{0} is the backup of another store. Choose another folder. If this store was restored \
+         from it, continue it with `mews backup --adopt`"
+    )]
+    OtherStore(PathBuf),
+    #[error(
+        "{dir} has format {format}, which a later release has written. Upgrade Mews on this \
+         machine"
+    )]
+    LaterFormat { dir: PathBuf, format: u64 },
+    #[error("{0} is in use by another backup, restore or verification. Wait until that ends")]
+    InUse(PathBuf),
+
+    #[error("{0} is damaged")]
+    DamagedFile(PathBuf),
+    /// With the folder of the backup.
+    #[error(
+        "{0}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run `mews backup` \
+         with --adopt and your --keep"
+    )]
+    DamagedIdentity(PathBuf),
+    #[error("{0} is damaged. Delete it, and run the backup with --repair")]
+    DamagedJournal(PathBuf),
+    #[error("{0} is a symbolic link or another disk. Put the folder itself back there")]
+    ReplacedFolder(PathBuf),
+
+    #[error(
+        "{0} is full. Earlier runs are intact. Make room, or shorten --keep; the next run \
+         continues"
+    )]
+    DiskFull(PathBuf),
+    #[error("{dir}: {error}")]
+    Inaccessible { dir: PathBuf, error: Arc<io::Error> },
+    /// `action` is a verb, such as "read".
+    #[error("cannot {action} {path}: {error}")]
+    Io { action: &'static str, path: PathBuf, error: Arc<io::Error> },
+    #[error("cannot create a file for {name} in {parent}")]
+    NoFileName { name: String, parent: PathBuf },
+
+    #[error("the store has no bucket {0}")]
+    UnknownBucket(String),
+    /// The [`Source`](crate::Source) has stopped answering, for this reason.
+    #[error("{0}")]
+    SourceUnreachable(String),
+    #[error("the backup was not opened for a run")]
+    ReadOnly,
+    #[error("the threads of the backup have ended unexpectedly")]
+    ThreadsEnded,
+}
+
+impl BackupError {
+    pub(crate) fn inaccessible(dir: impl Into<PathBuf>, error: io::Error) -> Self {
+        Self::Inaccessible { dir: dir.into(), error: error.into() }
+    }
+}
