@@ -14,6 +14,7 @@ use std::{
     time::Instant,
 };
 
+use async_io::{Async, Timer};
 use bytes::BytesMut;
 use hyper::rt::{Read, ReadBufCursor, Write};
 use mews_core::effect::PeerError;
@@ -26,7 +27,7 @@ use signal_hook::{
     low_level::pipe,
 };
 use smol::{
-    Async, Task, Timer,
+    Task,
     io::{AsyncRead, AsyncWrite},
     lock::Semaphore,
 };

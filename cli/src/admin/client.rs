@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     client::{
-        CONNECT_TIMEOUT, HttpClient, HttpResponse, S3Store, ServerUrl, md5_base64, uri_encode,
-        with_timeout,
+        CONNECT_TIMEOUT, HttpClient, HttpResponse, S3Store, ServerUrl, md5_base64, send_admin_call,
+        uri_encode, with_timeout,
     },
     terminal,
 };
@@ -266,6 +266,9 @@ impl Client {
         })?;
         let answer = smol::block_on(with_timeout(self.timeout, "request timed out", async {
             let stream = endpoint.secure(socket).await?;
+            if head.target.starts_with(b"/v2/") {
+                return send_admin_call(&endpoint, stream, &head, body.as_bytes(), BODY_MAX).await;
+            }
             let mut client = HttpClient::with_stream(&endpoint, stream, BODY_MAX);
             client.request(&head, body.as_bytes(), true).await
         }));

@@ -1,8 +1,5 @@
 //! A keep-alive connection with one request at a time. Bodies are counted and discarded, unless they are short or
 //! requested.
-//!
-//! The client of `async-h1` 2.3 cannot copy arbitrary objects. Its URLs turn the key `a/../b` into `b`, it panics on
-//! metadata that is not ASCII, it refuses heads of 8 KiB, and it takes a truncated body for a complete one.
 
 use std::io::{self, Write};
 
@@ -46,11 +43,11 @@ pub struct HttpClient {
 }
 
 /// The fields of a response's head that describe its body.
-struct ParsedHead {
-    status: u16,
-    framing: Option<Framing>,
+pub(super) struct ParsedHead {
+    pub status: u16,
+    pub framing: Option<Framing>,
     close: bool,
-    headers: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
 }
 
 impl HttpClient {
@@ -72,6 +69,13 @@ impl HttpClient {
     /// A client on an open connection, with another limit for kept bodies.
     pub fn with_stream(endpoint: &Endpoint, stream: Box<dyn Stream>, kept_body_max: usize) -> Self {
         Self { stream: Some(stream), kept_body_max, ..Self::new(endpoint) }
+    }
+
+    /// Takes over the first bytes of a response, at most [`READ_BUFFER_LEN`], from another reader.
+    pub(super) fn with_received(mut self, received: &[u8]) -> Self {
+        self.filled = 0..received.len();
+        self.buffer[..received.len()].copy_from_slice(received);
+        self
     }
 
     /// Sends a request and reads the response. `keep` requests its header fields and body. Closes the connection after
@@ -267,13 +271,13 @@ fn encode_head(head: &RequestHead, out: &mut Vec<u8>) -> io::Result<()> {
 async fn read_some(stream: &mut Option<Box<dyn Stream>>, into: &mut [u8]) -> io::Result<usize> {
     let stream = stream.as_mut().ok_or(io::ErrorKind::NotConnected)?;
     match stream.read(into).await? {
-        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "missing or truncated response")),
+        0 => Err(truncation_error()),
         read => Ok(read),
     }
 }
 
 /// Parses the head at the start of `bytes`. Returns it with its length; `None` if it is incomplete.
-fn parse_head(bytes: &[u8], keep: bool) -> io::Result<Option<(usize, ParsedHead)>> {
+pub(super) fn parse_head(bytes: &[u8], keep: bool) -> io::Result<Option<(usize, ParsedHead)>> {
     let mut fields = [httparse::EMPTY_HEADER; USUAL_HEADERS_MAX];
     let mut many_fields = Vec::new();
     let mut response = httparse::Response::new(&mut fields);
@@ -311,6 +315,10 @@ fn parse_head(bytes: &[u8], keep: bool) -> io::Result<Option<(usize, ParsedHead)
         }
     }
     Ok(Some((used, head)))
+}
+
+pub(super) fn truncation_error() -> io::Error {
+    io::Error::new(io::ErrorKind::UnexpectedEof, "missing or truncated response")
 }
 
 fn invalid_data(what: &str) -> io::Error {

@@ -1,7 +1,9 @@
 //! The client side of HTTP, TLS and S3, below all commands.
 //!
-//! An [`HttpClient`] sends every request, to an [`Endpoint`]. An [`S3Bucket`] signs those of S3.
+//! An [`HttpClient`] sends requests to an [`Endpoint`]. An [`S3Bucket`] signs those of S3.
+//! The Admin API calls below `/v2/` use [`send_admin_call`] instead.
 
+mod admin_call;
 mod endpoint;
 mod http;
 mod options;
@@ -12,6 +14,7 @@ mod s3;
 pub mod tests;
 mod tls;
 
+pub use admin_call::send_admin_call;
 pub use endpoint::{CONNECT_TIMEOUT, Endpoint, ServerUrl, complete_address, with_timeout};
 pub use http::HttpClient;
 pub use options::{

@@ -102,6 +102,21 @@ fn programs_resolve_names_only_with_mews_lookup() {
     }
 }
 
+/// They are unsafe for object keys and for listening ports: see `ARCHITECTURE.md`.
+#[test]
+fn only_admin_calls_use_http_types_and_async_h1() {
+    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let folders = ["core", "shell-smol", "shell-tokio", "cli", "testdata"];
+    let allowed = ["cli/src/client/admin_call.rs", "core/tests/house/main.rs"];
+    let files = folders.iter().flat_map(|folder| list_sources(&top.join(folder)));
+    for file in files.filter(|file| !allowed.iter().any(|path| file.ends_with(path))) {
+        let code = read_code(&file);
+        for name in ["http_types", "async_h1"] {
+            assert!(!code.contains(name), "{}: {name} is only for /v2/ calls", file.display());
+        }
+    }
+}
+
 #[test]
 fn source_files_have_at_most_650_lines() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
