@@ -15,12 +15,12 @@ use mews_core::daemon::{
     startup::StartupError,
 };
 use mews_core::store::{
-    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Cursor, Outcome, ROWS_LOST, ReplacedVersions,
+    BOOT_COUNT_KEY, Batch, COPY_MARKER_KEY, Outcome, ROWS_LOST, ReplacedVersions,
     SYNCED_LAYOUT_KEY, Snapshot, StoreError, Table, Writer,
-    apply::{DeletionDelays, apply_batch},
+    apply::DeletionDelays,
     copy,
     journal::{self, SyncPolicy},
-    map::MapStore,
+    map::{MapStore, UndoLog},
     redb::{Db, Format, OpenError},
 };
 
@@ -61,19 +61,6 @@ pub struct MemoryTables {
     /// If syncs do nothing: the undo log of the latest commits, oldest first.
     unsynced: VecDeque<UndoLog>,
     ignores_syncs: bool,
-}
-
-/// The previous values of rows, in the order of their changes.
-type UndoLog = Vec<(Table, Vec<u8>, Option<Vec<u8>>)>;
-
-fn roll_back(store: &mut MapStore, undo: UndoLog) -> Result<(), StoreError> {
-    for (table, key, value) in undo.into_iter().rev() {
-        match value {
-            Some(value) => store.put(table, &key, &value)?,
-            None => store.delete(table, &key)?,
-        }
-    }
-    Ok(())
 }
 
 impl DatabaseDisk {
@@ -167,7 +154,7 @@ impl DatabaseDisk {
         let mut rows = self.lock_tables();
         let kept = rng.index(rows.unsynced.len() + 1);
         for lost in rows.unsynced.split_off(kept).into_iter().rev() {
-            roll_back(&mut rows.store, lost).expect("a map does not fail");
+            rows.store.roll_back(lost);
         }
         rows.unsynced.clear();
     }
@@ -442,77 +429,23 @@ impl Database {
             Self::Map { map, delays, .. } => {
                 assert!(blocks.is_empty(), "the in-memory tables have no journal");
                 let mut rows = map.lock().unwrap_or_else(PoisonError::into_inner);
-                batches.iter().map(|batch| rows.apply(batch, delays)).collect()
+                Ok(batches.iter().map(|batch| rows.apply(batch, delays)).collect())
             }
         }
     }
 }
 
 impl MemoryTables {
-    fn apply(
-        &mut self,
-        batch: &Batch,
-        delays: &DeletionDelays,
-    ) -> Result<Result<Outcome, StoreError>, StoreError> {
-        let mut writer = UndoableWriter { store: &mut self.store, undo: Vec::new() };
-        let outcome = apply_batch(batch, &mut writer, delays);
-        let changes = writer.undo;
-        match &outcome {
-            Ok(_) if self.ignores_syncs => {
-                /// More commits than any crash is likely to lose.
-                const UNSYNCED_COMMITS_MAX: usize = 64;
-                self.unsynced.push_back(changes);
-                if self.unsynced.len() > UNSYNCED_COMMITS_MAX {
-                    self.unsynced.pop_front();
-                }
+    fn apply(&mut self, batch: &Batch, delays: &DeletionDelays) -> Result<Outcome, StoreError> {
+        let (outcome, changes) = self.store.apply_atomically(batch, delays)?;
+        if self.ignores_syncs {
+            /// More commits than any crash is likely to lose.
+            const UNSYNCED_COMMITS_MAX: usize = 64;
+            self.unsynced.push_back(changes);
+            if self.unsynced.len() > UNSYNCED_COMMITS_MAX {
+                self.unsynced.pop_front();
             }
-            Ok(_) => {}
-            Err(_) => roll_back(&mut self.store, changes)?,
         }
         Ok(outcome)
-    }
-}
-
-/// A transaction on the in-memory tables that can be rolled back.
-struct UndoableWriter<'a> {
-    store: &'a mut MapStore,
-    undo: UndoLog,
-}
-
-impl Snapshot for UndoableWriter<'_> {
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        self.store.get(table, key)
-    }
-
-    fn cursor<'a>(
-        &'a self,
-        table: Table,
-        from: &[u8],
-        until: Option<&[u8]>,
-    ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
-        self.store.cursor(table, from, until)
-    }
-
-    fn count(&self, table: Table) -> Result<u64, StoreError> {
-        self.store.count(table)
-    }
-}
-
-impl Writer for UndoableWriter<'_> {
-    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        self.undo.push((table, key.to_vec(), self.store.get(table, key)?));
-        self.store.put(table, key, value)
-    }
-
-    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
-        if let Some(before) = self.store.get(table, key)? {
-            self.undo.push((table, key.to_vec(), Some(before)));
-            self.store.delete(table, key)?;
-        }
-        Ok(())
-    }
-
-    fn replaced_versions(&mut self) -> &mut ReplacedVersions {
-        self.store.replaced_versions()
     }
 }

@@ -242,10 +242,8 @@ impl Host {
 
     /// Applies a batch in a transaction of its own.
     pub fn apply(&mut self, batch: &Batch) -> Result<Outcome, PeerError> {
-        let mut changed = self.store.clone();
-        let outcome =
-            apply::apply_batch(batch, &mut changed, &self.delays()).map_err(PeerError::Store)?;
-        self.store = changed;
+        let delays = self.delays();
+        let (outcome, _) = self.store.apply_atomically(batch, &delays).map_err(PeerError::Store)?;
         Ok(outcome)
     }
 

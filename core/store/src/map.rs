@@ -5,7 +5,10 @@ use std::{
     ops::Bound,
 };
 
-use super::{Cursor, ReplacedVersions, Snapshot, StoreError, Table, Writer};
+use super::{
+    Batch, Cursor, Outcome, ReplacedVersions, Snapshot, StoreError, Table, Writer,
+    apply::{DeletionDelays, apply_batch},
+};
 
 #[derive(Clone, Debug, Default)]
 pub struct MapStore {
@@ -21,9 +24,40 @@ impl PartialEq for MapStore {
 
 impl Eq for MapStore {}
 
+/// The earlier value of each row that a transaction has changed, in the order of the changes.
+pub type UndoLog = Vec<(Table, Vec<u8>, Option<Vec<u8>>)>;
+
 impl MapStore {
     pub fn rows(&self, table: Table) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.tables.get(&table).into_iter().flatten().map(|(key, value)| (&key[..], &value[..]))
+    }
+
+    /// Applies a batch in a transaction of its own. A batch that fails changes no row.
+    pub fn apply_atomically(
+        &mut self,
+        batch: &Batch,
+        delays: &DeletionDelays,
+    ) -> Result<(Outcome, UndoLog), StoreError> {
+        let mut writer = UndoableWriter { store: self, undo: Vec::new() };
+        let result = apply_batch(batch, &mut writer, delays);
+        let undo = writer.undo;
+        match result {
+            Ok(outcome) => Ok((outcome, undo)),
+            Err(error) => {
+                self.roll_back(undo);
+                Err(error)
+            }
+        }
+    }
+
+    pub fn roll_back(&mut self, undo: UndoLog) {
+        for (table, key, before) in undo.into_iter().rev() {
+            let rows = self.tables.entry(table).or_default();
+            match before {
+                Some(value) => rows.insert(key, value),
+                None => rows.remove(&key),
+            };
+        }
     }
 }
 
@@ -64,6 +98,50 @@ impl Writer for MapStore {
 
     fn replaced_versions(&mut self) -> &mut ReplacedVersions {
         &mut self.replaced
+    }
+}
+
+/// A transaction on the in-memory tables that can be rolled back.
+struct UndoableWriter<'a> {
+    store: &'a mut MapStore,
+    undo: UndoLog,
+}
+
+impl Snapshot for UndoableWriter<'_> {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.store.get(table, key)
+    }
+
+    fn cursor<'a>(
+        &'a self,
+        table: Table,
+        from: &[u8],
+        until: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor + 'a>, StoreError> {
+        self.store.cursor(table, from, until)
+    }
+
+    fn count(&self, table: Table) -> Result<u64, StoreError> {
+        self.store.count(table)
+    }
+}
+
+impl Writer for UndoableWriter<'_> {
+    fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        self.undo.push((table, key.to_vec(), self.store.get(table, key)?));
+        self.store.put(table, key, value)
+    }
+
+    fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
+        if let Some(before) = self.store.get(table, key)? {
+            self.undo.push((table, key.to_vec(), Some(before)));
+            self.store.delete(table, key)?;
+        }
+        Ok(())
+    }
+
+    fn replaced_versions(&mut self) -> &mut ReplacedVersions {
+        self.store.replaced_versions()
     }
 }
 
