@@ -1,6 +1,8 @@
 //! Two nodes create a bucket of the same name concurrently. One succeeds and the other gets an error, whatever the
 //! order of their calls.
 
+use mews_golden::search;
+
 use super::schedules::{run_in_random_order, run_schedule, try_every_order};
 use crate::{
     store::{Snapshot, Table, Writer},
@@ -77,16 +79,16 @@ fn concurrent_bucket_creations_have_one_winner_on_two_nodes() {
 #[test]
 fn concurrent_bucket_creations_have_one_winner_on_three_nodes() {
     let mut owner = false;
-    let played = try_every_order(8, |schedule| {
+    let played = try_every_order(search::size(3, 8), |schedule| {
         owner = !owner;
         race_creations(3, schedule, owner)
     });
-    assert!(played > 288, "{played} orders");
+    assert!(search::is_quick() || played > 288, "{played} orders");
 }
 
 #[test]
 fn concurrent_bucket_creations_have_one_winner_in_random_orders() {
-    for seed in 0..300_u64 {
+    for seed in 0..search::size(20, 300_u64) {
         let mut cluster = cluster_with_rival(3);
         let mut sessions =
             [cluster.begin(0, create_bucket(None)), cluster.begin(1, create_bucket(Some("rival")))];

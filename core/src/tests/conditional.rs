@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mews_golden::search;
+
 use super::{
     deletion_race::{cluster_with_gateways, session_outcomes},
     get_object, put_object,
@@ -212,7 +214,7 @@ fn retried_conditional_put_succeeds() {
 
 #[test]
 fn exactly_one_of_two_concurrent_creations_succeeds() {
-    for seed in 0..400 {
+    for seed in 0..search::size(20, 400) {
         let mut cluster = cluster_with_gateways(3);
         let a = cluster.begin(3, put_if_absent("a"));
         let b = cluster.begin(4, put_if_absent("b"));

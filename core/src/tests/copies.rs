@@ -1,5 +1,7 @@
 //! Copies of objects onto themselves, with several replicas.
 
+use mews_golden::search;
+
 use super::{get_object, put_object, schedules::run_in_random_order, test_bytes};
 use crate::testing::{Req, cluster::Cluster};
 
@@ -12,7 +14,7 @@ fn copy_onto_itself() -> Req {
 /// In any order of their calls, the new bytes stay, or the object stays deleted.
 #[test]
 fn a_copy_onto_itself_never_undoes_a_concurrent_write() {
-    for seed in 0..96_u64 {
+    for seed in 0..search::size(12, 96_u64) {
         let mut cluster = Cluster::replicated(3);
         // The clock of the copying node may be ahead.
         cluster.skew[1] = (seed % 2) * 600_000;

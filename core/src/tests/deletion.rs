@@ -1,5 +1,6 @@
 //! A bucket is deleted while an object is written to it: one of the two fails, whatever the order of their calls.
 
+use mews_golden::search;
 use serde_json::json;
 
 use super::{
@@ -69,28 +70,28 @@ fn race_in_every_order(write: WriteKind, storage: usize, depth: usize) {
     let by = [storage, storage + 1];
     let (made, deleted) =
         BUCKET.race_in_every_order(depth, || write.begin_race(cluster_with_gateways(storage), by));
-    assert!(made > 10 && deleted > 10, "{made}, {deleted}");
+    assert!(search::is_quick() || (made > 10 && deleted > 10), "{made}, {deleted}");
 }
 
 #[test]
 fn put_and_bucket_deletion_have_one_winner_on_two_nodes() {
-    race_in_every_order(WriteKind::Put(10), 2, 6);
+    race_in_every_order(WriteKind::Put(10), 2, search::size(2, 6));
 }
 
 #[test]
 fn completion_and_bucket_deletion_have_one_winner() {
-    race_in_every_order(WriteKind::Complete, 2, 5);
+    race_in_every_order(WriteKind::Complete, 2, search::size(2, 5));
 }
 
 #[test]
 fn put_and_bucket_deletion_have_one_winner_on_three_nodes() {
-    race_in_every_order(WriteKind::Put(10), 3, 4);
+    race_in_every_order(WriteKind::Put(10), 3, search::size(1, 4));
 }
 
 #[test]
 fn write_and_bucket_deletion_have_one_winner_in_random_orders() {
     let mut made = 0;
-    for seed in 0..150_u64 {
+    for seed in 0..search::size(15, 150_u64) {
         let write = WriteKind::ALL[(seed % 5) as usize];
         let cluster = match seed % 3 {
             0 => Cluster::replicated(3),
@@ -103,7 +104,7 @@ fn write_and_bucket_deletion_have_one_winner_in_random_orders() {
         let what = format!("{write:?} seed {seed}");
         made += usize::from(BUCKET.assert_one_winner(&mut race, &what));
     }
-    assert!(made > 0 && made < 150, "{made}");
+    assert!(search::is_quick() || (made > 0 && made < 150), "{made}");
 }
 
 /// One request uses only the old layout, the other one uses both.
@@ -111,7 +112,7 @@ fn write_and_bucket_deletion_have_one_winner_in_random_orders() {
 fn put_and_bucket_deletion_have_one_winner_during_layout_change() {
     let old = build_layout(1, 7, |_| vec![0, 1, 2]);
     let new = build_layout(2, 7, |_| vec![2, 3, 4]);
-    for seed in 0..80_u64 {
+    for seed in 0..search::size(8, 80_u64) {
         let mut cluster = Cluster::new(7, &old);
         let body = test_bytes(10);
         let ask = || BUCKET.put("k", test_bytes(10));
@@ -193,7 +194,7 @@ fn with_two_aliases(mut cluster: Cluster) -> Cluster {
 #[test]
 fn bucket_keeps_aliases_if_write_beats_deletion() {
     let mut made = 0;
-    for seed in 0..60_u64 {
+    for seed in 0..search::size(6, 60_u64) {
         let mut cluster = with_two_aliases(Cluster::replicated(3));
         let put = cluster.begin(2, Req::put("/second/k", test_bytes(10)));
         let sessions = [put, cluster.begin(1, Req::new("DELETE", "/first"))];
@@ -207,5 +208,5 @@ fn bucket_keeps_aliases_if_write_beats_deletion() {
             }
         }
     }
-    assert!(made > 0);
+    assert!(search::is_quick() || made > 0);
 }

@@ -1,5 +1,7 @@
 //! A bucket is deleted while an object is written to it: the allowed outcomes, and the orders of the calls.
 
+use mews_golden::search;
+
 use super::{
     get_path,
     schedules::{run_schedule, try_every_order},
@@ -123,7 +125,9 @@ impl RacedBucket {
     pub(super) fn interrupt_deletion(self, begin: impl Fn() -> Cluster) {
         let mut whole = 0;
         let mut gone = 0;
-        for (after, lost) in (0..40).flat_map(|after| [(after, false), (after, true)]) {
+        for (after, lost) in
+            (0..40).step_by(search::size(7, 1)).flat_map(|after| [(after, false), (after, true)])
+        {
             let mut cluster = begin();
             let mut first = cluster.begin(0, self.delete());
             for _ in 0..after {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mews_golden::search;
+
 use super::{
     dates::put_under_fast_clock, deletion_race::cluster_with_gateways, get_object, put_object,
     schedules::run_in_random_order, test_bytes,
@@ -58,7 +60,7 @@ fn read_on_all_nodes(cluster: &mut Cluster, what: &str) -> Option<Vec<u8>> {
 
 #[test]
 fn concurrent_write_survives_expiration() {
-    for seed in 0..10 {
+    for seed in 0..search::size(2, 10) {
         for versioning in [false, true] {
             for len in [5, 3500] {
                 let (mut cluster, job) = begin_expiration(test_bytes(10), versioning);
@@ -78,7 +80,7 @@ fn concurrent_write_survives_expiration() {
 fn concurrent_copy_onto_itself_survives_expiration() {
     let mut copied = 0;
     let mut expired = 0;
-    for seed in 0..24 {
+    for seed in 0..search::size(2, 24) {
         for (len, had_fast_clock) in [(5, false), (3500, false), (5, true), (3500, true)] {
             let mut cluster = cluster_with_gateways(3);
             if had_fast_clock {
@@ -105,5 +107,5 @@ fn concurrent_copy_onto_itself_survives_expiration() {
             }
         }
     }
-    assert!(copied > 0 && expired > 0, "{copied} {expired}");
+    assert!(search::is_quick() || (copied > 0 && expired > 0), "{copied} {expired}");
 }

@@ -1,6 +1,8 @@
 //! Concurrent requests for one key are linearizable, with messages in any order and clocks that differ: some order of
 //! the requests explains all answers.
 
+use mews_golden::search;
+
 use super::{get_object, put_object, schedules::SeededRandom};
 use crate::testing::{
     Req,
@@ -174,7 +176,8 @@ fn check_random_orders(prepare: impl Fn(&mut Cluster, &mut SeededRandom)) {
         vec![free(Replace("old", "a")), after(Replace("a", "b"), 0), free(Delete), free(Get)],
     ];
     let mut unknown = 0;
-    for (seed, requests) in (0..).zip(scenarios.iter().cycle().take(ORDERS_TRIED)) {
+    for (seed, requests) in (0..).zip(scenarios.iter().cycle().take(search::size(45, ORDERS_TRIED)))
+    {
         let mut chance = SeededRandom::new(seed);
         let mut cluster = Cluster::new(7, &build_layout(1, 7, |_| vec![0, 1, 2]));
         put_object(&mut cluster, 0, "k", "old");

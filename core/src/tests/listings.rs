@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mews_golden::search;
 use proptest::{collection::vec, prelude::*};
 
 use crate::{
@@ -143,7 +144,7 @@ fn any_layout() -> impl Strategy<Value = Layout> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(32, 512)))]
 
     #[test]
     fn quorum_listing_contains_exactly_the_acknowledged_keys(

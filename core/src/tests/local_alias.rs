@@ -1,5 +1,6 @@
 //! Buckets without a global alias, deleted while an object is written to them. Only one key has a local alias for them.
 
+use mews_golden::search;
 use serde_json::json;
 
 use super::{
@@ -33,23 +34,23 @@ fn race_in_every_order(storage: usize, depth: usize) {
     let (made, deleted) = LOCAL_BUCKET
         .race_in_every_order(depth, || begin_race(cluster_with_gateways(storage), 10, by));
     // The deletion takes far more calls, so it rarely wins.
-    assert!(made > 10 && deleted > 3, "{made}, {deleted}");
+    assert!(search::is_quick() || (made > 10 && deleted > 3), "{made}, {deleted}");
 }
 
 #[test]
 fn put_and_local_bucket_deletion_have_one_winner_on_two_nodes() {
-    race_in_every_order(2, 6);
+    race_in_every_order(2, search::size(2, 6));
 }
 
 #[test]
 fn put_and_local_bucket_deletion_have_one_winner_on_three_nodes() {
-    race_in_every_order(3, 3);
+    race_in_every_order(3, search::size(1, 3));
 }
 
 #[test]
 fn put_and_local_bucket_deletion_have_one_winner_in_random_orders() {
     let mut made = 0;
-    for seed in 0..90_u64 {
+    for seed in 0..search::size(6, 90_u64) {
         let cluster = match seed % 2 {
             0 => Cluster::replicated(3),
             _ => cluster_with_gateways(3),
@@ -60,13 +61,13 @@ fn put_and_local_bucket_deletion_have_one_winner_in_random_orders() {
         run_in_random_order(&mut race.cluster, &mut race.sessions, seed);
         made += usize::from(LOCAL_BUCKET.assert_one_winner(&mut race, &format!("seed {seed}")));
     }
-    assert!(made > 0 && made < 90, "{made}");
+    assert!(search::is_quick() || (made > 0 && made < 90), "{made}");
 }
 
 /// Both deletions give the bucket an alias for their ballot, and agree.
 #[test]
 fn concurrent_deletions_of_local_bucket_agree() {
-    for seed in 0..60_u64 {
+    for seed in 0..search::size(5, 60_u64) {
         let mut cluster = with_bucket(cluster_with_gateways(3));
         let mut sessions =
             [cluster.begin(3, LOCAL_BUCKET.delete()), cluster.begin(4, LOCAL_BUCKET.delete())];

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mews_golden::search;
+
 use super::{
     deletion_race::cluster_with_gateways, get_object, put_object, schedules::run_in_random_order,
 };
@@ -52,7 +54,7 @@ fn put_retention(cluster: &Cluster, id: &str, period: Duration) -> Req {
 #[test]
 fn legal_hold_and_concurrent_deletion_have_one_winner() {
     let mut won = [0, 0];
-    for seed in 0..200 {
+    for seed in 0..search::size(12, 200) {
         let mut cluster = cluster_with_gateways(3);
         enable_object_lock(&mut cluster);
         let id = put_version(&mut cluster, "a");
@@ -71,7 +73,7 @@ fn legal_hold_and_concurrent_deletion_have_one_winner() {
             assert_eq!(found.is_ok(), is_held, "node {at}, seed {seed}");
         }
     }
-    assert!(won.iter().all(|count| *count > 10), "{won:?}");
+    assert!(search::is_quick() || won.iter().all(|count| *count > 10), "{won:?}");
 }
 
 #[test]
@@ -88,7 +90,7 @@ fn legal_hold_survives_new_tags_if_the_writer_had_a_fast_clock() {
 
 #[test]
 fn null_version_lock_or_deletion_survives_concurrent_put() {
-    for seed in 0..40 {
+    for seed in 0..search::size(5, 40) {
         for (ask, expected) in
             [(put_legal_hold("null", "ON"), "200"), (delete_version("null"), "204")]
         {
@@ -342,7 +344,7 @@ fn locked_bucket_gives_version_ids_despite_concurrent_suspension() {
         format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>")
     };
     let mut locked = 0;
-    for seed in 0..40 {
+    for seed in 0..search::size(5, 40) {
         let mut cluster = cluster_with_gateways(3);
         cluster.send(0, Req::put("/bucket?versioning", status("Enabled")));
         let suspend = Req::put("/bucket?versioning", status("Suspended"));
@@ -353,5 +355,5 @@ fn locked_bucket_gives_version_ids_despite_concurrent_suspension() {
             put_version(&mut cluster, "a");
         }
     }
-    assert!(locked > 0);
+    assert!(search::is_quick() || locked > 0);
 }

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use mews_golden::search;
+
 use super::{
     deletion_race::cluster_with_gateways, get_object, schedules::SeededRandom, test_bytes,
 };
@@ -69,7 +71,7 @@ fn take_random_step(
 fn conditional_write_data_is_kept_only_while_referenced() {
     let mut won = 0;
     let mut dead = 0;
-    for seed in 0..SEEDS {
+    for seed in 0..search::size(6, SEEDS) {
         let mut random = SeededRandom::new(seed);
         let mut cluster = cluster_with_gateways(3);
         let mut writers = Vec::new();
@@ -104,7 +106,10 @@ fn conditional_write_data_is_kept_only_while_referenced() {
         won += usize::from(created.is_some());
         dead += usize::from(created.is_none() && found.is_some());
     }
-    assert!(won > 0 && dead > 0, "{won} writers have won, and {dead} of those that died");
+    assert!(
+        search::is_quick() || (won > 0 && dead > 0),
+        "{won} writers have won, and {dead} of those that died"
+    );
 }
 
 /// If jobs ignore proposals, they drop the data of the final object with one seed in thirty.

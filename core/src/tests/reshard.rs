@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mews_golden::search;
 use serde_json::Value;
 
 use super::{
@@ -222,7 +223,7 @@ fn object_records_are_unchanged_during_reshard() {
 #[test]
 fn write_to_frozen_slice_is_durable_or_unacknowledged() {
     let mut outcomes = std::collections::BTreeSet::new();
-    for seed in 0..30 {
+    for seed in 0..search::size(4, 30) {
         let mut cluster = outgrown_cluster();
         put_object(&mut cluster, 0, "k", test_bytes(7));
         let (mut job, _) = run_move_until(&mut cluster, |row| row.reshard.is_some());
@@ -237,7 +238,10 @@ fn write_to_frozen_slice_is_durable_or_unacknowledged() {
         assert!(found == Ok(body) || is_old, "seed {seed}: {outcome}");
         outcomes.insert(outcome);
     }
-    assert!(outcomes.contains("503 ServiceUnavailable"), "no write has met the slice");
+    assert!(
+        search::is_quick() || outcomes.contains("503 ServiceUnavailable"),
+        "no write has met the slice"
+    );
 }
 
 #[test]

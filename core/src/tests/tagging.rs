@@ -1,5 +1,7 @@
 //! Changes of tags, with several replicas.
 
+use mews_golden::search;
+
 use super::{get_object, put_object, schedules::run_in_random_order, test_bytes};
 use crate::{
     effect::PeerError,
@@ -76,7 +78,7 @@ fn tag_reads_are_monotonic() {
 /// In any order of their calls.
 #[test]
 fn concurrent_tagging_and_copy_onto_itself_both_persist() {
-    for seed in 0..64 {
+    for seed in 0..search::size(8, 64) {
         let mut cluster = Cluster::replicated(3);
         put_object(&mut cluster, 0, "k", test_bytes([10, 3500][(seed % 2) as usize]));
         let copy = Req::put("/bucket/k", "")

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mews_golden::search;
+
 use super::{
     deletion_race::cluster_with_gateways, get_object, put_object, schedules::run_in_random_order,
     superseded::delete_many, test_bytes,
@@ -77,7 +79,7 @@ fn a_replica_that_was_away_learns_of_all_versions() {
 
 #[test]
 fn concurrent_deletions_leave_the_newest_version_current() {
-    for seed in 0..100 {
+    for seed in 0..search::size(8, 100) {
         let mut cluster = cluster_with_gateways(3);
         enable_versioning(&mut cluster);
         let ids = ["a", "b", "c"].map(|body| put_version(&mut cluster, 0, body));
@@ -100,7 +102,7 @@ fn concurrent_deletions_leave_the_newest_version_current() {
 
 #[test]
 fn write_concurrent_with_version_deletion_stays_current() {
-    for seed in 0..100 {
+    for seed in 0..search::size(8, 100) {
         for (write_beside, expected) in [
             (Req::put("/bucket/k", "c"), Ok(b"c".to_vec())),
             (Req::new("DELETE", "/bucket/k"), Err("404 NoSuchKey".to_owned())),
@@ -202,7 +204,7 @@ fn a_null_version_outlives_the_deletion_of_an_earlier_one() {
 #[test]
 fn conditional_write_concurrent_with_version_deletion_stays_current() {
     let mut written = 0;
-    for seed in 0..24 {
+    for seed in 0..search::size(6, 24) {
         let mut cluster = cluster_with_gateways(3);
         enable_versioning(&mut cluster);
         put_version(&mut cluster, 0, "a");
@@ -224,14 +226,14 @@ fn conditional_write_concurrent_with_version_deletion_stays_current() {
             );
         }
     }
-    assert!(written > 0);
+    assert!(search::is_quick() || written > 0);
 }
 
 /// The versions have the order in which they were current, whatever is deleted afterwards.
 #[test]
 fn a_conditional_write_that_lost_to_another_one_is_the_older_version() {
     let mut lost = 0;
-    for seed in 0..24 {
+    for seed in 0..search::size(6, 24) {
         let mut cluster = cluster_with_gateways(3);
         enable_versioning(&mut cluster);
         let create = Req::put("/bucket/k", "a").header("if-none-match", "*");
@@ -250,7 +252,7 @@ fn a_conditional_write_that_lost_to_another_one_is_the_older_version() {
         assert_eq!(cluster.send(0, delete_version(&c)).outcome(), "204");
         assert_eq!(get_object(&mut cluster, 0, "k"), current, "seed {seed}");
     }
-    assert!(lost > 0);
+    assert!(search::is_quick() || lost > 0);
 }
 
 #[test]

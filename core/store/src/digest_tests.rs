@@ -2,6 +2,7 @@ use mews_base::{
     id::{BucketId, Hash, NodeId, VersionId},
     time::{Stamp, Timestamp},
 };
+use mews_golden::search;
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
@@ -112,6 +113,8 @@ fn compute_fingerprint(store: &MapStore, wanted: Table, at: Position) -> Fingerp
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(search::size(32, 256)))]
+
     #[test]
     fn fingerprints_always_equal_a_recount(batches in vec(vec(any_op(), 1..6), 1..30)) {
         let mut store = MapStore::default();

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use mews_base::{id::BucketId, time::Stamp};
+use mews_golden::search;
 use proptest::{
     collection::{btree_map, vec},
     option,
@@ -143,7 +144,7 @@ fn shard_count(plan: &ListQuery) -> u16 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1024))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(128, 1024)))]
 
     #[test]
     fn object_listing_matches_the_reference_implementation(

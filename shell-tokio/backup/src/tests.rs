@@ -15,6 +15,7 @@ use std::{
 use mews_admin_api::api::{BucketRecord, ObjectRecord};
 use mews_base::{date, time::Timestamp};
 use mews_domain::digest;
+use mews_golden::search;
 
 use super::*;
 
@@ -460,7 +461,7 @@ fn kill_at_any_step_damages_no_earlier_state_and_the_next_run_continues() {
     let first = "expired=0 a=1 b=2,3 c/d=4 e=5".to_owned();
     let second = "a=1 b=2,3 c/d=4 e=5".to_owned() + &many("x");
     let third = "a=6 b=2 c=7 e=5,- f/= g=8".to_owned() + &many("y");
-    for last_step in 0.. {
+    for last_step in (0..).step_by(search::size(7, 1)) {
         let mut bench = Bench::new();
         bench.back_up(&first);
         bench.back_up(&second);

@@ -1,8 +1,10 @@
-//! Golden files for the tests of all crates: `BLESS=1 cargo test --workspace` rewrites them.
+//! Golden files for the tests of all crates: `BLESS=1 cargo test --workspace` rewrites them. Also the sizes of [searches](search).
 //!
 //! A crate of its own, because the core reads no files, not even behind a feature. All paths start at the top of the repository.
 
 #![forbid(unsafe_code)]
+
+pub mod search;
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +18,11 @@ const BLESS_HINT: &str = "run BLESS=1 cargo test --workspace to accept";
 const DIFF_LINES_MAX: usize = 60;
 
 fn is_blessing() -> bool {
-    std::env::var_os("BLESS").is_some_and(|value| !value.is_empty() && value != "0")
+    is_switched_on("BLESS")
+}
+
+fn is_switched_on(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| !value.is_empty() && value != "0")
 }
 
 fn repository_path(path: &str) -> PathBuf {

@@ -6,6 +6,7 @@ use mews_base::{
     id::{ClusterId, NodeId},
     time::Timestamp,
 };
+use mews_golden::search;
 use proptest::prelude::*;
 
 use super::{
@@ -114,7 +115,7 @@ fn fork_three_histories(commands: &[Vec<HistoryCommand>; 4]) -> [History; 3] {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(16, 64)))]
 
     /// Includes conflicting layouts: each of the three histories applies its own.
     #[test]

@@ -7,6 +7,7 @@ use mews_cluster::placement::{
     layout::{Layout, Parameters, Redundancy, Role},
     solve::compute_layout,
 };
+use mews_golden::search;
 use proptest::prelude::*;
 
 use super::*;
@@ -311,7 +312,7 @@ fn any_actions() -> impl Strategy<Value = Vec<ClusterAction>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(search::size(4, 48)))]
     #[test]
     fn offload_never_removes_last_copy_of_block(from in 0_usize..5, by in 1_usize..5, moves in any_actions()) {
         let old = build_layout(1, 5, |p| vec![(p + from) % 5, (p + from + 1) % 5]);

@@ -1,5 +1,6 @@
 //! Writers, drops, jobs and crashes in random order lose no acknowledged data, and leak no block.
 
+use mews_golden::search;
 use proptest::prelude::*;
 
 use super::*;
@@ -182,7 +183,7 @@ impl RandomRun {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(16, 128)))]
 
     #[test]
     fn random_writes_drops_and_crashes_lose_and_leak_no_data(moves in any_actions(), seed in any::<u8>()) {

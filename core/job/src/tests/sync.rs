@@ -6,6 +6,7 @@ use mews_cluster::{
     rpc::RPC_TIMEOUT,
     view::Consistency,
 };
+use mews_golden::search;
 use mews_store::{
     digest::CompareQuery,
     read::read_synced_layout,
@@ -81,7 +82,7 @@ fn any_op() -> impl Strategy<Value = Op> {
 
 proptest! {
     // Each case is six runs over three stores.
-    #![proptest_config(ProptestConfig::with_cases(32))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(4, 32)))]
 
     #[test]
     fn sync_makes_random_replicas_equal(

@@ -6,6 +6,7 @@
 use mews_base::seed::Seed;
 use mews_core::testing::{Host, Reply, Req};
 use mews_domain::digest;
+use mews_golden::search;
 use serde_json::json;
 
 use crate::request::list_routes;
@@ -206,7 +207,7 @@ fn assert_stays_within_grant(principal: Principal) {
         requests.swap(at, seed.below(at as u64 + 1) as usize);
     }
     let mut successes = 0;
-    for sequence in requests.chunks(SEQUENCE_LEN) {
+    for sequence in requests.chunks(SEQUENCE_LEN).step_by(search::size(10, 1)) {
         let mut stores = SECRETS.map(|secret| Fixture::new(principal, secret));
         let before = stores.each_mut().map(Fixture::read_protected);
         for request in sequence {
@@ -239,7 +240,10 @@ fn assert_stays_within_grant(principal: Principal) {
         .or(principal.write_prefix)
         .or(principal.public_prefix)
         .or(principal.bucket_acl);
-    assert!(successes > 0 || has_grant.is_none(), "the requests are not valid");
+    assert!(
+        search::is_quick() || successes > 0 || has_grant.is_none(),
+        "the requests are not valid"
+    );
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use mews_base::seed::Seed;
 use mews_core::testing::{Host, Req};
+use mews_golden::search;
 use mews_store::{
     Op, Table,
     table::{self, key, queue::QueueItem},
@@ -34,7 +35,7 @@ fn drop_queued_data(host: &mut Host) {
 /// Every writer is acknowledged, one of them wins, its data is complete, and no other data remains.
 #[test]
 fn concurrent_writers_leave_one_complete_object() {
-    for n in 0..150u8 {
+    for n in 0..search::size(15, 150u8) {
         let mut seed = Seed::new([n; 32]);
         let mut host = Host::new();
         let lengths = [50, 600, 2500, 3100];

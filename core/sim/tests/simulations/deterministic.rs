@@ -1,5 +1,6 @@
 //! The same seed gives the same run, down to the last byte of the database.
 
+use mews_golden::search;
 use mews_sim::{
     host::HostOptions,
     sim::SingleNodeSim,
@@ -9,7 +10,7 @@ use mews_sim::{
 #[test]
 fn same_seed_gives_the_same_trace() {
     let scenario = SingleNodeScenario { ops: 80, ..SingleNodeScenario::default() };
-    for seed in [3, 4] {
+    for seed in 3..=search::size(3, 4) {
         let a = workload::run(seed, &scenario);
         let b = workload::run(seed, &scenario);
         assert_eq!(a.errors, Vec::<String>::new());

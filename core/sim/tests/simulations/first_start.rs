@@ -1,5 +1,6 @@
 //! After a crash at any moment of a start, including the first one, the store starts again.
 
+use mews_golden::search;
 use mews_sim::{
     cluster::Cluster,
     host::{Crash, HostOptions},
@@ -22,7 +23,7 @@ fn crash_during_boot(cluster: &mut Cluster, step: u64) -> bool {
 
 #[test]
 fn node_boots_after_a_crash_at_any_step_of_its_first_start() {
-    for seed in 0..6 {
+    for seed in 0..search::size(1, 6) {
         for step in 0.. {
             let mut cluster = Cluster::single(seed, &HostOptions::default());
             let whole = crash_during_boot(&mut cluster, step);
@@ -38,8 +39,8 @@ fn node_boots_after_a_crash_at_any_step_of_its_first_start() {
 
 #[test]
 fn node_is_consistent_after_a_crash_during_a_restart() {
-    for seed in 0..6 {
-        for step in (0..60).step_by(2) {
+    for seed in 0..search::size(1, 6) {
+        for step in (0..60).step_by(search::size(6, 2)) {
             let mut sim = SingleNodeSim::new(seed, HostOptions::default()).expect("it starts");
             sim.cluster.crash(0, Crash::Power);
             crash_during_boot(&mut sim.cluster, step);

@@ -17,6 +17,7 @@ use mews_core::{
     },
     time::{Stamp, Timestamp},
 };
+use mews_golden::search;
 use mews_sim::{
     database::{Database, DatabaseDisk, Engine, JOURNAL_SIZE},
     disk_image::DiskImage,
@@ -118,15 +119,16 @@ fn fail_power_at(step: u64) -> bool {
 
 #[test]
 fn a_power_failure_at_any_step_loses_nothing() {
-    let steps = (0..10_000).take_while(|step| fail_power_at(*step)).count();
-    assert!(steps > 100, "only {steps} steps");
+    let stride = search::size(11, 1);
+    let steps = (0..10_000).step_by(stride).take_while(|step| fail_power_at(*step)).count();
+    assert!(steps * stride > 100, "only {steps} steps");
 }
 
 #[test]
 fn unsynced_journal_survives_a_kill_but_loses_its_tail_on_power_failure() {
     let mut lost = 0;
     let mut replayed = 0;
-    for number in 0..25 {
+    for number in 0..search::size(3, 25) {
         let mut seed = Seed::new([number; 32]);
         let mut database_disk = DatabaseDisk::new(Engine::Redb);
         database_disk.skips_journal_sync = true;
@@ -156,7 +158,10 @@ fn unsynced_journal_survives_a_kill_but_loses_its_tail_on_power_failure() {
             database_disk.disk_image.kill();
         }
     }
-    assert!(lost > 20 && replayed > 20, "nothing was tried: {lost} lost, {replayed} replayed");
+    assert!(
+        search::is_quick() || (lost > 20 && replayed > 20),
+        "nothing was tried: {lost} lost, {replayed} replayed"
+    );
 }
 
 /// A database with a journal of one record, which follows a checkpoint.

@@ -174,6 +174,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(mews_golden::search::size(32, 256)))]
+
         #[test]
         fn block_encoding_round_trips(
             plain in proptest::collection::vec(prop_oneof![Just(0u8), any::<u8>()], 0..4096),

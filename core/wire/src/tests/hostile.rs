@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mews_golden::search;
 use proptest::{collection::vec, prelude::*};
 
 use super::{bounds::MaliciousPeer, *};
@@ -65,7 +66,10 @@ fn any_step() -> impl Strategy<Value = FuzzStep> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        failure_persistence: None,
+        ..ProptestConfig::with_cases(search::size(32, 256))
+    })]
 
     #[test]
     fn arbitrary_frames_from_an_authenticated_peer_keep_invariants(steps in vec(any_step(), 1..60)) {

@@ -33,7 +33,8 @@ pub(super) fn identity_of(name: u8) -> Identity {
 }
 
 pub(super) fn new_message(head: &[u8], payload: usize) -> Message {
-    let bytes = (0..payload).map(|i| (i % 251) as u8).collect::<Vec<_>>();
+    let mut bytes = Vec::from_iter(0..251_u8).repeat(payload.div_ceil(251));
+    bytes.truncate(payload);
     Message { head: Bytes::copy_from_slice(head), payload: Bytes::from(bytes) }
 }
 

@@ -1,5 +1,7 @@
 //! Tests of requests and responses: sizes, concurrency, cancellation and timeouts.
 
+use mews_golden::search;
+
 use super::*;
 use crate::limits::{MESSAGE_MAX, QUEUE_WINDOWS, STREAMS_MAX, WINDOW_BYTES};
 
@@ -127,7 +129,7 @@ fn cancellation_is_delivered_to_the_serving_peer() {
 #[test]
 fn cancelling_at_any_point_gives_all_credit_back() {
     let block = new_message(b"", WINDOW_BYTES[2] as usize);
-    for steps in 0..140 {
+    for steps in (0..140).step_by(search::size(13, 1)) {
         let mut pair = ConnectionPair::established();
         let stream = pair.request(Priority::Bulk, block.clone());
         for _ in 0..steps {

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use mews_golden::search;
+
 use super::{
     Site,
     store::{Bucket, dump_store},
@@ -191,9 +193,9 @@ fn change_version(bucket: Bucket<'_>, dice: &mut Dice, headers: &[(&str, &str)])
 fn fill_store(site: &Site, dice: &mut Dice) {
     let [_, versioned, suspended, locked] = BUCKETS.map(|name| site.create_bucket(name));
     locked.enable_object_lock();
-    (0..30).for_each(|_| change_store(site, dice, false));
+    (0..search::size(10, 30)).for_each(|_| change_store(site, dice, false));
     [versioned, suspended].iter().for_each(|bucket| bucket.set_versioning("Enabled"));
-    (0..120).for_each(|_| change_store(site, dice, false));
+    (0..search::size(20, 120)).for_each(|_| change_store(site, dice, false));
     suspended.set_versioning("Suspended");
     SETTINGS
         .iter()
@@ -243,11 +245,11 @@ pub fn check_seed(seed: u64, disk: &std::path::Path) {
     let mut writer_dice = Dice(!seed);
     thread::scope(|scope| {
         scope.spawn(|| {
-            for _ in (0..400).take_while(|_| is_writing.load(Ordering::Relaxed)) {
+            for _ in (0..search::size(30, 400)).take_while(|_| is_writing.load(Ordering::Relaxed)) {
                 change_store(&site, &mut writer_dice, true);
             }
         });
-        (0..8).for_each(|_| kill_after(site.command(&back_up), dice.roll(400)));
+        (0..search::size(2, 8)).for_each(|_| kill_after(site.command(&back_up), dice.roll(400)));
         site.run_ok(&back_up);
         is_writing.store(false, Ordering::Relaxed);
     });

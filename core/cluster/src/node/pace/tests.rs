@@ -187,7 +187,7 @@ fn arbitrary_event() -> impl Strategy<Value = (u64, PacerEvent)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(512))]
+    #![proptest_config(ProptestConfig::with_cases(mews_golden::search::size(32, 512)))]
 
     /// In every case, a job that rests as told makes its next step within the bound, after a bounded number of
     /// questions. Equal events lead to equal answers.

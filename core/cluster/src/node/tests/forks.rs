@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mews_base::level::Level;
+use mews_golden::search;
 
 use super::{
     layouts::{
@@ -213,9 +214,8 @@ fn a_node_that_kept_a_quorum_refuses_the_recovery_while_its_partner_is_down() {
 
 #[test]
 fn layouts_that_the_majority_applied_meanwhile_stay_on_its_side() {
-    for (layouts, chosen, members) in
-        [(1, 2, &[2][..]), (3, 2, &[2]), (3, 0, &[0, 1, 3]), (8, 0, &[0, 1, 3])]
-    {
+    let cases = [(1, 2, &[2][..]), (3, 0, &[0, 1, 3]), (3, 2, &[2]), (8, 0, &[0, 1, 3])];
+    for (layouts, chosen, members) in cases.into_iter().take(search::size(2, cases.len())) {
         let mut net = start_cluster(3, 4);
         set_cut(&mut net, &[3], &[2], true);
         recover_during_cut(&mut net);

@@ -6,6 +6,7 @@ use mews_base::{
     seed::Seed,
     time::Now,
 };
+use mews_golden::search;
 use mews_http::RequestHead;
 
 use super::net::{Net, host_id};
@@ -486,7 +487,7 @@ fn jobs_with_an_older_layout_are_cancelled() {
 
 #[test]
 fn layout_changes_complete_despite_random_crashes() {
-    for seed in 0..3 {
+    for seed in 0..search::size(1, 3) {
         let mut rng = Seed::new([seed; 32]);
         let mut net = start_quickstart_mesh(5);
         let mut version = apply_layout(&mut net, 0, &[0, 1, 2], 3);
@@ -528,8 +529,9 @@ fn layout_changes_complete_despite_random_crashes() {
 
 #[test]
 fn layout_change_on_twenty_nodes_bounds_traffic_and_time() {
-    let mut net = start_quickstart_mesh(20);
-    let hosts: Vec<usize> = (0..20).collect();
+    let count = search::size(6, 20);
+    let mut net = start_quickstart_mesh(count);
+    let hosts: Vec<usize> = (0..count).collect();
     apply_layout(&mut net, 0, &hosts, 3);
     net.run_until(SECOND * 60, |net| use_only_version(net, &hosts, 2));
     net.run_for(SECOND * 10);

@@ -1,6 +1,7 @@
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use mews_base::{seed::Seed, time::Timestamp};
+use mews_golden::search;
 use mews_store::{Answer, Applied, Outcome, StoreError};
 
 use super::super::*;
@@ -10,6 +11,8 @@ use crate::{
     testing,
     view::Config,
 };
+
+const HOUR: Duration = Duration::from_secs(3600);
 
 fn create_single_node() -> Node {
     // Resharding is due every ten seconds, which would hide the other jobs in the traces.
@@ -113,9 +116,10 @@ const FREQUENT_JOBS: [&str; 8] =
 #[test]
 fn hourly_and_daily_jobs_run_on_schedule() {
     let mut trace = JobTrace::new(false);
-    let counts = trace.run(Duration::from_secs(25 * 3600), &UNTRACED_JOBS);
+    let hours = search::size(2, 25);
+    let counts = trace.run(HOUR * hours, &UNTRACED_JOBS);
     let mut expected = String::new();
-    for hour in 0..25 {
+    for hour in 0..hours {
         if hour % 24 == 0 {
             writeln!(expected, "{hour:02}:00:05 intents").unwrap();
         }
@@ -126,7 +130,7 @@ fn hourly_and_daily_jobs_run_on_schedule() {
         writeln!(expected, "{hour:02}:10:00 lifecycle").unwrap();
     }
     assert_eq!(trace.text, expected);
-    assert_eq!((counts["queue"], counts["scrub"]), (25 * 3600 - 5, 25 * 60));
+    assert_eq!((counts["queue"], counts["scrub"]), (hours * 3600 - 5, hours * 60));
 }
 
 #[test]
@@ -163,7 +167,7 @@ fn jobs_start_on_schedule_in_the_first_minutes() {
 #[test]
 fn nothing_is_deleted_before_the_first_sync() {
     let mut trace = JobTrace::new(true);
-    let counts = trace.run(Duration::from_secs(3 * 24 * 3600), &[]);
+    let counts = trace.run(HOUR * search::size(2, 3 * 24), &[]);
     let names: Vec<&str> = counts.into_keys().collect();
     assert_eq!(
         names,
@@ -171,7 +175,7 @@ fn nothing_is_deleted_before_the_first_sync() {
         "every sync fails"
     );
     trace.fails = false;
-    let counts = trace.run(Duration::from_secs(24 * 3600), &[]);
+    let counts = trace.run(HOUR * search::size(2, 24), &[]);
     for name in ["queue", "intents", "uploads", "orphans", "offload", "repair"] {
         assert!(counts.contains_key(name), "{name}: {counts:?}");
     }
@@ -197,10 +201,13 @@ fn failed_job_is_retried_with_exponential_backoff() {
 "
     );
     let counts =
-        trace.run(Duration::from_secs(86400), &["queue", "scrub", "orphans", "uploads", "sync"]);
+        trace.run(HOUR * search::size(2, 24), &["queue", "scrub", "orphans", "uploads", "sync"]);
     // Alerts must keep their pace while the database fails.
     assert!(counts.iter().all(|(job, count)| *count <= 1500 || *job == "alerts"), "{counts:?}");
-    assert!((20..30).contains(&counts["orphans"]), "once an hour: {counts:?}");
+    assert!(
+        search::is_quick() || (20..30).contains(&counts["orphans"]),
+        "once an hour: {counts:?}"
+    );
     trace.fails = false;
     trace.text.clear();
     trace.run(

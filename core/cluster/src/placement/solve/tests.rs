@@ -1,5 +1,6 @@
 //! Compares with brute force on small problems, and with bounds on large ones.
 
+use mews_golden::search;
 use proptest::prelude::*;
 
 use super::*;
@@ -96,7 +97,7 @@ fn brute_force_score(problem: &AssignmentProblem) -> Option<Score> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2000))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(200, 2000)))]
 
     #[test]
     fn solver_matches_the_brute_force_optimum(problem in small_problem()) {
@@ -145,7 +146,7 @@ fn large_layout_uses_nearly_all_capacity_and_moves_the_minimum() {
     let parameters = Parameters {
         replication: 3,
         redundancy: Redundancy::AtLeast(2),
-        bits: 12,
+        bits: search::size(9, 12),
         primary_zone: None,
     };
     let first = compute_layout(None, 1, hundred_roles(), parameters.clone()).expect("a layout");
@@ -153,7 +154,7 @@ fn large_layout_uses_nearly_all_capacity_and_moves_the_minimum() {
     // No assignment uses more than the sum of capacities. Rounding to whole partitions costs less than one partition
     // per node.
     let all: u64 = hundred_roles().values().filter_map(|role| role.capacity).sum();
-    let used = first.partition_size() * 3 * 4096;
+    let used = first.partition_size() * 3 * first.partitions() as u64;
     assert!(used <= all && all - used < 100 * first.partition_size(), "{used} of {all}");
     assert_eq!(
         compute_layout(None, 1, hundred_roles(), parameters.clone()),

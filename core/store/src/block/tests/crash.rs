@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use mews_golden::search;
 use proptest::prelude::*;
 
 use super::*;
@@ -112,7 +113,7 @@ impl CrashHarness {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(48))]
+    #![proptest_config(ProptestConfig::with_cases(search::size(4, 48)))]
 
     /// Repeats one history with a power failure at each of its steps. The history has restarts and power failures of
     /// its own.
