@@ -77,8 +77,8 @@
 //!                     // In a cluster, an effect for another node goes over the network.
 //!                     Effect::At(_node, effect) => completions.push_back((id, self.perform(effect))),
 //!                     Effect::Local(LocalEffect::Control(command)) => {
-//!                         let report = self.node.control(self.now, *command);
-//!                         completions.push_back((id, Completion::Control(report)));
+//!                         let answer = self.node.control(self.now, command);
+//!                         completions.push_back((id, Completion::Control(answer)));
 //!                     }
 //!                     Effect::Local(LocalEffect::Chore(_)) => {
 //!                         let error = PeerError::Disk("this shell has no block files".to_owned());

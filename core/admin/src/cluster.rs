@@ -10,8 +10,7 @@ use mews_admin_api::{
 use mews_base::{date, id::NodeId, level::Level};
 use mews_cluster::{
     node::{
-        Contact,
-        control::{Command, Report},
+        Contact, control,
         gossip::{NoticeKind, Space},
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
@@ -31,10 +30,7 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn read_status(cx: &Cx) -> Result<Status, AdminError> {
-    let Report::Status(status) = cx.control(Command::Status).await? else {
-        return Err(unexpected_answer("a status request"));
-    };
-    Ok(*status)
+    Ok(cx.ask(control::ReadStatus).await)
 }
 
 /// The status once all changes until now are on disk, so that a crash after the response does not lose them.
@@ -248,7 +244,7 @@ pub(super) async fn connect_nodes(
 ) -> Result<Vec<api::ConnectNodeResponse>, AdminError> {
     let parsed: Vec<ParsedContact> = addresses.iter().map(|place| place.parse()).collect();
     let contacts = parsed.iter().filter_map(|contact| contact.clone().ok()).collect();
-    cx.control(Command::Connect(contacts)).await?;
+    cx.ask(control::Connect(contacts)).await;
     let begun = cx.now().mono;
     loop {
         let status = read_status(cx).await?;
@@ -291,11 +287,7 @@ fn describe_connection(result: Result<NodeId, String>) -> api::ConnectNodeRespon
 }
 
 pub(super) async fn forget_node(cx: &Cx, request: NodeRequest) -> Result<api::Done, AdminError> {
-    cx.control(Command::Forget(parse_node_id(&request.node)?)).await?;
+    cx.ask(control::Forget(parse_node_id(&request.node)?)).await?;
     wait_for_save(cx).await?;
     Ok(api::Done {})
-}
-
-pub(super) fn unexpected_answer(request: &str) -> AdminError {
-    AdminError::internal(format!("unexpected answer of the node to {request}"))
 }

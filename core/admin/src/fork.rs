@@ -6,7 +6,7 @@ use mews_admin_api::{
 };
 use mews_base::{id::NodeId, level::Level};
 use mews_cluster::{
-    node::{control::Command, status::Status},
+    node::{control, status::Status},
     placement::history::{Fork, Resolution},
     task::Cx,
 };
@@ -46,7 +46,7 @@ pub(super) async fn continue_layout(
         applied: request.version.is_some(),
     };
     if answer.applied {
-        cx.control(Command::Continue(Box::new(resolution))).await?;
+        cx.ask(control::EndFork(resolution)).await?;
         cluster::wait_for_save(cx).await?;
     }
     Ok(answer)

@@ -10,8 +10,7 @@ use mews_admin_api::api::{self, InvitationRequest, JoinedNodeRequest, RevokeInvi
 use mews_base::{date, shell, time::Timestamp};
 use mews_cluster::{
     node::{
-        Contact, Growth, TrustCommand,
-        control::{Command, Report},
+        Contact, Growth, TrustCommand, control,
         status::{NodeStatus, Status},
     },
     placement::{
@@ -139,10 +138,8 @@ pub(super) async fn assign_role(
         String::new(),
     ];
     let roles = vec![(id, Some(Role { zone, capacity: Some(capacity), tags: Vec::new() }))];
-    cx.control(Command::Stage { roles, parameters: None, force: false }).await?;
-    let Report::Growth(growth) = cx.control(Command::Grow { stored_bytes }).await? else {
-        return Err(cluster::unexpected_answer("a join"));
-    };
+    cx.ask(control::Stage { roles, parameters: None, force: false }).await?;
+    let growth = cx.ask(control::Grow { stored_bytes }).await?;
     let status = cluster::wait_for_save(cx).await?;
     if status.history.role(id).is_some() && !matches!(growth, Growth::Applied(_)) {
         lines.push(

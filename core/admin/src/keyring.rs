@@ -8,11 +8,7 @@ use mews_admin_api::{
 };
 use mews_base::id::NodeId;
 use mews_cluster::{
-    node::{
-        TrustCommand, TrustReport,
-        control::{Command, Report},
-        status::Status,
-    },
+    node::{TrustCommand, TrustReport, status::Status},
     problem::{self, Problem},
     task::{Cx, Reason},
     trust::Secret,
@@ -28,10 +24,7 @@ pub(super) async fn control_trust(
     cx: &Cx,
     command: TrustCommand,
 ) -> Result<TrustReport, AdminError> {
-    let Report::Trust(report) = cx.control(Command::Trust(command)).await? else {
-        return Err(cluster::unexpected_answer("a request for its keyring"));
-    };
-    Ok(*report)
+    Ok(cx.ask(command).await?)
 }
 
 /// Returns whether the condition has become true in time.

@@ -12,10 +12,7 @@ use mews_admin_api::{
 };
 use mews_base::id::NodeId;
 use mews_cluster::{
-    node::{
-        control::{Command, Report},
-        status::Status,
-    },
+    node::{control, status::Status},
     placement::{
         explain::{BinarySize, LayoutPlan, NodePlan, RoundSize, ToleratedFailures},
         history::{ApplyError, Draft, History, PendingStep},
@@ -130,26 +127,26 @@ pub(super) async fn update(
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
     let roles = update.roles.into_iter().map(parse_role_change).collect::<Result<_, _>>()?;
     let parameters = update.parameters.map(parse_parameters).transpose()?;
-    stage_change(cx, Command::Stage { roles, parameters, force: update.force }).await
+    stage_change(cx, control::Stage { roles, parameters, force: update.force }).await
 }
 
 async fn stage_change(
     cx: &Cx,
-    command: Command,
+    command: impl control::Command<Answer = Result<(), control::CommandError>>,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
-    cx.control(command).await?;
+    cx.ask(command).await?;
     Ok(get(&cluster::wait_for_save(cx).await?))
 }
 
 pub(super) async fn revert(cx: &Cx) -> Result<api::GetClusterLayoutResponse, AdminError> {
-    stage_change(cx, Command::Revert).await
+    stage_change(cx, control::Revert).await
 }
 
 pub(super) async fn drain_node(
     cx: &Cx,
     request: NodeRequest,
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
-    stage_change(cx, Command::Drain(parse_node_id(&request.node)?)).await
+    stage_change(cx, control::Drain(parse_node_id(&request.node)?)).await
 }
 
 pub(super) async fn replace_node(
@@ -158,7 +155,7 @@ pub(super) async fn replace_node(
 ) -> Result<api::GetClusterLayoutResponse, AdminError> {
     let old = parse_node_id(&request.old)?;
     let new = parse_node_id(&request.new)?;
-    stage_change(cx, Command::Replace { old, new }).await
+    stage_change(cx, control::Replace { old, new }).await
 }
 
 pub(super) async fn preview(
@@ -343,10 +340,8 @@ pub(super) async fn skip_dead(
 ) -> Result<api::ClusterLayoutSkipDeadNodesResponse, AdminError> {
     let SkipDeadRequest { version, allow_missing_data: missing_data, nodes } = skip;
     let nodes = nodes.iter().map(|id| parse_node_id(id)).collect::<Result<_, _>>()?;
-    let command = Command::SkipDead { version, nodes, missing_data };
-    let Report::Skipped(nodes) = cx.control(command).await? else {
-        return Err(cluster::unexpected_answer("a request for lost nodes"));
-    };
+    let command = control::SkipDead { version, nodes, missing_data };
+    let nodes = cx.ask(command).await?;
     cluster::wait_for_save(cx).await?;
     let ack_updated: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     let sync_updated = if missing_data { ack_updated.clone() } else { Vec::new() };
@@ -401,8 +396,5 @@ pub(super) fn describe_wait(waiting: &PendingStep) -> api::LayoutWait {
 }
 
 pub(super) async fn apply_draft(cx: &Cx, draft: Draft) -> Result<Box<LayoutPlan>, AdminError> {
-    let Report::Applied(plan) = cx.control(Command::Apply(Box::new(draft))).await? else {
-        return Err(cluster::unexpected_answer("a layout request"));
-    };
-    Ok(plan)
+    Ok(Box::new(cx.ask(control::Apply(draft)).await?))
 }

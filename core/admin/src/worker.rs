@@ -15,7 +15,7 @@ use mews_base::{
 };
 use mews_cluster::{
     effect::PeerError,
-    node::{control::Command, pace::PaceStatus, status::JobError},
+    node::{control, pace::PaceStatus, status::JobError},
     placement::explain::BinarySize,
     task::Cx,
 };
@@ -65,7 +65,7 @@ async fn control_scrub(
     }
     scrub::store_command(cx, command).await?;
     // The scrub reads its commands when it runs, so start it now.
-    cx.control(Command::Start(Job::Scrub)).await?;
+    cx.ask(control::StartJob(Job::Scrub)).await;
     Ok(api::Nothing)
 }
 
@@ -82,7 +82,7 @@ async fn hand_over_rows(cx: &Cx, request: &RepairRequest) -> Result<api::Nothing
     if !held_rows::request_publication(cx).await? {
         return Err(AdminError::invalid(api::NOTHING_HELD));
     }
-    cx.control(Command::Start(Job::Offload)).await?;
+    cx.ask(control::StartJob(Job::Offload)).await;
     Ok(api::Nothing)
 }
 
@@ -119,7 +119,7 @@ pub(super) async fn launch_repair(
         return Err(AdminError::invalid(format!("repair {} is {is}", repair.name())));
     }
     // The job finds the new row when it runs. Start it now, instead of within a minute.
-    cx.control(Command::Start(Job::Repair)).await?;
+    cx.ask(control::StartJob(Job::Repair)).await;
     Ok(api::Nothing)
 }
 

@@ -30,7 +30,7 @@ use crate::{
         search::{Filter, SearchResult},
     },
     node::{
-        control::{Command, CommandError, Report},
+        control::{AnyAnswer, AnyCommand},
         pace::Waits,
     },
     rpc::AdminCall,
@@ -95,7 +95,7 @@ pub enum LocalEffect {
     Acme(Box<AcmeCommand>),
     /// Command the own node's state machine, by [`Node::control`](crate::node::Node::control) →
     /// [`Completion::Control`].
-    Control(Box<Command>),
+    Control(AnyCommand),
     /// Send a JSON document to a webhook of the configuration → [`Completion::Notified`].
     Notify { webhook: String, document: String },
     /// Send an alert to the operator → [`Completion::Notified`].
@@ -241,7 +241,7 @@ pub enum Completion {
     Snapshots(Result<Vec<SnapshotId>, PeerError>),
     Searched(Result<SearchResult, String>),
     Acme(Result<AcmeReport, AcmeError>),
-    Control(Result<Report, CommandError>),
+    Control(AnyAnswer),
     /// JSON, of the answer or of the error.
     Asked(Result<Result<String, String>, PeerError>),
     /// The status of the response, or why there is none.

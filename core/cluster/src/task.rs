@@ -39,7 +39,7 @@ use meter::{TaskMeter, count_received_bytes};
 pub use cx::Cx;
 pub use meter::TransferredBytes;
 pub use record::list_log_fields;
-pub use wait::Wait;
+pub use wait::{CommandWait, Wait};
 
 pub use mews_base::time::Reason;
 

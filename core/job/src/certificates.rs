@@ -27,10 +27,7 @@ use mews_cluster::{
     },
     effect::PeerError,
     flow::Window,
-    node::{
-        control::{Command, Report},
-        gossip::CertificateInfo,
-    },
+    node::{control, gossip::CertificateInfo},
     quorum,
     task::{Cx, Reason},
     view::View,
@@ -91,10 +88,8 @@ const OUTAGE_DELAY_MAX: Duration = MINUTE.saturating_mul(10);
 /// Orders all certificates that are due.
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let Some(authority) = &cx.view().config.acme else { return Ok(JobOutcome::Done) };
-    let wanted: BTreeSet<String> = match cx.control(Command::WantedCertificates).await {
-        Ok(Report::Names(names)) => names.into_iter().collect(),
-        other => panic!("asked for names, the node answered {other:?}"),
-    };
+    let wanted: BTreeSet<String> =
+        cx.ask(control::ListWantedCertificates).await.into_iter().collect();
     // A node without a role has no copy of the rows.
     let has_role = cx.view().has_role();
     let result = if has_role { Box::pin(order_due(cx, authority, &wanted)).await } else { Ok(()) };
@@ -112,8 +107,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 }
 
 async fn wake_waiting_clients(cx: &Cx, name: &str) {
-    let settled = cx.control(Command::SettleCertificate(name.to_owned())).await;
-    settled.expect("the node accepts every name");
+    cx.ask(control::SettleCertificate(name.to_owned())).await;
 }
 
 async fn order_due(
@@ -504,8 +498,7 @@ async fn report_first_expiry(cx: &Cx, inventory: &Inventory<'_>) {
     // A missing certificate with an error comes before one that is yet to be ordered.
     let first =
         infos.min_by_key(|info| (info.valid.map(|valid| valid.until), info.error.is_none()));
-    let reported = cx.control(Command::Certificate(first)).await;
-    reported.expect("the node accepts every certificate");
+    cx.ask(control::ReportCertificate(first)).await;
 }
 
 /// A certificate of another authority counts as missing if it is not about to be replaced: clients may not trust it.

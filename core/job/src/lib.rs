@@ -43,7 +43,7 @@ use mews_cluster::{
     effect::{PeerError, choose_log_level},
     flow::Window,
     node::{
-        control::{Command, Report},
+        control,
         pace::{RestAdvice, RestQuery, WorkKind},
     },
     quorum,
@@ -227,10 +227,7 @@ async fn yield_to_requests(cx: &Cx, work: WorkKind, began: Instant, times: u32) 
     let mut rested = Duration::ZERO;
     loop {
         let ask = RestQuery { work, took: taken, rested };
-        let RestAdvice { rest, ask_again } = match cx.control(Command::Rest(ask)).await {
-            Ok(Report::Rest(backoff)) => backoff,
-            other => panic!("asked how long to rest, the node answered {other:?}"),
-        };
+        let RestAdvice { rest, ask_again } = cx.ask(control::Rest(ask)).await;
         if !rest.is_zero() {
             cx.sleep(rest, Reason("yielding to requests")).await;
         }

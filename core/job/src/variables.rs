@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use mews_base::{rate, span, spelling, time::Stamp};
 use mews_cluster::{
     effect::{PeerError, SnapshotId},
-    node::control::Command,
+    node::control,
     task::Cx,
     view::{DailyHours, Pace, Tuning},
 };
@@ -214,11 +214,11 @@ async fn store_value(
             break;
         }
     }
-    cx.control(Command::Tune(tuning)).await.expect("the node refuses no tuning");
+    cx.ask(control::Tune(tuning)).await;
     let removed = snapshot::apply_settings(cx, tuning).await?;
     if matches!(variable, Variable::DailySnapshot | Variable::SnapshotsKept) {
         // The job ends its problem, or makes the first daily snapshot.
-        cx.control(Command::Start(Job::Snapshot)).detach();
+        cx.ask(control::StartJob(Job::Snapshot)).detach();
     }
     Ok(Some(removed))
 }

@@ -12,7 +12,7 @@ use mews_base::span;
 use mews_cluster::{
     effect::PeerError,
     node::{
-        control::{Command, Report},
+        control,
         turnover::{Allowance, QuotaHolder},
     },
     quorum::{self, BucketUsage},
@@ -232,10 +232,8 @@ impl<'a> QuotaCheck<'a> {
         if charges.is_empty() {
             return Ok(());
         }
-        let report = cx.control(Command::Charge(charges)).await;
-        let report =
-            report.map_err(|error| S3Error::new(Code::InternalError, error.to_string()))?;
-        let Report::UsedUp(Allowance { holder, bytes, period }) = report else { return Ok(()) };
+        let used_up = cx.ask(control::Charge(charges)).await;
+        let Some(Allowance { holder, bytes, period }) = used_up else { return Ok(()) };
         let message = format!(
             "Writes are too fast for the quota of {}: replaced and deleted data keeps its space \
              for {}, and at most {bytes} bytes may be added in that time. Try again later, or ask \

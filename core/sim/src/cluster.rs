@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mews_core::{
     id::NodeId,
-    node::control::{Command, Report},
+    node::control::{Command, CommandError},
     placement::history::History,
     task::Task,
     time::Instant,
@@ -126,10 +126,22 @@ impl Cluster {
     ///
     /// # Errors
     /// The node's refusal, or that the host is down.
-    pub fn control(&mut self, host: usize, command: Command) -> Result<Report, String> {
-        let report = self.hosts[host].control(&mut self.world, command);
+    pub fn control<T>(
+        &mut self,
+        host: usize,
+        command: impl Command<Answer = Result<T, CommandError>>,
+    ) -> Result<T, String> {
+        self.ask(host, command)?.map_err(|refusal| refusal.to_string())
+    }
+
+    /// Executes any command on a host.
+    ///
+    /// # Errors
+    /// The host is down.
+    pub fn ask<C: Command>(&mut self, host: usize, command: C) -> Result<C::Answer, String> {
+        let answer = self.hosts[host].control(&mut self.world, command);
         self.flush();
-        report
+        answer
     }
 
     /// The client of a request disconnects after this time, if there is no answer by then.

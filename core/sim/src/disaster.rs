@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use mews_core::{node::control::Command, placement::layout::Role};
+use mews_core::{node::control, placement::layout::Role};
 
 use crate::{
     consistency, convergence,
@@ -434,7 +434,7 @@ impl Stress {
         }
         let version = self.apply_roles(rest[0], roles, false)?;
         let nodes = side.iter().map(|host| self.cluster.hosts[*host].node).collect();
-        self.cluster.control(rest[0], Command::SkipDead { version, nodes, missing_data: true })?;
+        self.cluster.control(rest[0], control::SkipDead { version, nodes, missing_data: true })?;
         self.run_until(self.cluster.world.now.after(MINUTE))?;
         self.cluster.net.heal(&mut self.cluster.world);
         self.wait_for_one_layout()?;
@@ -562,7 +562,7 @@ impl Stress {
         // A node counts as dead only after this long.
         self.run_until(self.cluster.world.now.after(2 * MINUTE))?;
         let nodes = vec![self.cluster.hosts[host].node];
-        self.cluster.control(at, Command::SkipDead { version, nodes, missing_data: false })?;
+        self.cluster.control(at, control::SkipDead { version, nodes, missing_data: false })?;
         self.wait_for_one_layout()?;
         Ok(Some(role))
     }

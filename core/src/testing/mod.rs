@@ -14,6 +14,7 @@ mod acme;
 mod admin;
 mod body_reader;
 pub mod cluster;
+mod commands;
 mod disk;
 mod job;
 mod req;

@@ -1,6 +1,6 @@
 //! Performs the effects of a task on a node in memory.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use super::{BodyReader, CommitFault, Host, Reply, trace};
 use crate::{
@@ -11,8 +11,6 @@ use crate::{
     },
     history::{Record, search::Search},
     http::ResponseHead,
-    node::control::{Command, Report},
-    rpc::Origin,
     store::{Batch, Outcome, read},
     task::Task,
 };
@@ -271,7 +269,7 @@ impl RunningTask {
                 Completion::Sent(Ok(bytes.slice(taken..)))
             }
             Effect::Local(LocalEffect::Control(command)) => {
-                Completion::Control(Ok(host.handle_control(*command)))
+                Completion::Control(host.answer_command(command))
             }
             Effect::At(_, PeerEffect::Ask(_)) => panic!("no request of S3 asks for this"),
             Effect::Local(LocalEffect::Alert(_)) => Completion::Notified(Ok(200)),
@@ -320,87 +318,9 @@ impl Host {
         }
     }
 
-    #[allow(clippy::wildcard_enum_match_arm)]
     /// The text of a problem that a job has reported.
     pub fn find_problem(&self, code: crate::problem::Code) -> Option<String> {
         let watched = self.watch_report.iter().flat_map(|report| &report.problems);
         Some(watched.chain(&self.problems).find(|problem| problem.is(code))?.text())
-    }
-
-    fn handle_control(&mut self, command: Command) -> Report {
-        let now = self.now.mono;
-        match command {
-            Command::LookUp(key) => {
-                Report::Lookup(self.lookups.admit_lookup(now, key.as_deref().map(str::as_bytes)))
-            }
-            Command::Charge(charges) => {
-                self.turnover.charge(now, charges).map_or(Report::Done, Report::UsedUp)
-            }
-            Command::Absent(key) => {
-                self.lookups.record_absent(now, key.as_bytes());
-                Report::Done
-            }
-            Command::Renew(origin) => {
-                let renewed =
-                    Origin { request: origin.request, ..Origin::from_ring(&self.view.ring) };
-                Report::Renewed(Arc::clone(&self.view), renewed)
-            }
-            Command::WantedCertificates => Report::Names(self.authority.wanted_domains.clone()),
-            Command::SettleCertificate(name) => {
-                self.authority.wanted_domains.retain(|wanted| *wanted != name);
-                Report::Done
-            }
-            Command::Certificate(info) => {
-                self.authority.reported = info;
-                Report::Done
-            }
-            Command::Watched(watched) => {
-                self.view_mut().trusted_clock = Some(watched.trusted_clock);
-                self.watch_report = Some(watched);
-                Report::Done
-            }
-            Command::Problems(code, problems) => {
-                self.problems.retain(|problem| !problem.is(code));
-                self.problems.extend(problems);
-                Report::Done
-            }
-            Command::Tune(tuning) => {
-                self.view_mut().config.tuning = tuning;
-                Report::Done
-            }
-            Command::DiskErrors(stored) => Report::DiskErrors(stored),
-            Command::Rest(ask) => {
-                Report::Rest(self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, ask))
-            }
-            Command::Deliver(_) => Report::Stalled(Vec::new()),
-            Command::AdmitUpload(_) | Command::TakeTurn(_) => {
-                Report::Admission(crate::node::uplink::Admission::Now)
-            }
-            Command::View => Report::View(Arc::clone(&self.view)),
-            Command::EndTurn(_) | Command::Missing(_) | Command::AskPeersToSync => Report::Done,
-            Command::ChooseSource(query) => {
-                Report::Source(self.load_scheduler.choose_source(now, &self.view, |_| None, &query))
-            }
-            Command::EndLoad { block, from, has_arrived } => {
-                self.load_scheduler.end_load(now, block, from, has_arrived);
-                Report::Done
-            }
-            Command::Start(_) => Report::Done,
-            Command::DistrustFullCopies => {
-                self.view_mut().access_rows = crate::view::AccessRows::Unconfirmed;
-                Report::Done
-            }
-            // A host has no `Node`, so this is the status of a new single node with its ID.
-            Command::Status => {
-                let config = crate::view::Config::default();
-                let seed = self.seed.child();
-                let setup = crate::node::Setup::single_node(self.view.node, 1, config, seed);
-                let service = Arc::new(crate::service::Service::default());
-                let node =
-                    crate::node::Node::new(setup, service, self.now).expect("nothing is saved");
-                Report::Status(Box::new(node.status(self.now)))
-            }
-            other => panic!("neither a request of S3 nor a job asks for this: {other:?}"),
-        }
     }
 }

@@ -179,9 +179,9 @@ impl<R: Runtime> Host<R> {
                 Completion::Acme(acme::perform_command(&self.runtime, *command).await)
             }
             LocalEffect::Control(command) => {
-                let report = self.with_node_now(|node, now| node.control(now, *command));
+                let answer = self.with_node_now(|node, now| node.control(now, command));
                 self.wake_node.notify_one();
-                Completion::Control(report)
+                Completion::Control(answer)
             }
             LocalEffect::Alert(delivery) => {
                 let sent = Box::pin(crate::alert::deliver_alert(&self.runtime, *delivery));

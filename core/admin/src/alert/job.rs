@@ -4,11 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use mews_base::{backoff::Backoff, id::NodeId, level::Feature, seed::Seed, time::Timestamp};
 use mews_cluster::{
-    alert::{AlertMemory, Channel, Sightings},
     effect::PeerError,
     flow::{Either, either},
     job::{Job, JobOutcome, JobResult, ResultSlot},
-    node::control::{Command, Report},
+    node::control,
     problem::{self, Subject, code},
     task::{Cx, Reason, Task},
     view::View,
@@ -22,7 +21,13 @@ use mews_store::{
     table::{self, access::SettingRow},
 };
 
-use super::{Target, join_all, message::Message, parse_targets, plan::Survey};
+use super::{
+    Target, join_all,
+    memory::{AlertMemory, Channel, Sightings},
+    message::Message,
+    parse_targets,
+    plan::Survey,
+};
 use crate::{backup, error::AdminError};
 
 const ROW_TIMEOUT: Duration = Duration::from_secs(3);
@@ -50,9 +55,7 @@ pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
 
 async fn run(cx: &Cx) -> Result<(), AdminError> {
     let view = cx.view();
-    let Report::Alerts(old) = cx.control(Command::RecallAlerts).await? else {
-        unreachable!("the node answers with the memory")
-    };
+    let old = cx.ask(control::Recall::<AlertMemory>::default()).await;
     let read = read_row(cx, view.node, targets_key()).await;
     let mut memory =
         AlertMemory { targets: read.clone().unwrap_or(old.targets), ..AlertMemory::default() };
@@ -83,7 +86,7 @@ async fn run(cx: &Cx) -> Result<(), AdminError> {
             memory.channels.insert(name.id, channel);
         }
     }
-    cx.control(Command::RememberAlerts(Box::new(memory))).await?;
+    cx.ask(control::Remember(memory)).await;
     let failing = (!failures.is_empty()).then(|| {
         let seen =
             format!("An alert or heartbeat has not reached {}.", problem::join_some(&failures));

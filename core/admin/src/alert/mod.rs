@@ -3,6 +3,7 @@
 //! This file has the targets and their calls. The job is in this crate because it needs the whole status.
 
 mod job;
+pub(crate) mod memory;
 mod message;
 mod plan;
 

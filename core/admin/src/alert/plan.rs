@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{
-    alert::{Sighting, Sightings},
     node::status::Status,
     problem::{Code, Problem, Severity, Subject, code, format_id},
 };
 use mews_domain::alert::SentAlert;
+
+use super::memory::{Sighting, Sightings};
 
 use super::message::{Message, clip_text};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_cluster::{
-    alert::{Delivery, Sightings},
+    alert::Delivery,
     node::{gossip::MissingBlocks, status::Status},
     problem::{Subject, code},
 };
@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::{backup_access::create_token, problems::three_nodes};
 use crate::alert::Survey;
+use crate::alert::memory::Sightings;
 
 struct Watcher {
     status: Status,

@@ -54,9 +54,9 @@ impl DialingNode {
                 let Effect::Local(LocalEffect::Control(command)) = effect else {
                     panic!("{effect:?}")
                 };
-                let report = self.node.control(self.now, *command);
+                let answer = self.node.control(self.now, command);
                 self.dial(&dial_result);
-                task.handle_event(self.now, id, Completion::Control(report));
+                task.handle_event(self.now, id, Completion::Control(answer));
             }
             let Some((at, _)) = task.poll_timeout() else { break };
             self.now.mono = at;

@@ -1,60 +1,28 @@
 //! The node: the long-lived state machine of a process. It decides which requests may begin and when background jobs
 //! run, and gives both their randomness. It waits for nothing and moves no data; the [`Task`]s that it starts do.
 
-mod block_check;
-mod certificates;
-mod commits;
-mod condition;
 mod connections;
 pub mod control;
-pub mod copies;
-pub mod deliveries;
-mod disk_report;
-mod disks;
 mod effects;
-mod fork;
-pub mod gossip;
-mod growth;
+mod flow;
+mod health;
 mod jobs;
-mod lag;
 pub mod layouts;
-mod line_watch;
-mod links;
-pub mod loads;
-pub mod lookups;
 mod membership;
-pub mod metrics_history;
-pub mod pace;
-mod peers;
-mod problems;
-mod publish;
-mod ready;
-mod relayed;
-mod revocations;
-pub mod salvage;
-mod schedule;
+mod reports;
 mod service;
 mod setup;
-mod shares;
-mod slowness;
+mod state;
 pub mod status;
 #[cfg(test)]
 mod tests;
-mod traffic;
 mod trust;
-pub mod turnover;
-mod upgrade;
-pub mod uplink;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use mews_base::{
-    id::{NodeId, Position},
+    id::NodeId,
     release::Build,
-    seed::Seed,
     time::{Instant, Now, Timestamp},
 };
 use mews_http::RequestHead;
@@ -64,48 +32,35 @@ use crate::{
     effect::{EffectId, PeerError},
     job::Job,
     placement::history::History,
+    problem::code,
     rpc::{self, Origin, Reply, Request},
     task::{Reason, Task},
     trust::KeyringFile,
-    view::{PeerClock, View},
+    view::{Config, PeerClock, View},
 };
-use certificates::Certificates;
-use commits::CommitWatch;
-use disks::Disks;
-use effects::Effects;
+use control::Command;
+use flow::FlowControl;
 use gossip::NodeInfo;
-use jobs::{RunningJob, STALE_JOB_GRACE};
-use lag::CatchUpState;
-use layouts::Layouts;
-use lookups::LookupLimiter;
-use membership::{Membership, ReceivedGossip};
-use metrics_history::MetricsHistory;
-use pace::Pacer;
-use problems::Problems;
-use schedule::Schedule;
-use slowness::Slowness;
-use upgrade::Upgrade;
-use uplink::Uplink;
+use health::Health;
+use jobs::Jobs;
+use layouts::{Layouts, upgrade::Upgrade};
+use membership::{Membership, ReceivedGossip, links, peers, revocations::watch_access_rows};
+use state::ClusterState;
+use status::Status;
+use trust::Trust;
 
-pub use condition::WatchReport;
 pub use effects::{NodeEffect, NodeEvent};
-pub use growth::Growth;
+pub use flow::{
+    PEER_REQUESTS_MAX, REQUESTS_MAX, deliveries, loads, lookups, pace, turnover, uplink,
+};
+pub use health::{WatchReport, metrics_history, salvage};
+pub use layouts::{growth::Growth, upgrade::UpgradeObstacle};
 pub use links::LinkId;
-pub use membership::{Meeting, RelayLeg, SMALL_SEGMENT, Ticket};
+pub use membership::{Meeting, RelayLeg, SMALL_SEGMENT, Ticket, gossip};
 pub use service::{RefusalReason, Service};
 pub use setup::{Contact, SavedState, Setup, StateFile};
+pub use status::copies;
 pub use trust::{PeerAccess, TrustCommand, TrustReport};
-pub use upgrade::UpgradeObstacle;
-
-/// The maximum number of client requests in flight. The next one gets 503 SlowDown, upon which S3 clients retry more
-/// slowly. At 10 ms each, this many are 200,000 per second, more than a node can serve: further ones would only wait
-/// and hold memory. Each holds about 16 KiB beside the host's pooled buffers, so at most 32 MiB in total.
-pub const REQUESTS_MAX: usize = 2048;
-
-/// The maximum number of peers' requests in flight. The next one gets [`PeerError::Busy`]. A client request causes a
-/// little more than one request to each node, so this is twice their number. The credit windows of the connections
-/// bound their memory.
-pub const PEER_REQUESTS_MAX: usize = 4096;
 
 pub use mews_base::api::Api;
 
@@ -122,46 +77,16 @@ pub enum PeerResponse {
 }
 
 /// The node's state machine. It never ends. The page of `mews-core` shows its run loop.
+///
+/// It only connects its parts. Each owns its state, and gets the other parts that it needs as arguments.
 pub struct Node {
-    view: Arc<View>,
-    /// The epoch of the view, and its start.
-    epoch: (u64, Instant),
-    seed: Seed,
-    requests: usize,
-    peer_requests: usize,
-    membership: Membership,
-    layouts: Layouts,
+    cluster: ClusterState,
+    trust: Trust,
     upgrade: Upgrade,
-    trust: trust::Trust,
-    schedule: Schedule,
-    loads: loads::LoadScheduler,
-    pacer: Pacer,
-    uplink: Uplink,
-    deliveries: deliveries::Deliveries,
-    shares: shares::RequestShares,
-    commits: CommitWatch,
-    slowness: Slowness,
+    flow: FlowControl,
+    health: Health,
+    jobs: Jobs,
     service: Arc<dyn Service>,
-    lookups: LookupLimiter,
-    turnover: turnover::TurnoverLimiter,
-    metrics_history: MetricsHistory,
-    /// The layout for which a sync was last started early.
-    early_sync_version: u64,
-    /// The end of the last sync.
-    synced_at: Instant,
-    /// Whether a sync has ended since the start of the process.
-    has_synced: bool,
-    catch_up: CatchUpState,
-    has_unchecked_blocks: bool,
-    running_jobs: BTreeMap<EffectId, RunningJob>,
-    certificates: Certificates,
-    problems: Problems,
-    disks: Disks,
-    /// The time of the last failed client request.
-    failed_at: Instant,
-    /// Since when nothing speaks against a salvage of the damaged database.
-    may_salvage_since: Option<Instant>,
-    effects: Effects,
 }
 
 impl Node {
@@ -188,86 +113,113 @@ impl Node {
         let peers = peers.as_deref();
         let seed = setup.seed.child();
         let membership = Membership::new(setup.id, info, setup.bootstrap, peers, seed, now);
-        let schedule = Schedule::new(now.mono, &setup.config);
+        let jobs = Jobs::new(now.mono, &setup.config);
         // Until the stored time is known, any time is a jump ahead.
         let trusted_clock = Some(PeerClock::new(Timestamp(0), now.mono));
         let view = View { trusted_clock, ..View::single(setup.id, setup.boot, setup.config) };
+        let mut cluster = ClusterState::new(now, membership, layouts, view, setup.seed);
+        let trust = Trust::load(now, keyring.unwrap_or_default(), setup.rpc_secret, &mut cluster);
         let mut this = Self {
-            view: Arc::new(view),
-            epoch: (0, now.mono),
-            seed: setup.seed,
-            requests: 0,
-            peer_requests: 0,
-            membership,
-            layouts,
+            cluster,
+            trust,
             upgrade: Upgrade { own_level: setup.level, exempt: BTreeSet::new() },
-            trust: trust::Trust::default(),
-            schedule,
-            loads: loads::LoadScheduler::default(),
-            pacer: Pacer::new(now.mono),
-            uplink: Uplink::default(),
-            deliveries: deliveries::Deliveries::default(),
-            shares: shares::RequestShares::default(),
-            commits: CommitWatch::default(),
-            slowness: Slowness::default(),
+            flow: FlowControl::new(now.mono),
+            health: Health::new(now.mono),
+            jobs,
             service,
-            lookups: LookupLimiter::default(),
-            turnover: turnover::TurnoverLimiter::default(),
-            metrics_history: MetricsHistory::new(now.mono),
-            early_sync_version: 0,
-            synced_at: now.mono,
-            has_synced: false,
-            catch_up: CatchUpState::default(),
-            has_unchecked_blocks: false,
-            running_jobs: BTreeMap::new(),
-            certificates: Certificates::default(),
-            problems: Problems::default(),
-            disks: Disks::default(),
-            may_salvage_since: None,
-            failed_at: now.mono,
-            effects: Effects::default(),
         };
-        this.load_keyring(now, keyring.unwrap_or_default(), setup.rpc_secret);
         this.use_saved_history(now);
-        this.report_settings(now);
+        this.health.problems.report_settings(now, &mut this.cluster);
         if has_blocks {
-            this.require_block_check(now);
+            this.jobs.require_block_check(now, &mut this.cluster, &mut this.health.problems);
         }
         Ok(this)
     }
 
     /// The present cluster and configuration.
     pub fn view(&self) -> &Arc<View> {
-        &self.view
+        &self.cluster.view
+    }
+
+    /// Changes the configuration of later tasks.
+    pub fn change_config<T>(&mut self, change: impl FnOnce(&mut Config) -> T) -> T {
+        change(&mut self.cluster.view_mut().config)
+    }
+
+    /// Executes a command. Then drain [`Node::poll_effect`].
+    pub fn control<C: Command>(&mut self, now: Now, command: C) -> C::Answer {
+        command.execute(self, now)
+    }
+
+    /// Whether to accept requests to the S3 API and to websites. Once true, it stays true.
+    ///
+    /// Until a node is connected to the others, it could only answer with 503. Meanwhile, the operating system holds the
+    /// clients' connections. So they wait a moment, but no request fails.
+    pub fn is_ready(&self, now: Now) -> bool {
+        self.cluster.is_ready(now)
+    }
+
+    pub fn status(&self, now: Now) -> Status {
+        let cluster = &self.cluster;
+        let (pending_save, last_save) = cluster.layouts.save_numbers();
+        let current = cluster.history().current().map(|layout| layout.parameters.clone());
+        let mut status = Status {
+            node: cluster.view.node,
+            history: Arc::new(cluster.history().clone()),
+            parameters: current.unwrap_or_else(|| cluster.configured_parameters()),
+            pending_save,
+            last_save,
+            nodes: status::list_nodes(cluster, self.upgrade.own_level),
+            fork: cluster.layouts.find_fork(&cluster.membership),
+            ban: cluster.keyring().ban.clone(),
+            obstacles: Vec::new(),
+            contacts: cluster.membership.list_contacts().collect(),
+            jobs: self.jobs.schedule.list_statuses().collect(),
+            pace: self.flow.pacer.status(cluster.view.config.tuning.pace),
+            requests: self.flow.requests(),
+            peer_requests: self.flow.peer_requests(),
+            consistency: cluster.view.config.consistency,
+            first_seen: self.health.problems.list_first_seen(now),
+            now,
+        };
+        status.obstacles = self.upgrade.find_obstacles(&status);
+        status
     }
 
     /// Handles a peer's request that came through `link`.
     pub fn serve_peer(&mut self, now: Now, link: LinkId, message: Message) -> PeerResponse {
-        let Some(peer) = self.membership.peer_of(link) else {
-            return PeerResponse::Reply(self.serve_guest(now, link, &message));
+        let Some(peer) = self.cluster.membership.peer_of(link) else {
+            return PeerResponse::Reply(self.trust.serve_guest(
+                now,
+                link,
+                &message,
+                &mut self.cluster,
+            ));
         };
-        self.membership.links.record_request(link, now.mono);
+        self.cluster.membership.links.record_request(link, now.mono);
         if rpc::is_for_node(&message) {
             return PeerResponse::Reply(self.handle_node_request(now, link, peer, &message));
         }
         // A peer that is not admitted yet retries after this error. After `Unreachable`, it would wait for a new
         // connection.
-        if !self.membership.is_up(peer) || self.peer_requests >= PEER_REQUESTS_MAX {
+        if !self.cluster.membership.is_up(peer) || !self.flow.try_begin_peer_request() {
             return PeerResponse::Reply(rpc::encode_error(PeerError::Busy));
         }
-        self.peer_requests += 1;
-        self.membership.progress.has_writes = true;
-        let (task, slot) =
-            self.service.create_peer_task(Arc::clone(&self.view), peer, message, self.seed.child());
+        self.cluster.membership.progress.has_writes = true;
+        let (task, slot) = self.service.create_peer_task(
+            Arc::clone(&self.cluster.view),
+            peer,
+            message,
+            self.cluster.seed.child(),
+        );
         // Counted like own tasks. So requests accepted with an older layout end before this node claims to have left
         // that layout.
-        let origin = self.layouts.begin_task(false);
-        PeerResponse::Run(self.prepare_task(task, origin), slot)
+        PeerResponse::Run(self.cluster.begin_task(task, false), slot)
     }
 
     /// Reports the end of a task of [`PeerResponse::Run`]. Call this once for each, with its [`Task::origin`].
     pub fn end_peer_request(&mut self, now: Now, origin: Origin) {
-        self.peer_requests = self.peer_requests.checked_sub(1).expect("each is reported once");
+        self.flow.end_peer_request();
         self.end_task(now, origin);
     }
 
@@ -281,7 +233,12 @@ impl Node {
         let gossip = match rpc::decode_request(message) {
             Ok(Request::Gossip(gossip)) => *gossip,
             Ok(Request::Meet(meeting)) => {
-                let served = self.membership.serve_meeting(now, peer, meeting, &mut self.effects);
+                let served = self.cluster.membership.serve_meeting(
+                    now,
+                    peer,
+                    meeting,
+                    &mut self.cluster.effects,
+                );
                 let reply = served.map_or_else(Reply::Failed, |()| Reply::Agreed);
                 return rpc::encode_reply(&reply, bytes::Bytes::new());
             }
@@ -289,16 +246,21 @@ impl Node {
             Ok(_) => return rpc::encode_error(PeerError::Malformed),
             Err(error) => return rpc::encode_error(error),
         };
-        let summary = self.layouts.summary();
-        let effects = &mut self.effects;
+        let summary = self.cluster.layouts.summary();
+        let effects = &mut self.cluster.effects;
         let history = message.payload.clone();
-        let received = self.membership.handle_gossip(now, link, gossip, history, summary, effects);
+        let received =
+            self.cluster.membership.handle_gossip(now, link, gossip, history, summary, effects);
         if let Some(received) = received {
             self.merge_gossip(now, received);
         }
-        self.report_lag();
-        let reply = match self.membership.peer_of(link) {
-            Some(_) => self.membership.build_gossip_reply(peer, now, self.layouts.summary()),
+        self.jobs.report_lag(&mut self.cluster);
+        let reply = match self.cluster.membership.peer_of(link) {
+            Some(_) => self.cluster.membership.build_gossip_reply(
+                peer,
+                now,
+                self.cluster.layouts.summary(),
+            ),
             // A refused peer gets no layouts.
             None => rpc::encode_error(PeerError::Unreachable),
         };
@@ -307,7 +269,10 @@ impl Node {
     }
 
     fn merge_gossip(&mut self, now: Now, received: ReceivedGossip) {
-        if let Err(other) = self.receive_history(now, received.peer, &received.history) {
+        let ClusterState { layouts, membership, .. } = &mut self.cluster;
+        if let Err(other) =
+            layouts.receive_history(now, received.peer, &received.history, membership)
+        {
             log::error!("node {}: {other}", received.peer);
             return;
         }
@@ -318,39 +283,25 @@ impl Node {
                  from other nodes",
                 received.peer
             );
-            self.layouts.mark_rows_lost();
-            self.schedule.make_due(now.mono, Job::Sync);
+            self.cluster.layouts.mark_rows_lost();
+            self.jobs.schedule.make_due(now.mono, Job::Sync);
         }
         self.try_raise_level(now);
-        self.layouts.advance(now, &mut self.effects);
-        self.membership.push_history_if_behind(received.peer, self.layouts.summary());
-    }
-
-    /// Reports that another node has failed a task's call. Call this for every such error.
-    pub fn record_peer_failure(&mut self, now: Now, peer: NodeId, error: &PeerError) {
-        if *error == PeerError::Outdated {
-            self.membership.schedule_gossip(peer);
-            self.reconcile(now);
-        }
-    }
-
-    /// Reports a write that has not reached `peer`. That node now lacks something, and learns of it when it is
-    /// connected again.
-    pub fn record_missed_write(&mut self, peer: NodeId, bytes: usize) {
-        self.membership.record_missed_write(peer, bytes);
-    }
-
-    /// Reports a block or a [replicated](mews_store::Batch::is_replicated) batch that this node has refused or failed
-    /// to store. A quorum of the other replicas may have it.
-    pub fn record_failed_store(&mut self) {
-        let sets = self.view.ring.write_sets(Position(0));
-        // The only replica refuses every conditional write that fails.
-        self.membership.needs_sync |= sets.len() > 1 || sets.iter().any(|set| set.nodes.len() > 1);
+        self.cluster.layouts.advance(now, &mut self.cluster.effects);
+        self.cluster
+            .membership
+            .push_history_if_behind(received.peer, self.cluster.layouts.summary());
     }
 
     /// The layouts, as known to this node.
     pub fn history(&self) -> &History {
-        self.layouts.working()
+        self.cluster.history()
+    }
+
+    /// The layout's replication factor, if it differs from the configured one. The layout's is in effect.
+    pub fn find_replication_mismatch(&self) -> Option<u16> {
+        let replication = self.history().current()?.parameters.replication;
+        (replication != self.view().config.replication_factor).then_some(replication)
     }
 
     /// Applies an operator's change to the layouts. The change takes effect, and is sent to others, once it is saved.
@@ -366,21 +317,25 @@ impl Node {
         let result = change(&mut changed);
         if result.is_ok() {
             if self.history().version() == 0 {
-                self.set_first_level(&mut changed);
+                self.upgrade.set_first_level(
+                    &mut changed,
+                    self.view().node,
+                    &self.cluster.membership,
+                );
             }
-            self.layouts.replace(changed);
+            self.cluster.layouts.replace(changed);
         }
         self.reconcile(now);
         result
     }
 
     /// Forgets a peer without a role. If it is still running, it reconnects by itself.
-    pub fn forget_peer(&mut self, now: Now, peer: NodeId) {
+    fn forget_peer(&mut self, now: Now, peer: NodeId) {
         // A node that is up comes back at once, and may still have data to hand over.
-        if !self.membership.is_up(peer) {
+        if !self.cluster.membership.is_up(peer) {
             self.upgrade.exempt.insert(peer);
         }
-        self.membership.forget_peer(peer, now, &mut self.effects);
+        self.cluster.membership.forget_peer(peer, now, &mut self.cluster.effects);
         self.try_raise_level(now);
         self.reconcile(now);
     }
@@ -390,113 +345,95 @@ impl Node {
     /// Requests to the Admin API are not refused under load, when they may be needed most. Nor are they refused without
     /// a layout, because they create the first one.
     pub fn admit(&mut self, api: Api, now: Now, head: RequestHead) -> Task {
-        self.membership.progress.has_writes = true;
-        self.requests += 1;
-        self.publish_late_nodes(now);
-        let refusal = if api == Api::Admin { None } else { self.find_refusal(now) };
-        let view = self.build_request_view();
-        let seed = self.seed.child();
-        let task = self.service.create_request_task(api, view, seed, head, refusal);
-        let origin = self.layouts.begin_task(false);
-        self.prepare_task(task.with_request_id(), origin)
-    }
-
-    /// The reason for refusing a new client request, if any.
-    fn find_refusal(&mut self, now: Now) -> Option<RefusalReason> {
-        self.pacer.record_request(now.mono);
-        self.slowness.count_request();
-        if self.requests > REQUESTS_MAX {
-            Some(RefusalReason::Busy)
-        } else if self.view.ring.version() == 0 {
-            Some(RefusalReason::NoCluster)
-        } else if !self.view.has_role() {
-            Some(RefusalReason::NoRole)
-        } else {
+        self.cluster.membership.progress.has_writes = true;
+        self.flow.begin_request(now, &mut self.cluster);
+        let refusal = if api == Api::Admin {
             None
-        }
-    }
-
-    /// Completes a task with its origin and this node's metrics.
-    fn prepare_task(&self, task: Task, origin: Origin) -> Task {
-        task.with_origin(origin).with_metrics(self.view.node, Arc::clone(&self.view.metrics))
+        } else {
+            self.health.count_request();
+            self.flow.find_refusal(now, &self.cluster.view)
+        };
+        let view = self.cluster.build_request_view(self.flow.is_crowded());
+        let seed = self.cluster.seed.child();
+        let task = self.service.create_request_task(api, view, seed, head, refusal);
+        self.cluster.begin_task(task.with_request_id(), false)
     }
 
     /// Reports the end of a request. Call this once for each [`Node::admit`], with its [`Task::origin`].
     pub fn end_request(&mut self, now: Now, origin: Origin) {
-        self.requests = self.requests.checked_sub(1).expect("each request is released once");
-        if let Some(request) = origin.request {
-            self.uplink.forget_request(request);
-            self.shares.forget_request(request);
-        }
-        self.pacer.record_request(now.mono);
+        self.flow.end_request(now, origin);
         self.end_task(now, origin);
     }
 
     fn end_task(&mut self, now: Now, origin: Origin) {
-        let was_stale = self.layouts.is_stale(origin);
-        self.layouts.end_task(origin);
+        let was_stale = self.cluster.layouts.is_stale(origin);
+        self.cluster.layouts.end_task(origin);
         self.acknowledge_if_caught_up(now, was_stale);
-    }
-
-    /// See [`control::Command::Renew`].
-    fn renew_origin(&mut self, now: Now, origin: Origin) -> Origin {
-        let was_stale = self.layouts.is_stale(origin);
-        let renewed = self.layouts.renew_origin(origin);
-        self.acknowledge_if_caught_up(now, was_stale);
-        renewed
     }
 
     /// Acknowledges the newest layout once no task delays it any more.
     fn acknowledge_if_caught_up(&mut self, now: Now, was_stale: bool) {
-        if was_stale && self.layouts.count_stale_tasks() == 0 {
+        if was_stale && self.cluster.layouts.count_stale_tasks() == 0 {
             self.reconcile(now);
         }
     }
 
     /// The number of client requests in flight.
     pub fn requests(&self) -> usize {
-        self.requests
+        self.flow.requests()
     }
 
     /// Notifies the node that time has passed. Spurious calls are harmless. Then drain [`Node::poll_effect`].
     pub fn handle_timeout(&mut self, now: Now) {
-        if self.membership.is_round_due(now) {
-            self.membership.record_outlasted(self.layouts.working(), now);
-            self.report_black_holes(now);
+        if self.cluster.membership.is_round_due(now) {
+            self.cluster.membership.record_outlasted(self.cluster.layouts.working(), now);
+            let black_holes = self.cluster.membership.find_black_holes();
+            self.health.problems.set(now, code::MTU_BLACK_HOLE, black_holes, &mut self.cluster);
         }
-        self.membership.handle_timeout(now, self.layouts.summary(), &mut self.effects);
-        self.metrics_history.handle_timeout(now, &self.view.metrics);
+        self.cluster.membership.handle_timeout(
+            now,
+            self.cluster.layouts.summary(),
+            &mut self.cluster.effects,
+        );
+        self.health.metrics_history.handle_timeout(now, &self.cluster.view.metrics);
         self.reconcile(now);
-        self.close_old_guests(now);
-        self.report_slowness_if_due(now);
-        self.cancel_stale_jobs(now);
-        self.start_sync_early(now);
-        self.start_due_jobs(now);
-        self.track_problems_if_due(now);
+        self.trust.close_old_guests(now, &mut self.cluster);
+        self.health.report_slowness_if_due(now, &mut self.cluster);
+        self.jobs.cancel_stale_jobs(now, &mut self.cluster);
+        self.jobs.start_sync_early(now, &mut self.cluster);
+        self.jobs.start_due_jobs(now, &mut self.cluster, &*self.service);
+        if self.health.problems.is_tracking_due(now) {
+            let status = self.status(now);
+            self.health.problems.track(&status);
+        }
     }
 
     /// Delivers the answer to an effect. Then drain [`Node::poll_effect`].
     pub fn handle_event(&mut self, now: Now, id: EffectId, event: NodeEvent) {
         match event {
-            NodeEvent::Done => self.handle_job_done(now, id),
+            NodeEvent::Done => {
+                self.jobs.handle_job_done(now, id, &mut self.cluster, &mut self.health.problems)
+            }
             NodeEvent::Answered(answer) => {
-                let summary = self.layouts.summary();
-                let effects = &mut self.effects;
-                self.membership.handle_meeting_reply(now, id, &answer, effects);
-                self.membership.handle_probe_reply(now, id, &answer, effects);
+                let summary = self.cluster.layouts.summary();
+                let effects = &mut self.cluster.effects;
+                self.cluster.membership.handle_meeting_reply(now, id, &answer, effects);
+                self.cluster.membership.handle_probe_reply(now, id, &answer, effects);
                 let received =
-                    self.membership.handle_gossip_reply(now, id, answer, summary, effects);
+                    self.cluster.membership.handle_gossip_reply(now, id, answer, summary, effects);
                 if let Some(received) = received {
                     self.merge_gossip(now, received);
                 }
             }
-            NodeEvent::Saved(result) => match self.layouts.handle_saved(now, id, &result) {
+            NodeEvent::Saved(result) => match self.cluster.layouts.handle_saved(now, id, &result) {
                 Some(true) => {
                     self.use_saved_history(now);
-                    self.membership.broadcast_history(now, self.layouts.summary());
+                    self.cluster.membership.broadcast_history(now, self.cluster.layouts.summary());
                 }
                 Some(false) => {}
-                None => self.membership.handle_saved(now, id, result, &mut self.effects),
+                None => {
+                    self.cluster.membership.handle_saved(now, id, result, &mut self.cluster.effects)
+                }
             },
         }
         self.handle_timeout(now);
@@ -504,46 +441,63 @@ impl Node {
 
     /// Puts the saved history into force.
     fn use_saved_history(&mut self, now: Now) {
-        let required = self.layouts.saved().required_level();
-        self.membership.require_level(required, now, &mut self.effects);
-        self.membership.has_recovery = self.layouts.saved().has_recovery();
+        let required = self.cluster.layouts.saved().required_level();
+        self.cluster.membership.require_level(required, now, &mut self.cluster.effects);
+        self.cluster.membership.has_recovery = self.cluster.layouts.saved().has_recovery();
         self.publish_view(now);
         self.try_raise_level(now);
     }
 
+    fn try_raise_level(&mut self, now: Now) {
+        if self.upgrade.is_pending(self.history()) {
+            let status = self.status(now);
+            self.upgrade.try_raise_level(&status, &mut self.cluster);
+        }
+    }
+
+    fn publish_view(&mut self, now: Now) {
+        let version = self.view().ring.version();
+        self.cluster.publish_view(now);
+        if self.view().ring.version() != version {
+            self.jobs.schedule.make_due(now.mono, Job::Keep);
+        }
+    }
+
     /// Brings the trackers, the view and the schedule up to date. Call this after every change.
     fn reconcile(&mut self, now: Now) {
-        self.layouts.advance(now, &mut self.effects);
-        self.publish_encryption_keys();
-        if self.have_peers_changed() || self.has_database_changed(now) {
+        self.cluster.layouts.advance(now, &mut self.cluster.effects);
+        self.trust.publish_encryption_keys(&mut self.cluster);
+        if self.cluster.is_view_outdated(now) {
             self.publish_view(now);
         }
-        self.report_lag();
-        self.watch_access_rows(now.mono);
-        self.schedule.allow_deletion(self.has_synced && !self.layouts.is_recovering());
+        self.jobs.report_lag(&mut self.cluster);
+        if watch_access_rows(now.mono, &mut self.cluster) {
+            self.jobs.schedule.make_due(now.mono, Job::Access);
+        }
+        self.jobs
+            .schedule
+            .allow_deletion(self.jobs.has_synced && !self.cluster.layouts.is_recovering());
     }
 
     /// The next effect to perform. Poll until `None` after every call that changes the node.
     #[must_use]
     pub fn poll_effect(&mut self) -> Option<(EffectId, NodeEffect)> {
-        self.effects.pop()
+        self.cluster.effects.pop()
     }
 
     /// When the node needs [`Node::handle_timeout`], and why.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<(Instant, Reason)> {
-        let mut next = (self.membership.next_timeout(), Reason("peers"));
+        let mut next = (self.cluster.membership.next_timeout(), Reason("peers"));
         let mut sooner = |at: Option<Instant>, reason: &'static str| {
             if let Some(at) = at.filter(|at| *at < next.0) {
                 next = (at, Reason(reason));
             }
         };
-        sooner(self.layouts.next_timeout(), "saving the layout");
-        sooner(Some(self.metrics_history.next_timeout()), "history of metrics");
-        let late =
-            self.running_jobs.values().any(|r| !r.stopped && self.layouts.is_stale(r.origin));
-        sooner(late.then(|| self.epoch.1.after(STALE_JOB_GRACE)), "jobs of an older layout");
-        if let Some((at, job)) = self.schedule.find_next_job() {
+        sooner(self.cluster.layouts.next_timeout(), "saving the layout");
+        sooner(Some(self.health.metrics_history.next_timeout()), "history of metrics");
+        sooner(self.jobs.find_stale_deadline(&self.cluster), "jobs of an older layout");
+        if let Some((at, job)) = self.jobs.schedule.find_next_job() {
             sooner(Some(at), job.name());
         }
         Some(next)

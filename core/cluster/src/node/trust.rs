@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::Arc,
     time::Duration,
 };
 
@@ -13,16 +12,20 @@ use mews_base::{
     level::Feature,
     time::{Instant, Now},
 };
-use mews_wire::{Identity, Message};
+use mews_wire::Message;
 
 use super::{
-    Contact, LinkId, Node, NodeEffect, membership::KeyringState, status::format_node_name,
+    Contact, LinkId, Node, NodeEffect,
+    control::{Command, CommandError},
+    membership::{KeyringState, Membership},
+    state::ClusterState,
+    status::format_node_name,
 };
 use crate::{
     effect::PeerError,
     rpc::{self, Reply, Request},
-    trust::{Invitation, JoinRequest, Keyring, KeyringFile, Secret, Welcome, check_node_name},
-    view::{Config, EncryptionKey, View},
+    trust::{Invitation, JoinRequest, KeyringFile, Secret, Welcome, check_node_name},
+    view::EncryptionKey,
 };
 
 /// Each handshake compares all of them. Closed ones stay until their place is needed, to explain refusals.
@@ -61,6 +64,18 @@ pub enum TrustCommand {
     ActivateKey(Secret),
 }
 
+impl Command for TrustCommand {
+    type Answer = Result<TrustReport, CommandError>;
+
+    fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
+        node.trust.change_keyring(now, self, &mut node.cluster).map_err(CommandError::Trust)?;
+        node.reconcile(now);
+        let state = &node.cluster.membership.keyring;
+        let port = node.cluster.membership.info.port;
+        Ok(TrustReport { file: state.file().clone(), is_saved: state.is_saved(), port })
+    }
+}
+
 /// The state after a [`TrustCommand`].
 #[derive(Clone, Debug)]
 pub struct TrustReport {
@@ -82,142 +97,114 @@ pub(super) struct Trust {
     configured_keys: Vec<EncryptionKey>,
     configured_address: Option<String>,
     /// The option that binds the node to loopback, if any.
-    loopback_option: Option<&'static str>,
+    pub(super) loopback_option: Option<&'static str>,
     guests: BTreeMap<LinkId, Guest>,
 }
 
-impl Node {
-    pub(super) fn load_keyring(&mut self, now: Now, mut file: KeyringFile, rpc_secret: Secret) {
+impl Trust {
+    pub(super) fn load(
+        now: Now,
+        mut file: KeyringFile,
+        rpc_secret: Secret,
+        cluster: &mut ClusterState,
+    ) -> Self {
         if file.keyring.ban.is_none() {
             file.first_secret = rpc_secret;
         }
-        let info = &mut self.membership.info;
-        self.trust = Trust {
-            configured_keys: self.view.config.encryption_keys.clone(),
+        let info = &mut cluster.membership.info;
+        let trust = Self {
+            configured_keys: cluster.view.config.encryption_keys.clone(),
             configured_address: info.address.clone(),
-            ..Trust::default()
+            ..Self::default()
         };
         info.address = info.address.take().or_else(|| file.public_address.clone());
         if let Some(name) = &file.name {
             info.hostname.clone_from(name);
         }
         if let Some((id, address)) =
-            file.inviter.clone().filter(|_| self.membership.peers.is_empty())
+            file.inviter.clone().filter(|_| cluster.membership.peers.is_empty())
         {
-            self.membership.add_contact(Contact { id: Some(id), address }, now);
+            cluster.membership.add_contact(Contact { id: Some(id), address }, now);
         }
-        self.membership.keyring = KeyringState::new(self.view.node, file);
-        self.publish_encryption_keys();
+        cluster.membership.keyring = KeyringState::new(cluster.view.node, file);
+        trust.publish_encryption_keys(cluster);
+        trust
     }
 
-    pub fn keyring(&self) -> &Keyring {
-        &self.membership.keyring.file().keyring
-    }
-
-    /// Whether an invitation has named an address for other machines.
-    pub fn expects_other_machines(&self) -> bool {
-        self.membership.keyring.file().public_address.is_some()
-    }
-
-    /// Reports that this option keeps other machines from connecting.
-    pub fn record_loopback_option(&mut self, option: &'static str) {
-        self.trust.loopback_option = Some(option);
-    }
-
-    /// The secrets for a new connection: see [`Identity::preferred_secrets`].
-    pub fn list_preferred_secrets(&self, is_incoming: bool) -> Vec<[u8; 32]> {
-        let invitations = self.membership.keyring.file().invitations.iter().filter(|_| is_incoming);
-        let secrets = self.keyring().secret().into_iter().chain(invitations.map(|it| it.secret));
-        secrets.map(|secret| secret.0).collect()
-    }
-
-    /// The node's keys, with its present secrets.
-    pub fn complete_identity(&self, keys: &Identity, is_incoming: bool) -> Identity {
-        let preferred_secrets = self.list_preferred_secrets(is_incoming);
-        Identity { secret: self.find_first_secret().0, preferred_secrets, ..keys.clone() }
-    }
-
-    fn find_first_secret(&self) -> Secret {
-        self.membership.keyring.file().first_secret
-    }
-
-    /// Call this after each handshake, with its [`proven_secret`](mews_wire::Connection::proven_secret).
-    pub fn screen_peer(&mut self, now: Now, node: NodeId, proven: Option<[u8; 32]>) -> PeerAccess {
+    pub(super) fn screen_peer(
+        &mut self,
+        now: Now,
+        node: NodeId,
+        proven: Option<[u8; 32]>,
+        cluster: &mut ClusterState,
+    ) -> PeerAccess {
         match proven.map(Secret) {
             None => {}
             // It has joined at another node a moment ago.
-            secret if secret == self.keyring().secret() => {
-                self.change_keyring(now, |file| file.keyring.add_member(node));
+            secret if secret == cluster.keyring().secret() => {
+                cluster.change_keyring(now, |file| file.keyring.add_member(node));
             }
-            Some(invitation) if self.find_invitation(invitation).is_some() => {
-                let link = self.membership.links.allocate_id();
+            Some(invitation)
+                if find_invitation(cluster.membership.keyring.file(), invitation).is_some() =>
+            {
+                let link = cluster.membership.links.allocate_id();
                 let deadline = now.mono.after(GUEST_TIMEOUT);
-                self.trust.guests.insert(link, Guest { node, invitation, deadline });
-                self.close_old_guests(now);
+                self.guests.insert(link, Guest { node, invitation, deadline });
+                self.close_old_guests(now, cluster);
                 return PeerAccess::Guest(link);
             }
             // It was revoked during the handshake.
             Some(_) => return PeerAccess::LockedOut,
         }
-        if !self.membership.is_locked_out(node) {
+        if !cluster.membership.is_locked_out(node) {
             return PeerAccess::Member;
         }
-        let reason = match self.keyring().is_banned(node) {
+        let reason = match cluster.keyring().is_banned(node) {
             true => "it is banned",
             false => {
                 "a ban has replaced its rpc_secret. If the node is yours, add it with `mews node \
                  invite`"
             }
         };
-        let name = self.name_peer(node);
-        self.membership.log_refusal(now, true, format_args!("refused node {name}: {reason}"));
+        let name = name_peer(&cluster.membership, node);
+        cluster.membership.log_refusal(now, true, format_args!("refused node {name}: {reason}"));
         PeerAccess::LockedOut
     }
 
-    fn name_peer(&self, node: NodeId) -> String {
-        format_node_name(
-            node,
-            self.membership.peers.get(&node).and_then(|it| it.hostname.as_deref()),
-        )
-    }
-
-    fn find_invitation(&self, secret: Secret) -> Option<&Invitation> {
-        self.membership.keyring.file().invitations.iter().find(|it| it.secret == secret)
-    }
-
-    fn change_keyring<T>(&mut self, now: Now, change: impl FnOnce(&mut KeyringFile) -> T) -> T {
-        self.membership.change_keyring(now, &mut self.effects, change)
-    }
-
-    pub(super) fn close_old_guests(&mut self, now: Now) {
-        let guests = &mut self.trust.guests;
+    pub(super) fn close_old_guests(&mut self, now: Now, cluster: &mut ClusterState) {
+        let guests = &mut self.guests;
         while let Some((&link, oldest)) = guests.first_key_value()
             && (oldest.deadline <= now.mono || guests.len() > GUESTS_MAX)
         {
             guests.remove(&link);
-            self.effects.push(NodeEffect::Close { link });
+            cluster.effects.push(NodeEffect::Close { link });
         }
     }
 
     /// Answers a request through a connection of no member.
-    pub(super) fn serve_guest(&mut self, now: Now, link: LinkId, message: &Message) -> Message {
-        let Some(&Guest { node, invitation, .. }) = self.trust.guests.get(&link) else {
+    pub(super) fn serve_guest(
+        &self,
+        now: Now,
+        link: LinkId,
+        message: &Message,
+        cluster: &mut ClusterState,
+    ) -> Message {
+        let Some(&Guest { node, invitation, .. }) = self.guests.get(&link) else {
             return rpc::encode_error(PeerError::Unreachable);
         };
         let Ok(Request::Join(request)) = rpc::decode_request(message) else {
             return rpc::encode_error(PeerError::Malformed);
         };
-        let admitted = self.admit_guest(now, node, invitation, request);
-        if admitted.is_ok() && !self.membership.keyring.is_saved() {
+        let admitted = Self::admit_guest(now, node, invitation, request, cluster);
+        if admitted.is_ok() && !cluster.membership.keyring.is_saved() {
             // The guest asks again. After a crash, the token would otherwise admit one more.
             return rpc::encode_error(PeerError::Busy);
         }
         let welcome = admitted.map(|()| {
             Box::new(Welcome {
-                first_secret: self.find_first_secret(),
-                keyring: self.keyring().clone(),
+                first_secret: cluster.membership.keyring.file().first_secret,
+                keyring: cluster.keyring().clone(),
                 configured_keys: self
-                    .trust
                     .configured_keys
                     .iter()
                     .map(|key| Secret(key.bytes()))
@@ -228,23 +215,24 @@ impl Node {
     }
 
     fn admit_guest(
-        &mut self,
         now: Now,
         node: NodeId,
         secret: Secret,
         request: JoinRequest,
+        cluster: &mut ClusterState,
     ) -> Result<(), String> {
-        let JoinRequest { name, clock, cluster } = request;
-        let invitation = self.find_invitation(secret).ok_or("the token was revoked")?;
+        let JoinRequest { name, clock, cluster: theirs } = request;
+        let invitation = find_invitation(cluster.membership.keyring.file(), secret)
+            .ok_or("the token was revoked")?;
         if !invitation.guests.contains_key(&node) {
             invitation.check_open(now.wall, clock)?;
         }
-        if self.keyring().is_banned(node) {
+        if cluster.keyring().is_banned(node) {
             return Err("this node is banned for good. To use the machine again, join with empty \
                         directories"
                 .to_owned());
         }
-        if cluster.is_some() && cluster != self.history().cluster() {
+        if theirs.is_some() && theirs != cluster.history().cluster() {
             return Err(
                 "this node has a store of its own, and stores cannot be merged. Join with an empty \
                  directory; `mews import s3` can copy its objects later"
@@ -252,22 +240,22 @@ impl Node {
             );
         }
         check_node_name(&name)?;
-        let peers = self.membership.peers.iter();
+        let peers = cluster.membership.peers.iter();
         let is_taken = peers
             .filter_map(|(id, peer)| Some((id, peer.hostname.as_ref()?)))
             .chain(&invitation.guests)
-            .chain([(&self.view.node, &self.membership.info.hostname)])
+            .chain([(&cluster.view.node, &cluster.membership.info.hostname)])
             .any(|(id, other)| *id != node && other.eq_ignore_ascii_case(&name));
         if is_taken {
             return Err(format!(
                 "the cluster already has a node named {name}; choose another name with --name"
             ));
         }
-        if self.history().role(node).is_some() && !self.membership.is_locked_out(node) {
+        if cluster.history().role(node).is_some() && !cluster.membership.is_locked_out(node) {
             // Containers may share the variable with the token of a further node, whose place this is.
             return Ok(());
         }
-        self.change_keyring(now, |file| {
+        cluster.change_keyring(now, |file| {
             file.keyring.add_member(node);
             for invitation in file.invitations.iter_mut().filter(|it| it.secret == secret) {
                 if invitation.guests.insert(node, name.clone()).is_none() {
@@ -280,54 +268,60 @@ impl Node {
         Ok(())
     }
 
-    pub(super) fn control_trust(
-        &mut self,
+    fn change_keyring(
+        &self,
         now: Now,
         command: TrustCommand,
-    ) -> Result<TrustReport, String> {
+        cluster: &mut ClusterState,
+    ) -> Result<(), String> {
         match command {
             TrustCommand::Read => {}
             TrustCommand::Invite(invitation, address) => {
-                self.add_invitation(now, invitation, address)?
+                self.add_invitation(now, invitation, address, cluster)?
             }
             TrustCommand::Revoke(id) => {
-                self.change_keyring(now, |file| file.invitations.retain(|it| it.id() != id));
+                cluster.change_keyring(now, |file| file.invitations.retain(|it| it.id() != id));
             }
-            TrustCommand::Ban { banned, members } => self.ban_nodes(now, &banned, members)?,
-            TrustCommand::AddKey(key) => self.change_keyring(now, |file| {
+            TrustCommand::Ban { banned, members } => {
+                Self::ban_nodes(now, &banned, members, cluster)?
+            }
+            TrustCommand::AddKey(key) => cluster.change_keyring(now, |file| {
                 file.keyring.keys.entry(key).or_default();
             }),
             TrustCommand::ActivateKey(key) => {
-                self.change_keyring(now, |file| file.keyring.activate_key(key))
+                cluster.change_keyring(now, |file| file.keyring.activate_key(key))
             }
         }
-        self.reconcile(now);
-        let state = &self.membership.keyring;
-        let port = self.membership.info.port;
-        Ok(TrustReport { file: state.file().clone(), is_saved: state.is_saved(), port })
+        Ok(())
     }
 
     fn add_invitation(
-        &mut self,
+        &self,
         now: Now,
         invitation: Invitation,
         address: String,
+        cluster: &mut ClusterState,
     ) -> Result<(), String> {
         let is_local = address.starts_with("localhost:")
             || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
-        if let Some(option) = self.trust.loopback_option.filter(|_| !is_local) {
-            let port = self.membership.info.port.unwrap_or_default();
+        if let Some(option) = self.loopback_option.filter(|_| !is_local) {
+            let port = cluster.membership.info.port.unwrap_or_default();
             return Err(format!(
                 "this node listens for other nodes only on this machine; set {option} to \
                  \"[::]:{port}\", and restart it"
             ));
         }
         // A further member would keep this ban from merging with the same one at another node.
-        if self.keyring().ban.as_ref().is_some_and(|ban| !ban.holds(&self.history().members())) {
+        if cluster
+            .keyring()
+            .ban
+            .as_ref()
+            .is_some_and(|ban| !ban.holds(&cluster.history().members()))
+        {
             return Err("the last ban does not hold yet; start the nodes that `mews status` names"
                 .to_owned());
         }
-        let public = self.change_keyring(now, |file| {
+        let public = cluster.change_keyring(now, |file| {
             if file.invitations.len() >= INVITATIONS_MAX {
                 file.invitations.retain(|it| it.is_open(now.wall));
             }
@@ -343,45 +337,52 @@ impl Node {
             }
             Ok(file.public_address.clone())
         })?;
-        self.membership.info.address = self.trust.configured_address.clone().or(public);
+        cluster.membership.info.address = self.configured_address.clone().or(public);
         Ok(())
     }
 
     fn ban_nodes(
-        &mut self,
         now: Now,
         banned: &BTreeSet<NodeId>,
         members: BTreeSet<NodeId>,
+        cluster: &mut ClusterState,
     ) -> Result<(), String> {
-        if !members.contains(&self.view.node) || !members.is_disjoint(banned) {
+        if !members.contains(&cluster.view.node) || !members.is_disjoint(banned) {
             return Err("the nodes that stay must include this one, and no banned one".to_owned());
         }
         let needed = Feature::Keyring.level();
-        let old = self
+        let old = cluster
             .membership
             .up_peers()
             .find(|(id, it)| members.contains(id) && it.level < Some(needed));
         if let Some((old, _)) = old {
-            let name = self.name_peer(old);
+            let name = name_peer(&cluster.membership, old);
             let release = needed.release();
             return Err(format!(
                 "node {name} would ignore the ban; upgrade it to {release} first, or stop it"
             ));
         }
-        let share = Secret(self.seed.bytes());
-        self.change_keyring(now, |file| file.keyring.add_ban(banned, members, share));
+        let share = Secret(cluster.seed.bytes());
+        cluster.change_keyring(now, |file| file.keyring.add_ban(banned, members, share));
         Ok(())
     }
 
     /// Puts new keys into the view, and into gossip.
-    pub(super) fn publish_encryption_keys(&mut self) {
-        if !std::mem::take(&mut self.membership.keyring.has_news) {
+    pub(super) fn publish_encryption_keys(&self, cluster: &mut ClusterState) {
+        if !std::mem::take(&mut cluster.membership.keyring.has_news) {
             return;
         }
-        let encryption_keys = self.keyring().list_encryption_keys(&self.trust.configured_keys);
-        self.membership.info.encryption_keys =
+        let encryption_keys = cluster.keyring().list_encryption_keys(&self.configured_keys);
+        cluster.membership.info.encryption_keys =
             encryption_keys.iter().map(|key| u64::from_be_bytes(key.id())).collect();
-        let config = Config { encryption_keys, ..self.view.config.clone() };
-        self.view = Arc::new(View { config, ..View::clone(&self.view) });
+        cluster.view_mut().config.encryption_keys = encryption_keys;
     }
+}
+
+fn name_peer(membership: &Membership, node: NodeId) -> String {
+    format_node_name(node, membership.peers.get(&node).and_then(|it| it.hostname.as_deref()))
+}
+
+fn find_invitation(file: &KeyringFile, secret: Secret) -> Option<&Invitation> {
+    file.invitations.iter().find(|it| it.secret == secret)
 }

@@ -10,7 +10,7 @@
 //! | in a node's [`Status`](crate::node::status::Status) | return it from a function in `find/` |
 //! | in the node's own rows | push it to `problems` in `job::watch::run`, which runs every five seconds |
 //! | by another job | [`report`], at each run: with no problems, it ends those of the code |
-//! | by the [`Node`](crate::node::Node) | `Node::set_problems`, likewise |
+//! | by the [`Node`](crate::node::Node) | `Problems::set`, likewise |
 //!
 //! The last three are gossiped, so that any node shows them, after the name of the reporting node. Nodes below level 4
 //! get only four codes, as a [`NoticeKind`](crate::node::gossip::NoticeKind). A new code needs no level.
@@ -32,7 +32,7 @@ mod fork;
 use mews_base::{id::NodeId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
-use crate::{node::control::Command, task::Cx};
+use crate::{node::control, task::Cx};
 
 /// The maximum number of problems in one report, which bounds the size of gossip.
 pub const REPORTED_MAX: usize = 20;
@@ -213,6 +213,6 @@ pub fn format_duration(seconds: u64) -> String {
 
 /// Replaces this node's problems of one code. They last until the next report, or the end of the process.
 pub async fn report(cx: &Cx, code: Code, problems: impl IntoIterator<Item = Problem>) {
-    let command = Command::Problems(code, problems.into_iter().collect());
-    cx.control(command).await.expect("the node refuses no report");
+    let command = control::ReportProblems(code, problems.into_iter().collect());
+    cx.ask(command).await;
 }

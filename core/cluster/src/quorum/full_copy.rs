@@ -15,7 +15,7 @@ use super::{
     timer::WriteTimer,
     write::{write_to_sets, write_until_decided},
 };
-use crate::{effect::PeerError, node::control::Command, task::Cx};
+use crate::{effect::PeerError, node::control, task::Cx};
 
 /// The maximum number of rows to read in one message. A bucket's row has at most about 260 KiB, with all possible
 /// settings and the space for its names. Twice as many rows fit into a message
@@ -173,7 +173,7 @@ pub async fn write_full_copy_everywhere(cx: &Cx, batch: Batch) -> Result<Outcome
 
 /// Reports that the own node has failed to commit rows of the full-copy tables, which may have revoked a permission.
 pub async fn distrust_full_copies(cx: &Cx) {
-    cx.control(Command::DistrustFullCopies).await.expect("a report is never refused");
+    cx.ask(control::DistrustFullCopies).await;
 }
 
 /// [`write_full_copy_to_majority`], but returns only once a write quorum of each of `positions` has it too. From then on, no write

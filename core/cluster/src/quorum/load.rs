@@ -14,7 +14,7 @@ use crate::{
     effect::PeerError,
     flow::{Either, either},
     node::{
-        control::{Command, Report},
+        control,
         loads::{Lane, SourceQuery},
     },
     task::{Cx, Reason},
@@ -105,10 +105,7 @@ pub async fn load_from_sources(
             let asked = pending.keys().copied().collect();
             let candidates = candidates.collect();
             let query = SourceQuery { block, bytes, lane, asked, candidates };
-            match cx.control(Command::ChooseSource(query)).await {
-                Ok(Report::Source(chosen)) => chosen,
-                other => panic!("asked for a source, the node answered {other:?}"),
-            }
+            cx.ask(control::ChooseSource(query)).await
         };
         if let Some(node) = chosen {
             sources.retain(|other| *other != node);
@@ -117,7 +114,7 @@ pub async fn load_from_sources(
         let review = cx.sleep(interval, Reason("a block is on its way"));
         let Either::Left((from, loaded)) = either(pending.next(), review).await else { continue };
         if is_scheduled {
-            cx.control(Command::EndLoad { block, from, has_arrived: loaded.is_ok() }).detach();
+            cx.ask(control::EndLoad { block, from, has_arrived: loaded.is_ok() }).detach();
         }
         match loaded {
             Ok(payload) => return Some(payload),

@@ -22,7 +22,7 @@ use crate::{
     effect::PeerError,
     flow::{Either, either},
     node::{
-        control::{Command, Report},
+        control,
         deliveries::DeliveryStep,
         uplink::{Admission, UplinkTurn},
     },
@@ -61,10 +61,7 @@ pub async fn refresh_line_rates(cx: &Cx) -> Option<Cx> {
     if view.peers.is_empty() {
         return None;
     }
-    let newest = match cx.control(Command::View).await {
-        Ok(Report::View(newest)) => newest,
-        other => panic!("asked for its view, the node answered {other:?}"),
-    };
+    let newest = cx.ask(control::ReadView).await;
     let mut refreshed: Option<Box<View>> = None;
     // A lost connection has no rates. Its line has not become fast by that.
     for (node, now) in newest.peers.iter().filter(|(_, peer)| peer.up) {
@@ -137,10 +134,10 @@ pub async fn wait_for_uplink(cx: &Cx, position: Position) {
     loop {
         let cx = refreshed.as_ref().unwrap_or(cx);
         let Some(turn) = plan_turn(cx, position, block_size as usize) else { return };
-        match cx.control(Command::AdmitUpload(turn)).await {
-            Ok(Report::Admission(Admission::Now)) => return,
-            Ok(Report::Admission(Admission::After(wait))) => cx.sleep(wait, UPLINK_BUSY).await,
-            other => panic!("asked to admit an upload, the node answered {other:?}"),
+        match cx.ask(control::AdmitUpload(turn)).await {
+            Admission::Now => return,
+            Admission::After(wait) => cx.sleep(wait, UPLINK_BUSY).await,
+            Admission::Refused => unreachable!("only a turn is refused"),
         }
         refreshed = refresh_line_rates(cx).await.or(refreshed);
     }
@@ -157,24 +154,20 @@ pub async fn take_uplink_turn(cx: &Cx, block: &Payload) -> Result<Option<UplinkT
         return Ok(None);
     };
     loop {
-        match cx.control(Command::TakeTurn(turn)).await {
-            Ok(Report::Admission(Admission::Now)) => return Ok(Some(turn)),
-            Ok(Report::Admission(Admission::After(wait))) => cx.sleep(wait, UPLINK_BUSY).await,
-            Ok(Report::Admission(Admission::Refused)) => return Err(UplinkFull),
-            other => panic!("asked for a turn, the node answered {other:?}"),
+        match cx.ask(control::TakeTurn(turn)).await {
+            Admission::Now => return Ok(Some(turn)),
+            Admission::After(wait) => cx.sleep(wait, UPLINK_BUSY).await,
+            Admission::Refused => return Err(UplinkFull),
         }
     }
 }
 
 pub async fn end_uplink_turn(cx: &Cx, turn: UplinkTurn) {
-    cx.control(Command::EndTurn(turn)).await.expect("the end of a turn is never refused");
+    cx.ask(control::EndTurn(turn)).await;
 }
 
 async fn record_step(cx: &Cx, step: DeliveryStep) -> Vec<NodeId> {
-    match cx.control(Command::Deliver(step)).await {
-        Ok(Report::Stalled(holders)) => holders,
-        other => panic!("asked for stalled holders, the node answered {other:?}"),
-    }
+    cx.ask(control::Deliver(step)).await
 }
 
 /// A block on its way to a write quorum.

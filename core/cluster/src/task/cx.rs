@@ -19,7 +19,7 @@ use mews_store::{
     },
 };
 
-use super::{PendingEffect, Reason, Timer, TransferredBytes, Wait, with_context};
+use super::{CommandWait, PendingEffect, Reason, Timer, TransferredBytes, Wait, with_context};
 use crate::{
     acme::{AcmeCommand, AcmeError, AcmeReport},
     effect::{
@@ -27,7 +27,7 @@ use crate::{
         PulledChunk, ResponseBody, SnapshotCommand, SnapshotId,
     },
     node::{
-        control::{Command, CommandError, Report},
+        control::{AnyCommand, Command, Renew},
         pace::Operation,
     },
     rpc::AdminCall,
@@ -179,20 +179,16 @@ impl Cx {
     }
 
     /// See [`LocalEffect::Control`].
-    pub fn control(&self, command: Command) -> Wait<Result<Report, CommandError>> {
-        self.issue(Effect::Local(LocalEffect::Control(Box::new(command))))
+    pub fn ask<C: Command>(&self, command: C) -> CommandWait<C::Answer> {
+        CommandWait::new(self.issue(Effect::Local(LocalEffect::Control(AnyCommand::new(command)))))
     }
 
-    /// The same task with the node's newest view, for a request that from now on only reads an object's data: see [`Command::Renew`].
+    /// The same task with the node's newest view, for a request that from now on only reads an object's data: see [`Renew`].
     pub async fn renew_view(&self) -> Self {
         let origin = with_context(|a| a.origin);
-        match self.control(Command::Renew(origin)).await {
-            Ok(Report::Renewed(view, origin)) => {
-                with_context(|a| a.origin = origin);
-                Self { view }
-            }
-            other => panic!("asked for its view, the node answered {other:?}"),
-        }
+        let (view, origin) = self.ask(Renew(origin)).await;
+        with_context(|a| a.origin = origin);
+        Self { view }
     }
 
     /// See [`PeerEffect::Ask`].

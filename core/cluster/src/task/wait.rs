@@ -19,7 +19,7 @@ use crate::{
     acme::{AcmeError, AcmeReport},
     effect::{ClientGone, Completion, Effect, EffectId, PeerError, PulledChunk, SnapshotId},
     history::search::SearchResult,
-    node::control::{CommandError, Report},
+    node::control::AnyAnswer,
 };
 
 /// The result types of [`Wait`].
@@ -49,7 +49,7 @@ completes!(
     Chore => Result<ChoreReport, PeerError>,
     Snapshots => Result<Vec<SnapshotId>, PeerError>,
     Acme => Result<AcmeReport, AcmeError>,
-    Control => Result<Report, CommandError>,
+    Control => AnyAnswer,
     Asked => Result<Result<String, String>, PeerError>,
     Notified => Result<u16, String>,
     Pulled => Result<PulledChunk, BodyError>,
@@ -113,5 +113,31 @@ impl<T> Drop for Wait<T> {
                 }
             });
         }
+    }
+}
+
+/// A [command](crate::node::control) under way, whose answer is a `T`.
+#[must_use]
+pub struct CommandWait<T> {
+    wait: Wait<AnyAnswer>,
+    _answer: PhantomData<fn() -> T>,
+}
+
+impl<T> CommandWait<T> {
+    pub(super) fn new(wait: Wait<AnyAnswer>) -> Self {
+        Self { wait, _answer: PhantomData }
+    }
+
+    /// See [`Wait::detach`].
+    pub fn detach(self) {
+        self.wait.detach();
+    }
+}
+
+impl<T: 'static> Future for CommandWait<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        Pin::new(&mut self.wait).poll(context).map(AnyAnswer::downcast)
     }
 }

@@ -14,7 +14,7 @@ use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
     flow::{Either, either},
-    node::{control::Command, pace::WorkKind},
+    node::{control, pace::WorkKind},
     problem::format_duration,
     quorum,
     task::{Cx, Reason},
@@ -110,7 +110,7 @@ async fn report_counts(cx: &Cx) -> Result<(), PeerError> {
     loop {
         cx.sleep(REPORT_INTERVAL, Reason("counting the missing blocks")).await;
         let missing = inspect::read_resync_progress(cx).await?;
-        cx.control(Command::Missing(missing)).await.expect("a count is never refused");
+        cx.ask(control::ReportMissing(missing)).await;
     }
 }
 

@@ -18,7 +18,7 @@ use inventory::Inventory;
 use mews_base::id::{BucketId, NodeId};
 use mews_cluster::{
     effect::PeerError,
-    node::control::Command,
+    node::control,
     task::Cx,
     view::{Site, View},
 };
@@ -210,7 +210,7 @@ impl Keeper<'_> {
     async fn begin_round(&mut self) -> Result<Progress, PeerError> {
         self.state.is_in_round = true;
         self.save(vec![catch_up::begin_op(self.state.round)]).await?;
-        self.cx.control(Command::Start(Job::Sync)).await.expect("a job may always be started");
+        self.cx.ask(control::StartJob(Job::Sync)).await;
         Ok(Progress::Made)
     }
 
@@ -343,7 +343,7 @@ pub async fn submit_request(cx: &Cx, request: KeepRequest) -> Result<(), PeerErr
     }
     let ops = vec![set_meta_op(REQUEST_KEY, &request)];
     let is_stored = commit_if(cx, ops, meta_guard(REQUEST_KEY, None)).await?;
-    cx.control(Command::Start(Job::Keep)).await.expect("a job may always be started");
+    cx.ask(control::StartJob(Job::Keep)).await;
     if is_stored { Ok(()) } else { Err(PeerError::Busy) }
 }
 

@@ -5,7 +5,7 @@
 //! drops data at their position for lack of a row. The operator decides whether to publish or discard them.
 
 use mews_base::id::Position;
-use mews_cluster::{effect::PeerError, node::control::Command, quorum, task::Cx};
+use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
 use mews_domain::pager::Pager;
 use mews_store::{
     Batch, Guard, HELD_COUNT_KEY, Op, Outcome, Read, Table,
@@ -169,7 +169,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
     let ops = vec![progress, origin::mark_foreign_op(cx)];
     let (_, is_last) = release_page(cx, ops, Decision::Publish).await?;
     if is_last {
-        cx.control(Command::AskPeersToSync).await.expect("the node refuses no report");
+        cx.ask(control::AskPeersToSync).await;
     }
     Ok(true)
 }

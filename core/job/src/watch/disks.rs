@@ -1,10 +1,6 @@
 //! Stores the errors of this node's disks, so that they survive a restart.
 
-use mews_cluster::{
-    effect::PeerError,
-    node::control::{Command, Report},
-    task::Cx,
-};
+use mews_cluster::{effect::PeerError, node::control, task::Cx};
 use mews_store::block::status::ErrorRecord;
 
 use crate::{read_meta, save_meta};
@@ -20,10 +16,7 @@ pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
         log::warn!("the stored counts of disk errors are damaged, and are replaced");
     }
     let stored = row.flatten().unwrap_or_default();
-    let Ok(Report::DiskErrors(record)) = cx.control(Command::DiskErrors(stored.clone())).await
-    else {
-        unreachable!("the node answers with its record");
-    };
+    let record = cx.ask(control::MergeDiskErrors(stored.clone())).await;
     if is_damaged || record != stored {
         save_meta(cx, ERRORS_KEY, &record).await?;
     }
@@ -33,6 +26,6 @@ pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
 /// Forgets the errors of these directories.
 pub async fn clear_disk_errors(cx: &Cx, paths: Vec<String>) -> Result<(), PeerError> {
     store_errors(cx).await?;
-    cx.control(Command::ClearDiskErrors(paths)).await.expect("the node does not refuse this");
+    cx.ask(control::ClearDiskErrors(paths)).await;
     store_errors(cx).await
 }

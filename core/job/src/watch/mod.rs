@@ -14,7 +14,7 @@ pub use disks::clear_disk_errors;
 use mews_base::time::Timestamp;
 use mews_cluster::{
     effect::PeerError,
-    node::{WatchReport, control::Command, gossip::Notices},
+    node::{WatchReport, control, gossip::Notices},
     problem::{Subject, code},
     task::Cx,
 };
@@ -113,10 +113,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let keys: BTreeSet<_> = keys.chain(keep::list_encryption_keys(cx).await?).collect();
     notices.keys_in_use = keys.into_iter().map(u64::from_be_bytes).collect();
     let held_rows = held_rows::count_rows(cx).await?;
-    let reported = cx
-        .control(Command::Watched(WatchReport { notices, problems, held_rows, trusted_clock }))
-        .await;
-    reported.expect("the node refuses no report");
+    cx.ask(control::ReportWatch(WatchReport { notices, problems, held_rows, trusted_clock })).await;
     disks::store_errors(cx).await?;
     variables::adopt_shared_values(cx).await?;
     Ok(JobOutcome::Done)

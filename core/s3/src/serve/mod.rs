@@ -8,10 +8,7 @@ use std::{borrow::Cow, sync::Arc};
 use mews_base::api::Api;
 use mews_cluster::{
     flow::BoxFuture,
-    node::{
-        control::{Command, Report},
-        uplink::Admission,
-    },
+    node::{control, uplink::Admission},
     task::Cx,
 };
 use mews_domain::{bucket::find::find_bucket_locally, request_log::RequestLog};
@@ -119,9 +116,9 @@ async fn handle_request(
 }
 
 async fn take_share(cx: &Cx) -> Result<(), S3Error> {
-    match cx.control(Command::TakeShare(cx.request_id(), cx.tenant())).await {
-        Ok(Report::Admission(Admission::Now)) => Ok(()),
-        _ => Err(S3Error::new(
+    match cx.ask(control::TakeShare(cx.request_id(), cx.tenant())).await {
+        Admission::Now => Ok(()),
+        Admission::After(_) | Admission::Refused => Err(S3Error::new(
             Code::SlowDown,
             "You have too many requests in flight. Please reduce your request rate.",
         )),

@@ -7,10 +7,7 @@ use mews_base::id::Tenant;
 use mews_cluster::{
     effect::PeerError,
     history::ActorKind,
-    node::{
-        control::{Command, Report},
-        lookups::LookupDecision,
-    },
+    node::{control, lookups::LookupDecision},
     quorum,
     task::Cx,
 };
@@ -120,7 +117,7 @@ impl Resolver {
                 return Ok(Some(Reading::Quorum));
             }
             (_, Some(key), Code::InvalidAccessKeyId) => {
-                cx.control(Command::Absent(key)).detach();
+                cx.ask(control::RecordAbsent(key)).detach();
                 false
             }
             (Reading::Quorum, Some(_), Code::NoSuchBucket) => {
@@ -194,12 +191,7 @@ async fn finish_bucket_creation(cx: &Cx, call: &S3Call) -> Result<bool, PeerErro
 /// `error`. See [`lookups`](mews_cluster::node::lookups).
 async fn check_lookup_limit(cx: &Cx, key: Option<String>, error: S3Error) -> Result<(), S3Error> {
     let is_signed = key.is_some();
-    let Ok(Report::Lookup(lookup)) = cx.control(Command::LookUp(key)).await else {
-        return Err(S3Error::new(
-            Code::InternalError,
-            "Unexpected answer of the node to a lookup.",
-        ));
-    };
+    let lookup = cx.ask(control::LookUp(key)).await;
     match lookup {
         LookupDecision::Ask => Ok(()),
         LookupDecision::Later if is_signed => Err(S3Error::new(

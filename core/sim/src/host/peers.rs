@@ -5,10 +5,7 @@ use std::time::Duration;
 use mews_core::{
     effect::{Completion, EffectId, PeerEffect, PeerError},
     id::NodeId,
-    node::{
-        LinkId, NodeEvent, PeerResponse, StateFile, Ticket,
-        control::{Command, Report},
-    },
+    node::{LinkId, NodeEvent, PeerResponse, StateFile, Ticket, control::Command},
     placement::{history::History, trackers::Step},
     rpc::{self, ExpectedReply, Origin},
     wire::{Message, Rates},
@@ -42,13 +39,17 @@ impl Host {
     /// Executes an operator's command on the node.
     ///
     /// # Errors
-    /// The node's refusal, or that the host is down.
-    pub fn control(&mut self, world: &mut World, command: Command) -> Result<Report, String> {
+    /// The host is down.
+    pub fn control<C: Command>(
+        &mut self,
+        world: &mut World,
+        command: C,
+    ) -> Result<C::Answer, String> {
         let now = self.now(world);
         let process = self.process.as_mut().ok_or("the host is down")?;
-        let report = process.node.control(now, command);
+        let answer = process.node.control(now, command);
         self.drain_node(world);
-        report.map_err(|refusal| refusal.to_string())
+        Ok(answer)
     }
 
     /// Reports a connection that the node has dialled.

@@ -98,9 +98,9 @@ impl Host {
             }
             Effect::Local(LocalEffect::Control(command)) => {
                 let now = self.now(world);
-                let report = self.process().node.control(now, *command);
+                let answer = self.process().node.control(now, command);
                 self.drain_node(world);
-                Completion::Control(report)
+                Completion::Control(answer)
             }
             Effect::Local(LocalEffect::SearchHistory(_)) => {
                 Completion::Searched(Err("the simulator keeps no history".to_owned()))

@@ -4,7 +4,7 @@
 
 use mews_core::{
     admin_api::call::Call,
-    node::{TrustCommand, control::Command},
+    node::TrustCommand,
     trust::{JoinToken, Keyring},
 };
 use serde_json::{Value, json};
@@ -54,7 +54,7 @@ fn ban_under_faults(stress: &mut Stress) -> Result<(), String> {
     let ids: Vec<_> = stress.cluster.hosts.iter().map(|host| host.node).collect();
     for host in [0, STOLEN[0], STOLEN[1]] {
         let ban = TrustCommand::Ban { banned: [].into(), members: ids.iter().copied().collect() };
-        stress.cluster.control(host, Command::Trust(ban))?;
+        stress.cluster.control(host, ban)?;
     }
     wait_for_agreement(stress, &all)
 }
@@ -119,7 +119,7 @@ fn ban_host(stress: &mut Stress, at: usize, host: usize, members: &[usize]) -> R
     let find_id = |host: &usize| stress.cluster.hosts[*host].node;
     let banned = [find_id(&host)].into();
     let members = members.iter().map(find_id).collect();
-    stress.cluster.control(at, Command::Trust(TrustCommand::Ban { banned, members })).map(drop)
+    stress.cluster.control(at, TrustCommand::Ban { banned, members }).map(drop)
 }
 
 /// Some faults, with pauses from a millisecond to half a minute. They may outlast the call.

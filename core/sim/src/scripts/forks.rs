@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     id::NodeId,
     job::sync::held_rows,
-    node::{control::Command, status::Status},
+    node::{control, status::Status},
     placement::layout::ParametersChange,
     task::Task,
 };
@@ -71,7 +71,7 @@ fn return_together(stress: &mut Stress) -> Result<(), String> {
 fn recover_alone(stress: &mut Stress) -> Result<(), String> {
     let lost = SIDES[0].iter().map(|host| stress.cluster.hosts[*host].node).collect();
     let draft = read_status(stress, 2)?.history.draft_without(lost);
-    stress.cluster.control(2, Command::Apply(Box::new(draft.map_err(|it| it.to_string())?)))?;
+    stress.cluster.control(2, control::Apply(draft.map_err(|it| it.to_string())?))?;
     run_for(stress, MINUTE)?;
     put_object(stress, 2, 2)
 }
@@ -93,7 +93,7 @@ fn serve_and_end_fork(stress: &mut Stress) -> Result<(), String> {
     };
     let parameters = Some(ParametersChange { replication: Some(3), ..ParametersChange::default() });
     let roles = (0..3).map(role).collect();
-    stress.cluster.control(chosen, Command::Stage { roles, parameters, force: false })?;
+    stress.cluster.control(chosen, control::Stage { roles, parameters, force: false })?;
     stress.apply_roles(chosen, Vec::new(), false)?;
     stress.wait_for_one_layout()?;
     stress.reload_members()?;
@@ -114,7 +114,7 @@ impl Stress {
         let end = fork.resolve(self.cluster.hosts[chosen].node).map_err(|it| it.to_string())?;
         let version = end.history.version();
         let yielding = end.yielding.clone();
-        self.cluster.control(at, Command::Continue(Box::new(end)))?;
+        self.cluster.control(at, control::EndFork(end))?;
         let end = self.cluster.world.now.after(10 * MINUTE);
         loop {
             run_for(self, 10 * SECOND)?;

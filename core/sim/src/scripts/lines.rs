@@ -5,7 +5,7 @@ use std::time::Duration;
 use mews_core::{
     admin,
     id::ClusterId,
-    node::{control::Command, status::Status},
+    node::{control, status::Status},
     placement::layout::Parameters,
     view::{Consistency, Tuning},
 };
@@ -186,9 +186,9 @@ fn heal_a_node(stress: &mut Stress) -> Result<(), String> {
         let background_rate =
             stress.plan.network.uplink_rate.filter(|_| share > 1).map(|rate| rate / share);
         for host in [0, 1] {
-            stress.cluster.control(
+            stress.cluster.ask(
                 host,
-                Command::Tune(Tuning {
+                control::Tune(Tuning {
                     background_rate,
                     daily_snapshot: false,
                     ..Tuning::default()

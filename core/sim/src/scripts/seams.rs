@@ -6,7 +6,7 @@ use mews_core::{
     admin,
     effect::{Effect, PeerEffect},
     id::NodeId,
-    node::control::Command,
+    node::control,
     placement::layout::{Parameters, Redundancy},
     store::{Op, Table},
     table::key,
@@ -176,7 +176,7 @@ fn return_after_joining(stress: &mut Stress) -> Result<(), String> {
     // A node counts as dead only after this long.
     run_for(stress, 90 * SECOND)?;
     let nodes = vec![stress.cluster.hosts[2].node];
-    stress.cluster.control(0, Command::SkipDead { version, nodes, missing_data: false })?;
+    stress.cluster.control(0, control::SkipDead { version, nodes, missing_data: false })?;
     stress.wait_for_one_layout()?;
     stress.retry_until_ok(&ClientRequest::Delete(KEY.to_owned()))?;
     stress.idle_for_days()?;

@@ -15,6 +15,7 @@ use mews_core::{
         setup::{Certificate, Setup, Tls},
         startup::StartupError,
     },
+    node::control::ReportCertificate,
     node::gossip::CertificateInfo,
     time::Timestamp,
 };
@@ -125,7 +126,7 @@ impl FileCertificate {
                 error: last_warning.as_ref().map(|(error, _): &(String, Instant)| error.clone()),
             };
             let now = host.clock.now();
-            host.with_node(|node| node.report_certificate(now, Some(info)));
+            host.with_node(|node| node.control(now, ReportCertificate(Some(info))));
             let requested = async {
                 self.reload.notified().await;
                 // The operator waits for the result, even if it is the same.

@@ -6,17 +6,22 @@
 
 mod admission;
 mod bootstrap;
+pub mod commands;
 mod dial;
 mod duplicates;
 mod exchange;
+pub mod gossip;
 mod keyring;
 mod lines;
+pub(super) mod links;
 mod news;
+pub(super) mod peers;
 mod peers_file;
 mod probe;
 mod progress;
 mod relay;
 mod relay_choice;
+pub(super) mod revocations;
 mod sides;
 
 use std::{
@@ -37,6 +42,7 @@ use progress::ProgressCounter;
 use relay::Relays;
 pub use relay::{Meeting, RelayLeg, Ticket};
 use relay_choice::RelaySurvey;
+use revocations::FullCopySync;
 pub(super) use sides::{PeerSide, Separation};
 
 use super::{
@@ -45,7 +51,6 @@ use super::{
     gossip::{HistoryDigest, Known, NodeInfo},
     links::{Link, LinkId, Links},
     peers::{DialBackoff, PeerState, canonicalize_address},
-    revocations::FullCopySync,
 };
 use crate::effect::EffectId;
 use mews_base::{
@@ -274,6 +279,11 @@ impl Membership {
             peer.foreign_cluster.is_none() && (peer.is_admitted || self.links.is_up(**id))
         });
         connected.map(|(id, peer)| (*id, peer))
+    }
+
+    /// Whether this is the own node or a connected one.
+    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+        node == self.me || self.is_up(node)
     }
 
     /// Whether a peer is connected and admitted.

@@ -10,8 +10,8 @@ use mews_base::{
 use super::{HistorySummary, Membership, exchange::GOSSIP_TIMEOUT};
 use crate::{
     node::{
-        disks::limit_disks,
         gossip::{NodeInfo, Space},
+        health::disks::limit_disks,
         peers::PeerState,
     },
     view::PeerClock,

@@ -10,7 +10,12 @@ use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
 
 use super::net::Net;
 use crate::{
-    node::{Node, disks::limit_disks, gossip::DiskReport},
+    node::{
+        Node,
+        control::{ClearDiskErrors, MergeDiskErrors},
+        gossip::DiskReport,
+        health::disks::limit_disks,
+    },
     problem::Subject,
     testing::{create_disk, create_single_node},
 };
@@ -68,13 +73,13 @@ fn errors_add_up_over_restarts_until_they_are_cleared() {
     };
     let node = &mut create_single_node(now);
     assert_eq!([observe(node, 2), observe(node, 2)], [2, 2]);
-    assert_eq!(node.merge_disk_errors(now, record(40)), record(42));
-    assert_eq!(node.merge_disk_errors(now, record(42)), record(42));
-    node.clear_disk_errors(now, &["/b".to_owned()]);
+    assert_eq!(node.control(now, MergeDiskErrors(record(40))), record(42));
+    assert_eq!(node.control(now, MergeDiskErrors(record(42))), record(42));
+    node.control(now, ClearDiskErrors(vec!["/b".to_owned()]));
     assert_eq!(observe(node, 3), 43);
-    node.clear_disk_errors(now, &["/a".to_owned()]);
+    node.control(now, ClearDiskErrors(vec!["/a".to_owned()]));
     assert_eq!(list_disk_codes(node, now), [""; 0]);
-    assert_eq!(node.merge_disk_errors(now, record(43)), ErrorRecord::new());
+    assert_eq!(node.control(now, MergeDiskErrors(record(43))), ErrorRecord::new());
     assert_eq!([observe(node, 3), observe(node, 4)], [0, 1]);
 }
 

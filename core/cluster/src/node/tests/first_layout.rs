@@ -7,7 +7,7 @@ use mews_base::{
 use crate::{
     node::{
         Node, SavedState, Setup,
-        control::{Command, CommandError},
+        control::{self, CommandError},
         layouts,
     },
     placement::layout::{Parameters, ParametersChange, Redundancy},
@@ -27,7 +27,7 @@ fn create_node(replication_factor: u16, alone: bool) -> Node {
 
 fn stage_own_role(node: &mut Node, parameters: Option<ParametersChange>) -> Option<Parameters> {
     let roles = vec![(NodeId([7; 32]), Some(layouts::default_role(1 << 40)))];
-    node.control(NOW, Command::Stage { roles, parameters, force: false }).expect("a sound role");
+    node.control(NOW, control::Stage { roles, parameters, force: false }).expect("a sound role");
     node.history().staged().parameters()
 }
 
@@ -77,17 +77,17 @@ fn staging_a_role_for_an_unknown_node_needs_force() {
     let mistyped = NodeId([9; 32]);
     let stage = |id, force| {
         let roles = vec![(id, Some(layouts::default_role(1 << 40)))];
-        Command::Stage { roles, parameters: None, force }
+        control::Stage { roles, parameters: None, force }
     };
     let contact = format!("{met}@10.0.0.8:3901").parse().expect("a place");
-    node.control(NOW, Command::Connect(vec![contact])).expect("looked for");
+    node.control(NOW, control::Connect(vec![contact]));
     assert!(node.control(NOW, stage(met, false)).is_ok());
     let unknown = Err(CommandError::Unknown(mistyped));
     assert_eq!(node.control(NOW, stage(mistyped, false)).map(drop), unknown);
     let old = NodeId([7; 32]);
-    assert_eq!(node.control(NOW, Command::Replace { old, new: mistyped }).map(drop), unknown);
+    assert_eq!(node.control(NOW, control::Replace { old, new: mistyped }).map(drop), unknown);
     let roles = vec![(met, None)];
-    let leave = Command::Stage { roles, parameters: None, force: false };
+    let leave = control::Stage { roles, parameters: None, force: false };
     assert!(node.control(NOW, leave).is_ok());
     assert!(node.control(NOW, stage(mistyped, true)).is_ok(), "the operator knows");
 }

@@ -12,7 +12,7 @@ use super::{
     net::{Net, host_id},
 };
 use crate::{
-    node::control::{Command, CommandError, DEAD_AFTER},
+    node::control::{self, CommandError, DEAD_AFTER},
     placement::history::{ForkError, Resolution},
     problem::code,
 };
@@ -74,11 +74,11 @@ fn assert_forked(net: &Net, sides: &[&[usize]], versions: &[u64]) {
 }
 
 fn resolve(net: &Net, at: usize, chosen: usize) -> Result<Resolution, ForkError> {
-    net.node(at).find_fork().expect("a fork").resolve(host_id(chosen))
+    find_fork(net.node(at)).expect("a fork").resolve(host_id(chosen))
 }
 
 fn apply(net: &mut Net, at: usize, resolution: Resolution) -> Result<(), CommandError> {
-    let command = Command::Continue(Box::new(resolution));
+    let command = control::EndFork(resolution);
     net.with_node(at, |node, now| node.control(now, command)).map(drop)
 }
 
@@ -98,9 +98,13 @@ fn assert_continued(net: &mut Net, members: &[usize], version: u64) {
         let node = net.node(host);
         assert_eq!(node.history(), net.node(members[0]).history(), "host {host}");
         assert_eq!(node.history().members(), members.iter().map(|it| host_id(*it)).collect());
-        assert_eq!((node.find_fork(), node.view().recovering), (None, false), "host {host}");
+        assert_eq!((find_fork(node), node.view().recovering), (None, false), "host {host}");
         assert_eq!(node.view().ring.forced_version(), version);
     }
+}
+
+fn find_fork(node: &crate::node::Node) -> Option<crate::placement::history::Fork> {
+    node.cluster.layouts.find_fork(&node.cluster.membership)
 }
 
 #[test]
@@ -123,7 +127,7 @@ fn no_request_passes_while_the_sides_of_a_fork_connect() {
     net.cut_pairs.clear();
     for _ in 0..10_000 {
         net.run_for(Duration::from_millis(4));
-        assert!([0, 1].iter().all(|host| !net.node(2).membership.is_up(host_id(*host))));
+        assert!([0, 1].iter().all(|host| !net.node(2).cluster.membership.is_up(host_id(*host))));
     }
     assert_forked(&net, &[&[0, 1], &[2]], &[2, 3]);
 }
@@ -132,7 +136,7 @@ fn no_request_passes_while_the_sides_of_a_fork_connect() {
 fn a_node_that_yields_keeps_its_copies_until_the_cluster_has_as_many_as_before() {
     let mut net = start_fork();
     let roles = vec![(host_id(0), Some(role_in_zone(0)))];
-    let stage = Command::Stage { roles, parameters: None, force: false };
+    let stage = control::Stage { roles, parameters: None, force: false };
     let staged = net.with_node(2, |node, now| node.control(now, stage));
     assert_eq!(staged.err(), Some(CommandError::OtherSide(host_id(0))));
     continue_with(&mut net, 0, 2);
@@ -222,7 +226,7 @@ fn layouts_that_the_majority_applied_meanwhile_stay_on_its_side() {
         for round in 0..layouts {
             let version = apply_layout(&mut net, 0, &[0, 1, 3], 3);
             let nodes = vec![host_id(2)];
-            let skip = Command::SkipDead { version, nodes, missing_data: true };
+            let skip = control::SkipDead { version, nodes, missing_data: true };
             let skipped = net.with_node(0, |node, now| node.control(now, skip));
             assert_eq!(skipped.is_ok(), round == 0);
             net.run_until(SECOND * 30, |net| use_only_version(net, &[0, 1, 3], version));
@@ -254,7 +258,7 @@ fn opposite_decisions_leave_a_fork_that_the_next_one_ends() {
         continue_with(&mut net, 0, chosen_at_0);
         continue_with(&mut net, 2, chosen_at_2);
         net.run_for(LONG);
-        assert!((0..3).all(|host| net.node(host).find_fork().is_some()));
+        assert!((0..3).all(|host| find_fork(net.node(host)).is_some()));
         continue_with(&mut net, 2, 0);
         assert_continued(&mut net, &[0, 1], 5);
     }
@@ -299,7 +303,7 @@ fn the_remaining_nodes_adopt_a_recovery_without_an_interruption() {
     net.run_for(LONG);
     assert_eq!(recover_without(&mut net, 1, &[3, 4]), Ok(3));
     net.run_until(SECOND * 10, |net| {
-        assert!(net.is_mesh(&[0, 1, 2]) && (0..3).all(|host| net.node(host).find_fork().is_none()));
+        assert!(net.is_mesh(&[0, 1, 2]) && (0..3).all(|host| find_fork(net.node(host)).is_none()));
         use_only_version(net, &[0, 1, 2], 3)
     });
 }

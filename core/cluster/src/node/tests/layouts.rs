@@ -13,7 +13,7 @@ use super::net::{Net, host_id};
 use crate::{
     node::{
         Node, NodeEffect, NodeEvent, SavedState, StateFile,
-        control::{Command, CommandError, Report},
+        control::{self, CommandError},
         jobs::STALE_JOB_GRACE,
         layouts::{self},
     },
@@ -92,11 +92,8 @@ fn skip_dead(
     dead: &[usize],
 ) -> Result<Vec<NodeId>, CommandError> {
     let nodes = dead.iter().map(|host| host_id(*host)).collect();
-    let command = Command::SkipDead { version, nodes, missing_data: true };
-    net.with_node(at, |node, now| node.control(now, command)).map(|report| match report {
-        Report::Skipped(nodes) => nodes,
-        other => panic!("{other:?}"),
-    })
+    let command = control::SkipDead { version, nodes, missing_data: true };
+    net.with_node(at, |node, now| node.control(now, command))
 }
 
 #[test]
@@ -116,7 +113,7 @@ fn each_layout_change_is_durable_after_its_own_save() {
     assert_eq!(saves(&node), (0, 0));
     let parameters = |replication| {
         let change = ParametersChange { replication: Some(replication), ..Default::default() };
-        Command::Stage { roles: vec![], parameters: Some(change), force: false }
+        control::Stage { roles: vec![], parameters: Some(change), force: false }
     };
     node.control(now, parameters(2)).unwrap();
     assert_eq!(saves(&node), (1, 0));
@@ -147,7 +144,7 @@ fn assert_invariants(net: &Net) {
     let running = || (0..net.machines.len()).filter(|host| net.machines[*host].node.is_some());
     for host in running() {
         let node = net.node(host);
-        let history = node.layouts.saved();
+        let history = node.cluster.layouts.saved();
         for (other, machine) in net.machines.iter().enumerate() {
             for step in [Step::Ack, Step::Sync, Step::Read] {
                 let told = history.trackers().get(step, machine.id);
@@ -198,10 +195,10 @@ fn sync_counts_only_for_a_layout_that_all_nodes_acknowledged() {
     });
     net.run_for(SECOND * 5);
     // One node has not acknowledged the new layout, because its task may write by the old one. A sync ends meanwhile.
-    let acknowledged = net.node(0).layouts.acknowledged_version();
+    let acknowledged = net.node(0).cluster.layouts.acknowledged_version();
     assert!(acknowledged < version);
     net.with_node(0, |node, now| {
-        node.layouts.record_sync(version, acknowledged);
+        node.cluster.layouts.record_sync(version, acknowledged);
         node.handle_timeout(now);
     });
     net.run_for(SECOND * 5);
@@ -245,7 +242,7 @@ fn all_nodes_learn_which_have_offloaded() {
     let version = apply_layout(&mut net, 0, &[0, 1, 2], 3);
     run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], version));
     for host in 0..3 {
-        net.with_node(host, |node, _| node.layouts.record_offload(version));
+        net.with_node(host, |node, _| node.cluster.layouts.record_offload(version));
     }
     net.run_for(SECOND * 5);
     for (host, other) in [(0, 1), (1, 2), (2, 0)] {
@@ -288,8 +285,8 @@ fn download_with_a_renewed_view_does_not_delay_a_layout_change() {
     run_checked_until(&mut net, SECOND * 20, |net| use_only_version(net, &[0, 1, 2], 2));
     let download = net.with_node(1, |node, now| node.admit(Api::S3, now, request_head()).origin());
     let renew = |net: &mut Net, origin| {
-        let report = net.with_node(1, |node, now| node.control(now, Command::Renew(origin)));
-        let Ok(Report::Renewed(view, origin)) = report else { panic!("{report:?}") };
+        let (view, origin) =
+            net.with_node(1, |node, now| node.control(now, control::Renew(origin)));
         assert_eq!(view.ring.version(), origin.layout);
         origin
     };
@@ -357,7 +354,7 @@ pub(super) fn recover_without(
     net.with_node(at, |node, now| {
         let draft = node.history().draft_without(lost).unwrap();
         let version = draft.layout.version;
-        node.control(now, Command::Apply(Box::new(draft))).map(|_| version)
+        node.control(now, control::Apply(draft)).map(|_| version)
     })
 }
 

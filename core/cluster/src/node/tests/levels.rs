@@ -16,9 +16,9 @@ use crate::{
     effect::PeerError,
     node::{
         PeerResponse,
-        control::{Command, CommandError},
+        control::{self, CommandError},
         gossip::MissingBlocks,
-        lag::CatchUpState,
+        jobs::CatchUpState,
     },
     rpc::{self, Request},
 };
@@ -205,18 +205,18 @@ fn removed_node_blocks_the_level_upgrade_until_drained() {
     let mut net = remove_old_node();
     for host in [0, 1] {
         let none_missing = MissingBlocks { version: 2, ..MissingBlocks::default() };
-        net.with_node(host, |node, _| node.membership.info.missing = Some(none_missing));
+        net.with_node(host, |node, _| node.cluster.membership.info.missing = Some(none_missing));
     }
     // It is up, so it comes back.
-    net.with_node(0, |node, now| node.control(now, Command::Forget(host_id(2)))).unwrap();
+    net.with_node(0, |node, now| node.control(now, control::Forget(host_id(2)))).unwrap();
     net.run_for(10 * SECOND);
     assert!(read_refusal(&net, 0).contains(&name_host(2)));
-    net.with_node(2, |node, _| node.membership.info.handed_over = Some(2));
+    net.with_node(2, |node, _| node.cluster.membership.info.handed_over = Some(2));
     // Every sync of this network fails, and so begins the catching up again.
     for host in [0, 1].repeat(100) {
         net.with_node(host, |node, _| {
-            node.membership.needs_sync = false;
-            node.catch_up = CatchUpState::CaughtUp;
+            node.cluster.membership.needs_sync = false;
+            node.jobs.catch_up = CatchUpState::CaughtUp;
         });
         net.run_for(SECOND / 20);
     }
@@ -229,7 +229,7 @@ fn removed_down_node_blocks_the_level_upgrade_until_forgotten() {
     net.stop(2);
     net.run_for(3700 * SECOND);
     assert!(read_refusal(&net, 0).contains("mews node forget"), "{}", read_refusal(&net, 0));
-    net.with_node(0, |node, now| node.control(now, Command::Forget(host_id(2)))).unwrap();
+    net.with_node(0, |node, now| node.control(now, control::Forget(host_id(2)))).unwrap();
     net.run_for(10 * SECOND);
     assert_eq!(list_levels(&net, &[0, 1]), [NEW_LEVEL; 2]);
 }
@@ -271,7 +271,7 @@ fn a_node_below_the_level_cannot_join_until_its_upgrade() {
     let expected =
         format!("runs 0.2.0, but this cluster needs {needed} or later; upgrade it first");
     assert_eq!(reason, format!("node {} {expected}", name_host(1)));
-    let stage = Command::Stage {
+    let stage = control::Stage {
         roles: vec![(host_id(1), Some(role_in_zone(1)))],
         parameters: None,
         force: true,

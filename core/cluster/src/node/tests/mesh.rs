@@ -26,7 +26,7 @@ fn one_address_is_enough_for_a_full_mesh() {
     for host in &hosts {
         let node = net.node(*host);
         let links: usize =
-            hosts.iter().map(|b| node.membership.links.of_peer(host_id(*b)).count()).sum();
+            hosts.iter().map(|b| node.cluster.membership.links.of_peer(host_id(*b)).count()).sum();
         assert_eq!(links, 11, "host {host}");
         assert_eq!(node.view().peers.len(), 11);
         assert!(node.view().peers.values().all(|peer| peer.up && peer.rtt.is_some()));
@@ -47,13 +47,14 @@ fn both_ends_choose_the_same_of_two_connections() {
     net.start(0);
     net.start(1);
     net.run_for(SECOND);
-    let both =
-        |net: &Net, host: usize| net.node(host).membership.links.of_peer(host_id(1 - host)).count();
+    let both = |net: &Net, host: usize| {
+        net.node(host).cluster.membership.links.of_peer(host_id(1 - host)).count()
+    };
     assert_eq!((both(&net, 0), both(&net, 1)), (2, 2));
     let chosen = |net: &Net, host: usize| {
         let node = net.node(host);
         let link = node.link_to(host_id(1 - host)).unwrap();
-        node.membership.links.get(link).unwrap().outbound
+        node.cluster.membership.links.get(link).unwrap().outbound
     };
     assert_eq!(chosen(&net, 0), host_id(0) < host_id(1));
     assert_eq!(chosen(&net, 1), host_id(1) < host_id(0));
@@ -72,8 +73,9 @@ fn only_the_unused_one_of_two_outbound_connections_is_closed() {
         places.map(|place| Contact { id: None, address: place.to_owned() }).to_vec();
     (0..3).for_each(|host| net.start(host));
     net.run_for(SECOND);
-    let links =
-        |net: &Net, host: usize| net.node(host).membership.links.of_peer(host_id(1 - host)).count();
+    let links = |net: &Net, host: usize| {
+        net.node(host).cluster.membership.links.of_peer(host_id(1 - host)).count()
+    };
     assert_eq!((links(&net, 0), links(&net, 1)), (2, 2));
     let chosen = |net: &Net, host: usize| {
         let link = net.node(host).link_to(host_id(1 - host)).expect("they are connected");
@@ -136,7 +138,7 @@ fn new_connection_replaces_the_stale_one_after_a_power_loss() {
     let fresh = net.node(0).link_to(host_id(1)).unwrap();
     assert_ne!(stale, fresh);
     assert!(net.is_mesh(&[0, 1]));
-    assert!(net.node(0).membership.links.get(stale).is_none());
+    assert!(net.node(0).cluster.membership.links.get(stale).is_none());
 }
 
 #[test]
@@ -145,10 +147,13 @@ fn nodes_without_a_role_are_forgotten_an_hour_after_they_were_last_seen() {
     net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
     net.stop(2);
     net.run_for(SECOND * 3500);
-    assert!(net.node(0).membership.peers.contains_key(&host_id(2)));
+    assert!(net.node(0).cluster.membership.peers.contains_key(&host_id(2)));
     net.run_for(SECOND * 200);
-    assert!(!net.node(0).membership.peers.contains_key(&host_id(2)));
-    assert!(!net.node(1).membership.peers.contains_key(&host_id(2)), "nobody brings it up again");
+    assert!(!net.node(0).cluster.membership.peers.contains_key(&host_id(2)));
+    assert!(
+        !net.node(1).cluster.membership.peers.contains_key(&host_id(2)),
+        "nobody brings it up again"
+    );
 }
 
 #[test]
@@ -180,9 +185,12 @@ fn wall_clock_jump_does_not_expire_peers() {
     net.run_for(SECOND * 3);
     net.machines[0].clock_skew = SECOND * 50 * 365 * 86400;
     net.run_for(SECOND * 60);
-    assert!(net.node(0).membership.peers.contains_key(&host_id(1)));
+    assert!(net.node(0).cluster.membership.peers.contains_key(&host_id(1)));
     net.run_for(SECOND * 3700);
-    assert!(!net.node(0).membership.peers.contains_key(&host_id(1)), "after an hour, it is");
+    assert!(
+        !net.node(0).cluster.membership.peers.contains_key(&host_id(1)),
+        "after an hour, it is"
+    );
 }
 
 #[test]
@@ -192,7 +200,7 @@ fn clock_skew_between_peers_is_measured() {
     (0..2).for_each(|host| net.start(host));
     net.run_for(SECOND * 5);
     let skew = |net: &Net, host: usize| {
-        net.node(host).membership.peers[&host_id(1 - host)].clock_skew.unwrap()
+        net.node(host).cluster.membership.peers[&host_id(1 - host)].clock_skew.unwrap()
     };
     assert!((59_900..=60_100).contains(&skew(&net, 0)), "{}", skew(&net, 0));
     assert!((-60_100..=-59_900).contains(&skew(&net, 1)));
@@ -225,7 +233,7 @@ fn two_clusters_refuse_to_merge() {
         assert_eq!(cluster.unwrap().0[0], u8::try_from(host).unwrap() + 1);
         assert!(net.node(host).link_to(host_id(other)).is_none(), "not connected");
         assert!(net.node(host).view().peers.keys().all(|peer| *peer != host_id(other)));
-        assert!(net.node(host).membership.peers[&host_id(other)].foreign_cluster.is_some());
+        assert!(net.node(host).cluster.membership.peers[&host_id(other)].foreign_cluster.is_some());
     }
     let dials = net.dials;
     net.run_for(SECOND * 60);
@@ -329,7 +337,7 @@ fn a_restart_right_after_a_peer_joins_keeps_its_address() {
     net.run_for(SECOND / 10);
     (0..2).for_each(|host| net.stop(host));
     net.start(1);
-    assert!(!net.node(1).membership.peers[&host_id(2)].addresses.is_empty());
+    assert!(!net.node(1).cluster.membership.peers[&host_id(2)].addresses.is_empty());
 }
 
 #[test]
@@ -354,7 +362,7 @@ fn the_end_of_a_relayed_connection_causes_a_direct_attempt_at_once() {
     net.set_cut(0, 1, true);
     net.run_for(SECOND * 300);
     let relayed = net.with_node(1, |node, now| {
-        let links = &mut node.membership.links;
+        let links = &mut node.cluster.membership.links;
         let id = links.allocate_id();
         let mut link = Link::new(host_id(0), 1, true, "relay:1".to_owned(), now.mono);
         link.relay = Some(host_id(2));
@@ -396,7 +404,7 @@ fn peer_rtt_comes_from_the_connection_in_use() {
     assert_eq!(rtt(&net), Some(LATENCY * 2));
     let used = net.node(0).link_to(host_id(1)).unwrap();
     let links: Vec<_> =
-        net.node(0).membership.links.of_peer(host_id(1)).map(|(link, _)| link).collect();
+        net.node(0).cluster.membership.links.of_peer(host_id(1)).map(|(link, _)| link).collect();
     assert_eq!(links.len(), 2);
     for link in links {
         let far = SECOND * if link == used { 1 } else { 2 };

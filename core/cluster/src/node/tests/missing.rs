@@ -28,7 +28,7 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
     let mut copying = |counts: [(u64, u64); 3]| {
         for (host, (version, queued)) in counts.into_iter().enumerate() {
             let missing = Some(MissingBlocks { version, queued, ..MissingBlocks::default() });
-            net.with_node(host, |node, _| node.membership.info.missing = missing);
+            net.with_node(host, |node, _| node.cluster.membership.info.missing = missing);
         }
         net.run_for(SECOND * 5);
         let status = net.with_node(3, |node, now| node.status(now));
@@ -42,7 +42,7 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
     assert_eq!((lacking.blocks, lacking.is_complete()), (7, false));
     assert!(copying([(version, 0); 3]).is_complete());
     for (handed_over, is_drained) in [(0, false), (version - 1, false), (version, true)] {
-        net.with_node(3, |node, _| node.membership.info.handed_over = Some(handed_over));
+        net.with_node(3, |node, _| node.cluster.membership.info.handed_over = Some(handed_over));
         net.run_for(SECOND * 5);
         let mut status = net.with_node(0, |node, now| node.status(now));
         let left = status.nodes.iter().find(|node| node.id == host_id(3)).expect("it is up");
@@ -74,14 +74,15 @@ fn start_fetch(node: &mut Node) -> EffectId {
 }
 
 fn report_check(node: &mut Node, check: BlockCheck) {
-    node.record_interim_count(Now::default(), FetchProgress { check, ..FetchProgress::default() });
+    let progress = FetchProgress { check, ..FetchProgress::default() };
+    node.control(Now::default(), crate::node::control::ReportMissing(progress));
 }
 
 #[test]
 fn single_node_is_complete_only_while_its_block_check_is_current() {
     use mews_store::block::status::DiskStatus;
     let mut node = crate::testing::create_single_node(Now::default());
-    node.require_block_check(Now::default());
+    node.jobs.require_block_check(Now::default(), &mut node.cluster, &mut node.health.problems);
     assert_eq!(describe_claims(&mut node), (true, false, false));
     let run = start_fetch(&mut node);
     report_check(&mut node, BlockCheck::Full { percent: 40 });
@@ -107,7 +108,7 @@ fn jobs_learn_when_a_data_directory_fails_or_returns() {
     let changes = states.map(|state| {
         let disks = vec![DiskStatus { state, ..crate::testing::create_disk("data") }];
         node.record_disks(Now::default(), DiskReport { disks, ..Default::default() });
-        node.view.dir_changes
+        node.cluster.view.dir_changes
     });
     assert_eq!(changes, [0, 1, 1, 2]);
 }

@@ -189,8 +189,8 @@ impl Net {
         let mut node = crate::testing::create_idle_node(setup, now);
         if machine.level == Level(1) {
             // Its gossip is all that it has of release 0.1.0.
-            node.membership.info.handed_over = None;
-            node.membership.info.version = "0.1.0".to_owned();
+            node.cluster.membership.info.handed_over = None;
+            node.cluster.membership.info.version = "0.1.0".to_owned();
         }
         machine.node = Some(node);
         machine.syncing = None;
@@ -366,13 +366,13 @@ impl Net {
             }
         }
         let machine = &mut self.machines[host];
-        let wanted = machine.node.as_ref().and_then(|node| node.layouts.version_to_sync());
+        let wanted = machine.node.as_ref().and_then(|node| node.cluster.layouts.version_to_sync());
         if wanted.is_some() && machine.syncing != wanted && !machine.sync_hangs {
             machine.syncing = wanted;
             // Like the sync job: syncs the newest layout, and notes the version acknowledged at its start.
             let node = self.node(host);
             let version = node.view().ring.version();
-            let acknowledged = node.layouts.acknowledged_version();
+            let acknowledged = node.cluster.layouts.acknowledged_version();
             self.schedule_event(
                 SYNC_DURATION,
                 host,
@@ -519,7 +519,7 @@ impl Net {
             NetEvent::Synced { host, version, acknowledged } => {
                 self.machines[host].saved.synced_version = version;
                 self.with_node(host, |node, now| {
-                    node.record_sync(now, version, acknowledged);
+                    node.jobs.record_sync(now, version, acknowledged, &mut node.cluster);
                     node.handle_timeout(now);
                 });
             }

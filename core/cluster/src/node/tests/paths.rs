@@ -25,7 +25,8 @@ fn start_behind_nat(uplink_mbit: [u64; 2]) -> Net {
 fn uses_relay(net: &Net, relay: usize) -> bool {
     [(2, 3), (3, 2)].into_iter().all(|(host, peer)| {
         let node = net.node(host);
-        let link = node.link_to(host_id(peer)).and_then(|link| node.membership.links.get(link));
+        let link =
+            node.link_to(host_id(peer)).and_then(|link| node.cluster.membership.links.get(link));
         link.is_some_and(|link| link.relay == Some(host_id(relay)))
     })
 }
@@ -57,11 +58,11 @@ fn a_relayed_connection_moves_to_a_faster_relay_without_a_gap() {
         }
         net.run_for(30 * SECOND);
     }
-    assert!(net.node(2).membership.links.get(old).is_some());
+    assert!(net.node(2).cluster.membership.links.get(old).is_some());
     let sent = net.sent.1;
     net.run_for(150 * SECOND);
     assert!(uses_relay(&net, 1) && net.sent.1 - sent < 200_000, "idle nodes measure nothing");
-    assert_eq!(net.node(2).membership.links.of_peer(host_id(3)).count(), 1);
+    assert_eq!(net.node(2).cluster.membership.links.of_peer(host_id(3)).count(), 1);
 }
 
 #[test]
@@ -95,7 +96,7 @@ fn blocks_through_a_relay_cause_a_direct_attempt() {
     net.run_for(100 * SECOND);
     net.set_cut(2, 3, false);
     report_blocks(&mut net);
-    net.run_until(SECOND / 10, |net| net.node(2).membership.links.is_direct(host_id(3)));
+    net.run_until(SECOND / 10, |net| net.node(2).cluster.membership.links.is_direct(host_id(3)));
 }
 
 fn describe_black_hole(net: &Net) -> Option<String> {

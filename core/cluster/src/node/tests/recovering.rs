@@ -170,7 +170,7 @@ fn recovery_begins_only_after_the_acknowledgements_of_the_last_process_have_expi
         net.start(1);
         let started_at = net.now;
         let is_syncing = |net: &Net| {
-            let mut jobs = net.node(1).schedule.list_statuses();
+            let mut jobs = net.node(1).jobs.schedule.list_statuses();
             jobs.any(|status| status.job == Job::Sync && status.due.is_none())
         };
         net.run_until(ACK_LIFETIME + SECOND, is_syncing);

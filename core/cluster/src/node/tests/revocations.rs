@@ -10,7 +10,7 @@ use super::{
     net::{Net, host_id},
 };
 use crate::{
-    node::{Node, control::Command, gossip::DiskReport},
+    node::{Node, control, gossip::DiskReport},
     problem::{Subject, code},
     rpc::ACK_LIFETIME,
     testing::{create_disk, create_single_node},
@@ -20,7 +20,7 @@ use crate::{
 const SECOND: Duration = Duration::from_secs(1);
 
 fn assess_access_rows(net: &Net, host: usize) -> AccessRows {
-    net.node(host).build_request_view().access_rows
+    net.node(host).cluster.build_request_view(false).access_rows
 }
 
 fn are_all_current(net: &Net) -> bool {
@@ -101,7 +101,9 @@ fn node_distrusts_its_rows_while_its_metadata_disk_takes_no_writes() {
 fn node_distrusts_a_damaged_database_unless_no_quorum_is_left() {
     let net = &mut start_three_nodes();
     let damage = code::DATABASE_DAMAGED.report(Subject::Node, "", "");
-    net.with_node(0, |node, now| node.set_problems(now, code::DATABASE_DAMAGED, [damage]));
+    net.with_node(0, |node, now| {
+        node.control(now, control::ReportProblems(code::DATABASE_DAMAGED, vec![damage]))
+    });
     net.run_for(SECOND * 5);
     assert_eq!(assess_access_rows(net, 0), Unconfirmed);
     [1, 2].into_iter().for_each(|host| net.stop(host));
@@ -112,7 +114,7 @@ fn node_distrusts_a_damaged_database_unless_no_quorum_is_left() {
 #[test]
 fn comparison_after_a_failed_commit_waits_for_the_end_of_that_write() {
     let net = &mut start_three_nodes();
-    net.with_node(0, |node, now| node.control(now, Command::DistrustFullCopies)).unwrap();
+    net.with_node(0, |node, now| node.control(now, control::DistrustFullCopies));
     net.run_for(ACK_LIFETIME - SECOND);
     assert_eq!(assess_access_rows(net, 0), Unconfirmed);
     net.run_until(SECOND * 4, are_all_current);
@@ -122,5 +124,5 @@ fn comparison_after_a_failed_commit_waits_for_the_end_of_that_write() {
 fn single_node_trusts_its_rows_on_a_hung_disk() {
     let mut node = create_single_node(Now::default());
     report_metadata_disk(&mut node, Now::default(), DiskState::Hung);
-    assert_eq!(node.build_request_view().access_rows, Current);
+    assert_eq!(node.cluster.build_request_view(false).access_rows, Current);
 }

@@ -4,7 +4,7 @@ use mews_base::{seed::Seed, time::Timestamp};
 use mews_golden::search;
 use mews_store::{Answer, Applied, Outcome, StoreError};
 
-use super::super::*;
+use super::super::{jobs::Schedule, *};
 use crate::{
     effect::{Completion, Effect, LocalEffect, PeerEffect, PeerError},
     job::{Job, JobOutcome},
@@ -184,7 +184,7 @@ fn nothing_is_deleted_before_the_first_sync() {
 #[test]
 fn failed_job_is_retried_with_exponential_backoff() {
     let mut trace = JobTrace::new(true);
-    trace.node.has_synced = true;
+    trace.node.jobs.has_synced = true;
     trace.run(Duration::from_secs(200), &["intents", "uploads", "orphans", "scrub", "sync"]);
     assert_eq!(
         trace.text,
@@ -221,7 +221,7 @@ fn failed_job_is_retried_with_exponential_backoff() {
 #[test]
 fn only_jobs_that_share_a_slot_wait_for_each_other() {
     let mut node = create_single_node();
-    node.has_synced = true;
+    node.jobs.has_synced = true;
     let begin = |node: &mut Node, seconds| {
         node.handle_timeout(clocks_at(Instant(0).after(Duration::from_secs(seconds))));
         let mut begun = Vec::new();
@@ -244,7 +244,7 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
     let now = clocks_at(Instant(0).after(Duration::from_secs(1000)));
     node.handle_event(now, first[0].0, NodeEvent::Done);
     assert_eq!(node.poll_timeout().map(|(at, _)| at), Some(now.mono.after(Duration::from_secs(1))));
-    assert!(node.schedule.find_next_job().is_some_and(|(_, job)| job == Job::Queue));
+    assert!(node.jobs.schedule.find_next_job().is_some_and(|(_, job)| job == Job::Queue));
     node.handle_event(now, first[1].0, NodeEvent::Done);
     assert_eq!(begin(&mut node, 1000)[0].1, "scrub", "waiting since the first seconds");
     // An event for an unknown effect changes nothing.
@@ -255,7 +255,7 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
 #[test]
 fn status_keeps_the_last_job_error_after_a_success() {
     let mut node = create_single_node();
-    node.has_synced = true;
+    node.jobs.has_synced = true;
     let queue = |node: &Node| {
         let now = clocks_at(Instant(0).after(Duration::from_secs(100)));
         let found = node.status(now).jobs.into_iter().find(|status| status.job == Job::Queue);

@@ -13,7 +13,7 @@ use crate::{
     effect::PeerError,
     node::{
         Growth, PeerAccess, PeerResponse, TrustCommand,
-        control::{Command, CommandError, Report},
+        control::{self, CommandError},
         layouts,
     },
     problem::{Code, code},
@@ -25,7 +25,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TOKEN: Secret = Secret([5; 32]);
 
 fn control_trust(net: &mut Net, at: usize, command: TrustCommand) -> Result<(), CommandError> {
-    net.with_node(at, |node, now| node.control(now, Command::Trust(command))).map(drop)
+    net.with_node(at, |node, now| node.control(now, command)).map(drop)
 }
 
 fn ban_host(net: &mut Net, at: usize, host: usize, members: &[usize]) -> Result<(), CommandError> {
@@ -172,10 +172,10 @@ fn store_grows_only_with_three_running_nodes_and_enough_space() {
     let add_node = |net: &mut Net, host, stored_bytes| {
         let roles = vec![(host_id(host), Some(role_in_zone(host)))];
         let report = net.with_node(0, |node, now| {
-            node.control(now, Command::Stage { roles, parameters: None, force: false })?;
-            node.control(now, Command::Grow { stored_bytes })
+            node.control(now, control::Stage { roles, parameters: None, force: false })?;
+            node.control(now, control::Grow { stored_bytes })
         });
-        let Ok(Report::Growth(growth)) = report else { panic!("{report:?}") };
+        let growth = report.expect("nothing is refused");
         growth
     };
     assert_eq!(add_node(&mut net, 1, Some(0)), Growth::NeedsThirdNode);

@@ -1,0 +1,120 @@
+//! The reports of tasks about the node's health, and their questions about it.
+
+use mews_base::time::Now;
+use mews_store::block::status::ErrorRecord;
+
+use super::{WatchReport, metrics_history::MetricsSample};
+use crate::{
+    node::{Node, control::Command, gossip::CertificateInfo, status::Status},
+    problem::{Code, Problem},
+};
+
+/// Asks for the state of the node and of the cluster.
+#[derive(Debug)]
+pub struct ReadStatus;
+
+impl Command for ReadStatus {
+    type Answer = Status;
+
+    fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
+        let status = node.status(now);
+        node.health.problems.track(&status);
+        status
+    }
+}
+
+/// Asks for the metrics of the last day.
+#[derive(Debug)]
+pub struct ReadMetricsHistory;
+
+impl Command for ReadMetricsHistory {
+    type Answer = Vec<MetricsSample>;
+
+    fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
+        node.health.metrics_history.samples()
+    }
+}
+
+/// Shows these findings in the status.
+#[derive(Debug)]
+pub struct ReportWatch(pub WatchReport);
+
+impl Command for ReportWatch {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.record_watch_report(now, self.0, &mut node.cluster);
+    }
+}
+
+/// Replaces this node's problems of this code.
+#[derive(Debug)]
+pub struct ReportProblems(pub Code, pub Vec<Problem>);
+
+impl Command for ReportProblems {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.problems.set(now, self.0, self.1, &mut node.cluster);
+    }
+}
+
+/// Asks for the names for whose TLS certificates clients wait.
+#[derive(Debug)]
+pub struct ListWantedCertificates;
+
+impl Command for ListWantedCertificates {
+    type Answer = Vec<String>;
+
+    fn execute(self, node: &mut Node, _: Now) -> Self::Answer {
+        node.health.certificates.list_wanted()
+    }
+}
+
+/// Reports that no client needs to wait for the certificate of this name any more.
+#[derive(Debug)]
+pub struct SettleCertificate(pub String);
+
+impl Command for SettleCertificate {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        node.health.certificates.end_wait(&self.0);
+    }
+}
+
+/// Shows the certificate that expires first, or whose order has failed, in the status.
+#[derive(Debug)]
+pub struct ReportCertificate(pub Option<CertificateInfo>);
+
+impl Command for ReportCertificate {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.certificates.report(now, self.0, &mut node.cluster.membership.info);
+    }
+}
+
+/// Asks for the disk errors to store, given the stored ones.
+#[derive(Debug)]
+pub struct MergeDiskErrors(pub ErrorRecord);
+
+impl Command for MergeDiskErrors {
+    type Answer = ErrorRecord;
+
+    fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
+        node.health.disks.merge_errors(now, self.0, &mut node.cluster, &mut node.jobs.schedule)
+    }
+}
+
+/// Forgets the errors of these directories. The node must know the stored ones by then.
+#[derive(Debug)]
+pub struct ClearDiskErrors(pub Vec<String>);
+
+impl Command for ClearDiskErrors {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.disks.clear_errors(now, &self.0, &mut node.cluster, &mut node.jobs.schedule);
+    }
+}

@@ -1,0 +1,72 @@
+//! The commands of tasks about background jobs.
+
+use std::{any::TypeId, fmt::Debug, marker::PhantomData};
+
+use mews_base::time::Now;
+
+use crate::{
+    job::{FetchProgress, Job},
+    node::{Node, control::Command},
+    view::Tuning,
+};
+
+/// Runs a job as soon as its slot is free.
+#[derive(Debug)]
+pub struct StartJob(pub Job);
+
+impl Command for StartJob {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.jobs.schedule.make_due(now.mono, self.0);
+    }
+}
+
+/// Applies these settings to background work. Present runs continue at the new pace.
+#[derive(Debug)]
+pub struct Tune(pub Tuning);
+
+impl Command for Tune {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        node.cluster.view_mut().config.tuning = self.0;
+    }
+}
+
+/// Shows this count of the running [`Job::Fetch`] in the status.
+#[derive(Debug)]
+pub struct ReportMissing(pub FetchProgress);
+
+impl Command for ReportMissing {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.jobs.record_interim_count(now, self.0, &mut node.cluster, &mut node.health.problems);
+    }
+}
+
+/// Keeps the state of a job in memory for its next run. The node keeps one value of each type.
+#[derive(Debug)]
+pub struct Remember<T>(pub T);
+
+impl<T: Debug + Send + 'static> Command for Remember<T> {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        node.jobs.memories.insert(TypeId::of::<T>(), Box::new(self.0));
+    }
+}
+
+/// Asks for the last value that [`Remember`] has kept, or else the default one.
+#[derive(Debug, Default)]
+pub struct Recall<T>(PhantomData<T>);
+
+impl<T: Clone + Debug + Default + Send + 'static> Command for Recall<T> {
+    type Answer = T;
+
+    fn execute(self, node: &mut Node, _: Now) -> T {
+        let kept = node.jobs.memories.get(&TypeId::of::<T>());
+        kept.and_then(|kept| kept.downcast_ref::<T>()).cloned().unwrap_or_default()
+    }
+}

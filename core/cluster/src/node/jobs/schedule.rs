@@ -1,0 +1,266 @@
+//! Schedules background jobs.
+//!
+//! The queue has a slot of its own because deletes wait for it. Fetching and the sync have their own
+//! because layouts wait for them. Snapshots have one because they rest longer than they work, certificates because they
+//! wait for their authority, events and alerts because webhooks may be slow, resharding and the comparison
+//! of keys because requests wait for them, the watch because the status does, and kept data because a recovery does.
+//! All others share one: each reads the whole disk, and two at once would only disturb each other. The job that has
+//! waited longest runs first.
+
+use std::{ops::Range, time::Duration};
+
+use mews_base::{backoff::Backoff, time::Instant};
+
+use crate::node::status::{JobError, JobStatus};
+use crate::{
+    job::{Job, JobOutcome},
+    view::Config,
+};
+
+/// The timing of a job.
+struct JobTiming {
+    job: Job,
+    /// From the process's start to the first run.
+    delay: Duration,
+    /// From the end of a run to the next.
+    interval: Duration,
+    /// The first wait after a failed run. It doubles with each further failure.
+    retry: Duration,
+    /// The longest wait after a failed run.
+    retry_max: Duration,
+}
+
+const SECOND: Duration = Duration::from_secs(1);
+const MINUTE: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+const fn timing(
+    job: Job,
+    delay: Duration,
+    interval: Duration,
+    retry: Range<Duration>,
+) -> JobTiming {
+    JobTiming { job, delay, interval, retry: retry.start, retry_max: retry.end }
+}
+
+/// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
+/// that are due at the same time.
+const JOB_TIMINGS: [JobTiming; 18] = [
+    // Deleted data should be gone soon. An empty run costs microseconds.
+    timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
+    // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
+    // missed writes since its stop.
+    timing(Job::Sync, seconds(5), seconds(600), seconds(10)..seconds(300)),
+    // Cleans up after the previous process. Later on, this process leaves nothing.
+    timing(Job::Intents, Duration::ZERO, DAY, MINUTE..HOUR),
+    timing(Job::Uploads, MINUTE, HOUR, MINUTE..HOUR),
+    // One run a day has work. The others cost a read.
+    timing(Job::Lifecycle, seconds(600), HOUR, MINUTE..HOUR),
+    // Not in the first minutes, because the disk is busy after a crash.
+    timing(Job::Orphans, seconds(300), DAY, MINUTE..HOUR),
+    // One run a day has a batch. The others cost some reads.
+    timing(Job::Scrub, seconds(3), MINUTE, MINUTE..HOUR),
+    // Each run handles the present queue, for some seconds at most. An empty run costs microseconds.
+    timing(Job::Fetch, SECOND, SECOND, SECOND..MINUTE),
+    // An empty run costs two reads. While the new holders still fetch, each run asks them again, which costs them
+    // little.
+    timing(Job::Offload, MINUTE, MINUTE, MINUTE..seconds(300)),
+    // An operator may be waiting for it. An empty run costs two reads.
+    timing(Job::Repair, seconds(5), seconds(5), MINUTE..HOUR),
+    // An empty run costs a read. The cluster is degraded until a retry succeeds.
+    timing(Job::Snapshot, MINUTE, MINUTE, MINUTE..seconds(600)),
+    // An empty run reads the certificates. The job has its own delays for the authority. The first run is when a node
+    // that has just started is connected to the others.
+    timing(Job::Certificates, seconds(5), seconds(10), seconds(5)..MINUTE),
+    // Somebody waits for the events. An empty run costs a read.
+    timing(Job::Events, SECOND, SECOND, SECOND..MINUTE),
+    // Requests wait for a slice that a failed run has left frozen. The configuration shortens the interval.
+    timing(Job::Reshard, MINUTE, MINUTE, SECOND..MINUTE),
+    // A run costs some reads of single rows.
+    timing(Job::Watch, Duration::ZERO, seconds(5), SECOND..MINUTE),
+    // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once.
+    timing(Job::Keep, SECOND, seconds(30), seconds(2)..MINUTE),
+    // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
+    timing(Job::Alerts, seconds(10), seconds(10), seconds(5)..seconds(10)),
+    // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
+    timing(Job::Access, DAY, DAY, SECOND..seconds(30)),
+];
+
+struct JobState {
+    timing: &'static JobTiming,
+    /// From the end of a run to the next: as planned, or sooner.
+    interval: Duration,
+    /// It was requested during a run, which may have missed the reason for the request.
+    rerun: bool,
+    status: JobStatus,
+}
+
+pub(in crate::node) struct Schedule {
+    jobs: Vec<JobState>,
+    /// Whether jobs that delete may begin.
+    may_delete: bool,
+}
+
+impl Schedule {
+    /// With the jobs that this configuration needs.
+    pub(in crate::node) fn new(now: Instant, config: &Config) -> Self {
+        let snapshots = config.snapshot_interval;
+        let resharding = config.resharding.map(|resharding| resharding.interval);
+        // A short interval of snapshots needs equally frequent runs of the job.
+        let most = |timing: &JobTiming| {
+            let snapshots = snapshots.filter(|_| timing.job == Job::Snapshot);
+            snapshots.or(resharding.filter(|_| timing.job == Job::Reshard)).unwrap_or(Duration::MAX)
+        };
+        // Without webhooks, there are only old events to remove.
+        let least = |timing: &JobTiming| {
+            if timing.job == Job::Events && config.webhooks.is_empty() {
+                HOUR
+            } else {
+                Duration::ZERO
+            }
+        };
+        let state = |timing: &'static JobTiming| {
+            let clamp = |time: Duration| time.min(most(timing)).max(least(timing));
+            let job = timing.job;
+            let due = Some(now.after(clamp(timing.delay)));
+            let status =
+                JobStatus { job, due, failures: 0, errors: 0, last_error: None, stall: None };
+            JobState { timing, interval: clamp(timing.interval), rerun: false, status }
+        };
+        let is_needed = |timing: &&JobTiming| {
+            (resharding.is_some() || timing.job != Job::Reshard)
+                && (config.acme.is_some() || timing.job != Job::Certificates)
+        };
+        let plans = JOB_TIMINGS.iter().filter(is_needed);
+        Self { jobs: plans.map(state).collect(), may_delete: false }
+    }
+
+    /// Allows jobs that delete to start, or prevents it.
+    pub(in crate::node) fn allow_deletion(&mut self, allowed: bool) {
+        self.may_delete = allowed;
+    }
+
+    /// Starts a job that is due and allowed, and whose slot is free.
+    pub(in crate::node) fn start_due_job(&mut self, now: Instant) -> Option<Job> {
+        let (due, job) = self.find_next_job()?;
+        if due > now {
+            return None;
+        }
+        self.state_mut(job).status.due = None;
+        Some(job)
+    }
+
+    /// Ends a job's run. Returns the wait until its next run.
+    pub(in crate::node) fn end_run(
+        &mut self,
+        now: Instant,
+        job: Job,
+        outcome: JobOutcome,
+    ) -> Duration {
+        let JobState { timing, interval, rerun, status } = self.state_mut(job);
+        status.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
+        let wait = match outcome {
+            JobOutcome::Stalled(_) => timing.retry.min(*interval),
+            JobOutcome::Done | JobOutcome::Synced { .. } => {
+                status.failures = 0;
+                *interval
+            }
+            JobOutcome::Paused => {
+                status.failures = 0;
+                Duration::ZERO
+            }
+            JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. } => {
+                let delay = Backoff::new(timing.retry, timing.retry_max).delay(status.failures);
+                status.failures = status.failures.saturating_add(1);
+                delay
+            }
+        };
+        let wait = if std::mem::take(rerun) { Duration::ZERO } else { wait };
+        status.due = Some(now.after(wait));
+        wait
+    }
+
+    /// Records the reason for a failure, for the status.
+    pub(in crate::node) fn record_error(&mut self, now: Instant, job: Job, reason: String) {
+        let state = self.state_mut(job);
+        state.status.errors += 1;
+        state.status.last_error = Some(JobError { at: now, reason });
+    }
+
+    /// Makes an aborted job due again at once.
+    pub(in crate::node) fn record_cancel(&mut self, now: Instant, job: Job) {
+        self.postpone_run(now, job);
+    }
+
+    /// Takes back the start of a job, which is due again at this time.
+    pub(in crate::node) fn postpone_run(&mut self, due: Instant, job: Job) {
+        let state = self.state_mut(job);
+        state.status.due = Some(due);
+        state.rerun = false;
+    }
+
+    /// Makes a job due now. If it is running, it runs once more after that.
+    pub(in crate::node) fn make_due(&mut self, now: Instant, job: Job) {
+        let state = self.state_mut(job);
+        state.rerun |= state.status.due.is_none();
+        state.status.due = state.status.due.map(|due| due.min(now));
+    }
+
+    /// The status of each job.
+    pub(in crate::node) fn list_statuses(&self) -> impl Iterator<Item = JobStatus> {
+        self.jobs.iter().map(|state| state.status.clone())
+    }
+
+    /// The next job among those that are allowed and whose slot is free.
+    pub(in crate::node) fn find_next_job(&self) -> Option<(Instant, Job)> {
+        let running = || self.jobs.iter().filter(|state| state.status.due.is_none());
+        let free = |state: &&JobState| {
+            (self.may_delete || !state.timing.job.may_delete())
+                && !running().any(|other| shares_slot(state, other))
+        };
+        let startable = self.jobs.iter().filter(free);
+        let due = startable.filter_map(|state| Some((state.status.due?, state.timing.job)));
+        // Equal times keep the order of the plans.
+        due.min_by_key(|(due, _)| *due)
+    }
+
+    fn state_mut(&mut self, job: Job) -> &mut JobState {
+        let state = self.jobs.iter_mut().find(|state| state.timing.job == job);
+        state.expect("every job has a plan")
+    }
+}
+
+fn shares_slot(a: &JobState, b: &JobState) -> bool {
+    slot_number(a.timing.job) == slot_number(b.timing.job)
+}
+
+/// Jobs in the same slot never run concurrently.
+fn slot_number(job: Job) -> u8 {
+    match job {
+        Job::Queue => 0,
+        // It waits for other nodes' disks more than for its own.
+        Job::Fetch => 1,
+        Job::Sync => 3,
+        Job::Snapshot => 4,
+        Job::Certificates => 5,
+        // It waits for webhooks.
+        Job::Events => 6,
+        Job::Reshard => 7,
+        Job::Watch => 8,
+        Job::Keep => 9,
+        Job::Alerts => 10,
+        Job::Access => 11,
+        Job::Intents
+        | Job::Uploads
+        | Job::Lifecycle
+        | Job::Orphans
+        | Job::Scrub
+        | Job::Offload
+        | Job::Repair => 2,
+    }
+}

@@ -1,0 +1,130 @@
+//! Decides whether this node adopts a peer's history, or stays on its side of a [fork](Fork).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use mews_base::{id::NodeId, time::Now};
+
+use super::{
+    Layouts,
+    commands::{CommandError, DEAD_AFTER},
+};
+use crate::node::membership::{Membership, PeerSide};
+use crate::placement::history::{
+    ApplyError, ClusterMismatch, Fork, History, Relation, Resolution, Side,
+};
+
+impl Layouts {
+    /// Handles the history in a peer's gossip. `bytes` is empty if the peer has sent only its hash.
+    pub(in crate::node) fn receive_history(
+        &mut self,
+        now: Now,
+        peer: NodeId,
+        bytes: &[u8],
+        membership: &mut Membership,
+    ) -> Result<(), ClusterMismatch> {
+        let Some(theirs) = self.decode_history(bytes, peer) else {
+            let digest = membership.peers.get(&peer).and_then(|peer| peer.digest);
+            if digest.is_some_and(|it| it.is_none() || it == self.summary().digest) {
+                membership.record_same_side(peer, now);
+            }
+            return Ok(());
+        };
+        match self.working().compare(&theirs, self.me) {
+            Relation::Same => self.merge(&theirs, peer)?,
+            Relation::Chosen => self.adopt_chosen(&theirs, peer)?,
+            Relation::Ahead if self.may_follow_recovery(now, peer, &theirs, membership) => {
+                self.merge(&theirs, peer)?;
+            }
+            Relation::Behind if self.is_expected_to_follow(peer, &theirs) => {
+                membership.record_lagging(peer, theirs, now);
+                return Ok(());
+            }
+            Relation::Ahead | Relation::Behind | Relation::Diverged => {
+                membership.record_other_side(peer, theirs, now);
+                return Ok(());
+            }
+        }
+        membership.record_same_side(peer, now);
+        Ok(())
+    }
+
+    /// Whether this node adopts a history that continues its own with a recovery.
+    fn may_follow_recovery(
+        &self,
+        now: Now,
+        peer: NodeId,
+        theirs: &History,
+        membership: &mut Membership,
+    ) -> bool {
+        let history = self.working();
+        let mut own_side = membership.list_own_side();
+        own_side.remove(&peer);
+        let mut other_side: BTreeSet<NodeId> = &theirs.members() & &history.members();
+        other_side.retain(|node| !own_side.contains(node));
+        if other_side.is_empty() {
+            other_side.insert(peer);
+        }
+        let mut losses = theirs.list_losses_unknown_to(history);
+        let is_disputed = losses.any(|(node, _)| node != peer && membership.is_reachable(node));
+        let has_kept_quorum = membership.has_kept_quorum_without(&other_side);
+        if is_disputed && (has_kept_quorum || history.has_quorum_among(&own_side)) {
+            membership.record_forked(&other_side, now);
+            return false;
+        }
+        // The rest of a quorum may be starting, or reconnecting.
+        !(is_disputed || has_kept_quorum) || membership.time_on_other_side(peer, now) >= DEAD_AFTER
+    }
+
+    /// Whether a peer that lacks a recovery has no reason to refuse it.
+    fn is_expected_to_follow(&self, peer: NodeId, theirs: &History) -> bool {
+        let mut losses = self.working().list_losses_unknown_to(theirs);
+        losses.all(|(node, _)| node != peer) && !theirs.has_diverged_from(self.working())
+    }
+
+    /// Adopts the history that the operator has chosen. A merge would mix the layouts of both sides.
+    fn adopt_chosen(&mut self, chosen: &History, from: NodeId) -> Result<(), ClusterMismatch> {
+        if chosen.is_left_out(self.me) {
+            log::warn!(
+                "the other side of the fork continues, with layout version {}. This node has no \
+                 role there, and hands over its writes",
+                chosen.version()
+            );
+        }
+        if self.working().has_diverged_from(chosen) {
+            self.switch_to(chosen.clone());
+            return Ok(());
+        }
+        self.merge(chosen, from)
+    }
+
+    /// See [`EndFork`](super::commands::EndFork).
+    pub(super) fn end_fork(&mut self, end: &Resolution) -> Result<(), CommandError> {
+        let me = self.me;
+        let changed = CommandError::Apply(ApplyError::Changed);
+        if self.working().compare(&end.history, me) != Relation::Chosen {
+            return Err(changed);
+        }
+        self.adopt_chosen(&end.history, me).map_err(|_| changed)
+    }
+
+    /// The fork, while this node is connected to another side.
+    pub(in crate::node) fn find_fork(&self, membership: &Membership) -> Option<Fork> {
+        let others = membership.peers.iter().filter_map(|(id, peer)| match &peer.side {
+            PeerSide::Other { history, .. } => Some((*id, history)),
+            PeerSide::Unknown | PeerSide::Same | PeerSide::Lagging { .. } => None,
+        });
+        let mut others = others.peekable();
+        others.peek()?;
+        let history = Arc::new(self.working().clone());
+        let nodes = membership.up_peers().map(|(id, _)| id).chain([self.me]).collect();
+        let mut fork = Fork { sides: vec![Side { history, nodes }] };
+        // A side that has the decision has ended the fork, and only waits for the others to learn it.
+        let is_decided = |id: NodeId, theirs: &History| {
+            matches!(theirs.compare(self.working(), id), Relation::Chosen | Relation::Same)
+        };
+        for (id, theirs) in others.filter(|(id, theirs)| !is_decided(*id, theirs)) {
+            fork.add_node(id, theirs);
+        }
+        (fork.sides.len() > 1).then_some(fork)
+    }
+}

@@ -1,0 +1,146 @@
+//! Raises the [level](mews_base::level) of the cluster after the upgrade of its last node.
+//!
+//! The nodes that *count* are those with a role in any layout in force, and former storage nodes until they are drained
+//! or the operator forgets them. A node that is down may have gone back to its earlier release. So each of two steps
+//! needs all of them connected to this node, with its level and with its saved history:
+//!
+//! 1. The *required level* rises. A node that has saved it disconnects all peers below it.
+//! 2. The level rises. By their histories, all nodes that count have taken the first step.
+//!
+//! A node only raises the level to its own. So in a cluster of two later releases, the nodes of the older one raise it.
+
+use std::collections::BTreeSet;
+
+use mews_base::{id::NodeId, level::Level};
+
+use crate::{
+    node::{
+        membership::Membership,
+        state::ClusterState,
+        status::{NodeStatus, Status},
+    },
+    placement::history::History,
+};
+
+/// A node that keeps the level of the cluster from rising.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UpgradeObstacle {
+    pub node: NodeId,
+    /// Why, and what to do about it.
+    pub reason: String,
+}
+
+/// The part of this node in an upgrade of the cluster.
+pub(in crate::node) struct Upgrade {
+    /// The level of this node.
+    pub(in crate::node) own_level: Level,
+    /// Former storage nodes that no longer count.
+    pub(in crate::node) exempt: BTreeSet<NodeId>,
+}
+
+impl Upgrade {
+    /// The nodes that count, if the cluster is below the level of this node.
+    pub(in crate::node) fn counted_nodes(&self, status: &Status) -> BTreeSet<NodeId> {
+        if status.history.level() >= self.own_level {
+            return BTreeSet::new();
+        }
+        let mut nodes = status.history.members();
+        nodes.extend(status.former_holders().difference(&self.exempt));
+        nodes
+    }
+
+    /// The nodes that count and are not connected with the level of this node. Those that block the next level come
+    /// first: the ones that need an upgrade, then the ones that are down.
+    pub(in crate::node) fn find_obstacles(&self, status: &Status) -> Vec<UpgradeObstacle> {
+        let counted = self.counted_nodes(status);
+        let members = status.history.members();
+        let mut oldest = Vec::new();
+        let mut down = Vec::new();
+        let mut older = Vec::new();
+        for id in counted {
+            // This node forgets a removed one that is down for long.
+            let forgotten = NodeStatus { id, ..NodeStatus::default() };
+            let node = status.nodes.iter().find(|node| node.id == id).unwrap_or(&forgotten);
+            let obstacle = |state: &str| UpgradeObstacle {
+                node: node.id,
+                reason: format!("node {} {state}", node.name()),
+            };
+            let outdated =
+                |level: Level| obstacle(&format!("runs {}; upgrade it first", level.release()));
+            match node.level.filter(|level| *level < self.own_level) {
+                _ if !node.up && !members.contains(&node.id) => down.push(obstacle(&format!(
+                    "was removed, and may have data to hand over; start it, or if it is gone for \
+                     good, run `mews node forget {id}`"
+                ))),
+                Some(level) if level <= status.history.level() => oldest.push(outdated(level)),
+                _ if !node.up => down.push(obstacle("is down; start it first")),
+                Some(level) => older.push(outdated(level)),
+                None => {}
+            }
+        }
+        [oldest, down, older].concat()
+    }
+
+    /// Whether the cluster has a layout, and a lower level than this node.
+    pub(in crate::node) fn is_pending(&self, history: &History) -> bool {
+        history.level() < self.own_level && history.version() > 0
+    }
+
+    /// Takes the next step towards the level of this node, if the other nodes allow it.
+    pub(in crate::node) fn try_raise_level(&mut self, status: &Status, cluster: &mut ClusterState) {
+        let own = self.own_level;
+        let former = status.former_holders();
+        for node in status.nodes.iter().filter(|node| node.up) {
+            if status.is_drained(node) {
+                self.exempt.insert(node.id);
+            } else {
+                self.exempt.remove(&node.id);
+            }
+        }
+        self.exempt.retain(|node| former.contains(node));
+        let obstacle = self.find_obstacles(status).into_iter().next();
+        let obstacle = obstacle.map(|obstacle| obstacle.reason);
+        if obstacle != cluster.view.level_obstacle {
+            cluster.view_mut().level_obstacle = obstacle;
+        }
+        if cluster.view.level_obstacle.is_some() || !self.is_history_shared(status, cluster) {
+            return;
+        }
+        let mut history = cluster.history().clone();
+        if history.required_level() < own {
+            history.raise_required_level(own);
+        } else {
+            history.raise_level(own);
+        }
+        cluster.layouts.replace(history);
+    }
+
+    /// Whether this node has no unsaved change, and all others that count have saved the same history.
+    fn is_history_shared(&self, status: &Status, cluster: &ClusterState) -> bool {
+        let digest = cluster.layouts.summary().digest;
+        let has_it = |node: &NodeId| {
+            let peer = cluster.membership.peers.get(node);
+            *node == cluster.view.node || peer.is_some_and(|peer| peer.digest == Some(digest))
+        };
+        status.pending_save == status.last_save && self.counted_nodes(status).iter().all(has_it)
+    }
+
+    /// Gives the first layout of a cluster the lowest level of its nodes at once: nothing is stored yet.
+    pub(in crate::node) fn set_first_level(
+        &self,
+        history: &mut History,
+        me: NodeId,
+        membership: &Membership,
+    ) {
+        let find_level = |node: NodeId| {
+            if node == me {
+                return Some(self.own_level);
+            }
+            membership.peers.get(&node).filter(|peer| peer.is_admitted)?.level
+        };
+        // An unknown level is the lowest.
+        if let Some(lowest) = history.members().into_iter().map(find_level).min().flatten() {
+            history.raise_level(lowest);
+        }
+    }
+}

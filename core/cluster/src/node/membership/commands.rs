@@ -1,0 +1,45 @@
+//! The commands of tasks about other nodes.
+
+use mews_base::time::Now;
+
+use crate::node::{Contact, Node, control::Command};
+
+/// Looks for nodes at these addresses from now on.
+#[derive(Debug)]
+pub struct Connect(pub Vec<Contact>);
+
+impl Command for Connect {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        for contact in self.0 {
+            node.connect(now, contact);
+        }
+    }
+}
+
+/// Tells the other members that they lack rows of this node.
+#[derive(Debug)]
+pub struct AskPeersToSync;
+
+impl Command for AskPeersToSync {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        for member in node.history().members() {
+            node.cluster.membership.record_missed_write(member, 0);
+        }
+    }
+}
+
+/// Reports that this node has failed to commit rows of the full-copy tables.
+#[derive(Debug)]
+pub struct DistrustFullCopies;
+
+impl Command for DistrustFullCopies {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.cluster.membership.full_copy_sync.record_failed_commit(now.mono);
+    }
+}

@@ -1,0 +1,382 @@
+//! Gossip messages: the state of nodes and of their cluster.
+
+use std::collections::BTreeMap;
+
+use mews_base::{
+    id::{ClusterId, Hash, NodeId},
+    level::Level,
+    time::Timestamp,
+};
+use mews_store::block::{
+    disk,
+    status::{DiskStatus, SyncCounts},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::node::status::Machine;
+use crate::{
+    acme::Validity,
+    cbor::is_default,
+    problem::{Code, Problem, Subject, code},
+    trust::Keyring,
+};
+
+/// One side of a gossip exchange. The payload contains the sender's layout history if the receiver lacks part of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gossip {
+    #[serde(rename = "c")]
+    pub info: NodeInfo,
+    /// The sender's wall clock at the time of sending.
+    #[serde(rename = "w")]
+    pub clock: Timestamp,
+    /// The sender's cluster; `None` before its first layout.
+    #[serde(rename = "i")]
+    pub cluster: Option<ClusterId>,
+    /// Other nodes that the sender knows, with their addresses.
+    #[serde(rename = "p")]
+    pub peers: Vec<Known>,
+    /// A write of the sender has not reached the receiver, which should sync.
+    #[serde(rename = "m", default, skip_serializing_if = "std::ops::Not::not")]
+    pub missed_write: bool,
+    /// The hash of the sender's layout history; `None` if that is empty.
+    #[serde(rename = "l")]
+    pub history_digest: Option<HistoryDigest>,
+    /// The hash of the layouts in that history. A receiver with the same layouts sends its history without them.
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    pub layouts_hash: Option<Hash>,
+    /// The greatest [`NodeInfo::progress`] of the receiver that the sender knows. If the receiver's own is smaller, its
+    /// disks were restored from an older state.
+    #[serde(rename = "y", default, skip_serializing_if = "is_default")]
+    pub receiver_progress: u64,
+    /// A random number of the sender's process. Not sent to nodes below level 4.
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub process: Option<u64>,
+    /// The machines that run with the receiver's ID, if there are several.
+    #[serde(rename = "d", default, skip_serializing_if = "Vec::is_empty")]
+    pub duplicates: Vec<Machine>,
+    /// The hash of the sender's keyring; `None` if that is empty. Not sent to nodes below level 4.
+    #[serde(rename = "j", default, skip_serializing_if = "Option::is_none")]
+    pub keyring_digest: Option<Hash>,
+    /// That keyring, unless the receiver has the same.
+    #[serde(rename = "k", default, skip_serializing_if = "Option::is_none")]
+    pub keyring: Option<Keyring>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct HistoryDigest(#[serde(with = "serde_bytes")] pub [u8; 16]);
+
+/// A node's description of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeInfo {
+    /// The number of this start of the node's process. Increases with each start.
+    #[serde(rename = "b")]
+    pub boot: u64,
+    #[serde(rename = "h")]
+    pub hostname: String,
+    /// Its [`Build`](mews_base::release::Build). Release 0.2.0 calls itself 0.1.0.
+    #[serde(rename = "v")]
+    pub version: String,
+    /// The public address, if the operator has set one.
+    #[serde(rename = "a", default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The port that the node listens on, if any. Together with the host of an incoming connection, it gives another
+    /// possible address.
+    #[serde(rename = "l", default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// The space of all data directories together; `None` before the first measurement.
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<Space>,
+    /// The node is still fetching rows that it should have.
+    #[serde(rename = "r", default, skip_serializing_if = "std::ops::Not::not")]
+    pub recovering: bool,
+    /// Rows that the node holds back: they were deleted elsewhere, or are the only copies.
+    #[serde(rename = "k", default, skip_serializing_if = "is_default")]
+    pub unconfirmed: u64,
+    /// The newest layout version for which the present holders have all rows that the node no longer holds. `None` in
+    /// release 0.1.0.
+    #[serde(rename = "o", default, skip_serializing_if = "Option::is_none")]
+    pub handed_over: Option<u64>,
+    /// A counter that increases while the node is in use. It is on disk before it is sent.
+    #[serde(rename = "p", default, skip_serializing_if = "is_default")]
+    pub progress: u64,
+    /// The blocks that the node lacks; `None` before they are counted.
+    #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<MissingBlocks>,
+    /// Damaged rows on the node that no other node could replace.
+    #[serde(rename = "d", default, skip_serializing_if = "is_default")]
+    pub damaged: u64,
+    #[serde(rename = "c", default, skip_serializing_if = "is_default")]
+    pub condition: Condition,
+    /// The IDs of its keys for encrypted objects. The first one encrypts.
+    #[serde(rename = "e", default, skip_serializing_if = "Vec::is_empty")]
+    pub encryption_keys: Vec<u64>,
+    /// Its TLS certificate that expires first, or whose order has failed.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub certificate: Option<CertificateInfo>,
+    /// Not sent to nodes below level 3.
+    #[serde(rename = "n", default, skip_serializing_if = "is_default")]
+    pub notices: Notices,
+    /// Not sent to nodes below level 3.
+    #[serde(rename = "x", default, skip_serializing_if = "is_default")]
+    pub network: Network,
+    /// The problems that it has detected itself. Not sent to nodes below level 4.
+    #[serde(rename = "q", default, skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<Problem>,
+    /// The newest layout version of which this process has once had all blocks. Not sent to nodes below level 4.
+    #[serde(rename = "f", default, skip_serializing_if = "is_default")]
+    pub filled_version: u64,
+    /// Not sent to nodes below level 4.
+    #[serde(rename = "g", default, skip_serializing_if = "Vec::is_empty")]
+    pub disks: Vec<DiskStatus>,
+}
+
+/// A node's place in the network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Network {
+    /// In a large cluster, only some: first those with a relay or with missed writes.
+    #[serde(rename = "l", default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<Line>,
+    /// Its addresses in its own network. Only sent through relays: the receiver may be behind the same router.
+    #[serde(rename = "a", default, skip_serializing_if = "Vec::is_empty")]
+    pub local_addresses: Vec<String>,
+    /// An estimate of the time in which it fetches its missing blocks.
+    #[serde(rename = "t", default, skip_serializing_if = "Option::is_none")]
+    pub fetch_seconds: Option<u64>,
+    /// It has not finished comparing its rows and blocks with the reachable nodes.
+    #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_comparing: bool,
+}
+
+/// The network path from a peer to the reporting node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Line {
+    #[serde(rename = "i")]
+    pub peer: NodeId,
+    #[serde(rename = "r", default, skip_serializing_if = "Option::is_none")]
+    pub rtt_micros: Option<u64>,
+    /// The bytes per second at which blocks have last come from the peer.
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<u64>,
+    #[serde(rename = "v", default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<NodeId>,
+    /// The bytes of this process's writes that have not reached the peer, until it has caught up.
+    #[serde(rename = "m", default, skip_serializing_if = "is_default")]
+    pub missed_bytes: u64,
+    /// Whether background blocks for the peer yield to other traffic on the line.
+    #[serde(rename = "y", default, skip_serializing_if = "is_default")]
+    pub is_yielding: bool,
+}
+
+impl Line {
+    /// Whether the two nodes are connected without a relay.
+    pub fn is_direct(&self) -> bool {
+        self.rtt_micros.is_some() && self.relay.is_none()
+    }
+}
+
+/// A node's findings about its own data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notices {
+    /// In place of [`NodeInfo::problems`], from and to nodes of level 3: what is wrong, and what to do.
+    #[serde(rename = "p", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub problems: BTreeMap<NoticeKind, String>,
+    /// The IDs of the encryption keys that its objects and uploads need.
+    #[serde(rename = "k", default, skip_serializing_if = "Vec::is_empty")]
+    pub keys_in_use: Vec<u64>,
+    /// It has read all its rows once, so those keys include the ones that earlier releases have used.
+    #[serde(rename = "c", default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_keys_counted: bool,
+    /// It may have missed writes since it last compared its rows and blocks, or the check of its block files is due.
+    #[serde(rename = "b", default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_lack_writes: bool,
+}
+
+mews_base::named_enum! {
+    /// The problems that level 3 knows.
+    /// The names appear in the Admin API.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    pub enum NoticeKind {
+        /// Acknowledged writes are lost, or may be.
+        #[serde(rename = "l")]
+        Loss = "loss",
+        /// Listed objects or versions cannot be read.
+        #[serde(rename = "u")]
+        Unreadable = "unreadable",
+        /// The clock of the only storage node has jumped ahead.
+        #[serde(rename = "c")]
+        Clock = "clock",
+        /// A disk has no free inodes.
+        #[serde(rename = "i")]
+        Inodes = "inodes",
+    }
+}
+
+impl NoticeKind {
+    /// The kind of a problem, if level 3 knows it.
+    pub fn of(problem: &Problem) -> Option<Self> {
+        Self::ALL.into_iter().find(|kind| problem.is(kind.code()))
+    }
+
+    fn code(self) -> Code {
+        match self {
+            Self::Loss => code::DATA_LOSS,
+            Self::Unreadable => code::UNREADABLE_OBJECTS,
+            Self::Clock => code::CLOCK_JUMP,
+            Self::Inodes => code::NO_INODES,
+        }
+    }
+}
+
+impl NodeInfo {
+    /// Its problems, whichever level it has.
+    pub(in crate::node) fn list_problems(&self) -> Vec<Problem> {
+        let notices = self.notices.problems.iter();
+        let notices = notices.map(|(kind, text)| kind.code().report(Subject::Node, text, ""));
+        self.problems.iter().cloned().chain(notices).collect()
+    }
+
+    /// Replaces its problems by those that level 3 knows.
+    pub(in crate::node) fn downgrade_problems(&mut self) {
+        let problems = self.problems.drain(..);
+        let known = problems.filter_map(|it| Some((NoticeKind::of(&it)?, it.text())));
+        self.notices.problems = known.collect();
+    }
+
+    /// The level of a node that speaks only protocol 1.
+    pub(in crate::node) fn level_of_protocol_1(&self) -> Level {
+        if self.handed_over.is_some() { Level(2) } else { Level(1) }
+    }
+}
+
+/// A TLS certificate as operators see it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CertificateInfo {
+    /// Its domain, or its file.
+    #[serde(rename = "n")]
+    pub name: String,
+    /// `None` if there is no certificate.
+    #[serde(rename = "v", default, skip_serializing_if = "Option::is_none")]
+    pub valid: Option<Validity>,
+    /// Why the last attempt to get a new one has failed.
+    #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+impl CertificateInfo {
+    /// Whether clients refuse the certificate, or soon will.
+    pub fn needs_attention(&self, now: Timestamp) -> bool {
+        self.valid.map_or(self.error.is_some(), |valid| valid.expires_soon(now))
+    }
+
+    /// The state of the certificate, and the reason if it was not renewed.
+    pub fn describe(&self, now: Timestamp) -> String {
+        let state = match self.valid {
+            None => "is missing".to_owned(),
+            Some(valid) if valid.is_expired(now) => "has expired".to_owned(),
+            Some(valid) => {
+                let left = valid.until.seconds().saturating_sub(now.seconds());
+                let (count, unit) = match left {
+                    172_800.. => (left / 86_400, "days"),
+                    7_200.. => (left / 3_600, "hours"),
+                    _ => (left / 60, "minutes"),
+                };
+                format!("expires in {count} {unit}")
+            }
+        };
+        let error = self.error.as_ref().map(|error| format!(" Last error: {error}"));
+        format!("The TLS certificate {} {state}.{}", self.name, error.unwrap_or_default())
+    }
+}
+
+/// Problems that affect clients: disks that refuse data, and failed requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The space on the metadata disk, including free pages of the database; `None` before the first measurement.
+    #[serde(rename = "m", default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<Space>,
+    /// Directories that should be writable, but are not.
+    #[serde(rename = "u", default, skip_serializing_if = "is_default")]
+    pub unwritable: u64,
+    /// Failed requests of clients. Reset after a minute without a failure.
+    #[serde(rename = "f", default, skip_serializing_if = "is_default")]
+    pub failed: u64,
+}
+
+/// A measurement of a node's disks.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskReport {
+    /// The data directories in the order of the configuration, then the metadata directory.
+    pub disks: Vec<DiskStatus>,
+    /// The space of all data directories together; `None` if unknown. A directory that is not writable has none.
+    pub data: Option<Space>,
+    /// See [`Condition::metadata`].
+    pub metadata: Option<Space>,
+    /// See [`Condition::unwritable`].
+    pub unwritable: u64,
+    /// Whether a directory has no inodes left but the reserve.
+    pub lacks_inodes: bool,
+    /// The syncs in each directory since the last report.
+    pub syncs: Vec<(String, SyncCounts)>,
+}
+
+/// Blocks with references on a node, but perhaps without a file. Counted every few seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingBlocks {
+    /// The newest layout version whose rows the node had synced before it counted. Blocks that a later version assigns
+    /// to it may be missing from the count.
+    #[serde(rename = "v")]
+    pub version: u64,
+    /// Blocks in the queue: to be checked, and fetched if missing.
+    #[serde(rename = "q")]
+    pub queued: u64,
+    /// Blocks that could not be fetched, and are retried later.
+    #[serde(rename = "f")]
+    pub failed: u64,
+    /// An estimate of the bytes still to fetch for the queue.
+    #[serde(rename = "b")]
+    pub bytes: u64,
+}
+
+impl MissingBlocks {
+    /// The number of possibly missing blocks.
+    pub fn blocks(self) -> u64 {
+        self.queued.saturating_add(self.failed)
+    }
+}
+
+/// Disk space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Space {
+    #[serde(rename = "t")]
+    pub total: u64,
+    #[serde(rename = "a")]
+    pub available: u64,
+}
+
+impl Space {
+    /// Whether only the default reserve is left, so that nothing more is stored there.
+    pub fn is_full(self) -> bool {
+        let Self { total, available } = self;
+        disk::Space { total, available }.usable_bytes(None) == 0
+    }
+}
+
+/// A node known to the sender.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Known {
+    #[serde(rename = "i")]
+    pub id: NodeId,
+    /// Its addresses, best first.
+    #[serde(rename = "a")]
+    pub addresses: Vec<String>,
+    /// The greatest [`NodeInfo::progress`] received from the node.
+    #[serde(rename = "p", default, skip_serializing_if = "is_default")]
+    pub progress: u64,
+    /// In gossip only while the node is down, and not below level 4.
+    #[serde(rename = "h", default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// Only in the file of peers: this node has kept a quorum, and has refused a recovery of that one.
+    #[serde(rename = "f", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_forked: bool,
+}

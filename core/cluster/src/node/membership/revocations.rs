@@ -1,0 +1,118 @@
+//! Tracks whether this node may have missed a revocation: a deleted key or token, or a bucket that was made private.
+//!
+//! Revocations go to every connected node. One that was off, cut off or unable to write trusts its own rows again once
+//! [`Job::Access`](crate::job::Job::Access) has compared the full-copy tables with a quorum, from beginning to end without another fault.
+
+use std::time::Duration;
+
+use mews_base::{id::NodeId, time::Instant};
+use mews_store::block::status::DiskState;
+
+use crate::{
+    job::JobOutcome, node::state::ClusterState, problem::code, rpc::ACK_LIFETIME, view::AccessRows,
+};
+
+/// The pause after a comparison for which the peers were not ready.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ComparisonState {
+    #[default]
+    Needed,
+    Running,
+    Done,
+}
+
+/// The comparison of the full-copy tables.
+#[derive(Debug, Default)]
+pub(in crate::node) struct FullCopySync {
+    state: ComparisonState,
+    not_before: Instant,
+}
+
+impl FullCopySync {
+    /// Also voids a comparison in progress.
+    pub(in crate::node) fn distrust_rows(&mut self) {
+        self.state = ComparisonState::Needed;
+    }
+
+    /// The comparison waits for the end of that write. Until then, the other nodes may lack its rows too.
+    pub(in crate::node) fn record_failed_commit(&mut self, now: Instant) {
+        self.distrust_rows();
+        self.not_before = self.not_before.max(now.after(ACK_LIFETIME));
+    }
+
+    pub(in crate::node) fn record_start(&mut self) {
+        self.state = ComparisonState::Running;
+    }
+
+    /// `backoff` is the schedule's wait after a failure.
+    pub(in crate::node) fn record_end(
+        &mut self,
+        now: Instant,
+        outcome: JobOutcome,
+        backoff: Duration,
+    ) {
+        if self.state != ComparisonState::Running {
+            return;
+        }
+        if outcome == JobOutcome::Done {
+            self.state = ComparisonState::Done;
+        } else {
+            self.distrust_rows();
+            self.not_before = now.after(backoff.max(RETRY_DELAY));
+        }
+    }
+}
+
+/// Returns whether the comparison is due. Needs no timeout of its own, because jobs wake the node every second.
+#[must_use]
+pub(in crate::node) fn watch_access_rows(now: Instant, cluster: &mut ClusterState) -> bool {
+    let quorum = cluster.view.ring.full_copy().read_quorum();
+    if !can_store_revocations(cluster) || count_answering_nodes(cluster) < quorum {
+        cluster.membership.full_copy_sync.distrust_rows();
+    }
+    is_access_job_due(now, cluster)
+}
+
+pub(in crate::node) fn is_access_job_due(now: Instant, cluster: &ClusterState) -> bool {
+    let FullCopySync { state, not_before } = cluster.membership.full_copy_sync;
+    state == ComparisonState::Needed
+        && not_before <= now
+        && cluster.view.ring.members().len() > 1
+        && can_store_revocations(cluster)
+        && count_answering_nodes(cluster) >= cluster.view.ring.full_copy().sync_quorum()
+}
+
+/// Whether revocations are sent to this node, and its database takes and keeps them.
+fn can_store_revocations(cluster: &ClusterState) -> bool {
+    let info = &cluster.membership.info;
+    cluster.view.has_role()
+        && !cluster.view.recovering
+        && !info.disks.iter().any(|disk| disk.is_metadata && disk.state != DiskState::Ok)
+        && !info.problems.iter().any(|problem| problem.is(code::DATABASE_DAMAGED))
+}
+
+/// The storage nodes that can answer a read of the full-copy tables.
+fn count_answering_nodes(cluster: &ClusterState) -> usize {
+    let answers = |id: &&NodeId| {
+        if **id == cluster.view.node {
+            return !cluster.view.recovering;
+        }
+        let info = cluster.membership.peers.get(*id).and_then(|peer| peer.info.as_ref());
+        cluster.view.is_up(**id) && !info.is_some_and(|info| info.recovering)
+    };
+    cluster.view.ring.full_copy().nodes.iter().filter(answers).count()
+}
+
+pub(in crate::node) fn assess_access_rows(cluster: &ClusterState) -> AccessRows {
+    let is_synced = cluster.membership.full_copy_sync.state == ComparisonState::Done
+        && !cluster.view.recovering;
+    if is_synced || cluster.view.ring.members().len() <= 1 {
+        AccessRows::Current
+    } else if count_answering_nodes(cluster) >= cluster.view.ring.full_copy().read_quorum() {
+        AccessRows::Unconfirmed
+    } else {
+        AccessRows::CutOff
+    }
+}

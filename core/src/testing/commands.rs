@@ -1,0 +1,79 @@
+//! A host has no `Node`, so it answers the commands of tasks itself.
+
+use std::sync::Arc;
+
+use super::Host;
+use crate::{
+    node::{Node, Setup, control::*, uplink::Admission},
+    rpc::Origin,
+    service::Service,
+    view::{AccessRows, Config},
+};
+
+/// Returns the answer of the first closure that takes the command's type.
+macro_rules! answer_by_type {
+    ($command:ident, $($answer:expr),* $(,)?) => {
+        $(let $command = match $command.answer_with($answer) {
+            Ok(answer) => return answer,
+            Err(other) => other,
+        };)*
+        panic!("neither a request of S3 nor a job asks for this: {:?}", $command)
+    };
+}
+
+impl Host {
+    pub(super) fn answer_command(&mut self, command: AnyCommand) -> AnyAnswer {
+        let now = self.now.mono;
+        answer_by_type!(
+            command,
+            |LookUp(key)| self.lookups.admit_lookup(now, key.as_deref().map(str::as_bytes)),
+            |RecordAbsent(key)| self.lookups.record_absent(now, key.as_bytes()),
+            |Charge(charges)| self.turnover.charge(now, charges),
+            |Rest(query)| self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, query),
+            |ChooseSource(query)| self.load_scheduler.choose_source(
+                now,
+                &self.view,
+                |_| None,
+                &query
+            ),
+            |EndLoad { block, from, has_arrived }| self.load_scheduler.end_load(
+                now,
+                block,
+                from,
+                has_arrived
+            ),
+            |Deliver(_)| Vec::new(),
+            |AdmitUpload(_)| Admission::Now,
+            |TakeTurn(_)| Admission::Now,
+            |EndTurn(_)| (),
+            |ReadView| Arc::clone(&self.view),
+            |Renew(Origin { request, .. })| {
+                (Arc::clone(&self.view), Origin { request, ..Origin::from_ring(&self.view.ring) })
+            },
+            |ListWantedCertificates| self.authority.wanted_domains.clone(),
+            |SettleCertificate(name)| self.authority.wanted_domains.retain(|it| *it != name),
+            |ReportCertificate(info)| self.authority.reported = info,
+            |ReportWatch(report)| {
+                self.view_mut().trusted_clock = Some(report.trusted_clock);
+                self.watch_report = Some(report);
+            },
+            |ReportProblems(code, problems)| {
+                self.problems.retain(|problem| !problem.is(code));
+                self.problems.extend(problems);
+            },
+            |MergeDiskErrors(stored)| stored,
+            |ReadStatus| self.create_node().status(self.now),
+            |Tune(tuning)| self.view_mut().config.tuning = tuning,
+            |ReportMissing(_)| (),
+            |StartJob(_)| (),
+            |AskPeersToSync| (),
+            |DistrustFullCopies| self.view_mut().access_rows = AccessRows::Unconfirmed,
+        );
+    }
+
+    /// A new single node with the ID of this host.
+    fn create_node(&mut self) -> Node {
+        let setup = Setup::single_node(self.view.node, 1, Config::default(), self.seed.child());
+        Node::new(setup, Arc::new(Service::default()), self.now).expect("nothing is saved")
+    }
+}
