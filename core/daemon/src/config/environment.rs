@@ -6,7 +6,7 @@ use mews_domain::key;
 use super::{
     ConfigSource, NodeSecrets, SecretFile, read_node_secrets,
     reader::{ConfigReader, Table},
-    secrets::{ALLOW_READABLE_ENV, SecretReader},
+    secrets::{ALLOW_READABLE_ENV, SecretReader, to_variable},
 };
 use crate::{identity::KeyPair, setup::Setup};
 
@@ -40,10 +40,6 @@ fn is_for_another_program(name: &str) -> bool {
     is_service_link || matches!(name, "MEWS_ADMIN_URL" | "MEWS_COMMIT" | "MEWS_SIM_SEEDS")
 }
 
-fn to_variable(key: &str) -> String {
-    format!("MEWS_{}", key.to_ascii_uppercase())
-}
-
 fn list_unknown_variables(variables: &[(String, String)]) -> Vec<&str> {
     let is_unknown = |(name, value): &&(String, String)| {
         let secret = name.strip_suffix("_FILE").unwrap_or(name);
@@ -70,7 +66,7 @@ pub fn apply_environment(
     let source = ConfigSource { path: "", text: "", mode: 0, read_env: &read_env, read_file };
     let allow_readable = read_env(ALLOW_READABLE_ENV).is_some_and(|value| value == "true");
     let mut reader = ConfigReader::new("");
-    let secrets = SecretReader { source: &source, allow_readable };
+    let secrets = SecretReader { source: &source, allow_readable, has_config_file: false };
     let NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token } =
         read_node_secrets(&mut reader, &secrets, None, None);
     setup.memory_limit = read_memory_limit(&mut reader, &source, None);
@@ -82,8 +78,7 @@ pub fn apply_environment(
     {
         log::warn!("MINIO_ROOT_USER has no effect beside another access key, or on a joining node");
     }
-    let mut errors: Vec<String> =
-        reader.errors.into_iter().map(|error| name_variables(error.text)).collect();
+    let mut errors: Vec<String> = reader.errors.into_iter().map(|error| error.text).collect();
     for (key, token) in [("admin_token", &admin_token), ("metrics_token", &metrics_token)] {
         if token.as_deref().is_some_and(super::placeholders::is_placeholder) {
             let name = to_variable(key);
@@ -144,14 +139,6 @@ pub(super) fn read_memory_limit(
         reader.error(format!("{name} must be a size of at least 64MiB, such as 512MiB"));
     }
     limit
-}
-
-/// Rewrites an error about options. Errors about files already name their variable.
-fn name_variables(error: String) -> String {
-    if error.starts_with("MEWS_") {
-        return error;
-    }
-    SECRET_KEYS.iter().fold(error, |error, key| error.replace(key, &to_variable(key)))
 }
 
 #[cfg(test)]

@@ -142,7 +142,7 @@ fn read_setup(
     let allowed =
         (source.read_env)(secrets::ALLOW_READABLE_ENV).is_some_and(|value| value == "true");
     let allow_readable = reader.bool(top, "allow_world_readable_secrets").unwrap_or(allowed);
-    let secrets = SecretReader { source, allow_readable };
+    let secrets = SecretReader { source, allow_readable, has_config_file: true };
     let NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token } =
         read_node_secrets(reader, &secrets, Some(top), admin);
     let is_required = admin.and_then(|table| reader.bool(table, "metrics_require_token"));
@@ -262,19 +262,21 @@ fn read_node_secrets(
     let rpc_secret = secrets.read(reader, top, "rpc_secret").and_then(|text| {
         let secret = identity::parse_secret(&text);
         if secret.is_none() {
-            reader.error(
-                "rpc_secret must be 64 hexadecimal digits; create one with `openssl rand -hex 32`",
-            );
+            let name = secrets.name_secret("rpc_secret");
+            reader.error(format!(
+                "{name} must be 64 hexadecimal digits; create one with `openssl rand -hex 32`"
+            ));
         }
         secret
     });
     let encryption_keys = secrets.read(reader, top, "encryption_key").and_then(|text| {
         let keys = identity::parse_encryption_keys(&text);
         if keys.is_none() {
-            reader.error(
-                "encryption_key must be 64 hexadecimal digits, or several such keys separated by \
-                 spaces; create one with `openssl rand -hex 32`",
-            );
+            let name = secrets.name_secret("encryption_key");
+            reader.error(format!(
+                "{name} must be 64 hexadecimal digits, or several such keys separated by \
+                 spaces; create one with `openssl rand -hex 32`"
+            ));
         }
         keys
     });
@@ -282,10 +284,12 @@ fn read_node_secrets(
     let admin_token = read_token(reader, secrets, admin, "admin_token");
     let metrics_token = read_token(reader, secrets, admin, "metrics_token");
     if metrics_token.is_some() && metrics_token == admin_token {
-        reader.error(
-            "admin_token and metrics_token are equal, which gives metrics readers full access; use \
-             different tokens",
-        );
+        let admin = secrets.name_secret("admin_token");
+        let metrics = secrets.name_secret("metrics_token");
+        reader.error(format!(
+            "{admin} and {metrics} are equal, which gives metrics readers full access; use \
+             different tokens"
+        ));
     }
     NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token }
 }
@@ -446,8 +450,9 @@ fn read_token(
     // The token must fit into an `Authorization` header, and must be hard to guess.
     let is_valid = token.len() >= 16 && token.bytes().all(|b| b.is_ascii_graphic());
     if !is_valid && !placeholders::is_placeholder(&token) {
+        let name = secrets.name_secret(key);
         reader.error(format!(
-            "{key} must be at least 16 visible ASCII characters; create one with `openssl rand \
+            "{name} must be at least 16 visible ASCII characters; create one with `openssl rand \
              -hex 32`"
         ));
     }

@@ -25,9 +25,21 @@ pub(super) struct SecretReader<'a> {
     pub source: &'a ConfigSource<'a>,
     /// Whether `allow_world_readable_secrets` is set.
     pub allow_readable: bool,
+    /// Without a configuration file, errors name variables instead of options.
+    pub has_config_file: bool,
+}
+
+/// The environment variable of an option.
+pub(super) fn to_variable(key: &str) -> String {
+    format!("MEWS_{}", key.to_ascii_uppercase())
 }
 
 impl SecretReader<'_> {
+    /// The name of a secret in an error about its value.
+    pub fn name_secret(&self, key: &str) -> String {
+        if self.has_config_file { key.to_owned() } else { to_variable(key) }
+    }
+
     /// Reads the secret of `key` from `MEWS_KEY` or `MEWS_KEY_FILE` if one of them is set, otherwise from `key` or
     /// `key_file`.
     pub fn read(
@@ -36,7 +48,7 @@ impl SecretReader<'_> {
         table: Option<Table<'_, '_>>,
         key: &str,
     ) -> Option<String> {
-        let name = format!("MEWS_{}", key.to_ascii_uppercase());
+        let name = to_variable(key);
         self.read_variable(reader, &name, |reader| self.read_from_config(reader, table, key))
     }
 
