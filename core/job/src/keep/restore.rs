@@ -59,6 +59,22 @@ impl Restoration {
     pub(super) fn is_in_first_pass(&self) -> bool {
         self.pass == RestorePass::Kept
     }
+
+    /// Continues this pass at the key `next`. Without one, begins the `following` pass.
+    fn advance(self, next: Option<Vec<u8>>, following: RestorePass) -> Self {
+        match next {
+            Some(next) => Self { next, ..self },
+            None => Self { pass: following, next: Vec::new(), deleted_in: Vec::new() },
+        }
+    }
+}
+
+/// The result of one step over the kept objects.
+#[derive(Default)]
+struct KeptStep {
+    /// The key of the following objects.
+    next: Option<Vec<u8>>,
+    has_restored: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -75,32 +91,25 @@ const OBJECTS_PER_STEP: usize = 64;
 impl Keeper<'_> {
     /// Continues the restoration. Returns whether it has ended.
     pub(super) async fn restore_objects(&mut self) -> Result<bool, PeerError> {
-        let ring = &self.cx.view().ring;
-        while let Some(Restoration { pass, next, deleted_in }) = self.state.restoration.clone() {
-            if pass == RestorePass::Repeated {
-                let mut from = Some(Vec::new());
-                let mut restored = 0;
-                while let Some(next) = from {
-                    from = self.restore_kept(next, &[], &mut restored).await?;
+        while let Some(restoration) = self.state.restoration.clone() {
+            self.state.restoration = match restoration.pass {
+                RestorePass::Kept => {
+                    let from = restoration.next.clone();
+                    let step = self.restore_kept(from, &restoration.deleted_in).await?;
+                    Some(restoration.advance(step.next, RestorePass::All))
                 }
-                if restored > 0 || ring.oldest() < ring.version() {
-                    return Ok(false);
+                RestorePass::All => {
+                    let next = self.restore_current(&restoration.next).await?;
+                    Some(restoration.advance(next, RestorePass::Repeated))
                 }
-                log::info!("keep: all objects are checked after the loss of nodes");
-                self.state.restoration = None;
-            } else {
-                let (next, following) = if pass == RestorePass::Kept {
-                    (self.restore_kept(next, &deleted_in, &mut 0).await?, RestorePass::All)
-                } else {
-                    (self.restore_current(&next).await?, RestorePass::Repeated)
-                };
-                self.state.restoration = Some(match next {
-                    Some(next) => Restoration { pass, next, deleted_in },
-                    None => {
-                        Restoration { pass: following, next: Vec::new(), deleted_in: Vec::new() }
+                RestorePass::Repeated => {
+                    if !self.recheck_kept().await? {
+                        return Ok(false);
                     }
-                });
-            }
+                    log::info!("keep: all objects are checked after the loss of nodes");
+                    None
+                }
+            };
             self.save(Vec::new()).await?;
             // The operator waits for it, and the check of all objects may take hours.
             self.take_request().await?;
@@ -108,28 +117,43 @@ impl Keeper<'_> {
         Ok(true)
     }
 
-    /// Restores the next kept objects. Returns the key of the following ones.
+    /// Runs [`RestorePass::Repeated`] once. Returns whether it needs no further repetition.
+    async fn recheck_kept(&self) -> Result<bool, PeerError> {
+        let mut next = Some(Vec::new());
+        let mut has_restored = false;
+        while let Some(from) = next {
+            let step = self.restore_kept(from, &[]).await?;
+            has_restored |= step.has_restored;
+            next = step.next;
+        }
+        let ring = &self.cx.view().ring;
+        let is_changing_layout = ring.oldest() < ring.version();
+        Ok(!has_restored && !is_changing_layout)
+    }
+
+    /// Restores the next kept objects.
     async fn restore_kept(
         &self,
         from: Vec<u8>,
         deleted_in: &[Option<BucketId>],
-        restored: &mut u64,
-    ) -> Result<Option<Vec<u8>>, PeerError> {
+    ) -> Result<KeptStep, PeerError> {
         let mut objects = KeptObjects::new(self.cx, self.cx.view().node, from);
-        let mut next = None;
+        let mut step = KeptStep::default();
         for _ in 0..OBJECTS_PER_STEP {
-            let Some(object) = objects.next().await? else { return Ok(None) };
+            let Some(object) = objects.next().await? else {
+                return Ok(KeptStep { next: None, ..step });
+            };
             let bucket = key::bucket_of(&object.newest.row_key);
             let may_undelete = object.newest.losses < self.switch.losses
                 && deleted_in.iter().any(|wanted| wanted.is_none() || *wanted == bucket);
             let outcome = self.try_restore(&object.newest.row_key, may_undelete).await?;
-            *restored += u64::from(outcome == Outcome::Restored);
-            next = object.range.1.clone();
+            step.has_restored |= outcome == Outcome::Restored;
+            step.next = object.range.1.clone();
             if outcome != Outcome::Left {
                 self.release_range(object.range, |_| true).await?;
             }
         }
-        Ok(next)
+        Ok(step)
     }
 
     /// Checks the next object rows of this node. Returns the key of the following ones.
