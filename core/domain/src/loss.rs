@@ -51,16 +51,56 @@ pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
     [(WITNESS_KEY, witness), (SYNCED_LAYOUT_KEY, 1_u64.to_be_bytes().to_vec())]
 }
 
-/// The key in [`Table::Meta`] of the text about the last known loss. It stays until the operator confirms it.
+/// The key in [`Table::Meta`] of the last known [`Loss`]. It stays until the operator confirms it.
 pub const LOSS_KEY: &[u8] = b"loss";
 
-/// The value of the row at [`LOSS_KEY`]. `cause` is a sentence of the log.
-pub fn describe_loss(at: Timestamp, cause: &str) -> String {
-    format!("Data loss at {}: {cause}.", date::to_iso8601(at))
+/// The value of the row at [`LOSS_KEY`]. It is stored as its text alone, which all releases read.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub struct Loss {
+    /// `None` if the stored text has no time.
+    pub at: Option<Timestamp>,
+    /// A sentence for the operator.
+    pub text: String,
 }
 
-/// The time in a text of [`describe_loss`].
-pub fn parse_loss_time(text: &str) -> Option<Timestamp> {
-    let (time, _) = text.strip_prefix("Data loss at ")?.split_once(": ")?;
-    date::parse_iso8601(time.as_bytes())
+mews_store::impl_decode!(Loss);
+
+const LOSS_PREFIX: &str = "Data loss at ";
+
+impl Loss {
+    /// `cause` is a sentence of the log.
+    pub fn new(at: Timestamp, cause: &str) -> Self {
+        Self { at: Some(at), text: format!("{LOSS_PREFIX}{}: {cause}.", date::to_iso8601(at)) }
+    }
+}
+
+impl From<String> for Loss {
+    /// The only reader of the stored form, `Data loss at TIME: CAUSE.` Any other text is a loss
+    /// without a time.
+    fn from(text: String) -> Self {
+        let parts = text.strip_prefix(LOSS_PREFIX).and_then(|rest| rest.split_once(": "));
+        let at = parts.and_then(|(time, _)| date::parse_iso8601(time.as_bytes()));
+        Self { at, text }
+    }
+}
+
+impl From<Loss> for String {
+    fn from(loss: Loss) -> Self {
+        loss.text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_is_stored_as_the_text_of_earlier_releases() {
+        let loss = Loss::new(Timestamp(1500), "a disk failed: sda");
+        let stored = table::encode(&"Data loss at 1970-01-01T00:00:01.500Z: a disk failed: sda.");
+        assert_eq!(table::encode(&loss), stored);
+        assert_eq!(table::decode(Table::Meta, &stored), Ok(loss));
+        assert_eq!(Loss::from("lost".to_owned()).at, None);
+    }
 }

@@ -5,11 +5,13 @@
 //! row in [`Table::BlockError`]. It is retried after a minute, then after two, and in the end every hour. A block that
 //! this node cannot store stays in the queue, because operators take an error for a possible loss.
 
+mod failure;
 mod feed;
 mod sources;
 
 use std::{sync::OnceLock, time::Duration};
 
+use failure::{FailureReason, RetryTrigger};
 use mews_base::{backoff::Backoff, id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError,
@@ -50,9 +52,6 @@ const BUSY_WAIT: Duration = Duration::from_secs(5);
 
 /// A run gives up after writes to more folders than this have failed: then it is the disk, and not a folder.
 const FAILED_FOLDERS_MAX: usize = 2;
-
-/// The reason in the row of a block that this node no longer holds.
-const MOVED: &str = "its partition moved to other nodes; it is removed here once they have it";
 
 /// The key of the [`FetchedRow`] in [`Table::Meta`].
 pub(crate) const PROGRESS_KEY: &[u8] = b"fetched";
@@ -156,18 +155,20 @@ async fn requeue_failed(cx: &Cx) -> Result<(), PeerError> {
                 table::decode(Table::BlockError, &value)?
             };
             let enqueue = Op::Enqueue { due: now, job: QueueItem::Fetch { block } };
-            if row.reason == MOVED {
-                ops.extend([remove_op(Table::BlockError, row_key), enqueue]);
-                continue;
-            }
+            let unreached = match RetryTrigger::from_stored(&row.reason, view, block) {
+                RetryTrigger::PartitionReturns => {
+                    ops.extend([remove_op(Table::BlockError, row_key), enqueue]);
+                    continue;
+                }
+                RetryTrigger::HolderReturns(unreached) => unreached,
+            };
             let is_up = |node: &_| view.peers.get(node).is_some_and(|peer| peer.up);
-            let has_holder_returned =
-                sources::list_unreached(view, block, &row.reason).iter().any(is_up);
+            let has_holder_returned = unreached.iter().any(is_up);
             if row.next_attempt.is_pending(now, BACKOFF.max) && !has_holder_returned {
                 continue;
             }
             if has_holder_returned {
-                row.reason = "a holder is back".to_owned();
+                row.reason = FailureReason::HolderReturned.to_string();
             }
             row.next_attempt = now.after(retry_delay(row.errors));
             ops.push(merge_op(Table::BlockError, row_key, table::encode(&row)));
@@ -253,7 +254,7 @@ impl FetchRun<'_> {
         }
         if !inspect::is_held(cx.view(), block) {
             // Keep an error row: a layout may return the partition before the reference is offloaded.
-            return Ok(FetchOutcome::Failed { reason: MOVED.to_owned() });
+            return Ok(FetchOutcome::Failed { reason: FailureReason::Moved });
         }
         if self.stop_reason.get().is_some() {
             return Ok(FetchOutcome::Postponed);
@@ -267,7 +268,9 @@ impl FetchRun<'_> {
             Err(FetchError::NoPeerReachable) => {
                 return Ok(self.postpone_rest(PeerError::Unreachable));
             }
-            Err(FetchError::AllFailed(reason)) => return Ok(FetchOutcome::Failed { reason }),
+            Err(FetchError::AllFailed(errors)) => {
+                return Ok(FetchOutcome::Failed { reason: FailureReason::NotProvided(errors) });
+            }
         };
         let len = payload.len();
         // If the block is no longer needed by now, its file is an orphan, which `job::gc::orphans` finds.
@@ -295,7 +298,7 @@ impl FetchRun<'_> {
         &self,
         block: Hash,
         value: Vec<u8>,
-        reason: &str,
+        reason: &FailureReason,
     ) -> Result<(), PeerError> {
         let Self { cx, .. } = *self;
         let row_key = key::block_count(block);
@@ -308,7 +311,7 @@ impl FetchRun<'_> {
         let wait = retry_delay(errors);
         // The log has one line for a node that is down, and needs none for each of its blocks.
         let level = if inspect::is_held(cx.view(), block)
-            && sources::list_unreached(cx.view(), block, reason).is_empty()
+            && !reason.has_unreached_holder(cx.view(), block)
         {
             log::Level::Error
         } else {
@@ -324,7 +327,7 @@ impl FetchRun<'_> {
             first_failure: before.map_or(now, |row| row.first_failure),
             last_failure: now,
             next_attempt: now.after(wait),
-            reason: reason.to_owned(),
+            reason: reason.to_string(),
         };
         let error = merge_op(Table::BlockError, row_key.clone(), table::encode(&row));
         let ops = vec![remove_op(Table::Fetch, row_key.clone()), error];
@@ -342,7 +345,7 @@ enum FetchOutcome {
     /// It was fetched, with `len` bytes uncompressed, and stored. Its row is removed from the queue.
     Fetched { len: u32 },
     /// No node provided it.
-    Failed { reason: String },
+    Failed { reason: FailureReason },
     /// A node provided it, but no data directory could store it.
     StoreFailed { error: PeerError },
     /// It stays in the queue, because of [`FetchRun::stop_reason`] or a busy holder.

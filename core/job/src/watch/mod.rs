@@ -18,7 +18,7 @@ use mews_cluster::{
     problem::{Subject, code},
     task::Cx,
 };
-use mews_domain::loss::{LOSS_KEY, describe_loss, parse_loss_time};
+use mews_domain::loss::{LOSS_KEY, Loss};
 use mews_store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use};
 
 use crate::{
@@ -34,7 +34,7 @@ const GIVEN_UP_KEY: &[u8] = b"given-up";
 const NAMES_SHOWN: usize = 3;
 
 pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
-    set_meta_op(LOSS_KEY, &describe_loss(at, cause))
+    set_meta_op(LOSS_KEY, &Loss::new(at, cause))
 }
 
 /// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
@@ -49,7 +49,7 @@ pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError>
 
 /// Forgets the known loss and the unreadable versions. Returns false if there are none.
 pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
-    let is_known = read_meta::<String>(cx, LOSS_KEY).await?.is_some()
+    let is_known = read_meta::<Loss>(cx, LOSS_KEY).await?.is_some()
         || get_value(cx, Table::Meta, GIVEN_UP_KEY).await?.is_some()
         || find_unreadable(cx).await?.is_some();
     let keys = [LOSS_KEY.to_vec(), GIVEN_UP_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
@@ -64,10 +64,11 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let node = format!("--node {:.16}", cx.view().node.to_string());
     let mut notices = Notices::default();
     let mut problems = Vec::new();
-    let loss = read_meta::<String>(cx, LOSS_KEY).await?;
+    let loss = read_meta::<Loss>(cx, LOSS_KEY).await?;
     let keeps_blocks = salvage::follow_salvage(cx, loss.is_some()).await?;
     if let Some(loss) = loss {
-        let loss = loss.unwrap_or_else(|| "Data loss; see the log.".to_owned());
+        let unreadable = || Loss { at: None, text: "Data loss; see the log.".to_owned() };
+        let Loss { at, text } = loss.unwrap_or_else(unreadable);
         let mut advice = format!(
             "`mews lost` lists the objects that lack data; others may be gone altogether. Upload \
              what is missing again, then run `mews node confirm loss {node}`."
@@ -76,8 +77,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             advice += " Until then, the node keeps its earlier snapshots, and deletions free no \
                        space on it.";
         }
-        let since = parse_loss_time(&loss);
-        problems.push(code::DATA_LOSS.report(Subject::Node, loss, advice).since(since));
+        problems.push(code::DATA_LOSS.report(Subject::Node, text, advice).since(at));
     }
     if let Some(since) = read_meta::<Timestamp>(cx, GIVEN_UP_KEY).await? {
         let seen = "The nodes that `mews layout recover` gave up may have had the only copies of \

@@ -1,7 +1,7 @@
 //! The nodes from which a block is fetched, and what their failures mean.
 
 use mews_base::id::{Hash, NodeId, Position};
-use mews_cluster::{effect::PeerError, node::loads::Lane, quorum, task::Cx, view::View};
+use mews_cluster::{effect::PeerError, node::loads::Lane, quorum, task::Cx};
 use mews_store::block::Payload;
 use mews_wire::limits::QUEUE_WAIT_MAX;
 
@@ -9,19 +9,8 @@ pub(super) enum FetchError {
     NoPeerReachable,
     /// A node has too much to send already.
     Busy,
-    /// Contains the error of each node.
-    AllFailed(String),
-}
-
-fn describe_failure(node: NodeId, error: &PeerError) -> String {
-    format!("{node:?}: {error}")
-}
-
-/// The holders of a block that were unreachable, according to the text of [`FetchError::AllFailed`].
-pub(super) fn list_unreached(view: &View, block: Hash, reason: &str) -> Vec<NodeId> {
-    let mut holders = view.ring.holders(Position::of_block(block));
-    holders.retain(|node| reason.contains(&describe_failure(*node, &PeerError::Unreachable)));
-    holders
+    /// The error of each other node.
+    AllFailed(Vec<(NodeId, PeerError)>),
 }
 
 /// Loads a block of about `bytes` bytes. A source that finds its own copy damaged or missing repairs it itself.
@@ -49,14 +38,12 @@ pub(super) async fn load_block(
     if let Some(payload) = quorum::load_from_sources(cx, wanted, up, on_failure).await {
         Ok(payload)
     } else if errors.is_empty() {
-        Err(FetchError::AllFailed("no other node stores it".to_owned()))
+        Err(FetchError::AllFailed(errors))
     } else if errors.iter().all(|(_, error)| *error == PeerError::Unreachable) {
         Err(FetchError::NoPeerReachable)
     } else if errors.iter().any(|(_, error)| *error == PeerError::Busy) {
         Err(FetchError::Busy)
     } else {
-        let reasons: Vec<_> =
-            errors.iter().map(|(node, error)| describe_failure(*node, error)).collect();
-        Err(FetchError::AllFailed(reasons.join(", ")))
+        Err(FetchError::AllFailed(errors))
     }
 }

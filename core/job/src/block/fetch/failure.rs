@@ -1,0 +1,70 @@
+//! Why a block has a row in [`Table::BlockError`](mews_store::Table::BlockError).
+//!
+//! The row stores only a text. [`FailureReason`] writes it, and [`RetryTrigger::from_stored`] is
+//! its only reader. Rows outlast upgrades, so the texts must not change.
+
+use std::fmt;
+
+use mews_base::id::{Hash, NodeId, Position};
+use mews_cluster::{effect::PeerError, view::View};
+
+const MOVED: &str = "its partition moved to other nodes; it is removed here once they have it";
+
+pub(super) enum FailureReason {
+    /// This node no longer holds the block.
+    Moved,
+    /// The block is queued again, because a holder was unreachable and is up now.
+    HolderReturned,
+    /// The error of each other node.
+    NotProvided(Vec<(NodeId, PeerError)>),
+}
+
+impl FailureReason {
+    pub(super) fn has_unreached_holder(&self, view: &View, block: Hash) -> bool {
+        let Self::NotProvided(errors) = self else { return false };
+        let holders = view.ring.holders(Position::of_block(block));
+        errors
+            .iter()
+            .any(|(node, error)| *error == PeerError::Unreachable && holders.contains(node))
+    }
+}
+
+impl fmt::Display for FailureReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Moved => f.write_str(MOVED),
+            Self::HolderReturned => f.write_str("a holder is back"),
+            Self::NotProvided(errors) if errors.is_empty() => {
+                f.write_str("no other node stores it")
+            }
+            Self::NotProvided(errors) => {
+                let texts = errors.iter().map(|(node, error)| describe_error(*node, error));
+                f.write_str(&Vec::from_iter(texts).join(", "))
+            }
+        }
+    }
+}
+
+fn describe_error(node: NodeId, error: &PeerError) -> String {
+    format!("{node:?}: {error}")
+}
+
+/// The event after which a failed block is fetched again without its retry delay.
+pub(super) enum RetryTrigger {
+    /// This node holds the block again.
+    PartitionReturns,
+    /// One of these unreached holders is up. There may be none.
+    HolderReturns(Vec<NodeId>),
+}
+
+impl RetryTrigger {
+    /// Reads the text of a [`FailureReason`]. That abbreviates IDs, so the holders are looked up.
+    pub(super) fn from_stored(reason: &str, view: &View, block: Hash) -> Self {
+        if reason == MOVED {
+            return Self::PartitionReturns;
+        }
+        let mut holders = view.ring.holders(Position::of_block(block));
+        holders.retain(|node| reason.contains(&describe_error(*node, &PeerError::Unreachable)));
+        Self::HolderReturns(holders)
+    }
+}
