@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_domain::digest;
+use mews_domain::{digest, policy::PolicyError};
 use mews_s3::bucket::document::{POLICY_SIZE_MAX, check_policy};
 use serde_json::{Value, json};
 
@@ -87,7 +87,7 @@ pub fn is_only_for_keys(document: &str) -> bool {
 }
 
 /// Checks a statement without a principal. Returns whether it needs the option `trusted_proxies`.
-pub fn check_statement(statement: &Value, bucket: &str) -> Result<bool, String> {
+pub fn check_statement(statement: &Value, bucket: &str) -> Result<bool, PolicyError> {
     let mut statement = statement.clone();
     statement["Principal"] = json!("*");
     check_policy(&seal_policy(&[statement]), &[bucket.to_owned()])
@@ -96,24 +96,24 @@ pub fn check_statement(statement: &Value, bucket: &str) -> Result<bool, String> 
 /// For a cluster without `trusted_proxies`: a generated policy in which each `Allow` that needs the option is missing,
 /// and each such `Deny` always applies. `None` if there is no such policy.
 pub fn remove_connection_conditions(document: &str) -> Option<String> {
-    let is_affected = |statement: &Value| {
-        let condition = statement["Condition"].to_string().to_ascii_lowercase();
-        ["aws:sourceip", "aws:securetransport", "s3:tlsversion"]
-            .iter()
-            .any(|it| condition.contains(it))
-    };
     let mut statements = parse_statements(document);
-    if !is_generated(document) || !statements.iter().any(is_affected) {
+    if !is_generated(document) || !statements.iter().any(depends_on_connection) {
         return None;
     }
-    statements.retain(|it| it["Effect"] == "Deny" || !is_affected(it));
-    for statement in statements.iter_mut().filter(|it| is_affected(it)) {
+    statements.retain(|it| it["Effect"] == "Deny" || !depends_on_connection(it));
+    for statement in statements.iter_mut().filter(|it| depends_on_connection(it)) {
         statement.as_object_mut()?.remove("Condition");
         if statement["Principal"] == "*" {
             limit_to_anonymous(statement);
         }
     }
     (!statements.is_empty()).then(|| seal_policy(&statements))
+}
+
+/// Searches the whole condition, because these keys can also be variables in its values.
+fn depends_on_connection(statement: &Value) -> bool {
+    let condition = statement["Condition"].to_string().to_ascii_lowercase();
+    ["aws:sourceip", "aws:securetransport", "s3:tlsversion"].iter().any(|it| condition.contains(it))
 }
 
 fn limit_to_anonymous(statement: &mut Value) {
@@ -166,7 +166,7 @@ impl InventoryBucket {
             let reason = match check_policy(&document, &self.list_policy_names()) {
                 Ok(_) if document.len() <= POLICY_SIZE_MAX => return Some(document),
                 Ok(_) => format!("the policy would exceed {} KiB", POLICY_SIZE_MAX >> 10),
-                Err(reason) => reason,
+                Err(error) => error.to_string(),
             };
             // Without its statements, the permission of a key could allow too much.
             statements.retain(|it| it.key != last);
@@ -197,12 +197,15 @@ impl InventoryBucket {
             policy["Statement"] = json!([statement]);
             match check_policy(&policy.to_string(), &names) {
                 Ok(_) => statements.push(statement),
-                Err(reason) => {
-                    let reason = reason.replacen("statement 1", &format!("statement {number}"), 1);
-                    if statement["Effect"] != "Allow" {
-                        return self.close_bucket(&reason);
+                Err(mut error) => {
+                    // It was checked alone, as the first statement.
+                    if let PolicyError::Statement { number: checked, .. } = &mut error {
+                        *checked = number;
                     }
-                    self.notes.omit(format!("policy: not imported: {reason}"));
+                    if statement["Effect"] != "Allow" {
+                        return self.close_bucket(&error.to_string());
+                    }
+                    self.notes.omit(format!("policy: not imported: {error}"));
                 }
             }
         }

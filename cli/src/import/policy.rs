@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mews_domain::policy::PolicyError;
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -295,7 +296,7 @@ impl SourcePolicy {
             let mut condition = statement.condition.clone();
             // Mews decides a write without reading the tags of the object.
             let reads_tags = action == "GetObject" || action.ends_with("ObjectTagging");
-            if !reads_tags && !statement.allows && condition.contains("ExistingObjectTag") {
+            if !reads_tags && !statement.allows && tests_object_tags(&condition) {
                 condition.clear();
             }
             let list = if statement.allows { &mut rules.allows } else { &mut rules.denies };
@@ -379,18 +380,26 @@ fn parse_statement(json: &Value, sender: Sender<'_>, notes: &mut Notes) -> Optio
         });
         match check_statement(&sample, "sample") {
             Ok(_) => statement.condition = sample["Condition"].to_string(),
-            Err(reason) => {
-                note_loss(reason.trim_start_matches("statement 1: "));
+            Err(PolicyError::Document(reason) | PolicyError::Statement { reason, .. }) => {
+                note_loss(&reason);
                 return (!allows).then_some(statement);
             }
         }
     }
     let writes = ["PutObject", "DeleteObject"].iter().any(|it| statement.covers_action(it));
-    if writes && statement.condition.contains("ExistingObjectTag") {
+    if writes && tests_object_tags(&statement.condition) {
         note_loss("the tags of an object cannot decide about its replacement or deletion");
         return (!allows).then_some(statement);
     }
     Some(statement)
+}
+
+/// Whether a `Condition`, as JSON, has a key such as `s3:ExistingObjectTag/NAME`.
+fn tests_object_tags(condition: &str) -> bool {
+    let operators: Value = serde_json::from_str(condition).unwrap_or_default();
+    let mut keys =
+        object_fields(&operators).into_iter().flat_map(|(_, tests)| object_fields(&tests));
+    keys.any(|(key, _)| key.split([':', '/']).nth(1) == Some("ExistingObjectTag"))
 }
 
 /// The conditions that remain after those on the user's name are evaluated; `None` if one of these does not hold.

@@ -295,7 +295,8 @@ pub(super) async fn update(
             bucket.versioning.set(versioning, bucket.next_rule_change_time(now));
         }
         if closes {
-            public::make_private(bucket, now).map_err(AdminError::internal)?;
+            public::make_private(bucket, now)
+                .map_err(|error| AdminError::internal(error.to_string()))?;
         }
         if removes_rules {
             bucket.lifecycle.set(Vec::new(), now);

@@ -92,7 +92,7 @@ fn serves_objects(row: &BucketRow) -> bool {
 
 /// Removes every public setting of the bucket, and ignores the ACLs of its objects. The other statements of its policy
 /// stay. Fails if the policy cannot be read.
-pub fn make_private(row: &mut BucketRow, now: Timestamp) -> Result<(), String> {
+pub fn make_private(row: &mut BucketRow, now: Timestamp) -> Result<(), policy::PolicyError> {
     if let (Some(text), Some(true)) = (&row.policy.value, policy::is_public(row)) {
         row.policy.set(policy::remove_public_statements(text)?, now);
     }

@@ -10,7 +10,7 @@ use serde::{
 };
 
 use super::{
-    BucketPolicy, Effect, Principals, Statement,
+    BucketPolicy, Effect, PolicyError, Principals, Statement,
     action::{ActionScope, ActionSet},
     condition::PolicyCondition,
     pattern::{Pattern, Wildcards},
@@ -115,7 +115,18 @@ const BUCKET_ARN_PREFIX: &str = "arn:aws:s3:::";
 pub(super) fn parse(
     document: &str,
     is_own_bucket: &dyn Fn(&str) -> bool,
-) -> Result<BucketPolicy, String> {
+) -> Result<BucketPolicy, PolicyError> {
+    let (statements, has_variables) = parse_top_level(document).map_err(PolicyError::Document)?;
+    let parse = |(number, one)| {
+        let parsed = parse_statement(one, is_own_bucket, has_variables);
+        parsed.map_err(|reason| PolicyError::Statement { number, reason })
+    };
+    let statements = (1..).zip(statements).map(parse).collect::<Result<_, _>>()?;
+    Ok(BucketPolicy { statements })
+}
+
+/// The unparsed statements, and whether the policy's version has variables.
+fn parse_top_level(document: &str) -> Result<(Vec<Json>, bool), String> {
     let document: Json = serde_json::from_str(document).map_err(|error| error.to_string())?;
     let mut has_variables = false;
     let mut statements = None;
@@ -140,12 +151,7 @@ pub(super) fn parse(
         }
     }
     let statements = statements.filter(|list| !list.is_empty()).ok_or("it has no Statement")?;
-    let parse = |(number, one)| {
-        let parsed = parse_statement(one, is_own_bucket, has_variables);
-        parsed.map_err(|error| format!("statement {number}: {error}"))
-    };
-    let statements = (1..).zip(statements).map(parse).collect::<Result<_, _>>()?;
-    Ok(BucketPolicy { statements })
+    Ok((statements, has_variables))
 }
 
 fn parse_statement(

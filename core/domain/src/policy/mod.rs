@@ -32,6 +32,17 @@ pub struct BucketPolicy {
     statements: Vec<Statement>,
 }
 
+/// Why a document is no valid policy.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyError {
+    /// The fault is outside the statements.
+    #[error("{0}")]
+    Document(String),
+    /// The first statement has the number 1.
+    #[error("statement {number}: {reason}")]
+    Statement { number: usize, reason: String },
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Effect {
     Allow,
@@ -96,13 +107,13 @@ pub fn is_public(row: &BucketRow) -> Option<bool> {
 }
 
 /// The document without the statements that allow something to everybody; `None` if no other one is left.
-pub fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
+pub fn remove_public_statements(text: &str) -> Result<Option<String>, PolicyError> {
     let policy = BucketPolicy::parse(text, |_| true)?;
     if policy.statements.iter().all(Statement::is_public) {
         return Ok(None);
     }
     let mut document: serde_json::Value =
-        serde_json::from_str(text).map_err(|error| error.to_string())?;
+        serde_json::from_str(text).map_err(|error| PolicyError::Document(error.to_string()))?;
     if let Some(list) = document["Statement"].as_array_mut() {
         let mut statements = policy.statements.iter();
         list.retain(|_| !statements.next().is_some_and(Statement::is_public));
@@ -111,7 +122,7 @@ pub fn remove_public_statements(text: &str) -> Result<Option<String>, String> {
 }
 
 /// A stored policy, or why this release cannot read it.
-type ParsedPolicy = Arc<Result<BucketPolicy, String>>;
+type ParsedPolicy = Arc<Result<BucketPolicy, PolicyError>>;
 
 /// The total size of the documents whose policies one thread caches.
 const CACHE_BYTES_MAX: usize = 128 << 10;
@@ -152,7 +163,10 @@ impl From<bool> for Truth {
 
 impl BucketPolicy {
     /// The predicate accepts the names of the policy's bucket.
-    pub fn parse(document: &str, is_own_bucket: impl Fn(&str) -> bool) -> Result<Self, String> {
+    pub fn parse(
+        document: &str,
+        is_own_bucket: impl Fn(&str) -> bool,
+    ) -> Result<Self, PolicyError> {
         document::parse(document, &is_own_bucket)
     }
 

@@ -58,7 +58,7 @@ fn eval_policy(policy: &str, action: &str, key: Option<&str>, sent: PolicyInput)
 }
 
 fn parse_policy(policy: &str) -> Result<BucketPolicy, String> {
-    BucketPolicy::parse(policy, |name| name == "b")
+    BucketPolicy::parse(policy, |name| name == "b").map_err(|error| error.to_string())
 }
 
 /// A policy with one statement; `rest` are further members of it.

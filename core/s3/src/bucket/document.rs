@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use mews_domain::{
     bucket::public::effective_acl,
-    policy::{BucketPolicy, SIZE_MAX},
+    policy::{BucketPolicy, PolicyError, SIZE_MAX},
 };
 use mews_store::table::{
     access::{BucketRow, SettingRow},
@@ -57,7 +57,7 @@ fn reprint_setting<S: Setting>(document: &str) -> Result<String, String> {
 ///
 /// # Errors
 /// The reason for which every cluster refuses it, except for its size.
-pub fn check_policy(document: &str, names: &[String]) -> Result<bool, String> {
+pub fn check_policy(document: &str, names: &[String]) -> Result<bool, PolicyError> {
     let policy = BucketPolicy::parse(document, |name| names.iter().any(|each| each == name))?;
     Ok(policy.needs_trusted_proxies())
 }

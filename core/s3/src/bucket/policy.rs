@@ -49,7 +49,8 @@ pub(crate) async fn put_bucket_policy(cx: &Cx, call: &S3Call) -> Result<Response
     let bucket = call.bucket();
     let is_own =
         |name: &str| name == bucket.name || bucket.row.global_aliases().any(|each| each == name);
-    let policy = BucketPolicy::parse(text, is_own).map_err(malformed_policy)?;
+    let policy =
+        BucketPolicy::parse(text, is_own).map_err(|error| malformed_policy(error.to_string()))?;
     if policy.has_added_conditions() {
         cx.view().check_level(Feature::PolicyConditions.level())?;
     }
