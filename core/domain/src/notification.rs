@@ -242,7 +242,9 @@ pub fn to_json(event: &EventRow, region: &str) -> Value {
                 "configurationId": rule,
                 "bucket": {
                     "name": bucket,
-                    "ownerIdentity": { "principalId": key::bucket_of(row_key).map(|id| id.to_string()) },
+                    "ownerIdentity": {
+                        "principalId": key::bucket_of(row_key).map(|id| id.to_string()),
+                    },
                     "arn": format!("arn:aws:s3:::{bucket}"),
                 },
                 "object": object_json,

@@ -116,7 +116,8 @@ impl RequestLog {
             received = moved.received,
             sent = moved.sent,
             peer = self.peer.as_str();
-            "{} {}{} {status}{}", self.method, self.host, self.path, if is_aborted { ", broken off" } else { "" }
+            "{} {}{} {status}{}", self.method, self.host, self.path,
+            if is_aborted { ", broken off" } else { "" }
         );
     }
 }

@@ -232,7 +232,9 @@ impl Clients {
                 vec![(key, KeyStep::PutIfAbsent(request, content.len))]
             }
             ClientRequest::Delete(key) => vec![(key, KeyStep::Delete)],
-            ClientRequest::DeleteObjects(keys) => keys.iter().map(|key| (key, KeyStep::Delete)).collect(),
+            ClientRequest::DeleteObjects(keys) => {
+keys.iter().map(|key| (key, KeyStep::Delete)).collect()
+}
             // With versioning, a copy of an object onto itself is a write like any other.
             ClientRequest::Copy(from, to) if from == to && !self.workload.versions => {
                 vec![(to, KeyStep::SelfCopy(request))]
@@ -240,7 +242,9 @@ impl Clients {
             ClientRequest::Copy(from, to) => {
                 vec![(to, KeyStep::Copy { request, from: from.clone(), bytes: None })]
             }
-            ClientRequest::Complete(key, ..) => self.build_completion(client).map(|step| (key, step)).into_iter().collect(),
+            ClientRequest::Complete(key, ..) => {
+Vec::from_iter(self.build_completion(client).map(|step| (key, step)))
+}
             ClientRequest::Get(_)
             | ClientRequest::Head(_)
             | ClientRequest::GetRange(..)

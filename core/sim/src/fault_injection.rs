@@ -209,7 +209,8 @@ fn disable_guards(batch: &mut Batch, is_target: impl Fn(&Guard) -> bool) {
 
 /// Whether this guard checks that a replica has collected no tombstones since.
 pub(crate) fn is_tombstone_gc_guard(guard: &Guard) -> bool {
-    matches!(guard, Guard::Unchanged { key, .. } | Guard::Absent { key, .. } if key == COLLECTED_COUNT_KEY)
+    matches!(guard, Guard::Unchanged { key, .. } | Guard::Absent { key, .. }
+        if key == COLLECTED_COUNT_KEY)
 }
 
 fn is_promise_guard(guard: &Guard) -> bool {

@@ -290,7 +290,10 @@ impl Connection {
             return;
         }
         // Its result may be in the queue of events.
-        let is_its_response = |queued: &QueuedEvent| matches!(&queued.event, Event::Response { stream: is_its_response, .. } if *is_its_response == stream);
+        let is_its_response = |queued: &QueuedEvent| {
+            matches!(&queued.event, Event::Response { stream: answered, .. }
+                if *answered == stream)
+        };
         let queued =
             self.events.iter().position(is_its_response).and_then(|at| self.events.remove(at));
         if let Some((priority, charge)) = queued.and_then(|queued| queued.credit) {

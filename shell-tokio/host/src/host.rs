@@ -213,7 +213,8 @@ impl<R: Runtime> Host<R> {
     /// Answers reads that take microseconds immediately; `None` for others.
     pub fn try_read_inline(&self, at: NodeId, read: &Read) -> Option<Result<Answer, PeerError>> {
         // Keys and buckets are few, and stay in memory.
-        let is_cached = matches!(read, Read::Get(keys) if keys.iter().all(|(table, _)| FULL_COPY_TABLES.contains(table)));
+        let is_cached = matches!(read, Read::Get(keys)
+            if keys.iter().all(|(table, _)| FULL_COPY_TABLES.contains(table)));
         let is_slow = || !is_cached && self.page_cache_misses.are_recent();
         (at == self.id && read.is_point_read() && !is_slow()).then(|| rows::read(&self.db, read))
     }

@@ -35,22 +35,30 @@ fn find_pending_ban(status: &Status, ban: &Ban) -> Option<Problem> {
     let with_role = status.history.members();
     let lacking = Vec::from_iter(&(&ban.members - &ban.saved_by) & &with_role);
     let state = if ban.holds(&with_role) { "holds, but" } else { "does not hold yet: it" };
-    (!lacking.is_empty()).then(|| code::BAN_PENDING.report(
+    let nodes = format_ids(&lacking);
+    (!lacking.is_empty()).then(|| {
+        code::BAN_PENDING.report(
         Subject::Cluster,
-        format!("The ban {state} is not stored on {}, where a banned node can still connect.", format_ids(&lacking)),
+        format!("The ban {state} is not stored on {nodes}, where a banned node can still \
+ connect."),
         "Each node gets the ban as soon as it reaches another member. If one is running and stays \
          away, run the same `mews node ban` there.",
-    ))
+    )
+    })
 }
 
 fn find_rival_ban(status: &Status) -> Option<Problem> {
     let rivals = status.nodes.iter().filter(|node| node.has_rival_ban);
     let rivals: Vec<NodeId> = rivals.map(|node| node.id).collect();
-    (!rivals.is_empty()).then(|| code::RIVAL_BAN.report(
+    let nodes = format_ids(&rivals);
+    (!rivals.is_empty()).then(|| {
+        code::RIVAL_BAN.report(
         Subject::Cluster,
-        format!("Another ban is in force on {}, so no data passes between there and here.", format_ids(&rivals)),
+        format!("Another ban is in force on {nodes}, so no data passes between there and \
+ here."),
         "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` \
          takes back a node that was banned wrongly. Or let the nodes of the wrong side join again, \
          with `mews node invite` on the right one.",
-    ))
+    )
+    })
 }

@@ -53,13 +53,16 @@ fn find_duplicate(node: &NodeStatus) -> Option<Problem> {
         None => format!("{} behind a relay", machine.hostname),
     };
     let machines: Vec<String> = node.duplicates.iter().map(describe).collect();
-    (!machines.is_empty()).then(|| code::DUPLICATE_NODE.report(
+    (!machines.is_empty()).then(|| {
+        code::DUPLICATE_NODE.report(
         Subject::Node,
         // In parentheses, the ID is not replaced by a host name.
-        format!("These machines run with the same node ID ({}), so all are refused: {}.", format_id(node.id), machines.join(", ")),
+        format!("These machines run with the same node ID ({}), so all are \
+ refused: {}.", format_id(node.id), machines.join(", ")),
         "Stop the copy, such as a cloned machine or a restored backup. The original then rejoins \
          by itself.",
-    ))
+    )
+    })
 }
 
 fn find_spare_copies(status: &Status, node: &NodeStatus) -> Option<Problem> {

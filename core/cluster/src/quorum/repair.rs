@@ -167,7 +167,10 @@ async fn plan_object_repair(
     let agreed = is_fully_replicated(view, row.changed_at(), now)
         && asked.all(|(node, answer)| has_it(answer) || !readable.contains(node));
     // The merged row may have the version of one replica and the marks of another.
-    let has_version = |answer: &Answer| matches!(answer, Answer::Object(Some(found)) if is_same_version(found, &row));
+    let has_version = |answer: &Answer| {
+        matches!(answer, Answer::Object(Some(found))
+            if is_same_version(found, &row))
+    };
     let Some(at) = answers.iter().position(has_version).filter(|_| !agreed) else {
         return Ok(Err(RepairOutcome::Done));
     };
@@ -178,7 +181,7 @@ async fn plan_object_repair(
         return Ok(Err(RepairOutcome::MaybeCollected));
     }
     let source = RowSource { cx, position, node: nodes[at] };
-    plan_full_repair(&source, view, key, (nodes, answers), found, row).await
+    plan_full_repair(&source, key, (nodes, answers), found, row).await
 }
 
 /// The changes that repair rows of uploads, or the outcome if there are none.
@@ -409,7 +412,6 @@ fn mark_intent_done(position: Position, data: VersionId) -> Op {
 /// the difference.
 async fn plan_full_repair(
     source: &RowSource<'_>,
-    view: &View,
     row_key: &[u8],
     (nodes, answers): (&[NodeId], &[Answer]),
     found: &ObjectReply,
@@ -428,9 +430,9 @@ async fn plan_full_repair(
             let gone = |answer: &Answer| {
                 matches!(answer, Answer::Object(None)) || has_row(answer, &found.row)
             };
-            if may_be_collected(view, row.stamped_at(), source.cx.now().wall)
+            if may_be_collected(source.cx.view(), row.stamped_at(), source.cx.now().wall)
                 && answers.iter().all(gone)
-                && read_other_replicas(source, view, row_key, nodes)
+                && read_other_replicas(source, row_key, nodes)
                     .await
                     .is_some_and(|all| all.iter().all(gone))
             {
@@ -446,12 +448,12 @@ async fn plan_full_repair(
 /// The answers of the replicas that were not asked before; `None` unless all of them answer.
 async fn read_other_replicas(
     source: &RowSource<'_>,
-    view: &View,
     row_key: &[u8],
     asked: &[NodeId],
 ) -> Option<Vec<Answer>> {
     let read = Read::Object { key: row_key.to_vec(), payload: false };
     let mut pending = PendingCalls::new();
+    let view = source.cx.view();
     for node in view.ring.replicas(source.position).nodes {
         if *node == view.node && view.recovering {
             return None;
@@ -477,7 +479,10 @@ async fn plan_upload_completion(
 ) -> Result<Vec<Op>, PeerError> {
     let Op::Merge { table: Table::Upload, key, value, .. } = op else { return Ok(Vec::new()) };
     let row: UploadRow = table::decode(Table::Upload, value).map_err(PeerError::Store)?;
-    let knows = |answer: &Answer| matches!(answer, Answer::Values(values) if values.iter().flatten().any(|has| has == value));
+    let knows = |answer: &Answer| {
+        matches!(answer, Answer::Values(values)
+            if values.iter().flatten().any(|has| has == value))
+    };
     let (Some((object, upload)), UploadRow::Closed { etag: Some(_) }, Some(at)) =
         (key::object_of_upload(key), row, answers.iter().position(knows))
     else {

@@ -34,7 +34,7 @@ macro_rules! completes {
                 #[allow(clippy::wildcard_enum_match_arm)]
                 match completion {
                     Completion::$variant(answer) => answer,
-                    other => panic!(concat!("the shell owed ", stringify!($variant), " and gave {:?}"), other),
+                    other => panic!("the shell owed {} and gave {other:?}", stringify!($variant)),
                 }
             }
         }

@@ -129,7 +129,8 @@ const CACHE_BYTES_MAX: usize = 128 << 10;
 
 pub fn parse_cached(text: &str) -> ParsedPolicy {
     thread_local! {
-        static POLICIES: RefCell<RecentCache<String, ParsedPolicy>> = const { RefCell::new(RecentCache::new()) };
+        static POLICIES: RefCell<RecentCache<String, ParsedPolicy>> =
+            const { RefCell::new(RecentCache::new()) };
     }
     POLICIES.with_borrow_mut(|policies| {
         policies.get(|known| known == text).unwrap_or_else(|| {

@@ -70,7 +70,10 @@ impl Pattern {
 
     /// Whether it matches only for a request with an access key.
     pub(super) fn needs_username(&self) -> bool {
-        let is_username = |token: &PatternToken| matches!(token, PatternToken::Variable(value) if **value == (ConditionKey::Username, None));
+        let is_username = |token: &PatternToken| {
+            matches!(token, PatternToken::Variable(value)
+                if **value == (ConditionKey::Username, None))
+        };
         self.0.iter().any(is_username)
     }
 

@@ -173,14 +173,17 @@ impl Inventory {
         problem::report(cx, code::RESTORABLE_OBJECTS, offer).await;
         let overwritten = self.overwritten;
         let deleted = self.deleted - offered;
-        let kept = (is_waiting && overwritten + deleted > 0).then(|| code::KEPT_DATA.report(
+        let size = BinarySize(self.bytes.saturating_sub(offered_bytes));
+        let kept = (is_waiting && overwritten + deleted > 0).then(|| {
+            code::KEPT_DATA.report(
             Subject::Node,
             format!("Its site is behind, so it keeps the earlier contents of {overwritten} \
-                     overwritten and {deleted} deleted objects, up to {}.", BinarySize(self.bytes.saturating_sub(offered_bytes))),
+                     overwritten and {deleted} deleted objects, up to {size}."),
             "The space is freed once all nodes of the site are up and have all blocks; an object \
              that `mews lost` lists delays that until you delete it. If a disk is too small for \
              that, see `mews kept discard --help`.",
-        ));
+        )
+        });
         problem::report(cx, code::KEPT_DATA, kept).await;
     }
 }

@@ -294,7 +294,10 @@ async fn handle_retry(
     let etag = etag.filter(|etag| listed_etag.as_ref() == Some(etag)).ok_or_else(no_such_upload)?;
     // The first try may have reached fewer replicas than a write quorum.
     let current = row::read_from_write_quorum(cx, &upload.target).await?;
-    let is_from_upload = |row: &ObjectRow| matches!(&row.content, Content::Parts(_, parts) if parts.upload == upload.id);
+    let is_from_upload = |row: &ObjectRow| {
+        matches!(&row.content, Content::Parts(_, parts)
+            if parts.upload == upload.id)
+    };
     let Some(row) = current.map(|stored| stored.row).filter(is_from_upload) else {
         // Overwritten since.
         let meta = Meta { etag, ..Meta::default() };

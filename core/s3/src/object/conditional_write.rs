@@ -273,7 +273,8 @@ pub(crate) async fn write_locally(
         // After a change of the layout, other nodes may still agree on a write among more replicas.
         write.guards.push(Guard::Absent { table: Table::Claim, key: target.row_key.clone() });
         let result = row::write(cx, target, write.clone(), body).await.map_err(S3Error::from);
-        if !matches!(&result, Ok(WriteOutcome::Refused(guard)) if guard.checks_row_in(Table::Object))
+        if !matches!(&result, Ok(WriteOutcome::Refused(guard))
+            if guard.checks_row_in(Table::Object))
         {
             let is_data_unused = !matches!(result, Ok(WriteOutcome::Done(..)));
             return WriteReport { result, is_data_unused };

@@ -63,10 +63,16 @@ pub(crate) fn log_error(cx: &Cx, error: &S3Error, visit: &RequestLog) {
         cx.record_failure();
         // These messages are written for this store, and say more than the code.
         let kind = error.message.as_str();
-        log::warn!(target: request_log::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause}");
+        log::warn!(
+            target: request_log::REFUSED_LOG, kind = kind;
+            "{method} {path}: {error} {cause}"
+        );
     } else if let Some(advice) = operator_advice(error.code) {
         let kind = error.code.name();
-        log::info!(target: request_log::REFUSED_LOG, kind = kind; "{method} {path}: {error} {cause} {advice}");
+        log::info!(
+            target: request_log::REFUSED_LOG, kind = kind;
+            "{method} {path}: {error} {cause} {advice}"
+        );
     } else {
         log::debug!("{method} {path}: {error} {cause}");
     }

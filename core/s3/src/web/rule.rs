@@ -157,7 +157,8 @@ fn escape_rule_text(text: &str) -> String {
     let mut pieces = text.split('%');
     out.extend(percent_encode(pieces.next().unwrap_or_default().as_bytes(), RULE_TEXT_ESCAPES));
     for piece in pieces {
-        let is_escape = matches!(piece.as_bytes(), [a, b, ..] if a.is_ascii_hexdigit() && b.is_ascii_hexdigit());
+        let is_escape = matches!(piece.as_bytes(), [a, b, ..]
+            if a.is_ascii_hexdigit() && b.is_ascii_hexdigit());
         out.push_str(if is_escape { "%" } else { "%25" });
         out.extend(percent_encode(piece.as_bytes(), RULE_TEXT_ESCAPES));
     }

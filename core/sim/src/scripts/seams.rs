@@ -132,7 +132,10 @@ fn kill_an_undelete(stress: &mut Stress) -> Result<(), String> {
 
 fn writes_current_row(effect: &Effect, _: NodeId) -> bool {
     let Effect::At(_, PeerEffect::Commit(batch)) = effect else { return false };
-    let is_current = |op: &Op| matches!(op, Op::Merge { table: Table::Object, key, .. } if !key::is_version(key));
+    let is_current = |op: &Op| {
+        matches!(op, Op::Merge { table: Table::Object, key, .. }
+            if !key::is_version(key))
+    };
     batch.ops.iter().any(is_current)
 }
 

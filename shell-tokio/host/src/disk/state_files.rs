@@ -43,7 +43,8 @@ impl StateFiles {
     pub(crate) fn load_keyring(&self) -> Result<KeyringFile, StartupError> {
         let path = self.path(StateFile::Keyring);
         let bytes = disk::if_found(fs::read(&path)).map_err(startup_error(&path))?;
-        bytes.map_or(Ok(KeyringFile::default()), |bytes| KeyringFile::decode(&bytes)).map_err(|reason| {
+        let Some(bytes) = bytes else { return Ok(KeyringFile::default()) };
+        KeyringFile::decode(&bytes).map_err(|reason| {
             StartupError::explained(format!(
                 "cannot read {}: {reason}. Move it aside, and start while another node runs: until \
                  that has sent its copy, this one accepts banned nodes. On a single node, also put \

@@ -44,8 +44,8 @@ impl CheckedNode<'_> {
             self.find_missing_blocks(),
             self.find_failed_blocks(),
             self.find_missed_writes(),
-            self.find_full_disk("data"),
-            self.find_full_disk("metadata"),
+            self.find_full_disk(false),
+            self.find_full_disk(true),
             self.find_unwritable_disk(),
             self.find_failed_requests(),
             self.find_clock_skew(),
@@ -263,10 +263,12 @@ impl CheckedNode<'_> {
     }
 
     /// For a node that names no full disk: it is below level 4, or all its directories are `read_only`.
-    fn find_full_disk(&self, disk: &str) -> Option<Problem> {
+    fn find_full_disk(&self, is_metadata: bool) -> Option<Problem> {
         let Self { node, name, .. } = self;
-        let is_named = node.disks.iter().any(|it| it.kind() == disk && it.state == DiskState::Full);
-        let is_full = node.has_used_up_space(disk == "metadata");
+        let disk = if is_metadata { "metadata" } else { "data" };
+        let mut disks = node.disks.iter().filter(|it| it.is_metadata == is_metadata);
+        let is_named = disks.any(|it| it.state == DiskState::Full);
+        let is_full = node.has_used_up_space(is_metadata);
         (node.up && self.is_storage && is_full && !is_named).then(|| {
             code::DISK_FULL.report(
                 Subject::Disk(disk.to_owned()),
