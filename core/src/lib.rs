@@ -69,7 +69,9 @@
 //!
 //!     /// Drives a task to its end. Returns its response, if it has a client.
 //!     fn run_task(&mut self, task: &mut Task, body: &[u8]) -> Option<(u16, Bytes)> {
-//!         let (mut completions, mut decoder, mut response) = (VecDeque::new(), None, None);
+//!         let mut completions = VecDeque::new();
+//!         let mut decoder = None;
+//!         let mut response = None;
 //!         task.start(self.now);
 //!         loop {
 //!             while let Some((id, effect)) = task.poll_effect() {
@@ -129,7 +131,8 @@
 //!
 //!     /// Drives the node, and the jobs that it starts, for a while.
 //!     fn run_node(&mut self, duration: Duration) {
-//!         let (end, mut events) = (self.now.mono.after(duration), VecDeque::new());
+//!         let end = self.now.mono.after(duration);
+//!         let mut events = VecDeque::new();
 //!         loop {
 //!             while let Some((id, effect)) = self.node.poll_effect() {
 //!                 match effect {

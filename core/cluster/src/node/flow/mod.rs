@@ -29,7 +29,7 @@ use uplink::Uplink;
 /// and hold memory. Each holds about 16 KiB beside the host's pooled buffers, so at most 32 MiB in total.
 pub const REQUESTS_MAX: usize = 2048;
 
-/// The maximum number of peers' requests in flight. The next one gets [`PeerError::Busy`](crate::effect::PeerError::Busy). A client request causes a
+/// The maximum number of peers' requests in flight. The next one gets `PeerError::Busy`. A client request causes a
 /// little more than one request to each node, so this is twice their number. The credit windows of the connections
 /// bound their memory.
 pub const PEER_REQUESTS_MAX: usize = 4096;
