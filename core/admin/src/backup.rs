@@ -18,7 +18,6 @@ use mews_domain::{
     self as domain,
     backup::{self, BackupReport, BackupReports},
     bucket::find::RowSource,
-    certificate::to_json,
 };
 use mews_store::table::{access::SettingRow, token::AdminTokenRow};
 
@@ -90,7 +89,7 @@ pub(super) async fn report(
     let now = cx.now().wall;
     let mut written = None::<(Stamp, BackupReport)>;
     let change = |row: &mut SettingRow| {
-        let before = backup::parse_row(row)?;
+        let before = backup::REPORTS.parse(row)?;
         let is_expected = |holder: &Option<String>| {
             *holder == token || known.is_some_and(|known| known.token == *holder)
         };
@@ -100,7 +99,7 @@ pub(super) async fn report(
         // A concurrent report that has replaced this one counts as the later one. Otherwise, they would undo each other.
         if written.as_ref().is_none_or(|(at, _)| row.document.at <= *at) {
             let report = BackupReport { token: token.clone(), ..add_run(before, &request, now) };
-            row.document.set(to_json(&report), now);
+            backup::REPORTS.set(row, Some(&report), now);
             written = Some((row.document.at, report));
         }
         Ok(())
@@ -175,8 +174,7 @@ async fn edit_report(
     name: &str,
     change: impl FnMut(&mut SettingRow) -> Result<(), AdminError>,
 ) -> Result<(), AdminError> {
-    let or_empty = |row: Option<SettingRow>| Ok(row.unwrap_or_default());
-    let edited = quorum::edit_row(cx, &backup::row_key(name), or_empty, change).await?;
+    let edited = backup::REPORTS.edit(cx, name, change).await?;
     edited.map(drop).ok_or_else(|| domain::Error::Contended(name.to_owned()).into())
 }
 

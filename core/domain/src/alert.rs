@@ -1,11 +1,17 @@
 //! The rows of alerts. They are settings of the cluster, so every node has them.
 
 use mews_base::time::Timestamp;
-use mews_cluster::{effect::PeerError, problem::Problem};
-use mews_store::{StoreError, Table, table::access::SettingRow};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use mews_cluster::problem::Problem;
+use mews_store::table::names::SettingPrefix;
+use serde::{Deserialize, Serialize};
 
-use crate::certificate::row_key;
+use crate::setting::ClusterSetting;
+
+/// A single row, whose name is empty.
+pub const ALERT_TARGETS: ClusterSetting<Vec<AlertTarget>> =
+    ClusterSetting::new(SettingPrefix::AlertTargets, "alerts");
+pub const SENT_ALERTS: ClusterSetting<Vec<SentAlert>> =
+    ClusterSetting::new(SettingPrefix::SentAlerts, "alerts");
 
 mews_base::named_enum! {
     /// The form of the requests to a target.
@@ -39,21 +45,4 @@ pub struct SentAlert {
     /// The node that has last seen the problem and sent it.
     pub sender: String,
     pub sent_at: Timestamp,
-}
-
-/// The key of the list of [`AlertTarget`]s.
-pub fn targets_key() -> Vec<u8> {
-    row_key("alert/targets", "")
-}
-
-/// The key of a target's list of [`SentAlert`]s.
-pub fn sent_key(target: &str) -> Vec<u8> {
-    row_key("alert/sent/", target)
-}
-
-pub fn parse_list<T: DeserializeOwned>(row: &SettingRow) -> Result<Vec<T>, PeerError> {
-    serde_json::from_str(row.document.value.as_deref().unwrap_or("[]")).map_err(|error| {
-        let reason = format!("alerts: {error}");
-        PeerError::Store(StoreError::Damaged { table: Table::Setting, reason })
-    })
 }

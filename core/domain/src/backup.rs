@@ -4,22 +4,15 @@ use std::time::Duration;
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_store::{
-    StoreError, Table,
-    table::{self, access::SettingRow, key},
-};
+use mews_store::table::names::SettingPrefix;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    bucket::find::RowSource,
-    certificate::CLUSTER_SETTINGS_ID,
-    pager::{Pager, ScanSource},
-};
+use crate::{bucket::find::RowSource, setting::ClusterSetting};
 
-/// The prefix of the keys of all reports. The name of the backup follows.
-const PREFIX: &str = "backup/";
+pub const REPORTS: ClusterSetting<BackupReport> =
+    ClusterSetting::new(SettingPrefix::Backup, "the report of a backup");
 
-/// Rows per read. A scan of a majority has no end, so its last page also transfers settings that follow the reports.
+/// Rows per read. It is small, because the last page may have other settings.
 const PAGE_ROWS: usize = 32;
 
 /// The state of a backup after its last reported run. The times are from the clocks of the nodes.
@@ -50,33 +43,11 @@ impl BackupReport {
     }
 }
 
-/// The key of a report in [`Table::Setting`].
-pub fn row_key(name: &str) -> Vec<u8> {
-    key::setting(CLUSTER_SETTINGS_ID, &format!("{PREFIX}{name}"))
-}
-
-/// The report in a row; `None` if its backup was forgotten.
-pub fn parse_row(row: &SettingRow) -> Result<Option<BackupReport>, PeerError> {
-    let report = row.document.value.as_deref().map(serde_json::from_str).transpose();
-    report.map_err(|error| {
-        let reason = format!("the report of a backup: {error}");
-        PeerError::Store(StoreError::Damaged { table: Table::Setting, reason })
-    })
-}
-
 pub async fn list_reports(cx: &Cx, source: RowSource) -> Result<BackupReports, PeerError> {
-    let prefix = row_key("");
-    let (source, range) = match source {
-        RowSource::Local => (ScanSource::Node(cx.view().node), key::prefix_range(&prefix[..])),
-        RowSource::Quorum => (ScanSource::Majority, (prefix.clone(), None)),
-    };
-    let mut pager = Pager::new(cx, source, Table::Setting, range).limit(PAGE_ROWS);
+    let mut rows = REPORTS.list(cx, source).limit(PAGE_ROWS);
     let mut reports = Vec::new();
-    while let Some((row_key, value)) = pager.next_row().await? {
-        let Some(name) = row_key.strip_prefix(&prefix[..]) else { break };
-        let row = table::decode(Table::Setting, &value).map_err(PeerError::Store)?;
-        let name = String::from_utf8_lossy(name).into_owned();
-        reports.extend(parse_row(&row)?.map(|report| (name, report)));
+    while let Some((name, row)) = rows.next_row().await? {
+        reports.extend(REPORTS.parse(&row)?.map(|report| (name, report)));
     }
     Ok(reports)
 }

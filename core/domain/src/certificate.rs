@@ -3,64 +3,21 @@
 //! authority, and all have the same certificate. Like the secrets of access keys, private keys are in the database and
 //! its snapshots, which only the daemon's user can read, and travel encrypted.
 
-use mews_base::{
-    id::{BucketId, NodeId},
-    time::Timestamp,
-};
-use mews_cluster::{
-    acme::{Challenge, Method},
-    effect::PeerError,
-};
-use mews_store::{
-    StoreError, Table,
-    table::{self, access::SettingRow, key},
-};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use mews_base::{id::NodeId, time::Timestamp};
+use mews_cluster::acme::{Account, Certificate, Challenge, Method};
+use mews_store::table::names::SettingPrefix;
+use serde::{Deserialize, Serialize};
 
-/// Stands for the cluster in keys of [`Table::Setting`]. The IDs of buckets are random.
-pub(crate) const CLUSTER_SETTINGS_ID: BucketId = BucketId([0; 16]);
+use crate::setting::ClusterSetting;
 
-/// The prefix of the keys of all certificates. The domain follows.
-pub const CERTIFICATE_PREFIX: &str = "tls/certificate/";
+const SUBJECT: &str = "TLS certificates";
 
-/// The prefix of the keys of all [`OrderState`]s. The domain follows.
-pub const ACME_ORDER_KEY_PREFIX: &str = "tls/order/";
-
-/// The prefix of the keys of all [`RenewalPlan`]s. The domain follows.
-pub const RENEWAL_PREFIX: &str = "tls/renewal/";
-
-/// The prefix of the keys of accounts. The URL of the authority's directory follows.
-pub const ACCOUNT_PREFIX: &str = "tls/account/";
-
-/// The key of a row in [`Table::Setting`].
-pub fn row_key(prefix: &str, name: &str) -> Vec<u8> {
-    key::setting(CLUSTER_SETTINGS_ID, &format!("{prefix}{name}"))
-}
-
-/// The domain in a row's key.
-pub fn name_from_key(prefix: &str, row_key: &[u8]) -> Option<String> {
-    let name = row_key.strip_prefix(&*key::setting(CLUSTER_SETTINGS_ID, prefix))?;
-    String::from_utf8(name.to_vec()).ok()
-}
-
-/// The contents of a row; `None` if it does not exist or was deleted.
-pub fn decode_value<T: DeserializeOwned>(value: Option<&[u8]>) -> Result<Option<T>, PeerError> {
-    let Some(value) = value else { return Ok(None) };
-    parse_row(&table::decode(Table::Setting, value).map_err(PeerError::Store)?)
-}
-
-/// The contents of a decoded row.
-pub fn parse_row<T: DeserializeOwned>(row: &SettingRow) -> Result<Option<T>, PeerError> {
-    let found = row.document.value.as_deref().map(serde_json::from_str).transpose();
-    found.map_err(|error| {
-        let reason = format!("TLS certificates: {error}");
-        PeerError::Store(StoreError::Damaged { table: Table::Setting, reason })
-    })
-}
-
-pub fn to_json<T: Serialize>(contents: &T) -> Option<String> {
-    Some(serde_json::to_string(contents).expect("plain data with text as keys"))
-}
+pub const ACCOUNTS: ClusterSetting<Account> = ClusterSetting::new(SettingPrefix::Account, SUBJECT);
+pub const CERTIFICATES: ClusterSetting<Certificate> =
+    ClusterSetting::new(SettingPrefix::Certificate, SUBJECT);
+pub const ORDERS: ClusterSetting<OrderState> = ClusterSetting::new(SettingPrefix::Order, SUBJECT);
+pub const RENEWAL_PLANS: ClusterSetting<RenewalPlan> =
+    ClusterSetting::new(SettingPrefix::Renewal, SUBJECT);
 
 /// The claim on a domain's certificate order, and the outcome of earlier attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,29 +68,29 @@ impl OrderState {
 
 #[cfg(test)]
 mod tests {
-    use mews_cluster::acme::{Account, Certificate};
+    use mews_store::table::access::SettingRow;
+    use serde::de::DeserializeOwned;
 
     use super::*;
+
+    fn assert_round_trip<T: Serialize + DeserializeOwned>(setting: &ClusterSetting<T>, text: &str) {
+        let mut stored = SettingRow::default();
+        stored.document.value = Some(text.to_owned());
+        let document = setting.parse(&stored).expect("a document");
+        let mut written = SettingRow::default();
+        setting.set(&mut written, document.as_ref(), Timestamp(1));
+        assert_eq!(written.document.value.as_deref(), Some(text));
+    }
 
     /// Documents of earlier releases, which are never changed.
     #[test]
     fn acme_rows_of_earlier_releases_round_trip() {
-        let check =
-            |text: &str, printed: Option<String>| assert_eq!(printed.as_deref(), Some(text));
         let account = r#"{"url":"https://ca.example.org/1","key":"a2V5"}"#;
-        check(account, to_json(&serde_json::from_str::<Account>(account).expect("an account")));
+        assert_round_trip(&ACCOUNTS, account);
         let certificate = r#"{"chain":"PEM","key":"PEM","valid":{"f":1,"u":2}}"#;
-        let read: Certificate = serde_json::from_str(certificate).expect("a certificate");
-        check(certificate, to_json(&read));
+        assert_round_trip(&CERTIFICATES, certificate);
         let order = r#"{"node":"07","until":1,"began":2,"challenge":{"method":"tls-alpn-01","token":"t","answer":"a"},"failures":3,"error":"e","next":4}"#;
-        check(order, to_json(&serde_json::from_str::<OrderState>(order).expect("an order")));
-        assert_eq!(
-            row_key(ACME_ORDER_KEY_PREFIX, "a.b"),
-            [&[0; 16][..], b"tls/order/a.b"].concat()
-        );
-        assert_eq!(
-            name_from_key(ACME_ORDER_KEY_PREFIX, &row_key(ACME_ORDER_KEY_PREFIX, "a.b")).as_deref(),
-            Some("a.b")
-        );
+        assert_round_trip(&ORDERS, order);
+        assert_eq!(ORDERS.key("a.b"), [&[0; 16][..], b"tls/order/a.b"].concat());
     }
 }

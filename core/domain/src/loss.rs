@@ -2,11 +2,14 @@
 
 use mews_base::{date, time::Timestamp};
 use mews_cluster::view::View;
-use mews_store::{SYNCED_LAYOUT_KEY, Table, table};
+use mews_store::{
+    SYNCED_LAYOUT_KEY, Table,
+    table::{self, names::MetaKey},
+};
 use serde::{Deserialize, Serialize};
 
 /// The key of this node's [`Witness`] in [`Table::Meta`].
-pub const WITNESS_KEY: &[u8] = b"witness";
+pub const WITNESS_KEY: &[u8] = MetaKey::Witness.bytes();
 
 /// Since when a database has lost nothing. If it lacks a later row, the row was deleted, or is on a write quorum of the
 /// other holders. The same applies to all rows of a node that has [compared](Self::compared) them since.
@@ -52,7 +55,7 @@ pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
 }
 
 /// The key in [`Table::Meta`] of the last known [`Loss`]. It stays until the operator confirms it.
-pub const LOSS_KEY: &[u8] = b"loss";
+pub const LOSS_KEY: &[u8] = MetaKey::Loss.bytes();
 
 /// The value of the row at [`LOSS_KEY`]. It is stored as its text alone, which all releases read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,16 +33,15 @@ use mews_cluster::{
     view::View,
 };
 use mews_domain::{
-    certificate::{
-        ACCOUNT_PREFIX, ACME_ORDER_KEY_PREFIX, CERTIFICATE_PREFIX, OrderState, decode_value,
-        parse_row, row_key, to_json,
-    },
+    bucket::find::RowSource,
+    certificate::{ACCOUNTS, CERTIFICATES, ORDERS, OrderState},
+    setting::ClusterSetting,
     site,
 };
-use mews_store::{Table, table::access::SettingRow};
-use serde::Serialize;
+use mews_store::table::access::SettingRow;
+use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{JobOutcome, get_value};
+use crate::JobOutcome;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -238,11 +237,8 @@ async fn delete_certificate(cx: &Cx, name: &str, id: &str) -> Result<(), PeerErr
     log::info!(
         "deleting the TLS certificate {name}: no website and no public bucket has this domain"
     );
-    let certificate = row_key(CERTIFICATE_PREFIX, name);
-    let deleted = edit_setting(cx, &certificate, |row| {
-        if parse_row::<Certificate>(row)?
-            .is_some_and(|found| CertificateSummary::from(&found).id == id)
-        {
+    let deleted = edit_setting(cx, &CERTIFICATES, name, |row| {
+        if CERTIFICATES.parse(row)?.is_some_and(|found| CertificateSummary::from(&found).id == id) {
             row.document.set(None, cx.now().wall);
         }
         Ok(())
@@ -252,32 +248,31 @@ async fn delete_certificate(cx: &Cx, name: &str, id: &str) -> Result<(), PeerErr
 
 /// The certificate of a domain, as a majority of the nodes has it.
 async fn read_certificate(cx: &Cx, name: &str) -> Result<Option<Certificate>, PeerError> {
-    let key = row_key(CERTIFICATE_PREFIX, name);
-    parse_row(&quorum::get_confirmed_row::<SettingRow>(cx, &key).await?.unwrap_or_default())
+    CERTIFICATES.get(cx, RowSource::Quorum, name).await
 }
 
 /// Replaces the contents of a row, on every node that can be reached.
-async fn write_setting<T: Serialize>(
+async fn write_setting<T: Serialize + DeserializeOwned>(
     cx: &Cx,
-    row_key: &[u8],
+    setting: &ClusterSetting<T>,
+    name: &str,
     contents: Option<&T>,
 ) -> Result<(), PeerError> {
-    let wanted = contents.and_then(to_json);
-    edit_setting(cx, row_key, |row| {
-        row.document.set(wanted.clone(), cx.now().wall);
+    let written = edit_setting(cx, setting, name, |row| {
+        setting.set(row, contents, cx.now().wall);
         Ok(())
-    })
-    .await
-    .map(drop)
+    });
+    written.await.map(drop)
 }
 
-async fn edit_setting(
+/// Changes a row, and returns it. Concurrent writers that undo every attempt are an error.
+async fn edit_setting<T>(
     cx: &Cx,
-    row_key: &[u8],
+    setting: &ClusterSetting<T>,
+    name: &str,
     change: impl Fn(&mut SettingRow) -> Result<(), PeerError>,
 ) -> Result<SettingRow, PeerError> {
-    let live = |row: Option<SettingRow>| Ok::<_, PeerError>(row.unwrap_or_default());
-    quorum::edit_row(cx, row_key, live, change).await?.ok_or(PeerError::Busy)
+    setting.edit(cx, name, change).await?.ok_or(PeerError::Busy)
 }
 
 /// Orders a certificate, unless another node has it or orders it.
@@ -299,7 +294,7 @@ async fn obtain_certificate(
     // Another node may have finished its order just before the claim.
     if read_certificate(cx, name).await? != stored {
         let released = OrderState { began: state.began, ..OrderState::default() };
-        return write_setting(cx, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&released)).await;
+        return write_setting(cx, &ORDERS, name, Some(&released)).await;
     }
     let authority = inventory.authority;
     log::info!("ordering a TLS certificate for {name} from {}", authority.directory);
@@ -315,14 +310,14 @@ async fn obtain_certificate(
                 Issuance { directory: authority.directory.clone(), obtained, first_obtained };
             let issued =
                 Certificate { issuance: inventory.has_level.then_some(issuance), ..issued };
-            write_setting(cx, &row_key(CERTIFICATE_PREFIX, name), Some(&issued)).await?;
+            write_setting(cx, &CERTIFICATES, name, Some(&issued)).await?;
             log::info!("new TLS certificate for {name}");
             OrderState { began: state.began, ..OrderState::default() }
         }
         Err(OrderError::Peer(error)) => return Err(error),
         Err(OrderError::Acme(error)) => record_failure(cx, inventory, name, &state, &error),
     };
-    write_setting(cx, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&ended)).await
+    write_setting(cx, &ORDERS, name, Some(&ended)).await
 }
 
 /// Logs a failed attempt, and returns the order's new state.
@@ -369,10 +364,9 @@ async fn claim_order(
     name: &str,
 ) -> Result<Option<OrderState>, PeerError> {
     let view = cx.view();
-    let order = row_key(ACME_ORDER_KEY_PREFIX, name);
     let now = cx.now().wall;
-    let row = edit_setting(cx, &order, |row| {
-        let state = parse_row::<OrderState>(row)?.unwrap_or_default();
+    let row = edit_setting(cx, &ORDERS, name, |row| {
+        let state = ORDERS.parse(row)?.unwrap_or_default();
         if !is_claimed(view, &state, cx.now()) && now >= inventory.next_attempt(&state) {
             let state =
                 if inventory.is_order_superseded(&state) { OrderState::default() } else { state };
@@ -388,25 +382,24 @@ async fn claim_order(
                 has_retry_after: false,
                 directory: inventory.has_level.then(|| inventory.authority.directory.clone()),
             };
-            row.document.set(to_json(&claimed), now);
+            ORDERS.set(row, Some(&claimed), now);
         }
         Ok(())
     });
     let mut row = row.await?;
     if !quorum::has_single_full_copy(view) {
         cx.sleep(CLAIM_RACE_WAIT, Reason("other nodes may claim the same order")).await;
-        row = quorum::get_confirmed_row(cx, &order).await?.unwrap_or_default();
+        row = ORDERS.read_row(cx, RowSource::Quorum, name).await?;
     }
     let is_ours = |state: &OrderState| state.is_claimed_by(view.node, now) && state.began == now;
-    Ok(parse_row::<OrderState>(&row)?.filter(is_ours))
+    Ok(ORDERS.parse(&row)?.filter(is_ours))
 }
 
 /// Waits while another node orders the certificate, because clients of this node may wait for it, too.
 async fn wait_for_peer_order(cx: &Cx, name: &str) -> Result<(), PeerError> {
     let began = cx.now().mono;
     loop {
-        let value = get_value(cx, Table::Setting, &row_key(ACME_ORDER_KEY_PREFIX, name)).await?;
-        let state = decode_value::<OrderState>(value.as_deref())?.unwrap_or_default();
+        let state = ORDERS.get(cx, RowSource::Local, name).await?.unwrap_or_default();
         let now = cx.now();
         if !is_claimed(cx.view(), &state, now) || now.mono.since(began) > PEER_ORDER_TIMEOUT {
             return Ok(());
@@ -446,15 +439,14 @@ async fn place_order(
         Err(error) => {
             if error.kind == AcmeErrorKind::NoAccount {
                 // The next attempt creates another one.
-                let accounts = row_key(ACCOUNT_PREFIX, &authority.directory);
-                write_setting::<Account>(cx, &accounts, None).await?;
+                write_setting(cx, &ACCOUNTS, &authority.directory, None).await?;
             }
             return Err(error.into());
         }
     };
     if challenge.is_some() {
         let state = OrderState { challenge, ..state.clone() };
-        write_setting(cx, &row_key(ACME_ORDER_KEY_PREFIX, name), Some(&state)).await?;
+        write_setting(cx, &ORDERS, name, Some(&state)).await?;
     }
     let report = cx.acme(AcmeCommand::Finish { directory: directory(), account, order }).await?;
     let AcmeReport::Issued(certificate) = report else {
@@ -472,20 +464,18 @@ async fn register_account(cx: &Cx, authority: &Authority) -> Result<Account, Acm
 }
 
 async fn load_or_create_account(cx: &Cx, authority: &Authority) -> Result<Account, OrderError> {
-    let row_key = row_key(ACCOUNT_PREFIX, &authority.directory);
-    let row = quorum::get_confirmed_row::<SettingRow>(cx, &row_key).await?.unwrap_or_default();
-    if let Some(account) = parse_row(&row)? {
+    if let Some(account) = ACCOUNTS.get(cx, RowSource::Quorum, &authority.directory).await? {
         return Ok(account);
     }
     let created = register_account(cx, authority).await?;
     // Another node may have created one at the same time.
-    let row = edit_setting(cx, &row_key, |row| {
+    let row = edit_setting(cx, &ACCOUNTS, &authority.directory, |row| {
         if row.document.value.is_none() {
-            row.document.set(to_json(&created), cx.now().wall);
+            ACCOUNTS.set(row, Some(&created), cx.now().wall);
         }
         Ok(())
     });
-    Ok(parse_row(&row.await?)?.unwrap_or(created))
+    Ok(ACCOUNTS.parse(&row.await?)?.unwrap_or(created))
 }
 
 /// Reports the certificate that expires first, or a missing one, for the status.

@@ -19,6 +19,7 @@ use mews_cluster::{
 };
 use mews_domain::{
     data::{Target, Version},
+    meta::{MetaRow, MetaRows},
     notification::{DELIVERY_RETENTION, TEST_EVENT, to_json},
     object::{ObjectError, row},
     pager::Pager,
@@ -31,13 +32,14 @@ use mews_store::{
         self,
         event::{DeliveredRow, EventRow},
         key,
+        names::MetaPrefix,
     },
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
     JobOutcome, TimeSlice, commit_local, commit_quorum, merge_op, order_for_turn, parse_position,
-    remove_op, save_meta, scan_from,
+    remove_op, scan_from,
 };
 
 /// How long it is a replica's turn to deliver an event.
@@ -61,7 +63,7 @@ const BACKOFF: Backoff = Backoff::from_secs(1, 300);
 /// The pauses after an error status. It may concern one event only, which must not delay the others for long.
 const REFUSAL_BACKOFF: Backoff = Backoff::from_secs(1, 10);
 
-/// The value of a row in [`Table::Meta`], keyed by `state_key`: how this node's deliveries to a webhook went.
+/// How this node's deliveries to a webhook went.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateRow {
     /// Failures since the last success.
@@ -85,13 +87,14 @@ pub struct StateRow {
 
 mews_store::impl_decode!(StateRow);
 
-fn state_key(webhook: &str) -> Vec<u8> {
-    [b"webhook ", webhook.as_bytes()].concat()
+fn state_row(webhook: &str) -> MetaRow<StateRow> {
+    MetaRows::new(MetaPrefix::Webhook).named(webhook)
 }
 
 /// The queue of a webhook on this node, and the state of its deliveries.
 pub async fn read_state(cx: &Cx, webhook: &str) -> Result<(QueueRow, StateRow), PeerError> {
-    let keys = [queue_key(webhook), state_key(webhook)].map(|key| (Table::Meta, key));
+    let keys =
+        [queue_key(webhook), state_row(webhook).key().to_vec()].map(|key| (Table::Meta, key));
     let mut rows = quorum::get_local(cx, keys.to_vec()).await?.into_iter();
     let mut next = || rows.next().flatten().filter(|value| !is_damaged(Table::Meta, value));
     let queue = table::decode_optional(Table::Meta, next())?.unwrap_or_default();
@@ -241,7 +244,7 @@ impl WebhookQueue<'_> {
     }
 
     async fn save_state(self, state: &StateRow) -> Result<(), PeerError> {
-        save_meta(self.cx, &state_key(self.webhook), state).await
+        state_row(self.webhook).save(self.cx, state).await
     }
 
     /// The events that this node has to deliver now. Drops old ones, and passes on those that other nodes hold by now.

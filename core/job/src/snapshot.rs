@@ -16,14 +16,11 @@ use mews_cluster::{
     task::Cx,
     view::{Pace, Tuning, View},
 };
-use mews_store::{
-    Table,
-    snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
-    table,
-};
+use mews_domain::meta;
+use mews_store::snapshots::OwnSnapshot;
 
 use crate::{
-    Job, JobOutcome, commit_if, get_value, meta_guard, repair, set_meta_op,
+    Job, JobOutcome, commit_if, repair,
     watch::{ClockState, assess_clock, salvage::read_salvage},
 };
 
@@ -178,10 +175,10 @@ fn to_id(own: &OwnSnapshot) -> SnapshotId {
 
 /// The snapshots that this database has made, oldest first, and the value of their row.
 async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Vec<u8>>), PeerError> {
-    let value = get_value(cx, Table::Meta, OWN_SNAPSHOTS_KEY).await?;
+    let value = meta::OWN_SNAPSHOTS.read_encoded(cx).await?;
     let own = match &value {
         // With a damaged row, all snapshots stay.
-        Some(value) => table::decode(Table::Meta, value).unwrap_or_default(),
+        Some(value) => meta::OWN_SNAPSHOTS.decode(value).unwrap_or_default(),
         // Releases before 0.4.0 have recorded only the holds.
         None => {
             let times = hold::list_rotated(cx).await?.into_iter();
@@ -196,8 +193,8 @@ async fn edit_own(cx: &Cx, change: impl Fn(&mut Vec<OwnSnapshot>)) -> Result<(),
     loop {
         let (mut own, before) = load_own(cx).await?;
         change(&mut own);
-        let ops = vec![set_meta_op(OWN_SNAPSHOTS_KEY, &own)];
-        if commit_if(cx, ops, meta_guard(OWN_SNAPSHOTS_KEY, before)).await? {
+        let ops = vec![meta::OWN_SNAPSHOTS.set_op(&own)];
+        if commit_if(cx, ops, meta::OWN_SNAPSHOTS.guard_encoded(before)).await? {
             return Ok(());
         }
     }

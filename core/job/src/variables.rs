@@ -12,18 +12,16 @@ use mews_cluster::{
     task::Cx,
     view::{DailyHours, Pace, Tuning},
 };
-use mews_store::{Snapshot, StoreError, Table, table};
+use mews_domain::meta::MetaRow;
+use mews_store::{Snapshot, StoreError, Table, table::names::MetaKey};
 
 pub use self::shared::{adopt_shared_values, share_value};
-use crate::{
-    Job, block::scrub, commit_if, get_value, meta_guard, read_meta, set_meta_op, snapshot,
-};
+use crate::{Job, block::scrub, commit_if, snapshot};
 
-/// The key of the row in [`Table::Meta`] with all changed settings, as they were entered: name → value.
-const VARIABLES_KEY: &[u8] = b"variables";
+/// All changed settings, as they were entered: name → value.
+const VARIABLES_ROW: MetaRow<SavedVariables> = MetaRow::new(MetaKey::Variables);
 
-/// The key of the row in [`Table::Meta`] with the time of each of these changes.
-const STAMPS_KEY: &[u8] = b"variable-stamps";
+const STAMPS_ROW: MetaRow<BTreeMap<String, Stamp>> = MetaRow::new(MetaKey::VariableStamps);
 
 type SavedVariables = BTreeMap<String, String>;
 
@@ -198,18 +196,17 @@ async fn store_value(
 ) -> Result<Option<Vec<SnapshotId>>, PeerError> {
     let mut tuning = cx.view().config.tuning;
     loop {
-        let before = get_value(cx, Table::Meta, VARIABLES_KEY).await?;
-        let mut row: SavedVariables =
-            table::decode_optional(Table::Meta, before.as_ref())?.unwrap_or_default();
+        let before = VARIABLES_ROW.read_encoded(cx).await?;
+        let row = before.as_ref().map(|value| VARIABLES_ROW.decode(value));
+        let mut row = row.transpose()?.unwrap_or_default();
         row.insert(variable.name().to_owned(), value.to_owned());
-        let mut stamps: BTreeMap<String, Stamp> =
-            read_meta(cx, STAMPS_KEY).await?.flatten().unwrap_or_default();
+        let mut stamps = STAMPS_ROW.read(cx).await?.flatten().unwrap_or_default();
         let stamp = stamps.entry(variable.name().to_owned()).or_default();
         let Some(chosen) = choose_stamp(*stamp) else { return Ok(None) };
         *stamp = chosen;
-        let ops = vec![set_meta_op(VARIABLES_KEY, &row), set_meta_op(STAMPS_KEY, &stamps)];
+        let ops = vec![VARIABLES_ROW.set_op(&row), STAMPS_ROW.set_op(&stamps)];
         // It is refused if another variable was set concurrently.
-        if commit_if(cx, ops, meta_guard(VARIABLES_KEY, before)).await? {
+        if commit_if(cx, ops, VARIABLES_ROW.guard_encoded(before)).await? {
             apply_saved(&row, &mut tuning);
             break;
         }
@@ -225,8 +222,8 @@ async fn store_value(
 
 /// Applies the settings that earlier runs of the process have stored.
 pub fn restore_saved(snapshot: &dyn Snapshot, tuning: &mut Tuning) -> Result<(), StoreError> {
-    if let Some(value) = snapshot.get(Table::Meta, VARIABLES_KEY)? {
-        apply_saved(&table::decode(Table::Meta, &value)?, tuning);
+    if let Some(value) = snapshot.get(Table::Meta, VARIABLES_ROW.key())? {
+        apply_saved(&VARIABLES_ROW.decode(&value)?, tuning);
     }
     Ok(())
 }
@@ -243,7 +240,7 @@ fn apply_saved(row: &SavedVariables, tuning: &mut Tuning) {
 
 #[cfg(test)]
 mod tests {
-    use mews_store::{Writer, map::MapStore};
+    use mews_store::{Writer, map::MapStore, table};
 
     use super::*;
 
@@ -253,7 +250,7 @@ mod tests {
         let row = [("pace", "fast"), ("scrub-interval", "10d"), ("of-another-release", "1")];
         let row: SavedVariables =
             row.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        store.put(Table::Meta, VARIABLES_KEY, &table::encode(&row)).expect("a map");
+        store.put(Table::Meta, VARIABLES_ROW.key(), &table::encode(&row)).expect("a map");
         let mut tuning = Tuning::default();
         restore_saved(&store, &mut tuning).expect("it decodes");
         let expected = Tuning { pace: Pace::Fast, scrub_interval: 10 * DAY, ..Tuning::default() };

@@ -8,7 +8,7 @@ use crate::{
         Account, AcmeCommand, AcmeError, AcmeReport, Certificate, Challenge, Method, Order,
         RenewalInfo, Validity,
     },
-    domain::certificate::{ACME_ORDER_KEY_PREFIX, OrderState, decode_value, row_key},
+    domain::certificate::{ORDERS, OrderState},
     node::gossip::CertificateInfo,
     store::{Snapshot, Table},
 };
@@ -95,8 +95,7 @@ impl Host {
 
     /// The state of an order in this node's database.
     pub fn order_state(&self, name: &str) -> OrderState {
-        let row =
-            self.store.get(Table::Setting, &row_key(ACME_ORDER_KEY_PREFIX, name)).expect("a map");
-        decode_value(row.as_deref()).expect("an order").unwrap_or_default()
+        let row = self.store.get(Table::Setting, &ORDERS.key(name)).expect("a map");
+        ORDERS.decode(row.as_deref()).expect("an order").unwrap_or_default()
     }
 }

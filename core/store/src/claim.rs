@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{CLAIM_SUSPENSION_KEY, ObjectReply, Op, StoreError, Table, Writer, is_damaged, read};
 use crate::table::{
     self,
+    names::MetaKey,
     object::{Content, ObjectRow, WriteOrder},
 };
 
@@ -25,7 +26,7 @@ pub const WRITE_DURATION_MAX: Duration = Duration::from_secs(60);
 
 /// The key in [`Table::Meta`] of the greatest ballot among the promises that this replica has deleted. A proposal under
 /// such a ballot may wait at an absent replica. It would replace the write of a node whose clock is behind.
-pub const FORGOTTEN_BALLOT_KEY: &[u8] = b"forgotten-ballot";
+pub const FORGOTTEN_BALLOT_KEY: &[u8] = MetaKey::ForgottenBallot.bytes();
 
 /// The greatest difference between clocks for which that ballot counts. Beyond it, a node refuses its clients as well.
 /// Otherwise, one fast clock would push the ballots of all conditional writes into the future.

@@ -7,6 +7,7 @@ use crate::table::{
     self,
     event::{DeliveredRow, EventRow},
     key,
+    names::MetaPrefix,
 };
 
 /// Events that wait for a webhook on one node at most: usually 60 MB in the database, and 250 MB with the longest keys. In
@@ -29,7 +30,7 @@ pub struct QueueRow {
 crate::impl_decode!(QueueRow);
 
 pub fn queue_key(webhook: &str) -> Vec<u8> {
-    [b"events ", webhook.as_bytes()].concat()
+    [MetaPrefix::EventQueue.bytes(), webhook.as_bytes()].concat()
 }
 
 fn update_queue_counts(

@@ -15,18 +15,19 @@ use super::{
 };
 use crate::table::{
     self, key,
+    names::{MetaKey, MetaPrefix},
     object::{Content, ObjectRow},
 };
 
 /// The key of the [`KeepSwitch`]. Without it, nothing is kept.
-pub const SWITCH_KEY: &[u8] = b"keep";
+pub const SWITCH_KEY: &[u8] = MetaKey::KeepSwitch.bytes();
 
 /// The prefix of the keys of all kept data.
-pub const PREFIX: &[u8] = b"kept/";
-pub const OBJECT_PREFIX: &[u8] = b"kept/o/";
-pub const LIST_PREFIX: &[u8] = b"kept/l/";
-pub const MANIFEST_PREFIX: &[u8] = b"kept/m/";
-pub const BLOCK_PREFIX: &[u8] = b"kept/b/";
+pub const PREFIX: &[u8] = MetaPrefix::Kept.bytes();
+pub const OBJECT_PREFIX: &[u8] = MetaPrefix::KeptObject.bytes();
+pub const LIST_PREFIX: &[u8] = MetaPrefix::KeptList.bytes();
+pub const MANIFEST_PREFIX: &[u8] = MetaPrefix::KeptManifest.bytes();
+pub const BLOCK_PREFIX: &[u8] = MetaPrefix::KeptBlock.bytes();
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeepSwitch {

@@ -7,11 +7,12 @@
 use super::{Snapshot, StoreError, Table, Writer};
 use crate::table::{
     self, key,
+    names::MetaPrefix,
     object::{Sse, SseKey},
 };
 
 /// The prefix of the rows' keys. The ID of the encryption key follows.
-pub const ROW_KEY_PREFIX: &[u8] = b"key/";
+pub const ROW_KEY_PREFIX: &[u8] = MetaPrefix::KeyUse.bytes();
 
 /// The ID of an encryption key of the cluster.
 pub type KeyId = [u8; 8];

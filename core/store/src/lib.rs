@@ -47,50 +47,51 @@ pub use batch::{Applied, Batch, Guard, Op, Outcome, Refusable, Superseded};
 pub use claim::ClaimReply;
 pub use counts::{count_commit, count_read};
 pub use replaced::ReplacedVersions;
+use table::names::MetaKey;
 
 /// Key in [`Table::Meta`] of the format marker, such as `mews 4`. The only value without a checksum.
-pub const FORMAT_KEY: &[u8] = b"format";
+pub const FORMAT_KEY: &[u8] = MetaKey::Format.bytes();
 
 /// Key in [`Table::Meta`] of the boot counter, a big-endian `u64`.
-pub const BOOT_COUNT_KEY: &[u8] = b"boot";
+pub const BOOT_COUNT_KEY: &[u8] = MetaKey::BootCount.bytes();
 
 /// Key in [`Table::Meta`] that marks a [`copy`] of a database, until its node has noticed that it was restored.
-pub const COPY_MARKER_KEY: &[u8] = b"copy";
+pub const COPY_MARKER_KEY: &[u8] = MetaKey::CopyMarker.bytes();
 
 /// Key in [`Table::Meta`] of the [`DatabaseId`](mews_base::id::DatabaseId). Format 1 has none.
-pub const DATABASE_ID_KEY: &[u8] = b"database";
+pub const DATABASE_ID_KEY: &[u8] = MetaKey::DatabaseId.bytes();
 
 /// Key in [`Table::Meta`] of the layout version up to which the database has all rows of this node: a big-endian `u64`,
 /// written by the first sync. If it is missing although other nodes regard this node as synced, the database has lost
 /// rows.
-pub const SYNCED_LAYOUT_KEY: &[u8] = b"synced";
+pub const SYNCED_LAYOUT_KEY: &[u8] = MetaKey::SyncedLayout.bytes();
 
 /// Value of [`SYNCED_LAYOUT_KEY`] in a database that is known to have lost rows.
 pub const ROWS_LOST: u64 = 0;
 
 /// Key in [`Table::Meta`] that counts the tombstones collected on this node: a big-endian `u64`. A merge of rows read
 /// from another node checks that it has not changed since: a collected tombstone may have voided such a row.
-pub const COLLECTED_COUNT_KEY: &[u8] = b"collected";
+pub const COLLECTED_COUNT_KEY: &[u8] = MetaKey::CollectedCount.bytes();
 
 /// Key in [`Table::Meta`] of the time before which this replica takes no part in conditional writes: a big-endian `u64`.
 /// Written after the database has lost rows, and with them its promises.
-pub const CLAIM_SUSPENSION_KEY: &[u8] = b"claims";
+pub const CLAIM_SUSPENSION_KEY: &[u8] = MetaKey::ClaimSuspension.bytes();
 
 /// Key in [`Table::Meta`] that counts damaged rows that no other node could replace. Reading a damaged row sets it to 0
 /// until all rows are verified.
-pub const DAMAGED_COUNT_KEY: &[u8] = b"damaged";
+pub const DAMAGED_COUNT_KEY: &[u8] = MetaKey::DamagedCount.bytes();
 
 /// Key in [`Table::Meta`] that exists if a damaged row was read since the last repair of tables began. That repair may
 /// have passed the row before, so it does not prove that all rows are sound.
-pub const NEW_DAMAGE_KEY: &[u8] = b"new-damage";
+pub const NEW_DAMAGE_KEY: &[u8] = MetaKey::NewDamage.bytes();
 
 /// Key in [`Table::Meta`] of the number of [held rows](table::key::held_row). Missing if there are none.
-pub const HELD_COUNT_KEY: &[u8] = b"held";
+pub const HELD_COUNT_KEY: &[u8] = MetaKey::HeldCount.bytes();
 
 /// Key in [`Table::Meta`] of the last [`journal`] record that the database contains: a big-endian `u64`, and the ID of
 /// the run that has written it. Zeros instead of the ID mean that the database is complete without a journal. Missing if
 /// there never was one.
-pub const JOURNAL_KEY: &[u8] = b"journal";
+pub const JOURNAL_KEY: &[u8] = MetaKey::Journal.bytes();
 
 /// Value of [`JOURNAL_KEY`] in a copy, which does not need the journal of the original.
 const NO_JOURNAL: [u8; 24] = [0; 24];

@@ -6,15 +6,19 @@
 use mews_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{Snapshot, StoreError, Table, read::read_sound, table::block::BlockCountRow};
+use crate::{
+    Snapshot, StoreError, Table,
+    read::read_sound,
+    table::{block::BlockCountRow, names::MetaKey},
+};
 
 /// The key of the epoch, a `u64`. It is missing until the first snapshot that holds blocks.
-pub const EPOCH_KEY: &[u8] = b"snapshot-epoch";
+pub const EPOCH_KEY: &[u8] = MetaKey::SnapshotEpoch.bytes();
 
 /// The key of the snapshots that this database has made, as a list of [`OwnSnapshot`], oldest first. It may remove only
 /// these. The list of a [copy](crate::copy) is empty: once that is restored, the snapshots on disk are those of a lost
 /// database.
-pub const OWN_SNAPSHOTS_KEY: &[u8] = b"own-snapshots";
+pub const OWN_SNAPSHOTS_KEY: &[u8] = MetaKey::OwnSnapshots.bytes();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnSnapshot {
@@ -43,7 +47,7 @@ pub struct HoldRow {
 }
 
 /// The key of the [`SalvageRow`].
-pub const SALVAGED_KEY: &[u8] = b"salvaged";
+pub const SALVAGED_KEY: &[u8] = MetaKey::Salvaged.bytes();
 
 /// A [salvage](crate::redb::salvage) has lost rows. The row stays until the node has recovered them, or the operator has
 /// confirmed the loss. Until then no block is reaped, because an earlier snapshot may be restored instead.

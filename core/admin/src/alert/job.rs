@@ -12,10 +12,7 @@ use mews_cluster::{
     task::{Cx, Reason, Task},
     view::View,
 };
-use mews_domain::{
-    alert::{AlertFormat, parse_list, sent_key, targets_key},
-    certificate::to_json,
-};
+use mews_domain::alert::{ALERT_TARGETS, AlertFormat, SENT_ALERTS};
 use mews_store::{
     Batch, Op, Read, Table,
     table::{self, access::SettingRow},
@@ -56,7 +53,7 @@ pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
 async fn run(cx: &Cx) -> Result<(), AdminError> {
     let view = cx.view();
     let old = cx.ask(control::Recall::<AlertMemory>::default()).await;
-    let read = read_row(cx, view.node, targets_key()).await;
+    let read = read_row(cx, view.node, ALERT_TARGETS.key("")).await;
     let mut memory =
         AlertMemory { targets: read.clone().unwrap_or(old.targets), ..AlertMemory::default() };
     let targets = parse_targets(view, &memory.targets)?;
@@ -109,13 +106,13 @@ async fn send_due_message(
     target: &Target<'_>,
     channel: &mut Channel,
 ) {
-    let key = sent_key(&target.describe().id);
+    let key = SENT_ALERTS.key(&target.describe().id);
     learn_sent(cx, &[cx.view().node], &key, channel).await;
     if !may_send(survey, channel) {
         return;
     }
-    let sent =
-        parse_list(&channel.sent).inspect_err(|error| log::warn!("{error}; sending them again"));
+    let sent = SENT_ALERTS.parse(&channel.sent);
+    let sent = sent.inspect_err(|error| log::warn!("{error}; sending them again")).ok().flatten();
     let Some((message, open)) = survey.plan_message(sightings, sent.unwrap_or_default()) else {
         return;
     };
@@ -127,7 +124,7 @@ async fn send_due_message(
     log::info!("sent an alert to {}: {}", target.describe().address, message.title);
     // After a network partition, the row of the side with a quorum wins.
     let time = if survey.has_quorum() { survey.time } else { Timestamp(0) };
-    channel.sent.document.set(to_json(&open), time);
+    SENT_ALERTS.set(&mut channel.sent, Some(&open), time);
     channel.quiet_until = cx.now().mono.after(QUIET_TIME);
     let batch = Batch::new(cx.now().wall, vec![Op::merge(&key[..], &channel.sent)]);
     let commits = nodes.iter().map(|node| limit_wait(cx, cx.commit(*node, batch.clone())));

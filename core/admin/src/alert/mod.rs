@@ -8,12 +8,11 @@ mod message;
 mod plan;
 
 use mews_admin_api::api;
-use mews_cluster::{alert::Delivery, flow::Window, quorum, task::Cx, view::View};
+use mews_cluster::{alert::Delivery, flow::Window, task::Cx, view::View};
 use mews_daemon::webhook::{Url, format_authorization};
 use mews_domain::{
     self as domain,
-    alert::{AlertFormat, AlertTarget, parse_list, targets_key},
-    certificate::to_json,
+    alert::{ALERT_TARGETS, AlertFormat, AlertTarget},
 };
 use mews_store::table::access::SettingRow;
 
@@ -73,7 +72,8 @@ impl Target<'_> {
 
 fn parse_targets<'a>(view: &'a View, row: &SettingRow) -> Result<Vec<Target<'a>>, AdminError> {
     let command = Some(&view.config.alert_command[..]).filter(|words| !words.is_empty());
-    Ok(parse_list(row)?.into_iter().map(Target::Url).chain(command.map(Target::Command)).collect())
+    let targets = ALERT_TARGETS.parse(row)?.unwrap_or_default();
+    Ok(targets.into_iter().map(Target::Url).chain(command.map(Target::Command)).collect())
 }
 
 /// The targets to which this node sends. Needs no quorum.
@@ -82,7 +82,7 @@ async fn read_targets(cx: &Cx) -> Result<Vec<Target<'_>>, AdminError> {
     if !view.has_role() {
         return Err(AdminError::invalid("a node without a role sends no alerts; ask another one"));
     }
-    parse_targets(view, &job::read_row(cx, view.node, targets_key()).await?)
+    parse_targets(view, &job::read_row(cx, view.node, ALERT_TARGETS.key("")).await?)
 }
 
 async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
@@ -214,7 +214,7 @@ async fn edit_targets(
         return Err(AdminError::denied("only a token with the scope * may change alert targets"));
     }
     let change = |row: &mut SettingRow| {
-        let mut targets = parse_list(row)?;
+        let mut targets = ALERT_TARGETS.parse(row)?.unwrap_or_default();
         change(&mut targets);
         if targets.len() > TARGETS_MAX {
             return Err(AdminError::invalid(format!(
@@ -222,10 +222,9 @@ async fn edit_targets(
                  remove ID`"
             )));
         }
-        row.document.set(to_json(&targets), cx.now().wall);
+        ALERT_TARGETS.set(row, Some(&targets), cx.now().wall);
         Ok(())
     };
-    let or_empty = |row: Option<SettingRow>| Ok(row.unwrap_or_default());
-    let edited = quorum::edit_row(cx, &targets_key(), or_empty, change).await?;
+    let edited = ALERT_TARGETS.edit(cx, "", change).await?;
     edited.map(drop).ok_or_else(|| domain::Error::Contended("alert targets".to_owned()).into())
 }

@@ -17,13 +17,13 @@ use mews_store::{
         salvage::{SalvageLoss, SalvageReport},
     },
     snapshots::SalvageRow,
-    table::{self, block::BlockCountRow},
+    table::{self, block::BlockCountRow, names::MetaKey},
 };
 
 use crate::{messages, owner::DataDirOwner, startup::StartupError};
 
 /// The key in [`Table::Meta`] of the paths of the data directories at the last start.
-pub(super) const DATA_DIRS_KEY: &[u8] = b"data_dirs";
+pub(super) const DATA_DIRS_KEY: &[u8] = MetaKey::DataDirs.bytes();
 
 /// The command that opens the directories.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

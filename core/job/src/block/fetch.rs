@@ -22,7 +22,7 @@ use mews_cluster::{
     task::{Cx, Reason},
     view::View,
 };
-use mews_domain::pager::Pager;
+use mews_domain::{meta::MetaRow, pager::Pager};
 use mews_store::{
     Batch, Guard, Op, Outcome, Read, Table,
     block::{
@@ -31,7 +31,7 @@ use mews_store::{
         encoding,
     },
     is_damaged,
-    table::{self, block::BlockErrorRow, key, queue::QueueItem},
+    table::{self, block::BlockErrorRow, key, names::MetaKey, queue::QueueItem},
 };
 use serde::{Deserialize, Serialize};
 use sources::FetchError;
@@ -53,10 +53,9 @@ const BUSY_WAIT: Duration = Duration::from_secs(5);
 /// A run gives up after writes to more folders than this have failed: then it is the disk, and not a folder.
 const FAILED_FOLDERS_MAX: usize = 2;
 
-/// The key of the [`FetchedRow`] in [`Table::Meta`].
-pub(crate) const PROGRESS_KEY: &[u8] = b"fetched";
+pub(crate) const PROGRESS_ROW: MetaRow<FetchedRow> = MetaRow::new(MetaKey::Fetched);
 
-/// The progress of fetching: the value of the row at [`PROGRESS_KEY`].
+/// The progress of fetching: the value of the row at [`PROGRESS_ROW`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FetchedRow {
     /// When the queue last had its first block after being empty. The counts begin there.
@@ -121,13 +120,13 @@ async fn reset_progress_if_done(cx: &Cx) -> Result<(), PeerError> {
         return Ok(());
     }
     log::info!("fetch: checked {checked} blocks, fetched {fetched} ({bytes} bytes)");
-    commit_local(cx, vec![remove_op(Table::Meta, PROGRESS_KEY.to_vec())]).await
+    commit_local(cx, vec![PROGRESS_ROW.remove_op()]).await
 }
 
 /// All zeros while nothing is queued.
 pub(crate) async fn load_progress(cx: &Cx) -> Result<FetchedRow, PeerError> {
     let warning = "fetch: cannot read the saved progress, starting at 0";
-    Ok(load_progress_row(cx, PROGRESS_KEY, warning).await?.unwrap_or_default())
+    Ok(load_progress_row(cx, &PROGRESS_ROW, warning).await?.unwrap_or_default())
 }
 
 /// Queues failed blocks again whose retry delay is over, or whose holder is back. While many blocks cannot be fetched, each run reads all their

@@ -14,22 +14,24 @@ use mews_base::{id::Hash, time::Timestamp};
 use mews_cluster::{
     effect::PeerError, job::BlockCheck, node::pace::WorkKind, quorum, task::Cx, view::View,
 };
-use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_domain::{
+    meta::{self, MetaRow},
+    pager::{PAGE_ROWS, Pager},
+};
 use mews_store::{
     Op, Table,
     block::{
         chore::BlockChore,
-        presence::{CHECK_KEY, CheckRow, DirIdentities, FullCheck, NEWEST_PREFIX},
+        presence::{CheckRow, DirIdentities, FullCheck, NEWEST_PREFIX},
         status::DiskState,
     },
     is_damaged,
-    table::{self, block::BlockCountRow, key},
+    table::{self, block::BlockCountRow, key, names::MetaKey},
 };
 
 use super::inspect;
 use crate::{
-    JobOutcome, commit_local, get_value, is_referenced, parse_block, read_meta, remove_op,
-    save_meta, scan_from, scan_meta, set_meta_op, yield_to_requests,
+    JobOutcome, commit_local, is_referenced, parse_block, scan_from, scan_meta, yield_to_requests,
 };
 
 /// A full check pauses after this time, so that the missing blocks are fetched meanwhile.
@@ -44,8 +46,8 @@ const FOLDER_PAGE_ROWS: usize = 64;
 /// The number of folders in a data directory.
 const FOLDER_COUNT: usize = 256;
 
-/// The key of a row in [`Table::Meta`] that requests a quick check.
-const REQUEST_KEY: &[u8] = b"block-check-due";
+/// Requests a quick check.
+const REQUEST_ROW: MetaRow<bool> = MetaRow::new(MetaKey::BlockCheckDue);
 
 /// Makes or continues the check that is due.
 pub(super) async fn run_due_check(cx: &Cx) -> Result<JobOutcome, PeerError> {
@@ -58,7 +60,7 @@ pub(super) async fn run_due_check(cx: &Cx) -> Result<JobOutcome, PeerError> {
         // A disk with the only copies may be back.
         inspect::retry_all(cx).await?;
         row = begin_check(cx, row).await?;
-        save_meta(cx, CHECK_KEY, &row).await?;
+        meta::BLOCK_CHECK.save(cx, &row).await?;
     }
     let end = cx.now().mono.after(TURN_LENGTH);
     while let Some(full) = row.full.take() {
@@ -67,7 +69,7 @@ pub(super) async fn run_due_check(cx: &Cx) -> Result<JobOutcome, PeerError> {
             return Ok(JobOutcome::Paused);
         }
         row.full = continue_full_check(cx, full).await?;
-        save_meta(cx, CHECK_KEY, &row).await?;
+        meta::BLOCK_CHECK.save(cx, &row).await?;
         if row.full.is_some() {
             yield_to_requests(cx, WorkKind::Recovery, began, 1).await;
         }
@@ -86,28 +88,28 @@ pub(super) async fn read_state(cx: &Cx) -> Result<BlockCheck, PeerError> {
 
 /// Requests a quick check, because a file was missing, and that is rarely the only one. The disks are awake then anyway.
 pub(super) fn request_check_op() -> Op {
-    set_meta_op(REQUEST_KEY, &true)
+    REQUEST_ROW.set_op(&true)
 }
 
 /// Makes the quick check that was requested, unless another check is due.
 pub(super) async fn run_requested_check(cx: &Cx) -> Result<(), PeerError> {
-    if get_value(cx, Table::Meta, REQUEST_KEY).await?.is_none() {
+    if !REQUEST_ROW.exists(cx).await? {
         return Ok(());
     }
     let row = load_row(cx).await?;
     if !is_current(&row, cx.view()) || row.full.is_some() {
         return Ok(());
     }
-    let mut ops = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
+    let mut ops = vec![REQUEST_ROW.remove_op()];
     if !passes_quick_check(cx, &row.dirs).await? {
-        ops.push(set_meta_op(CHECK_KEY, &CheckRow::unchecked()));
+        ops.push(meta::BLOCK_CHECK.set_op(&CheckRow::unchecked()));
     }
     commit_local(cx, ops).await
 }
 
 /// A damaged row proves nothing.
 async fn load_row(cx: &Cx) -> Result<CheckRow, PeerError> {
-    Ok(read_meta(cx, CHECK_KEY).await?.flatten().unwrap_or_else(CheckRow::unchecked))
+    Ok(meta::BLOCK_CHECK.read(cx).await?.flatten().unwrap_or_else(CheckRow::unchecked))
 }
 
 fn is_current(row: &CheckRow, view: &View) -> bool {

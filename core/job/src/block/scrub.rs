@@ -15,20 +15,19 @@ use mews_cluster::{
     task::Cx,
     view::{Tuning, View},
 };
-use mews_domain::pager::Pager;
+use mews_domain::{meta::MetaRow, pager::Pager};
 use mews_store::{
     Table,
     block::{
         chore::{BlockChore, BlockHealth, ChoreReport},
         status::DiskState,
     },
-    table::{self, key},
+    table::{key, names::MetaKey},
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, TimeSlice, commit_if, get_row, is_referenced, load_progress_row, meta_guard,
-    parse_block, remove_op, save_meta,
+    JobOutcome, TimeSlice, commit_if, is_referenced, load_progress_row, parse_block,
     watch::{ClockState, assess_clock},
     yield_to_requests,
 };
@@ -37,8 +36,7 @@ use crate::{
 #[cfg(test)]
 pub(crate) const DEFAULT_INTERVAL: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The key of the [`ScrubRow`] in [`Table::Meta`].
-pub(crate) const PROGRESS_KEY: &[u8] = b"scrub";
+pub(crate) const PROGRESS_ROW: MetaRow<ScrubRow> = MetaRow::new(MetaKey::Scrub);
 
 /// Blocks between two commits of the position. After a crash, at most this many are checked again.
 const PAGE_BLOCKS: usize = 32;
@@ -53,7 +51,7 @@ const REST_FACTOR: u32 = 2;
 const CLOCK_IN_DOUBT: &str = "the clock has jumped by over a day; correct it, or if it is right, \
      run `mews node confirm clock`";
 
-/// The progress of the scrub: the value of the row at [`PROGRESS_KEY`].
+/// The progress of the scrub: the value of the row at [`PROGRESS_ROW`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ScrubRow {
     #[serde(rename = "s")]
@@ -142,11 +140,10 @@ pub const DEFAULT_PAUSE: Duration = Duration::from_secs(24 * 3600);
 
 pub const PAUSE_MAX: Duration = Duration::from_secs(90 * 24 * 3600);
 
-/// The key of the [`ScrubControl`] row in [`Table::Meta`]. It is separate, because a run of the job keeps the other row in
-/// memory.
-const CONTROL_KEY: &[u8] = b"scrub-control";
+/// Separate from the progress, because a run of the job keeps that row in memory.
+const CONTROL_ROW: MetaRow<ScrubControl> = MetaRow::new(MetaKey::ScrubControl);
 
-/// The commands of the operator: the value of the row at [`CONTROL_KEY`].
+/// The commands of the operator: the value of the row at [`CONTROL_ROW`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ScrubControl {
     /// When a pass was requested.
@@ -202,7 +199,7 @@ pub async fn store_command(cx: &Cx, command: ScrubRequest) -> Result<(), PeerErr
         ScrubRequest::Resume => control.paused_until = None,
         ScrubRequest::Cancel => control = ScrubControl { cancel: Some(now), ..unset },
     }
-    save_meta(cx, CONTROL_KEY, &control).await
+    CONTROL_ROW.save(cx, &control).await
 }
 
 pub async fn read_status(cx: &Cx) -> Result<ScrubStatus, PeerError> {
@@ -245,11 +242,11 @@ fn time_left(
 }
 
 async fn load_control(cx: &Cx) -> Result<ScrubControl, PeerError> {
-    let stored: ScrubControl = get_row(cx, Table::Meta, CONTROL_KEY).await?.unwrap_or_default();
+    let stored = CONTROL_ROW.get(cx).await?.unwrap_or_default();
     let control = stored.without_misdated(cx.now().wall);
     // If this clock is the wrong one, the commands apply again after its correction.
     if control != stored && assess_clock(cx).await? == ClockState::Trusted {
-        save_meta(cx, CONTROL_KEY, &control).await?;
+        CONTROL_ROW.save(cx, &control).await?;
     }
     Ok(control)
 }
@@ -279,7 +276,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         None => {
             log::info!("scrub: starting a new pass");
             let row = ScrubRow::new(cx.now().wall);
-            save_meta(cx, PROGRESS_KEY, &row).await?;
+            PROGRESS_ROW.save(cx, &row).await?;
             row
         }
     };
@@ -292,7 +289,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         if control.has_cancelled(&row) {
             log::info!("scrub: cancelled");
             row.ended = true;
-            save_meta(cx, PROGRESS_KEY, &row).await?;
+            PROGRESS_ROW.save(cx, &row).await?;
             break;
         }
         let is_requested = control.has_requested(&row);
@@ -318,13 +315,13 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         let caught_up = page.len() < PAGE_BLOCKS;
         row.ended = caught_up && target.is_none();
         if row != before {
-            save_meta(cx, PROGRESS_KEY, &row).await?;
+            PROGRESS_ROW.save(cx, &row).await?;
             log_progress(&before, &row, cx.now().wall, interval);
         }
         if row.ended && is_requested {
             // The next pass runs on schedule. A command that arrived just now stays.
-            let ops = vec![remove_op(Table::Meta, CONTROL_KEY.to_vec())];
-            commit_if(cx, ops, meta_guard(CONTROL_KEY, Some(table::encode(&control)))).await?;
+            let ops = vec![CONTROL_ROW.remove_op()];
+            commit_if(cx, ops, CONTROL_ROW.guard(&control)).await?;
         }
         if caught_up {
             break;
@@ -339,7 +336,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
 /// The row has only progress, so starting over loses nothing.
 async fn load_progress(cx: &Cx) -> Result<Option<ScrubRow>, PeerError> {
     let warning = "scrub: cannot read the saved progress, starting over";
-    load_progress_row(cx, PROGRESS_KEY, warning).await
+    load_progress_row(cx, &PROGRESS_ROW, warning).await
 }
 
 /// The next blocks with a reference count, in order of hash, up to the target.

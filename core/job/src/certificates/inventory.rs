@@ -7,19 +7,16 @@ use mews_base::{
     time::{Instant, Timestamp},
 };
 use mews_cluster::{
-    acme::{Account, Authority, Certificate, Issuance, Validity},
+    acme::{Authority, Certificate, Issuance, Validity},
     effect::PeerError,
     task::Cx,
 };
 use mews_domain::{
-    certificate::{
-        ACCOUNT_PREFIX, ACME_ORDER_KEY_PREFIX, CERTIFICATE_PREFIX, OrderState, RENEWAL_PREFIX,
-        RenewalPlan, decode_value, name_from_key, row_key,
-    },
-    pager::Pager,
+    bucket::find::RowSource,
+    certificate::{ACCOUNTS, CERTIFICATES, ORDERS, OrderState, RENEWAL_PLANS, RenewalPlan},
+    setting::ClusterSetting,
 };
-use mews_store::{Table, table::key};
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 
 /// A certificate without its chain and its key.
 #[derive(Clone, Debug)]
@@ -71,20 +68,20 @@ impl<'a> Inventory<'a> {
         let configured = authority.domains.iter();
         let mut domains: BTreeMap<String, DomainState> =
             configured.map(|name| (name.clone(), DomainState::default())).collect();
-        visit_settings(cx, CERTIFICATE_PREFIX, |name, found: Certificate| {
+        visit_settings(cx, &CERTIFICATES, |name, found| {
             domains.entry(name).or_default().certificate = Some((&found).into());
         })
         .await?;
-        visit_settings(cx, ACME_ORDER_KEY_PREFIX, |name, order| {
+        visit_settings(cx, &ORDERS, |name, order| {
             domains.entry(name).or_default().order = order;
         })
         .await?;
-        visit_settings(cx, RENEWAL_PREFIX, |name, plan| {
+        visit_settings(cx, &RENEWAL_PLANS, |name, plan| {
             domains.entry(name).or_default().plan = Some(plan);
         })
         .await?;
         let mut has_other_accounts = false;
-        visit_settings(cx, ACCOUNT_PREFIX, |directory, _: Account| {
+        visit_settings(cx, &ACCOUNTS, |directory, _| {
             has_other_accounts |= directory != authority.directory;
         })
         .await?;
@@ -142,17 +139,15 @@ impl<'a> Inventory<'a> {
     }
 }
 
-/// Reads this node's rows with a prefix. Those of a thousand websites have some 100 KiB without their certificates.
-async fn visit_settings<T: DeserializeOwned>(
+/// Reads this node's rows of one kind. Those of a thousand websites have some 100 KiB without their certificates.
+async fn visit_settings<T: Serialize + DeserializeOwned>(
     cx: &Cx,
-    prefix: &str,
+    setting: &ClusterSetting<T>,
     mut visit: impl FnMut(String, T),
 ) -> Result<(), PeerError> {
-    let mut pager = Pager::local(cx, Table::Setting, key::prefix_range(row_key(prefix, "")));
-    while let Some((row_key, value)) = pager.next_row().await? {
-        if let (Some(name), Some(contents)) =
-            (name_from_key(prefix, &row_key), decode_value(Some(&value))?)
-        {
+    let mut rows = setting.list(cx, RowSource::Local);
+    while let Some((name, row)) = rows.next_row().await? {
+        if let Some(contents) = setting.parse(&row)? {
             visit(name, contents);
         }
     }

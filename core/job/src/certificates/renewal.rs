@@ -10,9 +10,7 @@ use mews_cluster::{
     problem::{self, Problem, Subject, code},
     task::Cx,
 };
-use mews_domain::certificate::{
-    ACME_ORDER_KEY_PREFIX, OrderState, RENEWAL_PREFIX, RenewalPlan, parse_row, row_key, to_json,
-};
+use mews_domain::certificate::{ORDERS, OrderState, RENEWAL_PLANS, RenewalPlan};
 
 use super::{
     DAY, HOUR, MINUTE, edit_setting,
@@ -110,12 +108,11 @@ fn needs_check(cx: &Cx, plan: &RenewalPlan) -> bool {
 
 /// Stores the result of a check. A plan that an operator or another node has stored meanwhile stays.
 async fn update_plan(cx: &Cx, name: &str, plan: &RenewalPlan) -> Result<(), PeerError> {
-    let key = row_key(RENEWAL_PREFIX, name);
-    let updated = edit_setting(cx, &key, |row| {
-        let old = parse_row::<RenewalPlan>(row)?.filter(|old| old.certificate == plan.certificate);
+    let updated = edit_setting(cx, &RENEWAL_PLANS, name, |row| {
+        let old = RENEWAL_PLANS.parse(row)?.filter(|old| old.certificate == plan.certificate);
         if old.as_ref().is_none_or(|old| needs_check(cx, old)) {
             let renew_at = plan.renew_at.or(old.and_then(|old| old.renew_at));
-            row.document.set(to_json(&RenewalPlan { renew_at, ..plan.clone() }), cx.now().wall);
+            RENEWAL_PLANS.set(row, Some(&RenewalPlan { renew_at, ..plan.clone() }), cx.now().wall);
         }
         Ok(())
     });
@@ -137,12 +134,11 @@ fn choose_renewal_time(certificate: &CertificateSummary, info: &RenewalInfo) -> 
 /// Makes a domain due now, and ends its delay after failures. An order that is under way continues.
 pub async fn request_renewal(cx: &Cx, name: &str) -> Result<Option<CertificateSummary>, PeerError> {
     let now = cx.now().wall;
-    let key = row_key(ACME_ORDER_KEY_PREFIX, name);
-    let reset = edit_setting(cx, &key, |row| {
-        let state = parse_row::<OrderState>(row)?.unwrap_or_default();
+    let reset = edit_setting(cx, &ORDERS, name, |row| {
+        let state = ORDERS.parse(row)?.unwrap_or_default();
         if !is_claimed(cx.view(), &state, cx.now()) && !state.is_claimed_by(cx.view().node, now) {
             let reset = OrderState { began: state.began, ..OrderState::default() };
-            row.document.set(to_json(&reset), now);
+            ORDERS.set(row, Some(&reset), now);
         }
         Ok(())
     });
@@ -154,6 +150,6 @@ pub async fn request_renewal(cx: &Cx, name: &str) -> Result<Option<CertificateSu
         renew_at: Some(Timestamp(0)),
         next_check: summary.valid.until,
     };
-    write_setting(cx, &row_key(RENEWAL_PREFIX, name), Some(&plan)).await?;
+    write_setting(cx, &RENEWAL_PLANS, name, Some(&plan)).await?;
     Ok(Some(summary))
 }

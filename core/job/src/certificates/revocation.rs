@@ -2,11 +2,9 @@
 
 use mews_cluster::{
     acme::{AcmeCommand, AcmeError, AcmeErrorKind, Authority},
-    quorum,
     task::Cx,
 };
-use mews_domain::certificate::{ACCOUNT_PREFIX, parse_row, row_key};
-use mews_store::table::access::SettingRow;
+use mews_domain::{bucket::find::RowSource, certificate::ACCOUNTS};
 
 use super::{OrderError, read_certificate, register_account, write_setting};
 
@@ -16,12 +14,11 @@ pub async fn replace_account(
     cx: &Cx,
     authority: &Authority,
 ) -> Result<(String, Option<AcmeError>), OrderError> {
-    let key = row_key(ACCOUNT_PREFIX, &authority.directory);
-    let row = quorum::get_confirmed_row::<SettingRow>(cx, &key).await?.unwrap_or_default();
+    let row = ACCOUNTS.read_row(cx, RowSource::Quorum, &authority.directory).await?;
     // Register first: an authority may refuse a second account.
     let created = register_account(cx, authority).await?;
     let mut refusal = None;
-    if let Some(account) = parse_row(&row)? {
+    if let Some(account) = ACCOUNTS.parse(&row)? {
         let directory = authority.directory.clone();
         refusal = cx.acme(AcmeCommand::Deactivate { directory, account }).await.err();
     }
@@ -29,7 +26,7 @@ pub async fn replace_account(
     if let Some(error) = refusal.take_if(|error| is_temporary(error)) {
         return Err(error.into());
     }
-    write_setting(cx, &key, Some(&created)).await?;
+    write_setting(cx, &ACCOUNTS, &authority.directory, Some(&created)).await?;
     Ok((created.url, refusal))
 }
 

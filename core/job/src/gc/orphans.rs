@@ -15,16 +15,15 @@ use mews_cluster::{
     task::Cx,
     view::{CLOCK_JUMP_MAX, View},
 };
-use mews_domain::loss::LOSS_KEY;
+use mews_domain::meta;
 use mews_store::{
     Table,
     block::chore::{BlockChore, ChoreReport, OrphanState},
     table::key,
 };
-use serde::de::IgnoredAny;
 
 use super::unlink;
-use crate::{JobOutcome, PAGE_ROWS, read_meta, repair, yield_to_requests};
+use crate::{JobOutcome, PAGE_ROWS, repair, yield_to_requests};
 
 /// How long orphans are set aside at least: time to notice a wrong database, and to restore the right one.
 const QUARANTINE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -71,7 +70,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         return Err(PeerError::Disk(describe_too_many(view, blocks, orphans)));
     }
     // The operator may still restore a database that refers to them.
-    let has_loss = read_meta::<IgnoredAny>(cx, LOSS_KEY).await?.is_some();
+    let has_loss = meta::LOSS.exists(cx).await?;
     let keeps_all = too_many || has_loss || view.agreed_time(cx.now()).is_none();
     let to_unlink = if keeps_all { 0 } else { expired.len() };
     let has_more = found.len() == ORPHANS_PER_RUN || to_unlink == ORPHANS_PER_RUN;

@@ -4,16 +4,19 @@
 //! pass over its queue, in order of hash. That pass ends even if the queue never becomes empty.
 
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_store::{Op, Read, Table, table};
+use mews_domain::meta::MetaRow;
+use mews_store::{
+    Op, Read, Table,
+    table::{self, names::MetaKey},
+};
 use serde::{Deserialize, Serialize};
 
-use crate::{get_value, keep::commit_if_unchanged, remove_op, set_meta_op};
+use crate::keep::commit_if_unchanged;
 
-/// The key of the [`CatchUp`] in [`Table::Meta`].
-pub(super) const KEY: &[u8] = b"keep-catch-up";
+pub(super) const CATCH_UP_ROW: MetaRow<CatchUp> = MetaRow::new(MetaKey::KeepCatchUp);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct CatchUp {
+pub(super) struct CatchUp {
     /// Tells the row from that of an earlier round, which a running job may have read.
     #[serde(rename = "r")]
     round: u64,
@@ -25,12 +28,12 @@ struct CatchUp {
 mews_store::impl_decode!(CatchUp);
 
 pub(super) fn begin_op(round: u64) -> Op {
-    set_meta_op(KEY, &CatchUp { round, next: None })
+    CATCH_UP_ROW.set_op(&CatchUp { round, next: None })
 }
 
 /// Whether the node has caught up. With `needs_all`, no block may have failed either.
 pub(super) async fn is_done(cx: &Cx, needs_all: bool) -> Result<bool, PeerError> {
-    if get_value(cx, Table::Meta, KEY).await?.is_some() {
+    if CATCH_UP_ROW.exists(cx).await? {
         return Ok(false);
     }
     let failed = quorum::read_local(cx, Read::Count(vec![Table::BlockError])).await?;
@@ -44,10 +47,10 @@ impl Step {
     async fn read(cx: &Cx, is_fetch: bool) -> Result<Self, PeerError> {
         // After damage, the proof begins again.
         let decode = |value: Vec<u8>| {
-            let row: CatchUp = table::decode(Table::Meta, &value).unwrap_or_default();
+            let row = CATCH_UP_ROW.decode(&value).unwrap_or_default();
             (row.next.is_some() == is_fetch).then_some((value, row))
         };
-        Ok(Self(get_value(cx, Table::Meta, KEY).await?.and_then(decode)))
+        Ok(Self(CATCH_UP_ROW.read_encoded(cx).await?.and_then(decode)))
     }
 
     pub(crate) async fn begin_sync(cx: &Cx) -> Result<Self, PeerError> {
@@ -95,10 +98,11 @@ impl Step {
         let row = next.map(|next| CatchUp { next: Some(next), ..before.clone() });
         let op = match &row {
             Some(row) if *row == before => None,
-            Some(row) => Some(set_meta_op(KEY, row)),
-            None => Some(remove_op(Table::Meta, KEY.to_vec())),
+            Some(row) => Some(CATCH_UP_ROW.set_op(row)),
+            None => Some(CATCH_UP_ROW.remove_op()),
         };
-        if commit_if_unchanged(cx, vec![(KEY.to_vec(), value)], Vec::from_iter(op)).await? {
+        let stored = vec![(CATCH_UP_ROW.key().to_vec(), value)];
+        if commit_if_unchanged(cx, stored, Vec::from_iter(op)).await? {
             self.0 = row.map(|row| (table::encode(&row), row));
         }
         Ok(())

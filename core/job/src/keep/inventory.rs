@@ -10,18 +10,18 @@ use mews_cluster::{
     problem::{self, Subject, code},
     task::Cx,
 };
-use mews_domain::pager::{Pager, ScanSource};
+use mews_domain::{
+    meta,
+    pager::{Pager, ScanSource},
+};
 use mews_store::{
     Table,
-    kept::{self, KeepSwitch, KeptObject},
+    kept::{self, KeptObject},
     key_use::{self, KeyId},
-    table::{
-        self,
-        key::{self, RowRange},
-    },
+    table::key::{self, RowRange},
 };
 
-use crate::{keep::read_meta_at, rest_after_page};
+use crate::rest_after_page;
 
 /// Kept versions per page: some 600 KiB with their payloads.
 const VERSIONS_PER_PAGE: usize = 64;
@@ -54,7 +54,7 @@ impl<'a> KeptVersions<'a> {
         while self.page.is_empty() {
             let Some(rows) = self.pager.next_page().await? else { return Ok(None) };
             self.page.extend(rows.into_iter().filter_map(|stored| {
-                let object = table::decode(Table::Meta, &stored.1).ok()?;
+                let object = meta::KEPT_OBJECTS.decode(&stored.1).ok()?;
                 Some(KeptVersion { stored, object })
             }));
             rest_after_page(&self.pager, WorkKind::Backlog).await;
@@ -121,7 +121,7 @@ impl<'a> KeptObjects<'a> {
 
 /// The number of losses that a node has seen. It offers the objects with a smaller [`KeptObject::losses`].
 pub async fn count_losses(cx: &Cx, node: NodeId) -> Result<u64, PeerError> {
-    let switch: Option<KeepSwitch> = read_meta_at(cx, node, kept::SWITCH_KEY).await?;
+    let switch = meta::KEEP_SWITCH.get_at(cx, node).await?;
     Ok(switch.map_or(0, |switch| switch.losses))
 }
 

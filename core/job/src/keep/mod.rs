@@ -22,25 +22,22 @@ use mews_cluster::{
     task::Cx,
     view::{Site, View},
 };
+use mews_domain::meta::{self, MetaRow};
 use mews_store::{
-    Batch, Guard, Op, Outcome, Read, Rows, Table,
+    Batch, Guard, Op, Outcome, Rows, Table,
     kept::{self, KeepSwitch},
     key_use::KeyId,
-    table,
+    table::names::MetaKey,
 };
 use restore::Restoration;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Job, JobOutcome, commit_if, commit_local, get_value, meta_guard, read_meta, remove_op,
-    scan_meta, set_meta_op,
-};
+use crate::{Job, JobOutcome, commit_if, commit_local, scan_meta};
 
-/// The key of the [`KeepState`] in [`Table::Meta`].
-const STATE_KEY: &[u8] = b"keep-state";
+const STATE_ROW: MetaRow<KeepState> = MetaRow::new(MetaKey::KeepState);
 
-/// The key of a [`KeepRequest`] that the job has not taken up yet.
-const REQUEST_KEY: &[u8] = b"keep-request";
+/// A request that the job has not taken up yet.
+const REQUEST_ROW: MetaRow<KeepRequest> = MetaRow::new(MetaKey::KeepRequest);
 
 /// Generations until old data is released. Another node may be one round ahead, and that round may have begun before the
 /// data was kept. The round after it began later on all nodes, and has ended when the third one begins.
@@ -101,8 +98,8 @@ struct Keeper<'a> {
 pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let view = cx.view();
     let site = view.ring.find_site(view.node);
-    let state = read_meta::<KeepState>(cx, STATE_KEY).await?;
-    let switch = read_meta::<KeepSwitch>(cx, kept::SWITCH_KEY).await?.flatten();
+    let state = STATE_ROW.read(cx).await?;
+    let switch = meta::KEEP_SWITCH.read(cx).await?.flatten();
     if view.ring.version() == 0 || (state.is_none() && switch.is_none() && !site.may_lag) {
         return Ok(JobOutcome::Done);
     }
@@ -230,8 +227,8 @@ impl Keeper<'_> {
     async fn take_request(&mut self) -> Result<(), PeerError> {
         let cx = self.cx;
         let view = self.cx.view();
-        let done = vec![remove_op(Table::Meta, REQUEST_KEY.to_vec())];
-        match read_meta(cx, REQUEST_KEY).await? {
+        let done = vec![REQUEST_ROW.remove_op()];
+        match REQUEST_ROW.read(cx).await? {
             None => Ok(()),
             Some(None) => {
                 log::error!("keep: dropping a damaged request; run the command again");
@@ -287,10 +284,13 @@ impl Keeper<'_> {
     }
 
     async fn stop(&mut self) -> Result<Progress, PeerError> {
-        let remove = |key: &[u8]| remove_op(Table::Meta, key.to_vec());
-        commit_local(self.cx, vec![remove(kept::SWITCH_KEY)]).await?;
+        commit_local(self.cx, vec![meta::KEEP_SWITCH.remove_op()]).await?;
         self.release_all().await?;
-        let ops = [STATE_KEY, REQUEST_KEY, catch_up::KEY].map(remove).to_vec();
+        let ops = vec![
+            STATE_ROW.remove_op(),
+            REQUEST_ROW.remove_op(),
+            catch_up::CATCH_UP_ROW.remove_op(),
+        ];
         commit_local(self.cx, ops).await.map(|()| Progress::Stopped)
     }
 
@@ -306,8 +306,8 @@ impl Keeper<'_> {
     /// Commits the state and the switch, together with `ops`.
     async fn save(&mut self, mut ops: Vec<Op>) -> Result<(), PeerError> {
         self.switch.keeps_objects = self.keeps_objects();
-        ops.push(set_meta_op(STATE_KEY, &self.state));
-        ops.push(set_meta_op(kept::SWITCH_KEY, &self.switch));
+        ops.push(STATE_ROW.set_op(&self.state));
+        ops.push(meta::KEEP_SWITCH.set_op(&self.switch));
         commit_local(self.cx, ops).await
     }
 }
@@ -316,21 +316,11 @@ async fn has_rows(cx: &Cx, prefix: &[u8]) -> Result<bool, PeerError> {
     Ok(!scan_meta(cx, prefix, 1).await?.rows.is_empty())
 }
 
-/// A row of [`Table::Meta`] on any node.
-async fn read_meta_at<T: table::Decode>(
-    cx: &Cx,
-    node: NodeId,
-    key: &[u8],
-) -> Result<Option<T>, PeerError> {
-    let values = cx.read(node, Read::Get(vec![(Table::Meta, key.to_vec())])).await?.into_values();
-    Ok(table::decode_optional(Table::Meta, values.into_iter().flatten().next())?)
-}
-
 async fn read_state(cx: &Cx, node: NodeId) -> Result<Option<KeepState>, PeerError> {
     if !cx.view().is_up(node) {
         return Err(PeerError::Unreachable);
     }
-    read_meta_at(cx, node, STATE_KEY).await
+    STATE_ROW.get_at(cx, node).await
 }
 
 /// Hands the operator's decision to the job.
@@ -338,11 +328,11 @@ async fn read_state(cx: &Cx, node: NodeId) -> Result<Option<KeepState>, PeerErro
 /// # Errors
 /// [`PeerError::Busy`] until the job has taken up the last one.
 pub async fn submit_request(cx: &Cx, request: KeepRequest) -> Result<(), PeerError> {
-    if get_value(cx, Table::Meta, STATE_KEY).await?.is_none() {
+    if !STATE_ROW.exists(cx).await? {
         return Ok(());
     }
-    let ops = vec![set_meta_op(REQUEST_KEY, &request)];
-    let is_stored = commit_if(cx, ops, meta_guard(REQUEST_KEY, None)).await?;
+    let ops = vec![REQUEST_ROW.set_op(&request)];
+    let is_stored = commit_if(cx, ops, REQUEST_ROW.guard_encoded(None)).await?;
     cx.ask(control::StartJob(Job::Keep)).await;
     if is_stored { Ok(()) } else { Err(PeerError::Busy) }
 }
@@ -350,8 +340,8 @@ pub async fn submit_request(cx: &Cx, request: KeepRequest) -> Result<(), PeerErr
 /// Whether a node has yet to carry out a request, or to restore its kept objects after the loss in layout `version`.
 pub async fn is_working(cx: &Cx, node: NodeId, version: u64) -> Result<bool, PeerError> {
     // In this order, because one commit turns a request into a restoration.
-    let request: Option<KeepRequest> = read_meta_at(cx, node, REQUEST_KEY).await?;
-    let state: Option<KeepState> = read_meta_at(cx, node, STATE_KEY).await?;
+    let request = REQUEST_ROW.get_at(cx, node).await?;
+    let state = STATE_ROW.get_at(cx, node).await?;
     Ok(state.is_some_and(|state| {
         request.is_some()
             || state.forced_version < version
@@ -361,7 +351,7 @@ pub async fn is_working(cx: &Cx, node: NodeId, version: u64) -> Result<bool, Pee
 
 /// The encryption keys that the kept objects of this node need.
 pub(super) async fn list_encryption_keys(cx: &Cx) -> Result<Vec<KeyId>, PeerError> {
-    let state = read_meta::<KeepState>(cx, STATE_KEY).await?.flatten();
+    let state = STATE_ROW.read(cx).await?.flatten();
     Ok(state.map(|state| state.encryption_keys).unwrap_or_default())
 }
 

@@ -9,13 +9,17 @@ use std::collections::BTreeSet;
 
 use mews_base::id::{Hash, NodeId, Position};
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum};
-use mews_domain::pager::{PAGE_ROWS, Pager, ScanSource};
+use mews_domain::{
+    meta::{self, MetaRows},
+    pager::{PAGE_ROWS, Pager, ScanSource},
+};
 use mews_store::{
     Op, Rows, StoreError, Table, is_damaged,
     kept::{self, KeptBlock, KeptObject, KeptRow},
     table::{
         self,
         key::{self, RowRange},
+        names::MetaPrefix,
         queue::QueueItem,
     },
 };
@@ -26,12 +30,13 @@ use super::{
     contents::{Completeness, Reader},
     inventory::{KeptObjects, KeptSummary, KeptVersion, KeptVersions},
 };
-use crate::{commit_local, page_limit, parse_position, remove_op, rest_after_page, set_meta_op};
+use crate::{commit_local, page_limit, parse_position, remove_op, rest_after_page};
 
 /// The keys of pins continue with the ID of a block or of data, and a hash of their value: the key of the kept version.
-const PIN_PREFIX: &[u8] = b"kept/p";
-const BLOCK_PIN_PREFIX: &[u8] = b"kept/pb/";
-const DATA_PIN_PREFIX: &[u8] = b"kept/pd/";
+const PIN_PREFIX: &[u8] = MetaPrefix::Pin.bytes();
+const BLOCK_PIN_PREFIX: &[u8] = MetaPrefix::BlockPin.bytes();
+const DATA_PIN_PREFIX: &[u8] = MetaPrefix::DataPin.bytes();
+const PINS: MetaRows<ByteBuf> = MetaRows::new(MetaPrefix::Pin);
 
 /// A kind of kept rows that pins protect. Their keys continue with the ID that a pin has.
 #[derive(Clone, Copy)]
@@ -69,7 +74,7 @@ impl Pinnable {
 }
 
 fn pin_op(prefix: &[u8], id: &[u8], owner: &[u8]) -> Op {
-    set_meta_op([prefix, id, &Hash::of(owner).0[..8]].concat(), &ByteBuf::from(owner))
+    PINS.at([prefix, id, &Hash::of(owner).0[..8]].concat()).set_op(&ByteBuf::from(owner))
 }
 
 impl Keeper<'_> {
@@ -183,7 +188,8 @@ impl Keeper<'_> {
                 return Ok(false);
             }
         }
-        ops.push(set_meta_op(stored.0.clone(), &KeptObject { is_pinned: true, ..object }));
+        let pinned = KeptObject { is_pinned: true, ..object };
+        ops.push(meta::KEPT_OBJECTS.at(stored.0.clone()).set_op(&pinned));
         commit_if_unchanged(cx, vec![stored], ops).await
     }
 
@@ -193,7 +199,7 @@ impl Keeper<'_> {
         let mut pager = Pager::local(cx, Table::Meta, key::prefix_range(PIN_PREFIX));
         while let Some(rows) = pager.next_page().await? {
             let parse = |(pin, value): (_, Vec<u8>)| {
-                let owner: ByteBuf = table::decode(Table::Meta, &value).ok()?;
+                let owner = PINS.decode(&value).ok()?;
                 Some((pin, (Table::Meta, owner.into_vec())))
             };
             let (pins, owners): (Vec<Vec<u8>>, _) = rows.into_iter().filter_map(parse).unzip();

@@ -19,13 +19,14 @@ use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum
 use mews_domain::{
     data::Target,
     lifecycle::{DAY_MILLIS, ItemKind, LifecycleItem, find_due_rule, next_key},
+    meta::MetaRow,
     notification::EventContext,
     pager::{Pager, RowPage},
 };
 use mews_store::{
     Rows, StoreError, Table, is_damaged,
     table::{
-        self, access::BucketRow, event::EventSource, key, lifecycle::LifecycleRule,
+        self, access::BucketRow, event::EventSource, key, lifecycle::LifecycleRule, names::MetaKey,
         object::ObjectRow,
     },
 };
@@ -33,12 +34,10 @@ use serde::{Deserialize, Serialize};
 use walk::VersionWalk;
 
 use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, get_value, is_database_failure, order_for_turn,
-    save_meta, yield_to_requests,
+    JobOutcome, NO_AGREED_TIME, TimeSlice, is_database_failure, order_for_turn, yield_to_requests,
 };
 
-/// The key of the [`LifecycleProgress`] row in [`Table::Meta`].
-pub(super) const PROGRESS_KEY: &[u8] = b"lifecycle";
+const PROGRESS_ROW: MetaRow<LifecycleProgress> = MetaRow::new(MetaKey::Lifecycle);
 
 /// Small, because some bucket rows have long settings.
 const BUCKETS_PER_READ: usize = 16;
@@ -120,16 +119,16 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         verdict = verdict.map(|verdict| verdict.and(JobOutcome::Paused));
     }
     if pass.progress != before {
-        save_meta(cx, PROGRESS_KEY, &pass.progress).await?;
+        PROGRESS_ROW.save(cx, &pass.progress).await?;
     }
     verdict
 }
 
 async fn load_progress(cx: &Cx) -> Result<LifecycleProgress, PeerError> {
-    let row = get_value(cx, Table::Meta, PROGRESS_KEY).await?;
+    let row = PROGRESS_ROW.read_encoded(cx).await?;
     // A damaged row costs one more pass.
     let row = row.filter(|row| !is_damaged(Table::Meta, row));
-    Ok(table::decode_optional(Table::Meta, row)?.unwrap_or_default())
+    Ok(row.map(|row| PROGRESS_ROW.decode(&row)).transpose()?.unwrap_or_default())
 }
 
 /// The rules of a bucket as a majority has them. This node may have missed that one was withdrawn.

@@ -17,7 +17,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{effect::PeerError, node::pace::WorkKind, quorum, task::Cx, view::View};
-use mews_domain::pager::Pager;
+use mews_domain::{meta::MetaRow, pager::Pager};
 use mews_store::{
     Batch, Op, Outcome, Read, Rows, Table,
     digest::{CompareQuery, Fingerprint, SHARDED_TABLES},
@@ -25,6 +25,7 @@ use mews_store::{
         self,
         block::BlockCountRow,
         key::{self, RowRange},
+        names::MetaKey,
         queue::QueueItem,
     },
 };
@@ -32,8 +33,8 @@ use serde::{Deserialize, Serialize};
 
 use super::hand_over::{HandOver, HandOverProgress};
 use crate::{
-    JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
-    remove_op, repair, rest_after_page, save_meta, set_meta_op,
+    JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key, repair,
+    rest_after_page,
     sync::{held_rows, judge::Judge},
 };
 
@@ -47,10 +48,9 @@ const RANGES_PER_READ: usize = 64;
 /// Blocks that a holder reads for one question. A slow disk must answer before the timeout.
 const VERIFIED_PER_QUESTION: usize = 8;
 
-/// The key of the [`OffloadRow`] in [`Table::Meta`].
-const PROGRESS_KEY: &[u8] = b"offload";
+const PROGRESS_ROW: MetaRow<OffloadRow> = MetaRow::new(MetaKey::Offload);
 
-/// The progress of offloading: the value of the row at [`PROGRESS_KEY`].
+/// The progress of offloading: the value of the row at [`PROGRESS_ROW`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct OffloadRow {
     /// The layout version that this progress belongs to.
@@ -129,7 +129,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         // The data of held rows stays until the operator has decided.
         row.restore = false;
         if row != before {
-            save_meta(cx, PROGRESS_KEY, &row).await?;
+            PROGRESS_ROW.save(cx, &row).await?;
         }
         return verdict;
     }
@@ -146,7 +146,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         row.restore = false;
         row.clean_version = if settled { version } else { row.clean_version };
     }
-    save_meta(cx, PROGRESS_KEY, &row).await?;
+    PROGRESS_ROW.save(cx, &row).await?;
     verdict
 }
 
@@ -156,7 +156,7 @@ async fn publish_held_rows(cx: &Cx, slice: TimeSlice) -> Result<JobOutcome, Peer
     let oldest = cx.view().ring.oldest();
     let clean_version = read_clean_version(cx).await?;
     let row = OffloadRow { version, oldest, restore: true, clean_version, ..OffloadRow::default() };
-    while held_rows::publish_page(cx, set_meta_op(PROGRESS_KEY, &row)).await? {
+    while held_rows::publish_page(cx, PROGRESS_ROW.set_op(&row)).await? {
         if slice.is_over(cx) {
             return Ok(JobOutcome::Paused);
         }
@@ -231,7 +231,7 @@ pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
 }
 
 pub(crate) fn forget_progress_op() -> Op {
-    remove_op(Table::Meta, PROGRESS_KEY.to_vec())
+    PROGRESS_ROW.remove_op()
 }
 
 /// The ranges of positions that this node does not hold, both ends inclusive.
@@ -421,5 +421,5 @@ async fn list_unsound(cx: &Cx, node: NodeId, hashes: &[Hash]) -> Result<Vec<Hash
 
 async fn load_progress(cx: &Cx) -> Result<OffloadRow, PeerError> {
     let warning = "offload: cannot read the saved progress, starting over";
-    Ok(load_progress_row(cx, PROGRESS_KEY, warning).await?.unwrap_or_default())
+    Ok(load_progress_row(cx, &PROGRESS_ROW, warning).await?.unwrap_or_default())
 }

@@ -22,9 +22,10 @@ use mews_cluster::{
     task::Cx,
     view::View,
 };
+use mews_domain::meta::{self, MetaRow, MetaRows};
 use mews_store::{
-    Batch, DAMAGED_COUNT_KEY, NEW_DAMAGE_KEY, Op, Outcome, Table,
-    table::{self, key},
+    Batch, Op, Outcome, Table,
+    table::{self, key, names::MetaPrefix},
 };
 #[cfg(test)]
 pub(super) use rows::list_verified_tables;
@@ -32,8 +33,8 @@ pub(super) use rows::{describe_row, read_damage_count, report_lost};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, get_value, meta_guard, read_meta,
-    remove_op, save_meta, scan_meta, set_meta_op, watch, yield_to_requests,
+    JobOutcome, NO_AGREED_TIME, TimeSlice, commit_local, remove_op, scan_meta, watch,
+    yield_to_requests,
 };
 
 mews_base::named_enum! {
@@ -68,17 +69,18 @@ impl Repair {
         matches!(self, Self::Versions | Self::Uploads | Self::BlockRefs)
     }
 
-    fn key(self) -> Vec<u8> {
-        [PREFIX, self.name().as_bytes()].concat()
+    fn progress_row(self) -> MetaRow<RepairRow> {
+        PROGRESS_ROWS.named(self.name())
     }
 
-    /// The key in [`Table::Meta`] of the [`Unrepaired`] of its last run.
-    pub(super) fn unrepaired_key(self) -> Vec<u8> {
-        [b"unrepaired/", self.name().as_bytes()].concat()
+    /// The fields of the [`Unrepaired`] of its last run.
+    pub(super) fn unrepaired_row(self) -> MetaRow<(u64, Vec<String>)> {
+        MetaRows::new(MetaPrefix::Unrepaired).named(self.name())
     }
 
-    fn ended_key(self) -> Vec<u8> {
-        [ENDED_PREFIX, self.name().as_bytes()].concat()
+    /// The time at which it last ended.
+    fn ended_row(self) -> MetaRow<Timestamp> {
+        MetaRows::new(MetaPrefix::Repaired).named(self.name())
     }
 }
 
@@ -100,9 +102,6 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// begun. The second day is for clocks that differ.
 const ORPHAN_AGE_MIN: Duration = Duration::from_secs(2 * 24 * 3600);
 
-/// The key prefix in [`Table::Meta`] of the times at which repairs last ended.
-const ENDED_PREFIX: &[u8] = b"repaired/";
-
 pub(super) const DAMAGED_ROWS: &str = "it drops no data while rows are damaged";
 
 /// Unrepaired items whose names are kept. The log has all.
@@ -117,8 +116,7 @@ pub struct Unrepaired {
     pub names: Vec<String>,
 }
 
-/// The key prefix of [`RepairRow`]s in [`Table::Meta`].
-pub(super) const PREFIX: &[u8] = b"repair/";
+const PROGRESS_ROWS: MetaRows<RepairRow> = MetaRows::new(MetaPrefix::Repair);
 
 /// The progress of a repair: the value of its row.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -182,9 +180,9 @@ pub async fn launch(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
     if is_running(cx, repair).await? {
         return Ok(false);
     }
-    let mut ops = vec![set_meta_op(repair.key(), &RepairRow::new(cx.now().wall))];
+    let mut ops = vec![repair.progress_row().set_op(&RepairRow::new(cx.now().wall))];
     if repair == Repair::Tables {
-        ops.push(remove_op(Table::Meta, NEW_DAMAGE_KEY.to_vec()));
+        ops.push(meta::NEW_DAMAGE.remove_op());
     }
     commit_local(cx, ops).await?;
     Ok(true)
@@ -194,9 +192,9 @@ pub async fn launch(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
 pub async fn cancel(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
     let running = is_running(cx, repair).await?;
     if running {
-        let mut ops = vec![remove_op(Table::Meta, repair.key())];
+        let mut ops = vec![repair.progress_row().remove_op()];
         if read_unrepaired(cx, repair).await?.is_none() {
-            ops.push(set_meta_op(repair.unrepaired_key(), &(0, Vec::<String>::new())));
+            ops.push(repair.unrepaired_row().set_op(&(0, Vec::<String>::new())));
         }
         commit_local(cx, ops).await?;
     }
@@ -206,14 +204,13 @@ pub async fn cancel(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
 /// The repairs that are running on this node.
 pub async fn list_running(cx: &Cx) -> Result<Vec<(Repair, RepairRow)>, PeerError> {
     let mut repairs = Vec::new();
-    for (key, value) in scan_meta(cx, PREFIX, Repair::ALL.len()).await?.rows {
-        let repair = Repair::ALL.into_iter().find(|repair| repair.key() == key);
-        match (repair, table::decode(Table::Meta, &value)) {
+    for (key, value) in scan_meta(cx, MetaPrefix::Repair.bytes(), Repair::ALL.len()).await?.rows {
+        let repair = Repair::ALL.into_iter().find(|repair| repair.progress_row().key() == key);
+        match (repair, PROGRESS_ROWS.decode(&value)) {
             (Some(repair), Ok(row)) => repairs.push((repair, row)),
             // The row is damaged or from another release. It contains only progress, so it can go.
             (_, row) => {
                 let name = String::from_utf8_lossy(&key).into_owned();
-                let row: Result<RepairRow, _> = row;
                 log::warn!("cancelling the unknown or damaged repair {name}: {row:?}");
                 commit_local(cx, vec![remove_op(Table::Meta, key)]).await?;
             }
@@ -237,29 +234,27 @@ pub(super) async fn read_unrepaired(
 ) -> Result<Option<Unrepaired>, PeerError> {
     // A damaged row proves no success, and must not hide the other jobs.
     if repair == Repair::Tables
-        && let Some(count) = read_meta::<u64>(cx, DAMAGED_COUNT_KEY).await?
+        && let Some(count) = meta::DAMAGED_COUNT.read(cx).await?
     {
         return Ok(Some(Unrepaired { count: count.unwrap_or(0), names: Vec::new() }));
     }
-    let row = read_meta(cx, &repair.unrepaired_key()).await?.map(Option::unwrap_or_default);
+    let row = repair.unrepaired_row().read(cx).await?.map(Option::unwrap_or_default);
     Ok(row.map(|(count, names)| Unrepaired { count, names }))
 }
 
 /// Whether a repair that begins with the first start has ended once.
 pub(super) async fn has_ended(cx: &Cx, repair: Repair) -> Result<bool, PeerError> {
-    Ok(read_meta::<Timestamp>(cx, &repair.ended_key()).await?.is_some())
+    repair.ended_row().exists(cx).await
 }
 
 /// With `has_new_damage`, a repair of tables that has left nothing is followed by another.
 fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<Op> {
-    let mut ops = vec![remove_op(Table::Meta, repair.unrepaired_key())];
+    let mut ops = vec![repair.unrepaired_row().remove_op()];
     match (repair == Repair::Tables, row.failed) {
-        (true, 0) if !has_new_damage => {
-            ops.push(remove_op(Table::Meta, DAMAGED_COUNT_KEY.to_vec()))
-        }
-        (true, count) => ops.push(set_meta_op(DAMAGED_COUNT_KEY, &count)),
+        (true, 0) if !has_new_damage => ops.push(meta::DAMAGED_COUNT.remove_op()),
+        (true, count) => ops.push(meta::DAMAGED_COUNT.set_op(&count)),
         (false, 0) => {}
-        (false, count) => ops.push(set_meta_op(repair.unrepaired_key(), &(count, &row.names))),
+        (false, count) => ops.push(repair.unrepaired_row().set_op(&(count, row.names.clone()))),
     }
     ops
 }
@@ -331,12 +326,12 @@ impl RepairRun<'_> {
                 Repair::Encryption => self.rewrite_next().await?,
             };
             let batch = if more {
-                Batch::new(cx.now().wall, vec![set_meta_op(repair.key(), &self.row)])
+                Batch::new(cx.now().wall, vec![repair.progress_row().set_op(&self.row)])
             } else {
                 self.build_last_batch(repair).await?
             };
             // If the row has changed, the repair was cancelled.
-            let unchanged = meta_guard(&repair.key(), Some(table::encode(&before)));
+            let unchanged = repair.progress_row().guard(&before);
             let outcome = cx.commit(cx.view().node, batch.with_guard(unchanged)).await?;
             if !more || !matches!(outcome, Outcome::Applied(_)) {
                 return Ok(true);
@@ -356,13 +351,13 @@ impl RepairRun<'_> {
         let Self { cx, row } = self;
         let RepairRow { checked, repaired, .. } = row;
         log::info!("repair {}: {checked} checked, {repaired} repaired", repair.name());
-        let new_damage = get_value(cx, Table::Meta, NEW_DAMAGE_KEY).await?;
+        let new_damage = meta::NEW_DAMAGE.read_encoded(cx).await?;
         let mut ops = unrepaired_ops(repair, row, new_damage.is_some());
-        ops.push(remove_op(Table::Meta, repair.key()));
-        ops.push(set_meta_op(repair.ended_key(), &cx.view().corrected_time(cx.now())));
+        ops.push(repair.progress_row().remove_op());
+        ops.push(repair.ended_row().set_op(&cx.view().corrected_time(cx.now())));
         let batch = Batch::new(cx.now().wall, ops);
         Ok(match new_damage {
-            None => batch.with_guard(meta_guard(NEW_DAMAGE_KEY, None)),
+            None => batch.with_guard(meta::NEW_DAMAGE.guard_encoded(None)),
             Some(_) => batch,
         })
     }
@@ -370,7 +365,9 @@ impl RepairRun<'_> {
 
 /// Launches the periodic repairs that are due.
 async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
-    let keys = PERIODIC_REPAIRS.map(|(repair, _)| (Table::Meta, repair.ended_key())).to_vec();
+    let keys = PERIODIC_REPAIRS
+        .map(|(repair, _)| (Table::Meta, repair.ended_row().key().to_vec()))
+        .to_vec();
     let ended = quorum::get_local(cx, keys).await?;
     let is_trusted = watch::assess_clock(cx).await? == watch::ClockState::Trusted;
     let now = cx.now().wall;
@@ -386,7 +383,7 @@ async fn launch_due(cx: &Cx) -> Result<(), PeerError> {
             None if repair == Repair::Objects => drop(launch(cx, repair).await?),
             // The node is new, and its first interval begins now. Or a clock was wrong.
             Some(Ok(_) | Err(_)) | None => {
-                save_meta(cx, &repair.ended_key(), &now).await?;
+                repair.ended_row().save(cx, &now).await?;
             }
         }
     }

@@ -6,9 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Position, VersionId};
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::object::{
-    manifest::Manifest,
-    slices::{BlockSlices, DataSource},
+use mews_domain::{
+    meta,
+    object::{
+        manifest::Manifest,
+        slices::{BlockSlices, DataSource},
+    },
 };
 use mews_store::{
     Op, Read, StoreError, Table,
@@ -23,8 +26,8 @@ use mews_store::{
 
 use super::{RepairRun, is_first_holder, read_damage_count};
 use crate::{
-    PAGE_ROWS, commit_if, commit_local, meta_guard, parse_position, remove_op,
-    repair::encryption_keys, scan_from, scan_meta, set_meta_op, sync::held_rows,
+    PAGE_ROWS, commit_if, commit_local, parse_position, repair::encryption_keys, scan_from,
+    scan_meta, sync::held_rows,
 };
 
 impl RepairRun<'_> {
@@ -33,7 +36,7 @@ impl RepairRun<'_> {
         let Self { cx, .. } = *self;
         if self.row.pass == 0 && self.row.after.is_empty() {
             let known = scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows.into_iter();
-            let ops = known.map(|(row_key, _)| set_meta_op(row_key, &false)).collect();
+            let ops = known.map(|(row_key, _)| meta::KEY_USES.at(row_key).set_op(&false)).collect();
             commit_local(cx, ops).await?;
         }
         let table = if self.row.pass == 0 { Table::Object } else { Table::Upload };
@@ -54,7 +57,10 @@ impl RepairRun<'_> {
             let uploads = values.filter_map(|value| table::decode::<UploadRow>(table, value).ok());
             uploads.filter_map(|upload| key_use::find_cluster_key(upload.sse())).collect()
         };
-        let ops = used.into_iter().map(|id| set_meta_op(key_use::row_key(id), &true)).collect();
+        let ops = used
+            .into_iter()
+            .map(|id| meta::KEY_USES.at(key_use::row_key(id)).set_op(&true))
+            .collect();
         commit_local(cx, ops).await?;
         if self.row.advance_to(page.next) {
             return Ok(true);
@@ -106,8 +112,8 @@ async fn forget_unused_keys(cx: &Cx) -> Result<(), PeerError> {
         return Ok(());
     }
     for (key, _) in scan_meta(cx, key_use::ROW_KEY_PREFIX, PAGE_ROWS).await?.rows {
-        let is_unused = meta_guard(&key, Some(table::encode(&false)));
-        commit_if(cx, vec![remove_op(Table::Meta, key)], is_unused).await?;
+        let row = meta::KEY_USES.at(key);
+        commit_if(cx, vec![row.remove_op()], row.guard(&false)).await?;
     }
     Ok(())
 }

@@ -1,9 +1,12 @@
 //! Finds rows that are damaged on disk, and replaces them with those of other replicas.
 
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::pager::{Pager, RowPage};
+use mews_domain::{
+    meta,
+    pager::{Pager, RowPage},
+};
 use mews_store::{
-    Answer, DAMAGED_COUNT_KEY, FORMAT_KEY, Guard, Op, Read, StoreError, Table,
+    Answer, FORMAT_KEY, Guard, Op, Read, StoreError, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     is_damaged,
     table::{
@@ -14,10 +17,7 @@ use mews_store::{
 };
 
 use super::{Repair, RepairRow, RepairRun};
-use crate::{
-    commit_if, commit_local, full_row_read, get_row, parse_position, save_meta, scan_from,
-    set_meta_op,
-};
+use crate::{commit_if, commit_local, full_row_read, parse_position, scan_from};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -60,7 +60,7 @@ impl RepairRun<'_> {
         }
         if self.row.failed > failed {
             // Reported at once, because the steps after the last table take long.
-            save_meta(cx, DAMAGED_COUNT_KEY, &self.row.failed).await?;
+            meta::DAMAGED_COUNT.save(cx, &self.row.failed).await?;
         }
         if !self.row.advance_to(page.next) {
             self.row.pass += 1;
@@ -119,7 +119,7 @@ pub(crate) fn describe_row(table: Table, row_key: &[u8]) -> String {
 
 /// The number of damaged rows that the last repair of tables left. `Some(0)` if another damaged row was read since.
 pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError> {
-    get_row(cx, Table::Meta, DAMAGED_COUNT_KEY).await
+    meta::DAMAGED_COUNT.get(cx).await
 }
 
 /// Reports damaged rows that this node has removed because no other node has them. The repair of tables corrects the
@@ -127,7 +127,7 @@ pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError>
 pub(crate) async fn report_lost(cx: &Cx, rows: u64) -> Result<(), PeerError> {
     let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
     let ops =
-        vec![set_meta_op(DAMAGED_COUNT_KEY, &rows), set_meta_op(Repair::Tables.key(), &repair)];
+        vec![meta::DAMAGED_COUNT.set_op(&rows), Repair::Tables.progress_row().set_op(&repair)];
     commit_local(cx, ops).await
 }
 

@@ -7,16 +7,14 @@ use std::time::Duration;
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_domain::pager::Pager;
+use mews_domain::{meta, pager::Pager};
 use mews_store::{
     Op, Table, is_damaged,
-    snapshots::{EPOCH_KEY, HoldRow},
+    snapshots::HoldRow,
     table::{self, block::BlockCountRow, key, queue::QueueItem},
 };
 
-use crate::{
-    commit_local, read_meta, remove_op, scan_meta, set_meta_op, watch::salvage::read_salvage,
-};
+use crate::{commit_local, remove_op, scan_meta, watch::salvage::read_salvage};
 
 /// The limit of a scan: more snapshots than are ever kept.
 const SNAPSHOTS_MAX: usize = 2000;
@@ -32,7 +30,7 @@ async fn list_holds(cx: &Cx) -> Result<Vec<(Vec<u8>, HoldRow)>, PeerError> {
         // The rows of releases before 0.4.0 are empty, and from epoch 0. A damaged row may be from any epoch.
         let last_epoch = if is_damaged(Table::Meta, &value) { u64::MAX } else { 0 };
         let unknown = HoldRow { last_epoch, ..HoldRow::new(0, at) };
-        Some((row_key, table::decode(Table::Meta, &value).unwrap_or(unknown)))
+        Some((row_key, meta::SNAPSHOT_HOLDS.decode(&value).unwrap_or(unknown)))
     };
     Ok(rows.into_iter().filter_map(parse).collect())
 }
@@ -45,7 +43,7 @@ pub(super) async fn list_rotated(cx: &Cx) -> Result<Vec<Timestamp>, PeerError> {
 }
 
 async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
-    if let Some(Some(epoch)) = read_meta(cx, EPOCH_KEY).await? {
+    if let Some(Some(epoch)) = meta::SNAPSHOT_EPOCH.read(cx).await? {
         return Ok(epoch);
     }
     // If the row is damaged, the holds tell how far it had come.
@@ -57,7 +55,10 @@ async fn read_epoch(cx: &Cx) -> Result<u64, PeerError> {
 pub(super) async fn begin(cx: &Cx, at: Timestamp) -> Result<HoldRow, PeerError> {
     let epoch = read_epoch(cx).await? + 1;
     let hold = HoldRow::new(epoch, cx.view().corrected_time(cx.now()));
-    let ops = vec![set_meta_op(EPOCH_KEY, &epoch), set_meta_op(key::snapshot(at), &hold)];
+    let ops = vec![
+        meta::SNAPSHOT_EPOCH.set_op(&epoch),
+        meta::SNAPSHOT_HOLDS.at(key::snapshot(at)).set_op(&hold),
+    ];
     commit_local(cx, ops).await.map(|()| hold)
 }
 
@@ -65,14 +66,18 @@ pub(super) async fn begin(cx: &Cx, at: Timestamp) -> Result<HoldRow, PeerError> 
 pub(super) async fn finish(cx: &Cx, at: Timestamp, hold: HoldRow) -> Result<(), PeerError> {
     let hold = HoldRow { last_epoch: read_epoch(cx).await?, ..hold };
     let next = hold.last_epoch + 1;
-    let ops = vec![set_meta_op(EPOCH_KEY, &next), set_meta_op(key::snapshot(at), &hold)];
+    let ops = vec![
+        meta::SNAPSHOT_EPOCH.set_op(&next),
+        meta::SNAPSHOT_HOLDS.at(key::snapshot(at)).set_op(&hold),
+    ];
     commit_local(cx, ops).await
 }
 
 /// Ends the hold of the snapshot named `at`.
 pub(super) async fn release(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
-    let hold = read_meta::<HoldRow>(cx, &key::snapshot(at)).await?.flatten();
-    commit_local(cx, vec![remove_op(Table::Meta, key::snapshot(at))]).await?;
+    let row = meta::SNAPSHOT_HOLDS.at(key::snapshot(at));
+    let hold = row.read(cx).await?.flatten();
+    commit_local(cx, vec![row.remove_op()]).await?;
     recheck_blocks(cx, hold.map_or(at, |hold| hold.since)).await
 }
 
@@ -127,7 +132,7 @@ impl SnapshotHold {
         for (row_key, mut hold) in list_holds(cx).await? {
             if hold.since.is_ahead_of(corrected) {
                 hold.since = corrected;
-                ops.push(set_meta_op(row_key, &hold));
+                ops.push(meta::SNAPSHOT_HOLDS.at(row_key).set_op(&hold));
             }
             if !duration.is_zero() && !view.has_reached(hold.since.after(duration), now) {
                 holds.push(hold);

@@ -7,8 +7,9 @@ use mews_base::{
     time::Instant,
 };
 use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum};
+use mews_domain::meta;
 use mews_store::{
-    COLLECTED_COUNT_KEY, Guard, Op, StoreError, Table,
+    Guard, Op, StoreError, Table,
     digest::{
         CompareQuery, CompareResult, FULL_COPY_TABLES, Fingerprint, FullRow, KeyRange, RowHash,
         RowKey, to_inline_bytes,
@@ -20,7 +21,7 @@ use mews_store::{
 };
 
 use super::{SyncError, SyncRun};
-use crate::{commit_if, get_value, meta_guard, yield_to_requests};
+use crate::{commit_if, yield_to_requests};
 
 /// A range of positions that differs is split into this many parts. A partition of 256 positions takes two rounds.
 const FAN_OUT: u32 = 16;
@@ -450,8 +451,8 @@ impl SyncRun<'_> {
     /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
     /// collected it, nothing rejects the old row.
     async fn collection_guard(&self) -> Result<Guard, PeerError> {
-        let count = get_value(self.cx, Table::Meta, COLLECTED_COUNT_KEY).await?;
-        Ok(meta_guard(COLLECTED_COUNT_KEY, count))
+        let count = meta::COLLECTED_COUNT.read_encoded(self.cx).await?;
+        Ok(meta::COLLECTED_COUNT.guard_encoded(count))
     }
 
     /// Merges rows into this node's tables. A row that does not decode does not block the others. Returns false if the

@@ -6,27 +6,29 @@
 
 use mews_base::id::Position;
 use mews_cluster::{effect::PeerError, node::control, quorum, task::Cx};
-use mews_domain::pager::Pager;
+use mews_domain::{
+    meta::{self, MetaRow},
+    pager::Pager,
+};
 use mews_store::{
-    Batch, Guard, HELD_COUNT_KEY, Op, Outcome, Read, Table,
-    digest::{self, CompareQuery, FullRow, RowKey},
+    Batch, Guard, Op, Outcome, Read, Table,
+    digest::{self, CompareQuery, RowKey},
     snapshots::SALVAGED_KEY,
-    table::{self, key},
+    table::{key, names::MetaKey},
 };
 use serde_bytes::ByteBuf;
 
 use super::origin;
 use crate::{
-    commit_local, get_value, malformed_key, meta_guard, parse_position, read_meta, remove_op,
+    commit_local, malformed_key, parse_position, remove_op,
     repair::{
         encryption_keys::{VersionName, name_version},
         refs,
     },
-    save_meta, set_meta_op,
 };
 
-/// The key of a row that exists from the operator's request to publish the rows until the last one is back in its table.
-const PUBLISH_KEY: &[u8] = b"publish";
+/// Exists from the operator's request to publish the rows until the last one is back in its table.
+const PUBLISH_ROW: MetaRow<()> = MetaRow::new(MetaKey::Publish);
 
 /// Rows per batch: at most some 1 MiB with their payloads.
 const ROWS_PER_BATCH: usize = 64;
@@ -36,21 +38,21 @@ struct HeldCount(Option<Vec<u8>>);
 
 impl HeldCount {
     async fn read(cx: &Cx) -> Result<Self, PeerError> {
-        get_value(cx, Table::Meta, HELD_COUNT_KEY).await.map(Self)
+        meta::HELD_COUNT.read_encoded(cx).await.map(Self)
     }
 
     /// A damaged number counts as one, so that the data stays.
     fn rows(&self) -> u64 {
-        self.0.as_ref().map_or(0, |value| table::decode(Table::Meta, value).unwrap_or(1))
+        self.0.as_ref().map_or(0, |value| meta::HELD_COUNT.decode(value).unwrap_or(1))
     }
 
     /// Commits a batch after which so many rows are held.
     async fn commit(self, cx: &Cx, mut batch: Batch, rows: u64) -> Result<(), PeerError> {
         batch.ops.push(match rows {
-            0 => remove_op(Table::Meta, HELD_COUNT_KEY.to_vec()),
-            rows => set_meta_op(HELD_COUNT_KEY, &rows),
+            0 => meta::HELD_COUNT.remove_op(),
+            rows => meta::HELD_COUNT.set_op(&rows),
         });
-        batch.guards.push(meta_guard(HELD_COUNT_KEY, self.0));
+        batch.guards.push(meta::HELD_COUNT.guard_encoded(self.0));
         match cx.commit(cx.view().node, batch).await? {
             Outcome::Applied(_) => Ok(()),
             // A client or the operator has changed one of them just now.
@@ -78,7 +80,7 @@ pub(crate) async fn hold_back(
         for (((row_key, value), row), held) in rows.iter().zip(found).zip(held) {
             let Some(row) = row.filter(|(stored, _)| stored[..] == **value) else { continue };
             total += u64::from(held.is_none());
-            batch.ops.push(set_meta_op(key::held_row(table, row_key), &row));
+            batch.ops.push(meta::HELD_ROWS.at(key::held_row(table, row_key)).set_op(&row));
             if table != Table::BlockRef {
                 batch.ops.push(Op::Forget { table, key: row_key.to_vec() });
             }
@@ -88,7 +90,7 @@ pub(crate) async fn hold_back(
         }
         if total > count.rows() {
             // A request to publish was about the rows that were held then.
-            batch.ops.push(remove_op(Table::Meta, PUBLISH_KEY.to_vec()));
+            batch.ops.push(PUBLISH_ROW.remove_op());
         }
         count.commit(cx, batch, total).await?;
     }
@@ -155,7 +157,7 @@ pub async fn list_names(
 pub async fn request_publication(cx: &Cx) -> Result<bool, PeerError> {
     let has_rows = count_rows(cx).await? > 0;
     if has_rows {
-        save_meta(cx, PUBLISH_KEY, &()).await?;
+        PUBLISH_ROW.save(cx, &()).await?;
     }
     Ok(has_rows)
 }
@@ -163,7 +165,7 @@ pub async fn request_publication(cx: &Cx) -> Result<bool, PeerError> {
 /// If the operator has asked for it, puts a page of rows back into their tables, in one batch with `progress`. Other
 /// nodes fetch them from there, or get them in the next hand-over. Returns false if there was nothing to do.
 pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerError> {
-    if read_meta::<()>(cx, PUBLISH_KEY).await?.is_none() {
+    if !PUBLISH_ROW.exists(cx).await? {
         return Ok(false);
     }
     let ops = vec![progress, origin::mark_foreign_op(cx)];
@@ -176,7 +178,7 @@ pub(crate) async fn publish_page(cx: &Cx, progress: Op) -> Result<bool, PeerErro
 
 /// Deletes the rows. The offload or the monthly repairs then drop their data. Returns their number.
 pub async fn discard_rows(cx: &Cx) -> Result<u64, PeerError> {
-    commit_local(cx, vec![remove_op(Table::Meta, PUBLISH_KEY.to_vec())]).await?;
+    commit_local(cx, vec![PUBLISH_ROW.remove_op()]).await?;
     let mut discarded = 0;
     loop {
         let (rows, is_last) = release_page(cx, Vec::new(), Decision::Discard).await?;
@@ -204,7 +206,7 @@ async fn plan_release(
     let (table, row_key) = parse_key(held_key)?;
     let key = row_key.to_vec();
     if let Decision::Publish = decision {
-        let (value, inline): FullRow = table::decode(Table::Meta, held_value)?;
+        let (value, inline) = meta::HELD_ROWS.decode(held_value)?;
         let value = ByteBuf::into_vec(value);
         let inline = digest::to_inline_bytes(inline);
         return Ok(Some(Op::Merge { table, key, value, inline }));
@@ -216,7 +218,7 @@ async fn plan_release(
         return Ok(None);
     }
     // If another node has published its object meanwhile, the next hand-over sends it.
-    let (reference, _): FullRow = table::decode(Table::Meta, held_value)?;
+    let (reference, _) = meta::HELD_ROWS.decode(held_value)?;
     let is_needed = refs::is_listed(cx, row_key, &reference).await?;
     Ok((!is_needed).then_some(Op::Forget { table, key }))
 }
@@ -237,7 +239,7 @@ async fn release_page(
         ops.extend(plan_release(cx, decision, &held_key, &value).await?);
         ops.push(remove_op(Table::Meta, held_key));
     }
-    ops.extend(is_last.then(|| remove_op(Table::Meta, PUBLISH_KEY.to_vec())));
+    ops.extend(is_last.then(|| PUBLISH_ROW.remove_op()));
     let left = if is_last { 0 } else { count.rows().saturating_sub(released).max(1) };
     count.commit(cx, Batch::new(cx.now().wall, ops), left).await?;
     Ok((released, is_last))

@@ -6,19 +6,14 @@
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_store::{
-    Op,
-    table::{
-        self,
-        origin::{ORIGIN_KEY, OriginRow},
-    },
-};
+use mews_domain::meta;
+use mews_store::{Op, table::origin::OriginRow};
 
-use crate::{commit_if, commit_local, meta_guard, read_meta, rebalance::offload, set_meta_op};
+use crate::{commit_if, commit_local, rebalance::offload};
 
 /// `None` for a new database. A damaged row reads as an unknown origin.
 async fn read_origin(cx: &Cx) -> Result<Option<OriginRow>, PeerError> {
-    Ok(read_meta(cx, ORIGIN_KEY).await?.map(Option::unwrap_or_default))
+    Ok(meta::ORIGIN.read(cx).await?.map(Option::unwrap_or_default))
 }
 
 /// Makes the database a part of this node's cluster, and records whether it brings rows from elsewhere.
@@ -39,7 +34,7 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
         // Its progress counts the layouts of that cluster.
         vec![mark_foreign_op(cx), offload::forget_progress_op()]
     } else {
-        vec![set_meta_op(ORIGIN_KEY, &OriginRow { cluster: view.cluster, foreign_since: None })]
+        vec![meta::ORIGIN.set_op(&OriginRow { cluster: view.cluster, foreign_since: None })]
     };
     commit_local(cx, ops).await
 }
@@ -47,7 +42,7 @@ pub(super) async fn record_cluster(cx: &Cx) -> Result<(), PeerError> {
 /// Records that the database has rows from now on that no write quorum has.
 pub(super) fn mark_foreign_op(cx: &Cx) -> Op {
     let foreign_since = Some(cx.view().median_time(cx.now()));
-    set_meta_op(ORIGIN_KEY, &OriginRow { cluster: cx.view().cluster, foreign_since })
+    meta::ORIGIN.set_op(&OriginRow { cluster: cx.view().cluster, foreign_since })
 }
 
 pub(super) async fn has_foreign_rows(cx: &Cx) -> Result<bool, PeerError> {
@@ -71,7 +66,7 @@ pub(super) async fn end_foreign_time(
     } else {
         return Ok(());
     };
-    let ops = vec![set_meta_op(ORIGIN_KEY, &OriginRow { foreign_since, ..stored })];
+    let ops = vec![meta::ORIGIN.set_op(&OriginRow { foreign_since, ..stored })];
     // If rows were published meanwhile, a later sync looks again.
-    commit_if(cx, ops, meta_guard(ORIGIN_KEY, Some(table::encode(&stored)))).await.map(drop)
+    commit_if(cx, ops, meta::ORIGIN.guard(&stored)).await.map(drop)
 }

@@ -2,15 +2,18 @@
 
 use mews_base::time::Timestamp;
 use mews_cluster::{effect::PeerError, quorum, task::Cx};
-use mews_domain::loss::{WITNESS_KEY, Witness};
+use mews_domain::{
+    loss::{WITNESS_KEY, Witness},
+    meta,
+};
 use mews_store::{Op, SYNCED_LAYOUT_KEY, Table, claim, table};
 
 use super::{Coverage, SyncRun, held_rows, origin};
-use crate::{commit_local, merge_op, read_meta, rebalance::offload, watch};
+use crate::{commit_local, merge_op, rebalance::offload, watch};
 
 /// See [`Witness::compared`].
 pub(super) async fn read_compared_time(cx: &Cx) -> Result<Timestamp, PeerError> {
-    let witness = read_meta::<Witness>(cx, WITNESS_KEY).await?.flatten();
+    let witness = meta::WITNESS.read(cx).await?.flatten();
     Ok(witness.map_or(NEVER_LOST, |witness| witness.compared))
 }
 

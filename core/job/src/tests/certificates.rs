@@ -1,13 +1,13 @@
 //! TLS certificates by ACME: who orders them, and when.
 
 use mews_cluster::acme::{
-    AcmeError, AcmeErrorKind, Authority, Certificate, LETS_ENCRYPT_DIRECTORY, Method, RenewalInfo,
+    AcmeError, AcmeErrorKind, Authority, LETS_ENCRYPT_DIRECTORY, Method, RenewalInfo,
 };
 use mews_core::{
     service::Service,
     testing::{Req, START, YEAR},
 };
-use mews_domain::certificate::{CERTIFICATE_PREFIX, decode_value, row_key};
+use mews_domain::certificate::CERTIFICATES;
 use mews_http::RequestHead;
 use mews_store::table::access::{Lww, Website};
 use serde_json::{Value, json};
@@ -35,8 +35,8 @@ fn acme_host() -> Host {
 
 /// The certificate of a domain in a node's database.
 fn stored_chain(host: &Host, name: &str) -> Option<String> {
-    let row = host.store.get(Table::Setting, &row_key(CERTIFICATE_PREFIX, name)).expect("a map");
-    decode_value::<Certificate>(row.as_deref()).expect("a certificate").map(|found| found.chain)
+    let row = host.store.get(Table::Setting, &CERTIFICATES.key(name)).expect("a map");
+    CERTIFICATES.decode(row.as_deref()).expect("a certificate").map(|found| found.chain)
 }
 
 fn count_orders(host: &Host) -> usize {

@@ -4,7 +4,7 @@ use mews_base::date;
 use mews_core::testing::{Reply, Req};
 
 use super::*;
-use crate::lifecycle::{PROGRESS_KEY, encode_nearly_finished_pass};
+use crate::lifecycle::encode_nearly_finished_pass;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -283,7 +283,7 @@ fn lifecycle_pass_of_today_follows_the_rest_of_an_earlier_one() {
     expect_success(&mut host, Req::put_lifecycle(&rule_xml("", EXPIRE)));
     expect_success(&mut host, Req::put("/bucket/a", "x"));
     let progress = encode_nearly_finished_pass(host.now.wall);
-    host.merge(Table::Meta, PROGRESS_KEY, progress);
+    host.merge(Table::Meta, table::names::MetaKey::Lifecycle.bytes(), progress);
     host.elapse(DAY * 2);
     assert_eq!(host.run(Job::Lifecycle), JobOutcome::Paused);
     assert_eq!(host.run(Job::Lifecycle), JobOutcome::Done);

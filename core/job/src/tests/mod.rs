@@ -40,20 +40,22 @@ use std::{
 };
 
 use mews_base::{
-    id::{Hash, NodeId, VersionId},
+    id::{Hash, NodeId, Position, VersionId},
     time::{Stamp, Timestamp},
 };
 use mews_cluster::{
+    effect::PeerError,
     placement::layout::Layout,
-    view::{Config, Ring},
+    quorum,
+    view::{Config, Pace, Ring},
 };
 use mews_core::testing::{
     Host, RunningTask,
     cluster::{Cluster, Delivery, Traffic, build_layout, node_id},
 };
-use mews_domain::{data::intent_op, object::block_writer::block_list_op};
+use mews_domain::{data::intent_op, meta, object::block_writer::block_list_op};
 use mews_store::{
-    Read, Snapshot,
+    Batch, Op, Outcome, Read, Snapshot, StoreError, Table,
     apply::DeletionDelays,
     block::{Payload, encoding::encode_block},
     digest::SHARDED_TABLES,

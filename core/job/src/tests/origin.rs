@@ -2,10 +2,7 @@
 
 use mews_base::id::ClusterId;
 use mews_domain::bucket::delete::{DeleteOutcome, delete_bucket};
-use mews_store::table::{
-    access::BucketRow,
-    origin::{ORIGIN_KEY, OriginRow},
-};
+use mews_store::table::{access::BucketRow, origin::OriginRow};
 
 use super::{
     returning_node::{cluster_with_old_object, inline_object_op},
@@ -24,7 +21,7 @@ fn take_snapshot() -> MapStore {
 
 /// Marks a database as the migration from an earlier release does.
 fn forget_origin(host: &mut Host) {
-    host.apply_ops(vec![set_meta_op(ORIGIN_KEY, &OriginRow::default())]);
+    host.apply_ops(vec![meta::ORIGIN.set_op(&OriginRow::default())]);
 }
 
 /// Three nodes with empty databases, some days after [`take_snapshot`] began.

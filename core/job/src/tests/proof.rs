@@ -139,7 +139,7 @@ fn abandoned_data_waits_for_the_end_of_a_salvage() {
     let mut cluster = three_replicas();
     cluster.apply_on_replicas([vec![writing_intent(None)], data_ops(5)].concat());
     cluster.restart();
-    cluster.hosts[2].apply_ops(vec![crate::set_meta_op(SALVAGED_KEY, &SalvageRow::default())]);
+    cluster.hosts[2].apply_ops(vec![meta::SALVAGED.set_op(&SalvageRow::default())]);
     assert_eq!(cluster.run(0, Job::Intents), JobOutcome::Failed);
     cluster.assert_rows(Table::BlockList, 2);
     cluster.hosts[2].apply_ops(vec![crate::remove_op(Table::Meta, SALVAGED_KEY.to_vec())]);

@@ -1,10 +1,10 @@
 //! The scrub: its schedule, its saved progress, and the damage that it finds.
 
 use super::*;
-use crate::block::scrub::{self, DEFAULT_INTERVAL, PROGRESS_KEY, ScrubRow};
+use crate::block::scrub::{self, DEFAULT_INTERVAL, PROGRESS_ROW, ScrubRow};
 
 fn read_scrub_row(host: &Host) -> ScrubRow {
-    let value = host.store.get(Table::Meta, PROGRESS_KEY).unwrap().unwrap();
+    let value = host.store.get(Table::Meta, PROGRESS_ROW.key()).unwrap().unwrap();
     table::decode(Table::Meta, &value).unwrap()
 }
 
@@ -70,13 +70,13 @@ fn scrub_counts_bad_blocks_and_quarantines_damaged_files() {
 fn scrub_restarts_if_progress_is_unreadable_or_in_the_future() {
     let mut host = bare_host(4);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
-    mews_store::Writer::put(&mut host.store, Table::Meta, PROGRESS_KEY, b"\x07").unwrap();
+    mews_store::Writer::put(&mut host.store, Table::Meta, PROGRESS_ROW.key(), b"\x07").unwrap();
     host.run(Job::Scrub);
     assert_eq!(read_scrub_row(&host).started, host.now.wall);
     let future =
         ScrubRow { started: host.now.wall.after(DEFAULT_INTERVAL), ..read_scrub_row(&host) };
     let value = table::encode(&future);
-    mews_store::Writer::put(&mut host.store, Table::Meta, PROGRESS_KEY, &value).unwrap();
+    mews_store::Writer::put(&mut host.store, Table::Meta, PROGRESS_ROW.key(), &value).unwrap();
     host.run(Job::Scrub);
     assert_eq!(read_scrub_row(&host).started, host.now.wall);
 }

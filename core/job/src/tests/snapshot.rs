@@ -115,8 +115,10 @@ fn snapshots_are_taken_on_schedule_and_oldest_are_removed() {
 fn the_snapshot_of_an_upgrade_holds_blocks_while_later_ones_are_removed() {
     let mut host = snapshotting_host(4);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
-    let hold = set_meta_op(key::upgrade_snapshot(host.now.wall), &HoldRow::new(0, host.now.wall));
-    host.apply_ops(vec![hold, set_meta_op(snapshots::EPOCH_KEY, &1)]);
+    let hold = meta::SNAPSHOT_HOLDS
+        .at(key::upgrade_snapshot(host.now.wall))
+        .set_op(&HoldRow::new(0, host.now.wall));
+    host.apply_ops(vec![hold, meta::SNAPSHOT_EPOCH.set_op(&1)]);
     drop_data(&mut host, test_id(1));
     host.view_mut().config.tuning.snapshots_kept = 1;
     for _ in 0..2 {
@@ -188,7 +190,7 @@ fn new_or_restored_database_keeps_the_snapshots_of_the_lost_one() {
         take_explicit(&mut host);
         let lost = host.snapshots.clone();
         if is_restored {
-            let copied = set_meta_op(snapshots::OWN_SNAPSHOTS_KEY, &Vec::<OwnSnapshot>::new());
+            let copied = meta::OWN_SNAPSHOTS.set_op(&Vec::<OwnSnapshot>::new());
             host.apply_ops(vec![copied]);
         } else {
             host.store = bare_host(9).store;
@@ -207,7 +209,7 @@ fn snapshots_of_the_previous_release_hold_blocks_and_are_rotated() {
     let mut host = bare_host(10);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
     host.snapshots.push(SnapshotId { at: START, is_daily: false });
-    host.apply_ops(vec![set_meta_op(key::snapshot(START), &())]);
+    host.apply_ops(vec![merge_op(Table::Meta, key::snapshot(START), table::encode(&()))]);
     drop_data(&mut host, test_id(1));
     assert_eq!(run_queue_after(&mut host, HOUR).len(), 1);
     let later = [(); 2].map(|()| take_explicit(&mut host));
@@ -232,7 +234,7 @@ fn a_salvage_keeps_blocks_and_earlier_snapshots_until_its_loss_is_confirmed() {
     let earlier = run_job_after(&mut host, Duration::ZERO)[0];
     let salvage = snapshots::SalvageRow { snapshots: vec![earlier.at], is_checked: false };
     let loss = watch::record_loss(host.now.wall, "a part of the database was unreadable");
-    host.apply_ops(vec![set_meta_op(snapshots::SALVAGED_KEY, &salvage), loss]);
+    host.apply_ops(vec![meta::SALVAGED.set_op(&salvage), loss]);
     drop_data(&mut host, test_id(1));
     for _ in 0..3 {
         host.run(Job::Watch);
@@ -249,7 +251,7 @@ fn a_salvage_keeps_blocks_and_earlier_snapshots_until_its_loss_is_confirmed() {
 #[test]
 fn a_salvage_ends_with_a_recovery_that_finds_no_loss() {
     let mut host = bare_host(22);
-    host.apply_ops(vec![set_meta_op(snapshots::SALVAGED_KEY, &snapshots::SalvageRow::default())]);
+    host.apply_ops(vec![meta::SALVAGED.set_op(&snapshots::SalvageRow::default())]);
     for is_recovering in [true, false] {
         host.view_mut().recovering = is_recovering;
         host.run(Job::Watch);

@@ -3,26 +3,21 @@
 
 use mews_base::time::{Stamp, Timestamp};
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_domain::{
-    certificate::{name_from_key, row_key},
-    pager::Pager,
-};
+use mews_domain::{bucket::find::RowSource, setting::ClusterSetting};
 use mews_store::{
-    Batch, Op, Table,
-    table::{self, access::SettingRow, key},
+    Batch, Op,
+    table::{access::SettingRow, names::SettingPrefix},
 };
 
 use super::{Variable, store_value};
-use crate::{commit_local, get_value};
+use crate::commit_local;
 
-/// The prefix of the keys of these settings. The name of the variable follows.
-const PREFIX: &str = "variable/";
+const SHARED_VALUES: ClusterSetting<str> =
+    ClusterSetting::new(SettingPrefix::Variable, "variables");
 
 /// When the variable was last set for all nodes, as far as this node knows.
 pub(super) async fn read_stamp(cx: &Cx, variable: Variable) -> Result<Stamp, PeerError> {
-    let value = get_value(cx, Table::Setting, &row_key(PREFIX, variable.name())).await?;
-    let row: Option<SettingRow> = table::decode_optional(Table::Setting, value)?;
-    Ok(row.unwrap_or_default().document.at)
+    Ok(SHARED_VALUES.read_row(cx, RowSource::Local, variable.name()).await?.document.at)
 }
 
 /// Stores a valid value for all nodes. It needs no quorum: one of two nodes may be off.
@@ -36,7 +31,7 @@ pub async fn share_value(
     let mut row = SettingRow::default();
     row.document.at = Stamp::later_than(set_at, read_stamp(cx, variable).await?);
     row.document.value = Some(value);
-    let ops = vec![Op::merge(row_key(PREFIX, variable.name()), &row)];
+    let ops = vec![Op::merge(SHARED_VALUES.key(variable.name()), &row)];
     // This node may be off by the time the missing one returns.
     let others =
         view.ring.members().iter().filter(|node| **node != view.node && view.is_up(**node));
@@ -53,12 +48,11 @@ pub async fn share_value(
 
 /// Applies the values that this node has missed.
 pub async fn adopt_shared_values(cx: &Cx) -> Result<(), PeerError> {
-    let mut pager = Pager::local(cx, Table::Setting, key::prefix_range(row_key(PREFIX, "")));
-    while let Some((key, row)) = pager.next_row().await? {
-        let SettingRow { document } = table::decode(Table::Setting, &row)?;
+    let mut rows = SHARED_VALUES.list(cx, RowSource::Local);
+    while let Some((name, SettingRow { document })) = rows.next_row().await? {
         let mut tuning = cx.view().config.tuning;
         // A name or value of a later release waits for the upgrade of this node.
-        if let Some((name, value)) = name_from_key(PREFIX, &key).zip(document.value)
+        if let Some(value) = document.value
             && let Ok(variable) = Variable::from_name(&name)
             && variable.set_in(&mut tuning, &value).is_ok()
         {

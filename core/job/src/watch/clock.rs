@@ -12,13 +12,11 @@ use mews_cluster::{
     task::Cx,
     view::{CLOCK_JUMP_MAX, PeerClock, View},
 };
-use mews_store::{Batch, table};
+use mews_domain::meta::MetaRow;
+use mews_store::{Batch, table::names::MetaKey};
 use serde::{Deserialize, Serialize};
 
-use crate::{meta_guard, read_meta, save_meta, set_meta_op};
-
-/// The key of the [`ClockRow`] in the table `Meta`.
-const CLOCK_KEY: &[u8] = b"clock";
+const CLOCK_ROW: MetaRow<ClockRow> = MetaRow::new(MetaKey::Clock);
 
 /// The uptime after which a clock counts as right without a confirmation. It adds up over restarts.
 const DOUBT_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -82,7 +80,7 @@ pub(crate) enum ClockState {
 /// Reads the row itself, because a job may run before the view has the trusted clock.
 pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
     let view = cx.view();
-    let stored = read_meta::<ClockRow>(cx, CLOCK_KEY).await?.flatten();
+    let stored = CLOCK_ROW.read(cx).await?.flatten();
     let now = cx.now();
     let row = stored.map(|stored| stored.advance(view, now).0);
     let Some(row) = row.filter(|row| row.doubted_seconds.is_some()) else {
@@ -98,16 +96,16 @@ pub(crate) async fn assess_clock(cx: &Cx) -> Result<ClockState, PeerError> {
 /// Returns the trusted clock, and sentences about the jump if this node's clock is far ahead of it.
 pub(super) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), PeerError> {
     let view = cx.view();
-    let stored = read_meta::<ClockRow>(cx, CLOCK_KEY).await?.flatten();
+    let stored = CLOCK_ROW.read(cx).await?.flatten();
     let now = cx.now();
     let (row, is_due) = match stored {
         Some(stored) => stored.advance(view, now),
         None => (ClockRow::trusted_now(view, now), true),
     };
     if is_due {
-        let mut batch = Batch::new(now.wall, vec![set_meta_op(CLOCK_KEY, &row)]);
+        let mut batch = Batch::new(now.wall, vec![CLOCK_ROW.set_op(&row)]);
         // A confirmation since the read must stay. The next run reports it.
-        batch.guards.extend(stored.map(|row| meta_guard(CLOCK_KEY, Some(table::encode(&row)))));
+        batch.guards.extend(stored.map(|row| CLOCK_ROW.guard(&row)));
         cx.commit(view.node, batch).await?;
     }
     let jump = row.doubted_seconds.filter(|_| now.wall > row.time).map(|doubted| {
@@ -124,5 +122,5 @@ pub(super) async fn check_clock(cx: &Cx) -> Result<(PeerClock, Option<String>), 
 
 /// Records that the operator has confirmed the present time.
 pub async fn confirm_clock(cx: &Cx) -> Result<(), PeerError> {
-    save_meta(cx, CLOCK_KEY, &ClockRow::trusted_now(cx.view(), cx.now())).await
+    CLOCK_ROW.save(cx, &ClockRow::trusted_now(cx.view(), cx.now())).await
 }

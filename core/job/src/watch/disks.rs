@@ -1,16 +1,14 @@
 //! Stores the errors of this node's disks, so that they survive a restart.
 
 use mews_cluster::{effect::PeerError, node::control, task::Cx};
-use mews_store::block::status::ErrorRecord;
+use mews_domain::meta::MetaRow;
+use mews_store::{block::status::ErrorRecord, table::names::MetaKey};
 
-use crate::{read_meta, save_meta};
-
-/// The key of the [`ErrorRecord`] in [`Table::Meta`](mews_store::Table::Meta).
-const ERRORS_KEY: &[u8] = b"disk-errors";
+const ERRORS_ROW: MetaRow<ErrorRecord> = MetaRow::new(MetaKey::DiskErrors);
 
 /// The first call of a process also gives the stored errors to the node.
 pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
-    let row = read_meta::<ErrorRecord>(cx, ERRORS_KEY).await?;
+    let row = ERRORS_ROW.read(cx).await?;
     let is_damaged = row == Some(None);
     if is_damaged {
         log::warn!("the stored counts of disk errors are damaged, and are replaced");
@@ -18,7 +16,7 @@ pub(super) async fn store_errors(cx: &Cx) -> Result<(), PeerError> {
     let stored = row.flatten().unwrap_or_default();
     let record = cx.ask(control::MergeDiskErrors(stored.clone())).await;
     if is_damaged || record != stored {
-        save_meta(cx, ERRORS_KEY, &record).await?;
+        ERRORS_ROW.save(cx, &record).await?;
     }
     Ok(())
 }

@@ -18,23 +18,25 @@ use mews_cluster::{
     problem::{Subject, code},
     task::Cx,
 };
-use mews_domain::loss::{LOSS_KEY, Loss};
-use mews_store::{CLAIM_SUSPENSION_KEY, Op, Table, claim, key_use};
+use mews_domain::{
+    loss::Loss,
+    meta::{self, MetaRow},
+};
+use mews_store::{Op, claim, key_use, table::names::MetaKey};
 
 use crate::{
-    JobOutcome, PAGE_ROWS, commit_local, get_value, keep, read_meta, remove_op, repair, scan_meta,
-    set_meta_op, sync::held_rows, variables,
+    JobOutcome, PAGE_ROWS, commit_local, keep, repair, scan_meta, sync::held_rows, variables,
 };
 
-/// The key in [`Table::Meta`] of the time at which this node gave up nodes that may have had the only copies of recent
-/// writes. It stays until the operator confirms it.
-const GIVEN_UP_KEY: &[u8] = b"given-up";
+/// When this node gave up nodes that may have had the only copies of recent writes. It stays until the operator
+/// confirms it.
+const GIVEN_UP_ROW: MetaRow<Timestamp> = MetaRow::new(MetaKey::GivenUp);
 
 /// Unreadable versions that the status names.
 const NAMES_SHOWN: usize = 3;
 
 pub(super) fn record_loss(at: Timestamp, cause: &str) -> Op {
-    set_meta_op(LOSS_KEY, &Loss::new(at, cause))
+    meta::LOSS.set_op(&Loss::new(at, cause))
 }
 
 /// Records that `mews layout recover` has given up rows: whole partitions, or perhaps recent writes.
@@ -42,19 +44,20 @@ pub async fn record_given_up(cx: &Cx, is_certain: bool) -> Result<(), PeerError>
     let now = cx.now().wall;
     let op = match is_certain {
         true => record_loss(now, "`mews layout recover` gave up the only copies of some data"),
-        false => set_meta_op(GIVEN_UP_KEY, &now),
+        false => GIVEN_UP_ROW.set_op(&now),
     };
     commit_local(cx, vec![op]).await
 }
 
 /// Forgets the known loss and the unreadable versions. Returns false if there are none.
 pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
-    let is_known = read_meta::<Loss>(cx, LOSS_KEY).await?.is_some()
-        || get_value(cx, Table::Meta, GIVEN_UP_KEY).await?.is_some()
+    let is_known = meta::LOSS.exists(cx).await?
+        || GIVEN_UP_ROW.exists(cx).await?
         || find_unreadable(cx).await?.is_some();
-    let keys = [LOSS_KEY.to_vec(), GIVEN_UP_KEY.to_vec(), repair::Repair::Objects.unrepaired_key()];
     if is_known {
-        commit_local(cx, keys.map(|key| remove_op(Table::Meta, key)).to_vec()).await?;
+        let unrepaired = repair::Repair::Objects.unrepaired_row();
+        let ops = vec![meta::LOSS.remove_op(), GIVEN_UP_ROW.remove_op(), unrepaired.remove_op()];
+        commit_local(cx, ops).await?;
     }
     Ok(is_known)
 }
@@ -64,7 +67,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let node = format!("--node {:.16}", cx.view().node.to_string());
     let mut notices = Notices::default();
     let mut problems = Vec::new();
-    let loss = read_meta::<Loss>(cx, LOSS_KEY).await?;
+    let loss = meta::LOSS.read(cx).await?;
     let keeps_blocks = salvage::follow_salvage(cx, loss.is_some()).await?;
     if let Some(loss) = loss {
         let unreadable = || Loss { at: None, text: "Data loss; see the log.".to_owned() };
@@ -79,7 +82,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         }
         problems.push(code::DATA_LOSS.report(Subject::Node, text, advice).since(at));
     }
-    if let Some(since) = read_meta::<Timestamp>(cx, GIVEN_UP_KEY).await? {
+    if let Some(since) = GIVEN_UP_ROW.read(cx).await? {
         let seen = "The nodes that `mews layout recover` gave up may have had the only copies of \
                     recent writes.";
         let advice = format!(
@@ -98,7 +101,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
     }
     let (trusted_clock, jump) = clock::check_clock(cx).await?;
-    let suspension = get_value(cx, Table::Meta, CLAIM_SUSPENSION_KEY).await?;
+    let suspension = meta::CLAIM_SUSPENSION.read_encoded(cx).await?;
     if let Some(shorter) = claim::shorten_suspension(suspension, cx.now().wall) {
         commit_local(cx, vec![shorter]).await?;
     }

@@ -1,20 +1,17 @@
 //! Follows a [salvage](mews_store::redb::salvage) that has lost rows, until they are back or their loss is confirmed.
 
 use mews_cluster::{effect::PeerError, task::Cx};
-use mews_store::{
-    Table,
-    snapshots::{SALVAGED_KEY, SalvageRow},
-};
+use mews_domain::meta;
+use mews_store::snapshots::SalvageRow;
 
 use crate::{
-    commit_local, read_meta, remove_op,
+    commit_local,
     repair::{self, Repair},
-    save_meta,
 };
 
 /// `None` unless the node still keeps its blocks and snapshots because of a salvage.
 pub(crate) async fn read_salvage(cx: &Cx) -> Result<Option<SalvageRow>, PeerError> {
-    Ok(read_meta(cx, SALVAGED_KEY).await?.map(Option::unwrap_or_default))
+    Ok(meta::SALVAGED.read(cx).await?.map(Option::unwrap_or_default))
 }
 
 /// Ends the salvage once the recovery has ended and no loss is on record. Returns whether it lasts.
@@ -25,10 +22,10 @@ pub(super) async fn follow_salvage(cx: &Cx, has_loss: bool) -> Result<bool, Peer
         return Ok(true);
     }
     if !has_loss {
-        commit_local(cx, vec![remove_op(Table::Meta, SALVAGED_KEY.to_vec())]).await?;
+        commit_local(cx, vec![meta::SALVAGED.remove_op()]).await?;
     } else if !row.is_checked {
         repair::launch(cx, Repair::Objects).await?;
-        save_meta(cx, SALVAGED_KEY, &SalvageRow { is_checked: true, ..row }).await?;
+        meta::SALVAGED.save(cx, &SalvageRow { is_checked: true, ..row }).await?;
     }
     Ok(has_loss)
 }

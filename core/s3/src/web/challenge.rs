@@ -2,13 +2,9 @@
 
 use bytes::Bytes;
 use mews_base::api::Api;
-use mews_cluster::{acme::Method, effect::ResponseBody, quorum, task::Cx, view::View};
-use mews_domain::{
-    certificate::{self, ACME_ORDER_KEY_PREFIX, OrderState},
-    request_log::RequestLog,
-};
+use mews_cluster::{acme::Method, effect::ResponseBody, task::Cx, view::View};
+use mews_domain::{bucket::find::RowSource, certificate::ORDERS, request_log::RequestLog};
 use mews_http::{RequestHead, ResponseHead, host};
-use mews_store::Table;
 
 const CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";
 
@@ -27,10 +23,7 @@ pub async fn try_respond(
 ) -> bool {
     let Some(token) = find_token(head, cx.view()) else { return false };
     let host = host::normalize_name(&String::from_utf8_lossy(head.get("host").unwrap_or_default()));
-    let keys = vec![(Table::Setting, certificate::row_key(ACME_ORDER_KEY_PREFIX, &host))];
-    let order = quorum::get_local(cx, keys).await.and_then(|rows| {
-        certificate::decode_value::<OrderState>(rows.into_iter().next().flatten().as_deref())
-    });
+    let order = ORDERS.get(cx, RowSource::Local, &host).await;
     let order = order.unwrap_or_else(|error| {
         log::error!("cannot read the challenge for {host}: {error}");
         None

@@ -6,13 +6,14 @@ use mews_base::{error::PeerError, id::Hash, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::files::BlockStore;
+use crate::table::names::{MetaKey, MetaPrefix};
 
 /// The key of the [`CheckRow`] in [`Table::Meta`](crate::Table::Meta).
-pub const CHECK_KEY: &[u8] = b"block-check";
+pub const CHECK_KEY: &[u8] = MetaKey::BlockCheck.bytes();
 
 /// The key prefix in [`Table::Meta`](crate::Table::Meta) of the block that each folder has received last. The value is
 /// its hash.
-pub const NEWEST_PREFIX: &[u8] = b"newest-block/";
+pub const NEWEST_PREFIX: &[u8] = MetaPrefix::NewestBlock.bytes();
 
 /// Files that a search reads. A copy that ends early truncates the files that it was writing, which have the latest dates.
 const LAST_WRITTEN_FILES: usize = 4;

@@ -30,6 +30,7 @@ use crate::{
         block::{BlockCountRow, BlockErrorRow, BlockListRow, BlockRefRow, FetchRow},
         event::{DeliveredRow, EventRow},
         key,
+        names::MetaKey,
         object::ObjectRow,
         origin::{ORIGIN_KEY, OriginRow},
         queue::QueueItem,
@@ -41,13 +42,13 @@ use crate::{
 };
 
 /// Key in [`Table::Meta`] of the [`MigrationRow`], while a migration is unfinished.
-pub(super) const PROGRESS_KEY: &[u8] = b"migration";
+pub(super) const PROGRESS_KEY: &[u8] = MetaKey::Migration.bytes();
 
 /// Key in [`Table::Meta`] with which format 2 records that its counters include the parts of open uploads.
-const UPLOADS_COUNTED_KEY: &[u8] = b"uploads_counted";
+const UPLOADS_COUNTED_KEY: &[u8] = MetaKey::UploadsCounted.bytes();
 
 /// Key in [`Table::Meta`] with which formats 1 and 2 record that they have fingerprints. Both always have them.
-const FINGERPRINTED_KEY: &[u8] = b"fingerprinted";
+const FINGERPRINTED_KEY: &[u8] = MetaKey::Fingerprinted.bytes();
 
 /// Bytes that one transaction converts. Bounds its dirty pages, and the disk space that it needs.
 const CHUNK_BYTES: usize = 4 << 20;

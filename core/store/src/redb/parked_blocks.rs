@@ -11,11 +11,11 @@ use crate::{
         BlockEncoding, Payload,
         encoding::{BLOCK_MAX, verify_block},
     },
+    table::{key::prefix_range, names::MetaPrefix},
 };
 
 /// In [`Table::Meta`], before the hash. The value is `p` (plain) or `z` (zstd), and the bytes of the file.
-const PARKED_PREFIX: &[u8] = b"parked-block/";
-const PARKED_END: &[u8] = b"parked-block0";
+const PARKED_PREFIX: &[u8] = MetaPrefix::ParkedBlock.bytes();
 
 impl Db {
     /// Keeps blocks durably until [`Db::write_parked_blocks`] succeeds. For the start, before the journal has begun.
@@ -64,7 +64,8 @@ impl Db {
         let mut blocks = Vec::new();
         let mut removals = Vec::new();
         let rows = self.snapshot()?;
-        let mut cursor = rows.cursor(Table::Meta, PARKED_PREFIX, Some(PARKED_END))?;
+        let (from, until) = prefix_range(PARKED_PREFIX);
+        let mut cursor = rows.cursor(Table::Meta, &from, until.as_deref())?;
         while cursor.advance()? {
             removals.push(Op::Remove { table: Table::Meta, key: cursor.key().to_vec() });
             match decode_parked_block(cursor.key(), cursor.value()) {

@@ -6,7 +6,7 @@ use mews_base::{
     time::Timestamp,
 };
 
-use crate::Table;
+use crate::{Table, table::names::MetaPrefix};
 
 /// The first key, and the first key after the range. Without that, the range ends with the table.
 pub type RowRange = (Vec<u8>, Option<Vec<u8>>);
@@ -328,10 +328,10 @@ fn unescape(escaped: &[u8]) -> Option<Vec<u8>> {
     Some(key)
 }
 
-const HELD_PREFIX: &[u8] = b"held/";
+const HELD_PREFIX: &[u8] = MetaPrefix::HeldRow.bytes();
 
 /// The prefix of [`pending_unlink`].
-pub const UNLINK_PREFIX: &[u8] = b"unlink/";
+pub const UNLINK_PREFIX: &[u8] = MetaPrefix::Unlink.bytes();
 
 /// The key in [`Table::Meta`] of a block that is reaped, but may still have a file.
 pub fn pending_unlink(block: Hash) -> Vec<u8> {
@@ -354,7 +354,7 @@ pub fn held_range(prefix: &[u8]) -> RowRange {
 }
 
 /// The prefix of the keys in [`Table::Meta`] for which blocks are held: one for each snapshot of the metadata.
-pub const SNAPSHOT_PREFIX: &[u8] = b"snapshot/";
+pub const SNAPSHOT_PREFIX: &[u8] = MetaPrefix::Snapshot.bytes();
 
 pub fn snapshot(at: Timestamp) -> Vec<u8> {
     concat_parts(&[SNAPSHOT_PREFIX, &at.0.to_be_bytes()])

@@ -12,6 +12,7 @@ pub mod key;
 pub mod lifecycle;
 pub mod lock;
 pub mod merge;
+pub mod names;
 pub mod object;
 pub mod origin;
 pub mod public;

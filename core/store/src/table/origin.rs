@@ -3,8 +3,10 @@
 use mews_base::{id::ClusterId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
+use super::names::MetaKey;
+
 /// The key of the [`OriginRow`] in [`Table::Meta`](crate::Table::Meta). A new database has none until its first sync.
-pub const ORIGIN_KEY: &[u8] = b"origin";
+pub const ORIGIN_KEY: &[u8] = MetaKey::Origin.bytes();
 
 /// Snapshots keep this row, so a restored database knows whether it is still in its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

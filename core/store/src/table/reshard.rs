@@ -8,10 +8,11 @@ use mews_base::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::names::MetaPrefix;
 use super::{access::BucketRow, key};
 
 /// The beginning of the keys in [`Table::Meta`](crate::Table::Meta) that name the buckets with an unfinished move.
-pub const UNFINISHED_PREFIX: &[u8] = b"reshard/";
+pub const UNFINISHED_PREFIX: &[u8] = MetaPrefix::Reshard.bytes();
 
 pub fn unfinished_key(bucket: BucketId) -> Vec<u8> {
     [UNFINISHED_PREFIX, &bucket.0].concat()

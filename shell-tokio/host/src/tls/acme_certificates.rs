@@ -8,10 +8,11 @@ use std::{
 };
 
 use mews_core::{
-    acme::{Certificate, Method},
+    acme::Method,
     daemon::setup::Setup,
-    domain::certificate::{
-        ACME_ORDER_KEY_PREFIX, CERTIFICATE_PREFIX, OrderState, decode_value, row_key,
+    domain::{
+        certificate::{CERTIFICATES, ORDERS},
+        setting::ClusterSetting,
     },
     effect::PeerError,
     store::{Read, Table, redb::Db},
@@ -19,7 +20,7 @@ use mews_core::{
 };
 use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::digest::{SHA256, digest};
-use serde::de::DeserializeOwned;
+use serde::{Serialize, de::DeserializeOwned};
 use tokio_rustls::rustls::{
     ServerConfig,
     pki_types::PrivateKeyDer,
@@ -52,14 +53,14 @@ impl AcmeCertificates {
         Self { db, default_domain, parsed: Mutex::default() }
     }
 
-    fn read_row<T: DeserializeOwned>(
+    fn read_row<T: Serialize + DeserializeOwned>(
         &self,
-        prefix: &str,
+        setting: &ClusterSetting<T>,
         name: &str,
     ) -> Result<Option<T>, PeerError> {
-        let keys = vec![(Table::Setting, row_key(prefix, name))];
+        let keys = vec![(Table::Setting, setting.key(name))];
         let value = rows::read(&self.db, &Read::Get(keys))?.into_values().pop().flatten();
-        decode_value(value.as_deref())
+        setting.decode(value.as_deref())
     }
 
     pub fn has_certificate(&self, name: &str) -> bool {
@@ -67,11 +68,10 @@ impl AcmeCertificates {
     }
 
     fn find_certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
-        let found =
-            self.read_row::<Certificate>(CERTIFICATE_PREFIX, name).unwrap_or_else(|error| {
-                log::error!("cannot read the TLS certificate {name}: {error}");
-                None
-            })?;
+        let found = self.read_row(&CERTIFICATES, name).unwrap_or_else(|error| {
+            log::error!("cannot read the TLS certificate {name}: {error}");
+            None
+        })?;
         let mut parsed = self.parsed.lock();
         if let Some((_, key)) = parsed.get(name).filter(|(chain, _)| *chain == found.chain) {
             return Some(Arc::clone(key));
@@ -97,8 +97,7 @@ impl AcmeCertificates {
         now: Timestamp,
     ) -> io::Result<Arc<ServerConfig>> {
         let name = name.unwrap_or_default();
-        let order =
-            self.read_row::<OrderState>(ACME_ORDER_KEY_PREFIX, name).map_err(io::Error::other)?;
+        let order = self.read_row(&ORDERS, name).map_err(io::Error::other)?;
         let challenge =
             order.as_ref().and_then(|order| order.pending_challenge(Method::TlsAlpn, now));
         let challenge = challenge.ok_or_else(|| {

@@ -21,10 +21,8 @@ use mews_cluster::{
 use mews_domain::pager::Pager;
 use mews_store::{Table, table::key};
 
-use super::{FetchOutcome, FetchRun, FetchedRow, PROGRESS_KEY, load_progress};
-use crate::{
-    block::presence, commit_local, keep::catch_up, parse_block, rest_after_page, set_meta_op,
-};
+use super::{FetchOutcome, FetchRun, FetchedRow, PROGRESS_ROW, load_progress};
+use crate::{block::presence, commit_local, keep::catch_up, parse_block, rest_after_page};
 
 /// Blocks between two rests.
 const PAGE_BLOCKS: usize = 64;
@@ -172,7 +170,7 @@ impl QueueFeed<'_> {
     async fn save_progress(&mut self) -> Result<(), PeerError> {
         let FetchRun { cx, .. } = *self.run;
         if std::mem::replace(&mut self.saved, (self.progress, cx.now().mono)).0 != self.progress {
-            let ops = vec![set_meta_op(PROGRESS_KEY, &self.progress), presence::request_check_op()];
+            let ops = vec![PROGRESS_ROW.set_op(&self.progress), presence::request_check_op()];
             self.window.run_during(commit_local(cx, ops)).await?;
         }
         let is_open = |blocks: &[Hash]| blocks.iter().any(|block| self.in_flight.contains(block));

@@ -1,0 +1,103 @@
+//! How jobs divide their work: pages, time slices, rests and turns.
+
+use std::time::Duration;
+
+use mews_base::{id::NodeId, time::Instant};
+use mews_cluster::{
+    flow::Window,
+    node::{
+        control,
+        pace::{RestAdvice, RestQuery, WorkKind},
+    },
+    task::{Cx, Reason},
+    view::Pace,
+};
+use mews_domain::pager::{PAGE_ROWS, Pager};
+use mews_store::Table;
+
+/// The page size for jobs that decode the rows of any table. A page of a manifest has 500 parts and about 40 KiB.
+pub(crate) fn page_limit(table: Table) -> usize {
+    if table == Table::Manifest { 2 } else { PAGE_ROWS }
+}
+
+/// Rests after a page, unless it was the last.
+pub(crate) async fn rest_after_page(pager: &Pager<'_>, work: WorkKind) {
+    if pager.has_more() {
+        yield_to_requests(pager.cx, work, pager.began, 1).await;
+    }
+}
+
+/// A run ends after this time, and the job starts again. A run keeps the view from its start, and a new layout waits
+/// for every run with an older view.
+pub(crate) const SLICE_LENGTH: Duration = Duration::from_secs(20);
+
+/// The time slice of a run.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TimeSlice {
+    pub end: Instant,
+    pub pace: Pace,
+}
+
+impl TimeSlice {
+    pub(crate) fn begin(cx: &Cx) -> Self {
+        Self { end: cx.now().mono.after(SLICE_LENGTH), pace: cx.view().config.tuning.pace }
+    }
+
+    pub(crate) fn is_over(self, cx: &Cx) -> bool {
+        cx.now().mono >= self.end
+    }
+
+    /// The number of blocks in flight. Each is in memory as a whole: 16 MiB at most with blocks of 1 MiB.
+    pub(crate) fn blocks_in_flight(self) -> usize {
+        match self.pace {
+            Pace::Idle => 1,
+            Pace::Normal => 4,
+            Pace::Fast => 16,
+        }
+    }
+}
+
+/// Rests after the step that began at `began`, for as long as [`mews_cluster::node::pace`] says. If requests wait no longer
+/// than usual and the operator has set nothing, that is `times` the duration of the step.
+pub(crate) async fn yield_to_requests(cx: &Cx, work: WorkKind, began: Instant, times: u32) {
+    let taken = cx.now().mono.since(began).saturating_mul(times);
+    let mut rested = Duration::ZERO;
+    loop {
+        let ask = RestQuery { work, took: taken, rested };
+        let RestAdvice { rest, ask_again } = cx.ask(control::Rest(ask)).await;
+        if !rest.is_zero() {
+            cx.sleep(rest, Reason("yielding to requests")).await;
+        }
+        rested += rest;
+        if !ask_again {
+            return;
+        }
+    }
+}
+
+/// The results of futures in their order, of which `max` run at a time. Ends with the first error.
+pub(crate) async fn run_concurrently<T, E, F>(max: usize, futures: Vec<F>) -> Result<Vec<T>, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let mut window = Window::new(max);
+    let mut results = Vec::new();
+    for future in futures {
+        if window.is_full() {
+            results.extend(window.next().await.transpose()?);
+        }
+        window.push(future);
+    }
+    while let Some(result) = window.next().await {
+        results.push(result?);
+    }
+    Ok(results)
+}
+
+/// The nodes in the order in which they take a task. Each `turn` begins with another node.
+pub(crate) fn order_for_turn(mut nodes: Vec<NodeId>, turn: u128) -> Vec<NodeId> {
+    nodes.sort_unstable();
+    let first = turn % nodes.len().max(1) as u128;
+    nodes.rotate_left(usize::try_from(first).expect("less than their number"));
+    nodes
+}
