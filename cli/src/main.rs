@@ -82,7 +82,11 @@ fn run_and_print(
         }
         Err(Failure::Usage(reason)) => report_usage_error(program, &reason),
         Err(Failure::Unconfirmed(reason)) => report_failure(program, &reason, EXIT_USAGE),
-        Err(Failure::Failed(reason)) => report_failure(program, &reason, EXIT_FAILURE),
+        Err(
+            Failure::Failed(reason)
+            | Failure::Api { message: reason, .. }
+            | Failure::Node { message: reason, .. },
+        ) => report_failure(program, &reason, EXIT_FAILURE),
     }
 }
 

@@ -1,10 +1,12 @@
 //! `mews alert`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::{api, call::Call};
-use serde_json::json;
+use mews_admin_api::{
+    api,
+    call::{self, NoBody},
+};
 
-use super::{Client, Failure, Output, find, value::parse_answer};
+use super::{Client, Failure, Output, find};
 use crate::page::Page;
 
 /// Send a message when a problem begins and ends.
@@ -72,7 +74,7 @@ pub fn run_alert(client: &Client, args: AlertArgs) -> Result<Output, Failure> {
     match args.command {
         AlertCommand::Add(AlertAdd { url, format, auth }) => {
             let json = client
-                .post(Call::AddAlertTarget, &api::AddAlertTargetRequest { url, format, auth })?;
+                .post(call::AddAlertTarget, &api::AddAlertTargetRequest { url, format, auth })?;
             Output::parse(json, |api::AlertTargetResp { id, format, address }| {
                 Page::new().line(format!(
                     "Added {address} with the format {format} and the ID {id}. Check it with `mews \
@@ -81,10 +83,10 @@ pub fn run_alert(client: &Client, args: AlertArgs) -> Result<Output, Failure> {
             })
         }
         AlertCommand::List(_) => {
-            Output::parse(client.get(Call::ListAlertTargets, &[])?, show_targets)
+            Output::parse(client.call(call::ListAlertTargets, &[])?, show_targets)
         }
         AlertCommand::Remove(AlertRemove { id }) => {
-            let json = client.send(Call::RemoveAlertTarget, &[("id", &id)], None)?;
+            let json = client.call(call::RemoveAlertTarget, &[("id", &id)])?;
             Ok(Output::with_line(json, format!("Removed the target {id}.")))
         }
         AlertCommand::Test(AlertTest { node }) => send_test(client, &node),
@@ -100,8 +102,8 @@ fn show_targets(targets: Vec<api::AlertTargetResp>) -> Page {
 }
 
 fn send_test(client: &Client, node: &str) -> Result<Output, Failure> {
-    let json = find::call_nodes(client, Call::TestAlertTargets, node, &json!({}))?;
-    let answers: api::PerNode<Vec<api::AlertTestResp>> = parse_answer(&json)?;
+    let json = find::call_nodes(client, call::TestAlertTargets, node, &NoBody {})?;
+    let answers = json.parse()?;
     let mut output = Output::per_node(json, |tests: Vec<api::AlertTestResp>| {
         tests.into_iter().fold(Page::new(), |page, api::AlertTestResp { target, error }| {
             let name = format!("{} ({}, {})", target.address, target.format, target.id);

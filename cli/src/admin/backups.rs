@@ -1,6 +1,6 @@
 //! The reports of backups: `mews backup list`, `mews backup forget`, and their table in `mews status`.
 
-use mews_admin_api::{api::BackupResp, call::Call};
+use mews_admin_api::{api::BackupResp, call};
 use mews_cluster::placement::explain::BinarySize;
 
 use super::{
@@ -15,12 +15,12 @@ pub fn run_list(client: &Client) -> Result<Output, Failure> {
         [] => Page::new().line("No backup has reported a run. Make one with: mews backup DIR"),
         _ => show_backups(&backups),
     };
-    Output::parse(client.get(Call::ListBackups, &[])?, show)
+    Output::parse(client.call(call::ListBackups, &[])?, show)
 }
 
 /// `mews backup forget`.
 pub fn run_forget(client: &Client, name: &str) -> Result<Output, Failure> {
-    let json = client.send(Call::ForgetBackup, &[("name", name)], None)?;
+    let json = client.call(call::ForgetBackup, &[("name", name)])?;
     let line =
         format!("Forgot the backup {name}. Its files stay, and its next run reports it again.");
     Ok(Output::with_line(json, line))

@@ -3,14 +3,14 @@
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{self, BlockErrorResp},
-    call::Call,
+    call,
 };
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
     find,
-    value::{format_duration, labelled_row, parse_answer},
+    value::{format_duration, labelled_row},
 };
 use crate::{page::Page, terminal};
 
@@ -83,15 +83,15 @@ pub struct BlockPurge {
 pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
     match args.command {
         BlockCommand::ListErrors(args) => {
-            let json = client.get(
-                Call::ListBlockErrors,
+            let json = client.call(
+                call::ListBlockErrors,
                 &[("node", &find::node_selector(client, &args.node)?)],
             )?;
             Output::per_node(json, show_block_errors)
         }
         BlockCommand::Info(args) => {
             let body = api::BlockRequest { block_hash: args.hash };
-            let json = find::call_nodes(client, Call::GetBlockInfo, &args.node, &body)?;
+            let json = find::call_nodes(client, call::GetBlockInfo, &args.node, &body)?;
             Output::per_node(json, show_block)
         }
         BlockCommand::RetryNow(args) => {
@@ -99,7 +99,7 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
                 return Err(Failure::Usage("missing block hashes, or --all".to_owned()));
             }
             let body = api::RetryRequest { all: args.all, block_hashes: args.hashes };
-            let json = find::call_nodes(client, Call::RetryBlockResync, &args.node, &body)?;
+            let json = find::call_nodes(client, call::RetryBlockResync, &args.node, &body)?;
             Output::per_node(json, |retried: api::LocalRetryBlockResyncResponse| {
                 Page::new().line(format!("Retrying {} blocks.", retried.count))
             })
@@ -110,7 +110,7 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
             }
             let body = api::PurgeRequest(args.hashes);
             require_confirmation(args.yes, &describe_purge(client, &body)?)?;
-            let json = find::call_nodes(client, Call::PurgeBlocks, "self", &body)?;
+            let json = find::call_nodes(client, call::PurgeBlocks, "self", &body)?;
             Output::per_node(json, show_purge_result)
         }
     }
@@ -120,11 +120,9 @@ pub fn run_block(client: &Client, args: BlockArgs) -> Result<Output, Failure> {
 fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, Failure> {
     let revival = "In a bucket with versioning, the previous version of such an object becomes the \
          current one";
-    let json = match find::call_nodes(client, Call::PreviewPurgeBlocks, "self", body) {
+    let json = match find::call_nodes(client, call::PreviewPurgeBlocks, "self", body) {
         Ok(json) => json,
-        Err(Failure::Failed(reason)) if reason.contains("Nothing was deleted") => {
-            return Err(Failure::Failed(reason));
-        }
+        Err(failure) if failure.has_code(api::ErrorCode::BlockNotLost) => return Err(failure),
         // The token or the cluster's release may lack this call.
         Err(reason) => {
             terminal::print_warning(&format!("cannot list the objects: {reason}"));
@@ -133,7 +131,7 @@ fn describe_purge(client: &Client, body: &api::PurgeRequest) -> Result<String, F
             ));
         }
     };
-    let previews: api::PerNode<api::LocalPreviewPurgeBlocksResponse> = parse_answer(&json)?;
+    let previews = json.parse()?;
     let mut count = 0;
     let mut more = "";
     for preview in previews.success.values() {

@@ -3,15 +3,16 @@
 use std::{fmt::Display, path::Path, sync::OnceLock, time::Duration};
 
 use mews_admin_api::{
-    api::{ErrorResponse, LocalGetNodeInfoResponse, NodeEndpoint, PerNode},
-    call::Call,
+    api::{ErrorCode, ErrorResponse, NodeEndpoint, Refusal},
+    call::{self, Call, NoBody, TypedCall},
     node_names::{self, NodeNames},
+    refusal,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::{
-    Failure,
+    Failure, Json,
     locate::{AdminOptions, Sourced, locate_api},
     value::{as_list, parse_answer},
 };
@@ -92,8 +93,7 @@ impl Client {
             ));
             return Ok(usual);
         }
-        let nodes: PerNode<LocalGetNodeInfoResponse> =
-            parse_answer(&self.parse_response(&response)?)?;
+        let nodes = self.parse_as(call::GetNodeInfo, &response)?;
         let found = nodes
             .success
             .values()
@@ -133,55 +133,95 @@ impl Client {
             return text.to_owned();
         }
         // The token may lack this call. Then the IDs stay, which identify the nodes as well.
-        let status = || self.fetch(Call::GetClusterStatus, &[]);
+        let status = || self.fetch(call::GetClusterStatus, &[]);
         let fetch_names = || status().map(|it| NodeNames::from_answer(&it)).unwrap_or_default();
         self.node_names.get_or_init(fetch_names).replace_ids(text)
     }
 
+    /// A call without a body.
+    pub fn call<C: TypedCall<Body = NoBody>>(
+        &self,
+        _: C,
+        query: &Query,
+    ) -> Result<Json<C::Answer>, Failure> {
+        self.send(C::CALL, query, None).map(Json::new)
+    }
+
+    /// A call without a body whose answer `--json` does not print.
+    pub fn fetch<C>(&self, call: C, query: &Query) -> Result<C::Answer, Failure>
+    where
+        C: TypedCall<Body = NoBody, Answer: DeserializeOwned>,
+    {
+        self.call(call, query)?.parse()
+    }
+
     /// All pages of a list, each with at most `page` items.
-    pub fn get_all(&self, call: Call, page: usize) -> Result<Value, Failure> {
+    pub fn get_all<C: TypedCall<Body = NoBody, Answer = Vec<T>>, T>(
+        &self,
+        _: C,
+        page: usize,
+    ) -> Result<Json<Vec<T>>, Failure> {
+        self.send_for_pages(C::CALL, page).map(Json::new)
+    }
+
+    /// A call with a body. `Into` admits a `T` where the body is an `Option<T>`.
+    pub fn post<C: TypedCall>(
+        &self,
+        call: C,
+        body: &(impl Serialize + Into<C::Body>),
+    ) -> Result<Json<C::Answer>, Failure> {
+        self.post_with_query(call, &[], body)
+    }
+
+    pub fn post_with_query<C: TypedCall>(
+        &self,
+        call: C,
+        query: &Query,
+        body: &(impl Serialize + Into<C::Body>),
+    ) -> Result<Json<C::Answer>, Failure> {
+        self.post_raw(call, query, &json!(body))
+    }
+
+    /// For a body that returns fields of a later release to the daemon.
+    pub fn post_raw<C: TypedCall>(
+        &self,
+        _: C,
+        query: &Query,
+        body: &Value,
+    ) -> Result<Json<C::Answer>, Failure> {
+        self.send(C::CALL, query, Some(body)).map(Json::new)
+    }
+
+    /// Any call, without its types: for `mews json-api`, and for the answers of Garage.
+    pub fn send(&self, call: Call, query: &Query, body: Option<&Value>) -> Result<Value, Failure> {
+        let target = build_target(call, query);
+        let minimal = if self.is_minimal { "return=minimal, " } else { "" };
+        let preferences = format!("{minimal}{}", refusal::PREFERENCE);
+        let mut headers = vec![("prefer", &*preferences)];
+        headers.extend(body.map(|_| ("content-type", "application/json")));
+        let body = body.map(Value::to_string).unwrap_or_default();
+        self.parse_response(&self.exchange(call.method().name(), target, &headers, &body)?)
+    }
+
+    /// [`Self::get_all`] without its types.
+    pub fn send_for_pages(&self, call: Call, page: usize) -> Result<Value, Failure> {
         // Earlier releases have no pages, and refuse the parameter.
-        let mut all = as_list(&self.get(call, &[])?).to_vec();
+        let mut all = as_list(&self.send(call, &[], None)?).to_vec();
         let mut is_full = all.len() == page;
         while is_full {
-            let more = self.get(call, &[("offset", &all.len().to_string())])?;
+            let more = self.send(call, &[("offset", &all.len().to_string())], None)?;
             is_full = as_list(&more).len() == page;
             all.extend_from_slice(as_list(&more));
         }
         Ok(Value::Array(all))
     }
 
-    /// A read-only call.
-    pub fn get(&self, call: Call, query: &Query) -> Result<Value, Failure> {
-        self.send(call, query, None)
-    }
-
-    /// A read-only call whose answer `--json` does not print.
-    pub fn fetch<T: DeserializeOwned>(&self, call: Call, query: &Query) -> Result<T, Failure> {
-        parse_answer(&self.get(call, query)?)
-    }
-
-    /// A call with a body.
-    pub fn post(&self, call: Call, body: &impl Serialize) -> Result<Value, Failure> {
-        self.post_with_query(call, &[], body)
-    }
-
-    pub fn post_with_query(
-        &self,
-        call: Call,
-        query: &Query,
-        body: &impl Serialize,
-    ) -> Result<Value, Failure> {
-        self.send(call, query, Some(&json!(body)))
-    }
-
-    /// Sends a request and returns the answer's document.
-    pub fn send(&self, call: Call, query: &Query, body: Option<&Value>) -> Result<Value, Failure> {
-        let target = build_target(call, query);
-        let mut headers = Vec::from_iter(self.is_minimal.then_some(("prefer", "return=minimal")));
-        headers.extend(body.map(|_| ("content-type", "application/json")));
-        let body = body.map(Value::to_string).unwrap_or_default();
-        self.parse_response(&self.exchange(call.method().name(), target, &headers, &body)?)
+    /// The answer in a result of [`Self::get_response`], or else the error.
+    pub fn parse_as<C>(&self, _: C, response: &HttpResponse) -> Result<C::Answer, Failure>
+    where
+        C: TypedCall<Answer: DeserializeOwned>,
+    {
+        parse_answer(&self.parse_response(response)?)
     }
 
     /// A read-only call whose response the caller judges.
@@ -196,7 +236,7 @@ impl Client {
         match serde_json::from_slice(body) {
             _ if status < 300 && body.is_empty() => Ok(Value::Null),
             Ok(document) if status < 300 => Ok(document),
-            Ok(document) => Err(self.server_error(status, &parse_answer(&document)?)),
+            Ok(document) => Err(self.server_error(response, &parse_answer(&document)?)),
             Err(_) if status == 503 => Err(self.request_error(
                 "it has too many connections, or a proxy cannot reach it (503); try again",
             )),
@@ -208,11 +248,14 @@ impl Client {
     }
 
     /// The server's error, with advice that the server cannot give.
-    fn server_error(&self, status: u16, error: &ErrorResponse) -> Failure {
+    fn server_error(&self, response: &HttpResponse, error: &ErrorResponse) -> Failure {
+        let status = response.status;
+        let code = ErrorCode::from(&*error.code);
+        let refusal = response.header(refusal::HEADER).map(Refusal::from);
+        let refusal = refusal.or_else(|| Refusal::from_message(&error.message));
         let message =
             terminal::escape(if error.message.is_empty() { "no message" } else { &error.message });
-        let is_unknown = error.code == "NoSuchCall"
-            || ["unknown field", "unknown variant"].iter().any(|words| message.contains(words));
+        let is_unknown = code == ErrorCode::NoSuchCall || refusal == Some(Refusal::UnknownField);
         let hint = match status {
             400 | 404 if is_unknown && !self.is_import_source => {
                 ". If the daemon is older than this `mews`, upgrade it; `mews status` shows its \
@@ -222,7 +265,7 @@ impl Client {
             401 | 403 => ". Check the admin token: --token, MEWS_ADMIN_TOKEN or --dir",
             _ => "",
         };
-        Failure::Failed(format!("{message} ({status}){hint}"))
+        Failure::Api { status, code, refusal, message: format!("{message} ({status}){hint}") }
     }
 
     fn request_error(&self, reason: impl Display) -> Failure {
@@ -332,11 +375,26 @@ mod tests {
     }
 
     #[test]
+    fn errors_keep_their_code_and_refusal_in_any_words() {
+        let body = r#"{"code":"BucketNotEmpty","message":"reworded"}"#;
+        let answer = format!(
+            "HTTP/1.1 409 Conflict\r\n{}: HasObjects\r\ncontent-length: {}\r\n\r\n{body}",
+            refusal::HEADER,
+            body.len()
+        );
+        let (addr, _server) = start_server(vec![vec![&*answer.leak()]]);
+        let client = client_at(&format!("http://{addr}"));
+        let failure = client.send(Call::DeleteBucket, &[], None).unwrap_err();
+        assert!(failure.has_code(ErrorCode::BucketNotEmpty), "{failure:?}");
+        assert!(failure.is_refusal(Refusal::HasObjects), "{failure:?}");
+    }
+
+    #[test]
     fn admin_responses_may_have_up_to_64_mib() {
         let get = |len: usize| {
             let answer = response_with_body(&format!("\"{}\"", "x".repeat(len - 2)));
             let (addr, _server) = start_server(vec![vec![answer]]);
-            client_at(&format!("http://{addr}")).get(Call::ListKeys, &[])
+            client_at(&format!("http://{addr}")).send(Call::ListKeys, &[], None)
         };
         assert_eq!(get(9 << 20).unwrap().as_str().map(str::len), Some((9 << 20) - 2));
         let Err(Failure::Failed(text)) = get((64 << 20) + 1) else { panic!("it is too large") };

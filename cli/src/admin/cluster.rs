@@ -4,10 +4,11 @@ use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     advice,
     api::{
-        Advice, GetClusterHealthResponse, GetClusterStatisticsResponse, GetClusterStatusResponse,
-        LocalGetNodeInfoResponse, PerNode, ProblemResp, ZoneLineResp,
+        Advice, DiskStateResp, GetClusterHealthResponse, GetClusterStatisticsResponse,
+        GetClusterStatusResponse, HealthStatus, LocalGetNodeInfoResponse, PerNode, ProblemResp,
+        ZoneLineResp,
     },
-    call::Call,
+    call,
 };
 use mews_base::{rate, release::Build};
 use mews_cluster::{placement::explain::BinarySize, problem::code};
@@ -16,7 +17,7 @@ use super::{
     Client, Failure, Output,
     backups::show_backups,
     layout::format_role_capacity,
-    value::{format_duration, has_field, or_dash, parse_answer, shorten_id},
+    value::{format_duration, has_field, or_dash, shorten_id},
 };
 use crate::page::Page;
 
@@ -47,10 +48,10 @@ pub struct StatsArgs {}
 
 /// `mews status`.
 pub fn run_status(client: &Client) -> Result<Output, Failure> {
-    let health = client.fetch(Call::GetClusterHealth, &[])?;
-    let status = client.get(Call::GetClusterStatus, &[])?;
-    let parsed: GetClusterStatusResponse = parse_answer(&status)?;
-    let syncing = match client.fetch(Call::GetNodeInfo, &[("node", "*")]) {
+    let health = client.fetch(call::GetClusterHealth, &[])?;
+    let status = client.call(call::GetClusterStatus, &[])?;
+    let parsed = status.parse()?;
+    let syncing = match client.fetch(call::GetNodeInfo, &[("node", "*")]) {
         Ok(answer) => warn_of_disabled_fsync(&answer, &parsed.problems)
             .map_texts(|text| client.name_nodes(text)),
         // The token may lack this permission.
@@ -88,11 +89,11 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
     if args.strict && args.serving {
         return Err(Failure::Usage("use --strict or --serving, not both".to_owned()));
     }
-    let json = client.get(Call::GetClusterHealth, &[])?;
-    let health: GetClusterHealthResponse = parse_answer(&json)?;
-    let unavailable = health.status.0 == "unavailable";
+    let json = client.call(call::GetClusterHealth, &[])?;
+    let health = json.parse()?;
+    let unavailable = health.status == HealthStatus::Unavailable;
     // Release 0.1.0 counts neither full disks nor missing blocks.
-    let has_counts = has_field(&json, "partitionsWritable");
+    let has_counts = has_field(json.raw(), "partitionsWritable");
     let full = has_counts && health.partitions_writable < health.partitions;
     let lacks_blocks = health.blocks_failed > 0 && health.storage_nodes_up == health.storage_nodes;
     let unreadable = health.nodes_with_unreadable_data > 0
@@ -114,23 +115,23 @@ fn find_strict_failure(
     client: &Client,
     health: &GetClusterHealthResponse,
 ) -> Result<Option<String>, Failure> {
-    let status: GetClusterStatusResponse = client.fetch(Call::GetClusterStatus, &[])?;
+    let status = client.fetch(call::GetClusterStatus, &[])?;
     let problems = status
         .problems
         .iter()
         .filter(|it| code::DELIBERATE.iter().all(|code| code.name != it.code));
     let texts: String = problems.map(|problem| format!(" {}", problem.seen)).collect();
-    let fails = health.status.0 != "healthy" || !texts.is_empty();
+    let fails = health.status != HealthStatus::Healthy || !texts.is_empty();
     Ok(fails.then(|| format!("the cluster needs attention.{texts} See `mews status`")))
 }
 
 /// `mews stats`.
 pub fn run_stats(client: &Client) -> Result<Output, Failure> {
     let show = |statistics: GetClusterStatisticsResponse| Page::from(statistics.freeform);
-    let mut json = client.get(Call::GetClusterStatistics, &[])?;
+    let mut json = client.call(call::GetClusterStatistics, &[])?;
     // Releases before 0.4.0 refuse the parameter.
-    if json.get("usage").is_some() {
-        json = client.get(Call::GetClusterStatistics, &[("showUsage", "true")])?;
+    if has_field(json.raw(), "usage") {
+        json = client.call(call::GetClusterStatistics, &[("showUsage", "true")])?;
     }
     Output::parse(json, show)
 }
@@ -145,8 +146,8 @@ pub(super) fn show_status(status: GetClusterStatusResponse) -> Page {
             _ if node.refusal.is_some() => "refused".to_owned(),
             _ if node.is_up && node.recovering => "recovering".to_owned(),
             _ if node.is_up => {
-                let troubled = node.disks.iter().filter(|disk| disk.state != "ok");
-                let worst = troubled.min_by_key(|disk| disk.state == "full");
+                let troubled = node.disks.iter().filter(|disk| disk.state != DiskStateResp::Ok);
+                let worst = troubled.min_by_key(|disk| disk.state == DiskStateResp::Full);
                 worst.map_or("up".to_owned(), |disk| format!("up, disk {}", disk.state))
             }
             None => "down".to_owned(),
@@ -210,7 +211,7 @@ fn show_health(health: &GetClusterHealthResponse, has_counts: bool) -> Page {
         "{}: {} of {} partitions have a quorum, {} have all their nodes; {} of {} storage nodes \
          are up, {} of {} nodes connected; {} blocks lack a replica. {} storage nodes have a full \
          disk, {} directories are not writable, {} recent requests failed.",
-        health.status.0,
+        health.status,
         health.partitions_quorum,
         health.partitions,
         health.partitions_all_ok,

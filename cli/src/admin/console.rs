@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::{api, call::Call};
+use mews_admin_api::{api, call};
 use serde_json::json;
 
-use super::{Client, Failure, Output, expire, find, value::parse_answer};
+use super::{Client, Failure, Output, expire, find};
 use crate::page::Page;
 
 /// Print a link to the web console that signs in.
@@ -47,21 +47,22 @@ pub fn run_console(client: &Client) -> Result<Output, Failure> {
         session: true,
         scope: Some(vec!["*".to_owned()]),
     };
-    let answer = match client.post(Call::CreateAdminToken, &request) {
+    let answer = match client.post(call::CreateAdminToken, &request) {
         // Some nodes run a release without sessions.
-        Err(Failure::Failed(reason))
-            if reason.contains("unknown field") || reason.contains("this feature needs") =>
+        Err(failure)
+            if failure.is_refusal(api::Refusal::UnknownField)
+                || failure.has_code(api::ErrorCode::NotImplemented) =>
         {
-            client.post(Call::CreateAdminToken, &api::TokenChange { session: false, ..request })
+            client.post(call::CreateAdminToken, &api::TokenChange { session: false, ..request })
         }
         answer => answer,
     };
     let token: api::CreateAdminTokenResponse = match answer {
         // The admin token itself stays out of the link, because browsers keep a history.
-        Err(Failure::Failed(reason)) if reason.ends_with("(503)") => {
+        Err(Failure::Api { status: 503, .. }) => {
             return sign_in_by_hand(": without a quorum, the cluster cannot store a link");
         }
-        answer => parse_answer(&answer?)?,
+        answer => answer?.parse()?,
     };
     let link = format!("{url}#token={}", token.secret_token);
     // Only printed: other users of this machine see the arguments of a browser.

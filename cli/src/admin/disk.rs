@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::{api, call::Call, node_names::NodeNames};
+use mews_admin_api::{api, call, node_names::NodeNames};
 use mews_cluster::placement::explain::BinarySize;
 use serde_json::json;
 
@@ -63,7 +63,7 @@ pub fn run_disk(client: &Client, args: DiskArgs) -> Result<Output, Failure> {
 
 fn clear_errors(client: &Client, args: DiskClear) -> Result<Output, Failure> {
     let body = api::DiskClearRequest { path: args.directory };
-    let json = find::call_nodes(client, Call::ClearDiskErrors, &args.node, &body)?;
+    let json = find::call_nodes(client, call::ClearDiskErrors, &args.node, &body)?;
     Output::per_node(json, |cleared: api::LocalClearDiskErrorsResponse| {
         Page::new().line(format!("Cleared the errors of {}.", join_or_dash(&cleared.paths)))
     })
@@ -85,7 +85,7 @@ fn show_disks(status: &api::GetClusterStatusResponse) -> Page {
                 name.clone(),
                 disk.path.clone(),
                 format!("{}{}", disk.kind, if disk.read_only { ", read-only" } else { "" }),
-                disk.state.clone(),
+                disk.state.to_string(),
                 disk.read_errors.to_string(),
                 disk.write_errors.to_string(),
                 disk.checksum_errors.to_string(),

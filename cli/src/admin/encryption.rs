@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{self, NodeResp, ObjectWithOldKey, RepairType},
-    call::Call,
+    call,
 };
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
-    Client, Failure, Output, find,
+    Client, Failure, Output, find, follow_pages,
     value::{or_dash, shorten_id},
     wait,
 };
@@ -78,7 +78,7 @@ pub fn run_encryption(client: &Client, args: EncryptionArgs) -> Result<Output, F
 }
 
 fn rotate_key(client: &Client, _: EncryptionRotate) -> Result<Output, Failure> {
-    let json = client.send(Call::RotateEncryptionKey, &[], None)?;
+    let json = client.call(call::RotateEncryptionKey, &[])?;
     Output::parse(json, |it: api::RotateEncryptionKeyResponse| {
         Page::new()
             .line(format!(
@@ -156,16 +156,12 @@ fn show_keys(keys: Vec<KeySummary>) -> Page {
 fn fetch_objects(client: &Client) -> Result<Vec<ObjectWithOldKey>, Failure> {
     let mut objects = Vec::new();
     for node in fetch_members(client)? {
-        let mut request = api::OldKeyListRequest::default();
-        loop {
-            let page: api::LocalListObjectsWithOldKeyResponse =
-                find::call_node(client, Call::ListObjectsWithOldKey, &node.id, &request)?;
+        follow_pages(|after| {
+            let request = api::OldKeyListRequest { after };
+            let page = find::call_node(client, call::ListObjectsWithOldKey, &node.id, &request)?;
             objects.extend(page.objects);
-            request.after = page.next;
-            if request.after.is_none() {
-                break;
-            }
-        }
+            Ok(page.next)
+        })?;
     }
     objects.sort_by(|a, b| (&a.bucket, &a.key).cmp(&(&b.bucket, &b.key)));
     Ok(objects)
@@ -186,10 +182,10 @@ fn run_repair(client: &Client, name: &str, repair_type: RepairType) -> Result<()
     let request = api::RepairRequest { repair_type, cancel: false, pause_secs: None };
     let members = fetch_members(client)?;
     for node in &members {
-        match find::call_node::<Value>(client, Call::LaunchRepairOperation, &node.id, &request) {
+        match find::call_node(client, call::LaunchRepairOperation, &node.id, &request) {
             // An earlier call was interrupted.
-            Err(Failure::Failed(reason)) if reason.contains("already running") => {}
-            launched => drop(launched?),
+            Err(failure) if failure.is_refusal(api::Refusal::RepairRunning) => {}
+            launched => launched.map(|api::Nothing| ())?,
         }
     }
     members.iter().try_for_each(|node| wait::for_repair(client, &node.id, name).map(drop))
@@ -224,7 +220,7 @@ mod tests {
     #[test]
     fn a_key_is_unused_only_if_all_nodes_are_up_and_have_counted() {
         for (is_up, is_counted, in_use) in
-            [(true, true, json!(false)), (false, true, Value::Null), (true, false, Value::Null)]
+            [(true, true, json!(false)), (false, true, json!(null)), (true, false, json!(null))]
         {
             let keys = json!({ "configured": ["new", "old"], "inUse": ["new", "lost"], "isCounted": is_counted });
             let nodes = [sample(&json!({ "id": "aa", "isUp": is_up, "encryptionKeys": keys }))];

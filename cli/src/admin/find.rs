@@ -1,18 +1,15 @@
 //! Finds an item by its id, a prefix of its id, or its name.
 
 use mews_admin_api::{
-    api::{
-        GetAdminTokenInfoResponse, GetClusterStatusResponse, ListBucketsResponseItem,
-        ListKeysResponseItem, PerNode,
-    },
-    call::Call,
+    api::{GetClusterStatusResponse, ListBucketsResponseItem, PerNode, Refusal},
+    call::{self, Call, NoBody, TypedCall},
 };
 use mews_base::spelling;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
 use super::{
-    Client, Failure, LIST_PAGE_SIZE, Output,
+    Client, Failure, Json, LIST_PAGE_SIZE, Output,
     confirm::{confirm_or_warn, require_confirmation},
     format_node_errors,
     value::{as_list, parse_answer},
@@ -121,13 +118,13 @@ pub fn key_id_for_grant(client: &Client, wanted: &str) -> Result<String, Failure
 pub fn delete_item(
     client: &Client,
     kind: ItemKind,
-    call: Call,
+    call: impl TypedCall<Body = NoBody>,
     item: &NamedItem,
     yes: bool,
 ) -> Result<Output, Failure> {
     let shown = format_item(item);
     require_confirmation(yes, &format!("this permanently deletes the {} {shown}", kind.singular))?;
-    let json = client.send(call, &[("id", &item.id)], None)?;
+    let json = client.call(call, &[("id", &item.id)])?;
     Ok(Output::with_line(json, format!("Deleted {shown}.")))
 }
 
@@ -188,12 +185,11 @@ fn search_items(
     lookup: Call,
     wanted: &str,
 ) -> Result<Vec<NamedItem>, Failure> {
-    let is_out_of_scope =
-        |failure: &Failure| failure.to_string().contains("token has no access to");
+    let is_out_of_scope = |failure: &Failure| failure.is_refusal(Refusal::OutOfScope);
     if !listed.as_ref().is_err_and(is_out_of_scope) {
         return listed;
     }
-    let found = match client.get(lookup, &[("search", wanted)]) {
+    let found = match client.send(lookup, &[("search", wanted)], None) {
         Err(failure) if is_out_of_scope(&failure) => {
             let wanted_text = terminal::escape(wanted);
             terminal::print_warning(&format!(
@@ -221,8 +217,7 @@ pub fn search_tokens(client: &Client, wanted: &str) -> Result<Vec<NamedItem>, Fa
 }
 
 pub fn list_keys(client: &Client) -> Result<Vec<NamedItem>, Failure> {
-    let keys: Vec<ListKeysResponseItem> =
-        parse_answer(&client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?)?;
+    let keys = client.get_all(call::ListKeys, LIST_PAGE_SIZE)?.parse()?;
     Ok(keys.into_iter().map(|key| NamedItem::new(key.id, Some(key.name))).collect())
 }
 
@@ -232,12 +227,12 @@ pub fn key_id(client: &Client, wanted: &str) -> Result<String, Failure> {
 
 /// All admin tokens, except those in configuration files.
 pub fn list_tokens(client: &Client) -> Result<Vec<NamedItem>, Failure> {
-    let tokens: Vec<GetAdminTokenInfoResponse> = client.fetch(Call::ListAdminTokens, &[])?;
+    let tokens = client.fetch(call::ListAdminTokens, &[])?;
     Ok(tokens.into_iter().filter_map(|it| Some(NamedItem::new(it.id?, Some(it.name)))).collect())
 }
 
 pub fn fetch_buckets(client: &Client) -> Result<Vec<ListBucketsResponseItem>, Failure> {
-    parse_answer(&client.get_all(Call::ListBuckets, LIST_PAGE_SIZE)?)
+    client.get_all(call::ListBuckets, LIST_PAGE_SIZE)?.parse()
 }
 
 /// All buckets. Their names are the global aliases, or else the local ones.
@@ -256,7 +251,7 @@ pub fn bucket_id(client: &Client, wanted: &str) -> Result<String, Failure> {
 }
 
 pub fn fetch_status(client: &Client) -> Result<GetClusterStatusResponse, Failure> {
-    client.fetch(Call::GetClusterStatus, &[])
+    client.fetch(call::GetClusterStatus, &[])
 }
 
 pub fn list_nodes(status: GetClusterStatusResponse) -> Vec<NamedItem> {
@@ -278,26 +273,33 @@ pub fn node_selector(client: &Client, wanted: &str) -> Result<String, Failure> {
 }
 
 /// The answers of the selected nodes to a call with a body.
-pub fn call_nodes(
+pub fn call_nodes<C: TypedCall<Answer = PerNode<T>>, T>(
     client: &Client,
-    call: Call,
+    call: C,
     wanted: &str,
-    body: &impl Serialize,
-) -> Result<Value, Failure> {
+    body: &(impl Serialize + Into<C::Body>),
+) -> Result<Json<PerNode<T>>, Failure> {
     client.post_with_query(call, &[("node", &node_selector(client, wanted)?)], body)
 }
 
 /// The answer of one node. Its error fails the call.
-pub fn call_node<T: DeserializeOwned>(
+pub fn call_node<C: TypedCall<Answer = PerNode<T>>, T: DeserializeOwned>(
     client: &Client,
-    call: Call,
+    call: C,
     id: &str,
-    body: &impl Serialize,
+    body: &(impl Serialize + Into<C::Body>),
 ) -> Result<T, Failure> {
-    let answer: PerNode<Value> = parse_answer(&call_nodes(client, call, id, body)?)?;
+    parse_answer(&take_only_answer(client, call_nodes(client, call, id, body)?.raw())?)
+}
+
+fn take_only_answer(client: &Client, answers: &Value) -> Result<Value, Failure> {
+    let answer: PerNode<Value> = parse_answer(answers)?;
     match format_node_errors(&answer) {
-        Some(errors) => Err(Failure::Failed(client.name_nodes(&errors))),
-        None => parse_answer(&answer.success.into_values().next().unwrap_or_default()),
+        Some(errors) => Err(Failure::Node {
+            refusal: Refusal::from_message(&errors),
+            message: client.name_nodes(&errors),
+        }),
+        None => Ok(answer.success.into_values().next().unwrap_or_default()),
     }
 }
 

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{HeldListRequest, HeldObject, LocalListHeldObjectsResponse, PerNode},
-    call::Call,
+    call,
 };
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
     Client, Failure, Output, find, format_node_errors,
-    value::{or_dash, parse_answer, shorten_id},
+    value::{or_dash, shorten_id},
 };
 use crate::page::Page;
 
@@ -39,8 +39,8 @@ struct HeldAtNode {
 fn fetch_held(client: &Client, nodes: &str, enough: usize) -> Result<PerNode<HeldAtNode>, Failure> {
     let ask = |nodes: &str, after| {
         let json =
-            find::call_nodes(client, Call::ListHeldObjects, nodes, &HeldListRequest { after })?;
-        parse_answer::<PerNode<LocalListHeldObjectsResponse>>(&json)
+            find::call_nodes(client, call::ListHeldObjects, nodes, &HeldListRequest { after })?;
+        json.parse()
     };
     let PerNode { success: first_pages, mut error } = ask(nodes, None)?;
     let mut success = BTreeMap::new();

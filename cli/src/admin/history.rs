@@ -3,13 +3,11 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::{api, call::Call};
+use mews_admin_api::{api, call};
 use mews_base::{date, span, time::Timestamp};
+use mews_cluster::history::{ActorKind, EntryKind};
 
-use super::{
-    Client, Failure, Output,
-    value::{format_time, parse_answer},
-};
+use super::{Client, Failure, Output, value::format_time};
 use crate::page::Page;
 
 /// Show who has deleted or changed what, and why requests were slow.
@@ -66,8 +64,8 @@ pub fn run_history(client: &Client, args: HistoryArgs) -> Result<Output, Failure
     let HistoryArgs { bucket, key, prefix, by: actor, kind, since, until, before, limit } = args;
     let request =
         api::ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit };
-    let json = client.post(Call::ListHistory, &request)?;
-    let answer: api::ListHistoryResponse = parse_answer(&json)?;
+    let json = client.post(call::ListHistory, &request)?;
+    let answer = json.parse()?;
     // Lines instead of a table, which would shorten keys and details.
     let page = Page::new().lines(answer.entries.iter().map(format_entry));
     let page = match answer.entries.first() {
@@ -90,7 +88,7 @@ fn format_entry(entry: &api::HistoryEntry) -> String {
             Some(key) => format!("{bucket} {key:?}"),
             None => bucket.clone(),
         });
-    let noun = if entry.actor_kind == "client" { "key" } else { "token" };
+    let noun = if entry.actor_kind == ActorKind::Client.name() { "key" } else { "token" };
     let actor = match (&entry.actor_id, &entry.actor_name) {
         (Some(id), Some(name)) => Some(format!("by {noun} {name:?} ({id})")),
         (Some(id), None) => Some(format!("by {noun} {id}")),
@@ -100,7 +98,11 @@ fn format_entry(entry: &api::HistoryEntry) -> String {
     let parts = [
         Some(format_time(&entry.time)),
         Some(entry.node_name.clone()),
-        Some(format!("{}{}", if entry.kind == "slow" { "slow " } else { "" }, entry.operation)),
+        Some(format!(
+            "{}{}",
+            if entry.kind == EntryKind::Slow.name() { "slow " } else { "" },
+            entry.operation
+        )),
         target,
         actor,
         entry.client.as_ref().map(|client| format!("from {client}")),

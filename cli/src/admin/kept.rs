@@ -5,15 +5,15 @@ use std::{thread, time::Duration};
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{self, KeptObjectResp},
-    call::Call,
+    call::{self, NoBody},
 };
 use mews_cluster::placement::explain::BinarySize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{
     Client, Failure, Output,
     confirm::require_confirmation,
-    find,
+    find, follow_pages,
     value::{format_count, format_time, shorten_id},
 };
 use crate::{page::Page, terminal};
@@ -98,22 +98,19 @@ fn fetch_page(
     node: &str,
     after: Option<String>,
 ) -> Result<api::LocalListKeptObjectsResponse, Failure> {
-    find::call_node(client, Call::ListKeptObjects, node, &api::KeptListRequest { after })
+    find::call_node(client, call::ListKeptObjects, node, &api::KeptListRequest { after })
 }
 
 /// The objects of each node.
 fn fetch_lists(client: &Client, nodes: &[String]) -> Result<Vec<Vec<KeptObjectResp>>, Failure> {
     let fetch = |node: &String| {
         let mut objects = Vec::new();
-        let mut after = None;
-        loop {
+        follow_pages(|after| {
             let page = fetch_page(client, node, after)?;
             objects.extend(page.objects);
-            after = page.next;
-            if after.is_none() {
-                return Ok(objects);
-            }
-        }
+            Ok(page.next)
+        })?;
+        Ok(objects)
     };
     nodes.iter().map(fetch).collect()
 }
@@ -204,7 +201,7 @@ fn restore_objects(
     require_confirmation(args.yes, &effect)?;
     let request = api::KeptRestoreRequest { bucket_id };
     for node in &nodes {
-        find::call_node::<Value>(client, Call::RestoreKeptObjects, node, &request)?;
+        find::call_node(client, call::RestoreKeptObjects, node, &request)?;
     }
     wait_for_nodes(client, &nodes)?;
     let mut left = merge_lists(fetch_lists(client, &nodes)?);
@@ -236,7 +233,7 @@ fn discard_objects(
     );
     require_confirmation(args.yes, &effect)?;
     for node in nodes {
-        find::call_node::<Value>(client, Call::DiscardKeptObjects, node, &json!({}))?;
+        find::call_node(client, call::DiscardKeptObjects, node, &NoBody {})?;
     }
     wait_for_nodes(client, nodes)?;
     Ok(Output::with_page(

@@ -8,14 +8,13 @@ use mews_admin_api::{
         GetKeyInfoResponse, ImportKeyRequest, KeyFlags, ListKeysResponseItem, RotateKeyRequest,
         UpdateKeyRequest,
     },
-    call::Call,
+    call,
 };
 use mews_base::shell;
 use mews_cluster::placement::explain::BinarySize;
-use serde_json::Value;
 
 use super::{
-    Client, Failure, LIST_PAGE_SIZE, Output,
+    Client, Failure, Json, LIST_PAGE_SIZE, Output,
     bucket::{format_grant, format_quotas, update_quotas},
     expire, find,
     value::{
@@ -212,13 +211,13 @@ struct KeySetQuotas {
 pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
     match args.command {
         KeyCommand::List(_) => {
-            Output::parse(client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?, show_keys)
+            Output::parse(client.get_all(call::ListKeys, LIST_PAGE_SIZE)?, show_keys)
         }
         KeyCommand::Info(args) => {
             let id = find::key_id(client, &args.key)?;
             let secret = if args.show_secret { "true" } else { "false" };
             let query = [("id", &*id), ("showSecretKey", secret)];
-            Output::parse(client.get(Call::GetKeyInfo, &query)?, show_key)
+            Output::parse(client.call(call::GetKeyInfo, &query)?, show_key)
         }
         KeyCommand::Create(args) => {
             let expiration = expire::to_expiration(args.expires_in, false)?;
@@ -251,19 +250,19 @@ pub fn run_key(client: &Client, args: KeyArgs) -> Result<Output, Failure> {
             let id = &find::by_full_name(find::KEYS, &all, &args.key)?.id;
             let body =
                 RotateKeyRequest { overlap_secs: args.overlap.unwrap_or_default().as_secs() };
-            let json = client.post_with_query(Call::RotateKey, &[("id", id)], &body)?;
+            let json = client.post_with_query(call::RotateKey, &[("id", id)], &body)?;
             Output::parse(json, if args.env { show_shell_exports } else { show_rotated_key })
         }
         KeyCommand::Delete(args) => {
             let all = find::search_keys(client, &args.key)?;
             let key = find::by_full_name(find::KEYS, &all, &args.key)?;
-            find::delete_item(client, find::KEYS, Call::DeleteKey, key, args.yes)
+            find::delete_item(client, find::KEYS, call::DeleteKey, key, args.yes)
         }
         KeyCommand::Allow(args) => set_create_bucket(client, &args.key, true, args.create_bucket),
         KeyCommand::Deny(args) => set_create_bucket(client, &args.key, false, args.create_bucket),
         KeyCommand::SetQuotas(KeySetQuotas { key, max_size, max_objects }) => {
             let find_id = || find::key_id_for_grant(client, &key);
-            let calls = (Call::GetKeyInfo, Call::UpdateKey);
+            let calls = (call::GetKeyInfo, call::UpdateKey);
             let json =
                 update_quotas(client, calls, find_id, max_size.as_deref(), max_objects.as_deref())?;
             Output::parse(json, |key: GetKeyInfoResponse| {
@@ -286,8 +285,8 @@ pub(super) fn update_key(
     client: &Client,
     id: &str,
     change: &UpdateKeyRequest,
-) -> Result<Value, Failure> {
-    client.post_with_query(Call::UpdateKey, &[("id", id)], change)
+) -> Result<Json<GetKeyInfoResponse>, Failure> {
+    client.post_with_query(call::UpdateKey, &[("id", id)], change)
 }
 
 /// A key's id and name.
@@ -295,17 +294,26 @@ fn format_id_and_name(key: &GetKeyInfoResponse) -> String {
     format!("{} ({})", key.access_key_id, key.name)
 }
 
-pub fn create_key(client: &Client, name: &str, expiry: Option<String>) -> Result<Value, Failure> {
+pub fn create_key(
+    client: &Client,
+    name: &str,
+    expiry: Option<String>,
+) -> Result<Json<GetKeyInfoResponse>, Failure> {
     let name = Some(name.to_owned());
     let body = UpdateKeyRequest { name, expiration: expiry, ..Default::default() };
-    client.post(Call::CreateKey, &body)
+    client.post(call::CreateKey, &body)
 }
 
-pub fn import_key(client: &Client, id: &str, name: &str, secret: String) -> Result<Value, Failure> {
+pub fn import_key(
+    client: &Client,
+    id: &str,
+    name: &str,
+    secret: String,
+) -> Result<Json<GetKeyInfoResponse>, Failure> {
     let access_key_id = id.to_owned();
     let name = Some(name.to_owned());
     let body = ImportKeyRequest { access_key_id, secret_access_key: secret, name };
-    client.post(Call::ImportKey, &body)
+    client.post(call::ImportKey, &body)
 }
 
 fn run_import(client: &Client, args: KeyImport) -> Result<Output, Failure> {

@@ -7,14 +7,13 @@ use mews_admin_api::{
         self, GetClusterLayoutResponse, GetClusterStatusResponse, ParametersChange, RoleChange,
         UpdateLayoutRequest, ZoneRedundancy,
     },
-    call::Call,
+    call,
 };
-use mews_cluster::{placement::explain::RoundSize, problem::Severity};
+use mews_cluster::placement::explain::RoundSize;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{
-    Client, Failure, Output,
+    Client, Failure, Json, Output,
     confirm::require_confirmation,
     find,
     value::{format_count, or_dash, parse_answer, shorten_id},
@@ -180,7 +179,7 @@ pub struct LayoutContinue {
 }
 
 /// Shows the staged changes.
-pub(super) fn show_staged_layout(json: Value) -> Result<Output, Failure> {
+pub(super) fn show_staged_layout(json: Json<GetClusterLayoutResponse>) -> Result<Output, Failure> {
     Output::parse(json, show_layout)
 }
 
@@ -188,7 +187,7 @@ pub(super) fn show_staged_layout(json: Value) -> Result<Output, Failure> {
 pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> {
     match args.command {
         LayoutCommand::Show(_) => {
-            Output::parse(client.get(Call::GetClusterLayout, &[])?, show_layout)
+            Output::parse(client.call(call::GetClusterLayout, &[])?, show_layout)
         }
         LayoutCommand::Assign(args) => assign_role(client, args),
         LayoutCommand::Remove(args) => {
@@ -203,10 +202,10 @@ pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> 
         LayoutCommand::Plan(_) => preview_layout(client),
         LayoutCommand::Apply(args) => apply_layout(client, &args),
         LayoutCommand::Revert(_) => {
-            show_staged_layout(client.send(Call::RevertClusterLayout, &[], None)?)
+            show_staged_layout(client.call(call::RevertClusterLayout, &[])?)
         }
         LayoutCommand::History(_) => {
-            Output::parse(client.get(Call::GetClusterLayoutHistory, &[])?, show_history)
+            Output::parse(client.call(call::GetClusterLayoutHistory, &[])?, show_history)
         }
         LayoutCommand::SkipDeadNodes(args) => skip_dead_nodes(client, &args),
         LayoutCommand::Recover(args) => recover_layout(client, &args),
@@ -215,7 +214,7 @@ pub fn run_layout(client: &Client, args: LayoutArgs) -> Result<Output, Failure> 
 }
 
 fn stage_changes(client: &Client, changes: &UpdateLayoutRequest) -> Result<Output, Failure> {
-    show_staged_layout(client.post(Call::UpdateClusterLayout, changes)?)
+    show_staged_layout(client.post(call::UpdateClusterLayout, changes)?)
 }
 
 /// Both variants of [`api::PreviewClusterLayoutChangesResponse`]. As an untagged enum, it would tolerate no missing field.
@@ -228,8 +227,8 @@ struct LayoutPreview {
 }
 
 fn preview_layout(client: &Client) -> Result<Output, Failure> {
-    let json = client.send(Call::PreviewClusterLayoutChanges, &[], None)?;
-    let LayoutPreview { error, message, new_layout } = parse_answer(&json)?;
+    let json = client.call(call::PreviewClusterLayoutChanges, &[])?;
+    let LayoutPreview { error, message, new_layout } = parse_answer(json.raw())?;
     if let Some(error) = error {
         return Err(Failure::Failed(error));
     }
@@ -243,7 +242,7 @@ fn apply_layout(client: &Client, args: &LayoutApply) -> Result<Output, Failure> 
         Some(version) => version,
         None => fetch_layout(client)?.version + 1,
     };
-    let json = client.post(Call::ApplyClusterLayout, &api::ApplyLayoutRequest { version })?;
+    let json = client.post(call::ApplyClusterLayout, &api::ApplyLayoutRequest { version })?;
     let end = if args.wait {
         wait::for_layout_change(client)?
     } else {
@@ -263,7 +262,8 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
         return Err(Failure::Failed("no node with a role is down".to_owned()));
     }
     // The operator needs to know before the question whether these nodes may have the only copies.
-    let critical = status.problems.iter().filter(|it| it.severity.0 == Severity::Critical.name());
+    let critical =
+        status.problems.iter().filter(|it| it.severity == api::ProblemSeverity::Critical);
     terminal::print_to_stderr(&critical.fold(Page::new(), |page, it| page.warning(it.text())));
     let loss = match args.allow_missing_data {
         true => ", and gives up all objects and changes that only these nodes have",
@@ -280,7 +280,7 @@ fn skip_dead_nodes(client: &Client, args: &LayoutSkip) -> Result<Output, Failure
     let version = args.version.unwrap_or(status.layout_version);
     let body =
         api::SkipDeadRequest { version, allow_missing_data: args.allow_missing_data, nodes: dead };
-    let json = client.post(Call::ClusterLayoutSkipDeadNodes, &body)?;
+    let json = client.post(call::ClusterLayoutSkipDeadNodes, &body)?;
     Output::parse(json, |skipped: api::ClusterLayoutSkipDeadNodesResponse| {
         if skipped.ack_updated.is_empty() {
             return Page::new().line("No node is down.");
@@ -298,8 +298,7 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
     let lost = args.node.iter().map(|name| find::node_id(client, name));
     let mut body =
         api::RecoverRequest { lost_nodes: lost.collect::<Result<_, _>>()?, version: None };
-    let plan: api::RecoverClusterLayoutResponse =
-        parse_answer(&client.post(Call::RecoverClusterLayout, &body)?)?;
+    let plan = client.post(call::RecoverClusterLayout, &body)?.parse()?;
     // The plan goes to stderr, because the operator needs it before the question. Only the result goes to stdout.
     terminal::print_to_stderr(&Page::new().lines(plan.message));
     let warning = "this removes the given nodes and loses all data that only they have. Make sure \
@@ -307,7 +306,7 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
          serve different data";
     require_confirmation(args.yes, warning)?;
     body.version = Some(plan.version);
-    let json = client.post(Call::RecoverClusterLayout, &body)?;
+    let json = client.post(call::RecoverClusterLayout, &body)?;
     Output::parse(json, |recovered: api::RecoverClusterLayoutResponse| {
         Page::new().line(format!(
             "Layout version {} applied. To restore the replication factor, assign new nodes, then \
@@ -319,8 +318,7 @@ fn recover_layout(client: &Client, args: &LayoutRecover) -> Result<Output, Failu
 
 fn continue_layout(client: &Client, args: &LayoutContinue) -> Result<Output, Failure> {
     let mut body = api::ContinueRequest { node: find::node_id(client, &args.node)?, version: None };
-    let plan: api::ContinueClusterLayoutResponse =
-        parse_answer(&client.post(Call::ContinueClusterLayout, &body)?)?;
+    let plan = client.post(call::ContinueClusterLayout, &body)?.parse()?;
     terminal::print_to_stderr(&Page::new().lines(plan.message));
     let yielding: Vec<String> = plan.yielding_nodes.iter().map(|id| shorten_id(id)).collect();
     let yielding = client.name_nodes(&yielding.join(", "));
@@ -329,7 +327,7 @@ fn continue_layout(client: &Client, args: &LayoutContinue) -> Result<Output, Fai
         &format!("this ends the fork, and removes {yielding} from the layout"),
     )?;
     body.version = Some(plan.version);
-    let json = client.post(Call::ContinueClusterLayout, &body)?;
+    let json = client.post(call::ContinueClusterLayout, &body)?;
     Output::parse(json, |ended: api::ContinueClusterLayoutResponse| {
         Page::new().line(format!(
             "Layout version {} applied. Keep {yielding} running: `mews status` shows the \
@@ -346,7 +344,7 @@ pub(super) fn list_down_nodes(status: &GetClusterStatusResponse) -> Vec<String> 
 }
 
 fn fetch_layout(client: &Client) -> Result<GetClusterLayoutResponse, Failure> {
-    client.fetch(Call::GetClusterLayout, &[])
+    client.fetch(call::GetClusterLayout, &[])
 }
 
 fn assign_role(client: &Client, args: LayoutAssign) -> Result<Output, Failure> {
@@ -461,7 +459,7 @@ pub(super) fn show_history(history: api::GetClusterLayoutHistoryResponse) -> Pag
     let rows = history.versions.into_iter().map(|it| {
         let storage = it.storage_nodes.to_string();
         let gateways = it.gateway_nodes.to_string();
-        [it.version.to_string(), it.status.0, storage, gateways]
+        [it.version.to_string(), it.status.to_string(), storage, gateways]
     });
     let page =
         Page::new().table(["version", "state", "storage nodes", "gateways"], rows).blank_line();

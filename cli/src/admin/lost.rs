@@ -4,12 +4,12 @@ use std::{collections::BTreeSet, io, time::Duration};
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{ListLostObjectsResponse, LostListRequest, LostObject},
-    call::Call,
+    api::{LostListRequest, LostObject},
+    call,
 };
 use serde_json::json;
 
-use super::{Client, Failure, Output, value::parse_answer, wait::ProgressPrinter};
+use super::{Client, Failure, Output, follow_pages, wait::ProgressPrinter};
 use crate::terminal;
 
 /// A page may have objects of terabytes.
@@ -39,11 +39,10 @@ struct Summary {
 pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
     let client = client.with_timeout(PAGE_TIMEOUT);
     let mut summary = Summary::default();
-    let mut request = LostListRequest::default();
     let mut progress = ProgressPrinter::new();
-    loop {
-        let page: ListLostObjectsResponse =
-            parse_answer(&client.post(Call::ListLostObjects, &request)?)?;
+    follow_pages(|after| {
+        let request = LostListRequest { after };
+        let page = client.post(call::ListLostObjects, &request)?.parse()?;
         let mut text = String::new();
         if as_json && request.after.is_none() {
             text.push_str("{\"objects\": [");
@@ -57,13 +56,13 @@ pub fn run_lost(client: Client, as_json: bool) -> Result<Output, Failure> {
         summary.checked += page.checked;
         summary.unreachable_nodes.extend(page.unreachable_nodes);
         summary.doubts.extend(page.doubts);
-        request.after = page.next;
-        if request.after.is_none() {
-            break;
+        if page.next.is_some() {
+            let percent = page.thousandths / 10;
+            progress
+                .print(&format!("{percent} %: {} checked, {} lost", summary.checked, summary.lost));
         }
-        let percent = page.thousandths / 10;
-        progress.print(&format!("{percent} %: {} checked, {} lost", summary.checked, summary.lost));
-    }
+        Ok(page.next)
+    })?;
     let verdict = client.name_nodes(&summary.describe());
     let is_proven = summary.lost == 0 && summary.doubts.is_empty();
     if as_json {

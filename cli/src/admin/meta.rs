@@ -1,7 +1,7 @@
 //! `mews meta`.
 
 use argh::{ArgsInfo, FromArgs};
-use mews_admin_api::{api::LocalCreateMetadataSnapshotResponse, call::Call};
+use mews_admin_api::{api::LocalCreateMetadataSnapshotResponse, call};
 
 use super::{Client, Failure, Output, find};
 use crate::{page::Page, terminal};
@@ -41,7 +41,7 @@ pub fn run_meta(client: &Client, args: MetaArgs) -> Result<Output, Failure> {
         (named, false) => named.unwrap_or("self"),
     };
     let node = find::node_selector(client, node)?;
-    let json = client.send(Call::CreateMetadataSnapshot, &[("node", &node)], None)?;
+    let json = client.call(call::CreateMetadataSnapshot, &[("node", &node)])?;
     // The token may lack the status.
     let is_cluster = || find::fetch_status(client).is_ok_and(|status| status.nodes.len() > 1);
     if args.node.is_none() && !args.all && is_cluster() {

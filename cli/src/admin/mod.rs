@@ -1,6 +1,7 @@
 //! Commands for operators. Each makes one or two calls of the Admin API, and formats the answer.
 
 pub mod alert;
+mod answer;
 pub mod apply;
 pub mod backups;
 pub mod block;
@@ -34,6 +35,8 @@ pub mod value;
 mod wait;
 pub mod worker;
 
+pub use answer::Json;
+use answer::follow_pages;
 use client::INFO_PAGE_SIZE;
 pub use client::{Client, LIST_PAGE_SIZE};
 pub use find::{NamedItem, fetch_status, list_buckets, list_keys, list_nodes, list_tokens};
@@ -60,29 +63,29 @@ pub struct Output {
 }
 
 impl Output {
-    pub fn with_page(json: Value, words: impl Into<Page>) -> Self {
-        Self { page: words.into(), json: Some(json), failure: None }
+    pub fn with_page(json: impl Into<Value>, words: impl Into<Page>) -> Self {
+        Self { page: words.into(), json: Some(json.into()), failure: None }
     }
 
-    fn with_line(json: Value, line: String) -> Self {
+    fn with_line(json: impl Into<Value>, line: String) -> Self {
         Self::with_page(json, Page::new().line(line))
     }
 
-    /// An answer of the Admin API. `--json` prints it as it came, with the fields that this program does not know.
+    /// An answer of the Admin API.
     fn parse<T: DeserializeOwned>(
-        json: Value,
+        json: Json<T>,
         show: impl FnOnce(T) -> Page,
     ) -> Result<Self, Failure> {
-        let page = show(value::parse_answer(&json)?);
+        let page = show(json.parse()?);
         Ok(Self::with_page(json, page))
     }
 
     /// The answers of several nodes. A failure if any of them has failed.
     fn per_node<T: DeserializeOwned>(
-        json: Value,
+        json: Json<PerNode<T>>,
         show: impl Fn(T) -> Page,
     ) -> Result<Self, Failure> {
-        let answers: PerNode<T> = value::parse_answer(&json)?;
+        let answers = json.parse()?;
         let failure = format_node_errors(&answers);
         let is_alone = answers.success.len() == 1;
         let page = answers.success.into_iter().fold(Page::new(), |page, (node, answer)| {

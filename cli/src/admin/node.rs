@@ -3,13 +3,13 @@
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{self, NodeRequest, Warning},
-    call::Call,
+    call,
 };
 use serde_json::json;
 
 use super::{
     Client, Failure, Output, confirm, find, held, layout::show_staged_layout, run_with_node_names,
-    trust, value::parse_answer,
+    trust,
 };
 use crate::{client::complete_address, page::Page, terminal};
 
@@ -116,7 +116,7 @@ fn confirm_warning(client: &Client, args: &NodeConfirm) -> Result<Output, Failur
         }
     };
     let body = api::Confirmation { warning };
-    let json = find::call_nodes(client, Call::ConfirmNodeWarning, &args.node, &body)?;
+    let json = find::call_nodes(client, call::ConfirmNodeWarning, &args.node, &body)?;
     Output::per_node(json, |it: api::LocalConfirmNodeWarningResponse| Page::new().line(it.message))
 }
 
@@ -153,8 +153,8 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
             Ok(Output::with_page(json!({ "id": id, "addr": address }), text))
         }
         NodeCommand::Connect(args) => {
-            let json = client.post(Call::ConnectClusterNodes, &[complete_address(&args.place)])?;
-            let answers: Vec<api::ConnectNodeResponse> = parse_answer(&json)?;
+            let json = client.post(call::ConnectClusterNodes, &[complete_address(&args.place)])?;
+            let answers = json.parse()?;
             let failed = answers.into_iter().find_map(|answer| answer.error);
             let page = match failed {
                 Some(_) => Page::new(),
@@ -166,13 +166,13 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
         }
         NodeCommand::Drain(args) => {
             let node = find::node_id(client, &args.node)?;
-            show_staged_layout(client.post(Call::DrainNode, &NodeRequest { node })?)
+            show_staged_layout(client.post(call::DrainNode, &NodeRequest { node })?)
         }
         NodeCommand::Replace(args) => {
             let old = find::node_id(client, &args.old)?;
             let new = find::node_id(client, &args.new)?;
             show_staged_layout(
-                client.post(Call::ReplaceNode, &api::ReplaceNodeRequest { old, new })?,
+                client.post(call::ReplaceNode, &api::ReplaceNodeRequest { old, new })?,
             )
         }
         NodeCommand::Invite(args) => trust::create_invitation(client, args),
@@ -183,7 +183,7 @@ fn run_node_command(client: &Client, command: NodeCommand) -> Result<Output, Fai
         NodeCommand::Confirm(args) => confirm_warning(client, &args),
         NodeCommand::Forget(args) => {
             let node = find::node_id(client, &args.node)?;
-            let json = client.post(Call::ForgetNode, &NodeRequest { node })?;
+            let json = client.post(call::ForgetNode, &NodeRequest { node })?;
             Ok(Output::with_page(
                 json,
                 "Node forgotten. It reappears if it still runs, unless you lock it out with `mews \

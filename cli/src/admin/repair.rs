@@ -2,12 +2,12 @@
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{NOTHING_HELD, PerNode, RepairRequest, RepairType, ScrubAction},
-    call::Call,
+    api::{PerNode, Refusal, RepairRequest, RepairType, ScrubAction},
+    call,
 };
 use serde_json::{Value, json};
 
-use super::{Client, Failure, Output, find, format_node_errors, value::parse_answer, wait};
+use super::{Client, Failure, Json, Output, find, format_node_errors, value::parse_answer, wait};
 use crate::page::Page;
 
 /// Start a repair: tables, blocks, versions, uploads, block-refs, counters, objects, encryption, rebalance, hand-over, or scrub.
@@ -76,13 +76,15 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
         return Err(Failure::Usage(message.to_owned()));
     }
     let body = RepairRequest { repair_type, cancel, pause_secs: None };
-    let mut json = find::call_nodes(client, Call::LaunchRepairOperation, &args.node, &body)?;
+    let mut json = find::call_nodes(client, call::LaunchRepairOperation, &args.node, &body)?;
     if repair == "hand-over" {
         // With `--node '*'`, only some nodes need to have rows.
-        let mut answers: PerNode<Value> = parse_answer(&json)?;
+        let mut answers: PerNode<Value> = parse_answer(json.raw())?;
         if !answers.success.is_empty() {
-            answers.error.retain(|_, error| error != NOTHING_HELD);
-            json = json!(answers);
+            answers
+                .error
+                .retain(|_, error| Refusal::from_message(error) != Some(Refusal::NothingHeld));
+            json = Json::new(json!(answers));
         }
     }
     let message = match (repair, action) {
@@ -95,9 +97,9 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
         (_, "cancel") => "Repair cancelled. Finished repairs are kept.",
         (_, _) => "Repair started. See `mews worker list`.",
     };
-    if args.wait && format_node_errors::<Value>(&parse_answer(&json)?).is_none() {
+    if args.wait && format_node_errors(&json.parse()?).is_none() {
         let words = wait::for_repair(client, &args.node, repair)?;
         return Ok(Output::with_page(json, words));
     }
-    Output::per_node(json, |_: Value| Page::new().line(message))
+    Output::per_node(json, |_| Page::new().line(message))
 }

@@ -222,7 +222,7 @@ fn serve_once(answer: &'static str) -> (Client, std::thread::JoinHandle<String>)
 fn status_error_text(options: AdminOptions) -> String {
     match Client::new(options).and_then(|client| run_status(&client)) {
         Ok(_) => "an answer".to_owned(),
-        Err(Failure::Failed(text) | Failure::Usage(text) | Failure::Unconfirmed(text)) => text,
+        Err(failure) => failure.to_string(),
     }
 }
 
@@ -306,7 +306,7 @@ fn server_errors_and_truncated_responses_are_reported() {
     let answer = "HTTP/1.1 400 Bad Request\r\ncontent-length: 17\r\n\r\n{\"message\": \"no\"}";
     let (client, server) = serve_once(answer);
     let error = run_status(&client).expect_err("refused");
-    assert!(matches!(error, Failure::Failed(text) if text == "no (400)"));
+    assert!(matches!(error, Failure::Api { status: 400, message, .. } if message == "no (400)"));
     server.join().expect("served");
 }
 

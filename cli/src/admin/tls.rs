@@ -7,18 +7,15 @@ use std::{
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{
-        ListCertificatesResponseItem, RenewCertificateRequest, RenewCertificateResponse,
-        ReplaceCertificateKeysResponse,
-    },
-    call::Call,
+    api::{ListCertificatesResponseItem, RenewCertificateRequest, RenewCertificateResponse},
+    call,
 };
 use serde_json::json;
 
 use super::{
     Client, Failure, Output,
     confirm::confirm_or_warn,
-    value::{format_duration, format_time, or_dash, parse_answer},
+    value::{format_duration, format_time, or_dash},
 };
 use crate::{page::Page, terminal};
 
@@ -76,7 +73,7 @@ struct TlsRenew {
 pub fn run_tls(client: &Client, args: TlsArgs) -> Result<Output, Failure> {
     match args.command {
         TlsCommand::List(_) => {
-            Output::parse(client.get(Call::ListCertificates, &[])?, show_certificates)
+            Output::parse(client.call(call::ListCertificates, &[])?, show_certificates)
         }
         TlsCommand::Renew(args) => match (args.domain, args.new_keys) {
             (Some(domain), false) => renew_certificate(client, &domain),
@@ -108,10 +105,9 @@ fn show_certificates(all: Vec<ListCertificatesResponseItem>) -> Page {
 }
 
 fn renew_certificate(client: &Client, domain: &str) -> Result<Output, Failure> {
-    let request: RenewCertificateResponse = parse_answer(
-        &client
-            .post(Call::RenewCertificate, &RenewCertificateRequest { domain: domain.to_owned() })?,
-    )?;
+    let request = client
+        .post(call::RenewCertificate, &RenewCertificateRequest { domain: domain.to_owned() })?
+        .parse()?;
     terminal::print_message(WAITING_MESSAGE);
     let item = wait_for_renewal(client, &request)?;
     Ok(Output::with_line(json!(item), format_renewal(&item)))
@@ -126,8 +122,8 @@ fn replace_keys(client: &Client) -> Result<Output, Failure> {
     confirm_or_warn(
         "this revokes all certificates; clients may refuse a domain until it has its new one",
     )?;
-    let json = client.send(Call::ReplaceCertificateKeys, &[], None)?;
-    let answer: ReplaceCertificateKeysResponse = parse_answer(&json)?;
+    let json = client.call(call::ReplaceCertificateKeys, &[])?;
+    let answer = json.parse()?;
     terminal::print_message(&format!("The new account is {}.", terminal::escape(&answer.account)));
     for refusal in &answer.refusals {
         terminal::print_warning(&format!("cannot revoke {}", terminal::escape(refusal)));
@@ -154,7 +150,7 @@ fn wait_for_renewal(
     let domain = &request.domain;
     while began.elapsed() < RENEWAL_TIMEOUT {
         thread::sleep(POLL_INTERVAL);
-        let all: Vec<ListCertificatesResponseItem> = client.fetch(Call::ListCertificates, &[])?;
+        let all = client.fetch(call::ListCertificates, &[])?;
         let Some(item) = all.into_iter().find(|item| item.domain == *domain) else { break };
         if is_renewed(&item, request)? {
             return Ok(item);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{CreateAdminTokenResponse, GetAdminTokenInfoResponse, TokenChange},
-    call::Call,
+    call,
 };
 
 use super::{
@@ -107,15 +107,15 @@ struct TokenDelete {
 pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
     match args.command {
         TokenCommand::List(_) => {
-            Output::parse(client.get(Call::ListAdminTokens, &[])?, show_tokens)
+            Output::parse(client.call(call::ListAdminTokens, &[])?, show_tokens)
         }
         TokenCommand::Info(args) => {
             let json = match args.token {
                 Some(token) => {
                     let id = find_token_id(client, &token)?;
-                    client.get(Call::GetAdminTokenInfo, &[("id", &id)])?
+                    client.call(call::GetAdminTokenInfo, &[("id", &id)])?
                 }
-                None => client.get(Call::GetCurrentAdminTokenInfo, &[])?,
+                None => client.call(call::GetCurrentAdminTokenInfo, &[])?,
             };
             Output::parse(json, show_token)
         }
@@ -127,19 +127,19 @@ pub fn run_token(client: &Client, args: TokenArgs) -> Result<Output, Failure> {
                 session: false,
                 scope: Some(parse_scope(&args.scope)?),
             };
-            Output::parse(client.post(Call::CreateAdminToken, &body)?, show_created_token)
+            Output::parse(client.post(call::CreateAdminToken, &body)?, show_created_token)
         }
         TokenCommand::Set(args) => {
             let body = build_update(&args)?;
             let all = find::search_tokens(client, &args.token)?;
             let id = find::by_confirmed_prefix(find::TOKENS, &all, &args.token)?.id.clone();
-            let json = client.post_with_query(Call::UpdateAdminToken, &[("id", &id)], &body)?;
+            let json = client.post_with_query(call::UpdateAdminToken, &[("id", &id)], &body)?;
             Output::parse(json, show_token)
         }
         TokenCommand::Delete(args) => {
             let all = find::search_tokens(client, &args.token)?;
             let token = find::by_full_name(find::TOKENS, &all, &args.token)?;
-            find::delete_item(client, find::TOKENS, Call::DeleteAdminToken, token, args.yes)
+            find::delete_item(client, find::TOKENS, call::DeleteAdminToken, token, args.yes)
         }
     }
 }

@@ -5,16 +5,13 @@ use std::time::Duration;
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{self, BanNodesResponse, BanRequest, InvitationResp, PerNode},
-    call::Call,
+    call,
 };
 use mews_base::shell;
-use serde_json::Value;
 
 use super::{
-    Client, Failure, NamedItem, Output, confirm, find, format_node_errors,
-    value::{
-        format_count, format_time, join_or_dash, or_dash, parse_answer, parse_duration, shorten_id,
-    },
+    Client, Failure, Json, NamedItem, Output, confirm, find, format_node_errors,
+    value::{format_count, format_time, join_or_dash, or_dash, parse_duration, shorten_id},
 };
 use crate::{page::Page, terminal};
 
@@ -70,7 +67,7 @@ pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Fa
     let request =
         api::InvitationRequest { address: args.address, nodes: args.nodes, expires_in_secs };
     Output::parse(
-        client.post(Call::CreateInvitation, &request)?,
+        client.post(call::CreateInvitation, &request)?,
         |it: api::CreateInvitationResponse| {
             let InvitationResp { id, expiration, nodes, .. } = it.invitation;
             let nodes = format_count(nodes.into(), "node", "nodes");
@@ -94,13 +91,13 @@ pub fn create_invitation(client: &Client, args: NodeInvite) -> Result<Output, Fa
     )
 }
 
-fn fetch_invitations(client: &Client) -> Result<(Value, PerNode<Vec<InvitationResp>>), Failure> {
-    let json = client.get(Call::ListInvitations, &[("node", "*")])?;
-    parse_answer(&json).map(|answers| (json, answers))
+fn fetch_invitations(client: &Client) -> Result<Json<PerNode<Vec<InvitationResp>>>, Failure> {
+    client.call(call::ListInvitations, &[("node", "*")])
 }
 
 pub fn list_invitations(client: &Client) -> Result<Output, Failure> {
-    let (json, answers) = fetch_invitations(client)?;
+    let json = fetch_invitations(client)?;
+    let answers = json.parse()?;
     let rows = answers.success.iter().flat_map(|(node, invitations)| {
         invitations.iter().map(|it| {
             let left =
@@ -127,20 +124,23 @@ pub fn revoke_invitation(
     client: &Client,
     NodeRevoke { id }: NodeRevoke,
 ) -> Result<Output, Failure> {
-    let (_, answers) = fetch_invitations(client)?;
+    let answers = fetch_invitations(client)?.parse()?;
     let Some((node, _)) = answers.success.iter().find(|(_, all)| all.iter().any(|it| it.id == id))
     else {
         return Err(Failure::failed(
             "no reachable node has an invitation with this ID; see `mews node invitations`",
         ));
     };
-    let json = find::call_node(
+    let answer = find::call_node(
         client,
-        Call::RevokeInvitation,
+        call::RevokeInvitation,
         node,
         &api::RevokeInvitationRequest { id },
     )?;
-    Ok(Output::with_page(json, "Invitation revoked. Nodes that have joined stay.\n"))
+    Ok(Output::with_page(
+        serde_json::json!(answer),
+        "Invitation revoked. Nodes that have joined stay.\n",
+    ))
 }
 
 pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
@@ -152,7 +152,7 @@ pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
     };
     let request =
         BanRequest { nodes: find_ids(&args.nodes)?, members: find_ids(&args.keep)?, dry_run: true };
-    let preview: BanNodesResponse = parse_answer(&client.post(Call::BanNodes, &request)?)?;
+    let preview = client.post(call::BanNodes, &request)?.parse()?;
     let rows = find::fetch_status(client)?.nodes.into_iter().map(|node| {
         let result = if preview.members.contains(&node.id) {
             "gets the new secret"
@@ -169,10 +169,10 @@ pub fn ban_nodes(client: &Client, args: &NodeBan) -> Result<Output, Failure> {
     )?;
     // The confirmed list: a node that got a role meanwhile is not in it.
     let json = client.post(
-        Call::BanNodes,
+        call::BanNodes,
         &BanRequest { members: preview.members, dry_run: false, ..request },
     )?;
-    let BanNodesResponse { holds, message, .. } = parse_answer(&json)?;
+    let BanNodesResponse { holds, message, .. } = json.parse()?;
     let page = Page::new()
         .lines(holds.then_some(
             "The ban holds. The cluster has a new secret, and all invitations are revoked.",

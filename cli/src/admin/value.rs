@@ -10,7 +10,8 @@ use serde_json::{Map, Value};
 use super::Failure;
 
 /// Converts an answer of a daemon of any release.
-pub fn parse_answer<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+/// For parts of answers. A whole one has its type: see [`Json`](super::Json).
+pub(super) fn parse_answer<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
     api::read_answer(answer)
         .map_err(|error| Failure::Failed(format!("invalid answer of the Admin API: {error}")))
 }

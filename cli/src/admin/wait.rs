@@ -7,14 +7,14 @@ use std::{
 
 use mews_admin_api::{
     advice,
-    api::{GetClusterLayoutHistoryResponse, ScrubPass, WorkerInfoResp},
-    call::Call,
+    api::{GetClusterLayoutHistoryResponse, STALL_PREFIX, ScrubPass, ScrubState, WorkerInfoResp},
+    call,
 };
 use mews_cluster::placement::explain::BinarySize;
 
 use super::{
     Client, Failure, format_node_errors,
-    value::{format_duration, has_field, or_dash, parse_answer, shorten_id},
+    value::{format_duration, has_field, or_dash, shorten_id},
     worker::{WorkersByNode, fetch_workers},
 };
 use crate::terminal;
@@ -58,7 +58,8 @@ pub(super) fn for_repair(client: &Client, node: &str, repair: &str) -> Result<St
 /// The stage of a repair, from the answer of `ListWorkers`.
 fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Failure> {
     let passes = || answer.success.values().filter_map(|workers| find_pass(workers));
-    let is_scrubbing = repair == "scrub" && passes().any(|pass| pass.state == "requested");
+    let is_scrubbing =
+        repair == "scrub" && passes().any(|pass| pass.state == ScrubState::Requested);
     let worker = if is_scrubbing { "scrub".to_owned() } else { format!("repair {repair}") };
     if let Some(left) = format_repair_progress(answer, &worker) {
         return Ok(WaitStatus::Running(left));
@@ -122,10 +123,10 @@ fn reports_leftovers(workers: &[WorkerInfoResp]) -> bool {
 /// Describes the items that a finished repair could not fix on one node.
 fn find_leftovers(workers: &[WorkerInfoResp], repair: &str) -> Option<String> {
     let unfetched: u64 = workers.iter().filter_map(|worker| worker.persistent_errors).sum();
-    let state = find_pass(workers).map(|pass| pass.state.as_str());
-    if repair == "scrub" && state == Some("cancelled") {
+    let state = find_pass(workers).map(|pass| &pass.state);
+    if repair == "scrub" && state == Some(&ScrubState::Cancelled) {
         Some("the scrub was cancelled".to_owned())
-    } else if repair == "scrub" && state != Some("complete") {
+    } else if repair == "scrub" && state != Some(&ScrubState::Complete) {
         Some(
             "it does not tell the result of this pass; see `mews worker info scrub` and its log"
                 .to_owned(),
@@ -205,10 +206,10 @@ impl ProgressPrinter {
 
 /// The progress of a layout change, which includes copying all blocks.
 fn poll_layout_change(client: &Client) -> Result<WaitStatus, Failure> {
-    let json = client.get(Call::GetClusterLayoutHistory, &[])?;
-    let history: GetClusterLayoutHistoryResponse = parse_answer(&json)?;
+    let json = client.call(call::GetClusterLayoutHistory, &[])?;
+    let history = json.parse()?;
     // Release 0.1.0 does not count missing copies. Only its fetch queues show them.
-    let counts_copies = has_field(&json, "copying");
+    let counts_copies = has_field(json.raw(), "copying");
     if is_layout_complete(&history) {
         return Ok(WaitStatus::Complete(LAYOUT_COMPLETE.to_owned()));
     }
@@ -253,7 +254,7 @@ fn format_repair_progress(answer: &WorkersByNode, name: &str) -> Option<String> 
         let worker = workers.iter().find(|worker| worker.name == name)?;
         let job = workers.iter().find(|worker| worker.name == "repair");
         let stall = job.into_iter().flat_map(|job| &job.freeform);
-        let stall = stall.filter(|line| line.starts_with("no progress"));
+        let stall = stall.filter(|line| line.starts_with(STALL_PREFIX));
         let mut parts = vec![or_dash(worker.progress.as_ref())];
         parts.extend(worker.freeform.iter().chain(stall).cloned());
         Some((shorten_id(node), parts.join(", ")))

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{self, LocalSetWorkerVariableResponse, PerNode, WorkerInfoResp},
-    call::Call,
+    call,
 };
 
 use super::{
     Client, Failure, Output,
     confirm::{confirm_or_warn, require_confirmation},
     find,
-    value::{format_duration, labelled_row, or_dash, parse_answer},
+    value::{format_duration, labelled_row, or_dash},
 };
 use crate::page::Page;
 
@@ -100,7 +100,7 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
     match args.command {
         WorkerCommand::List(args) => {
             let filter = api::WorkerFilter { busy_only: args.busy, error_only: args.errors };
-            let json = find::call_nodes(client, Call::ListWorkers, &args.node, &filter)?;
+            let json = find::call_nodes(client, call::ListWorkers, &args.node, &filter)?;
             Output::per_node(json, show_workers)
         }
         WorkerCommand::Info(args) => {
@@ -111,18 +111,18 @@ pub fn run_worker(client: &Client, args: WorkerArgs) -> Result<Output, Failure> 
             }
             let id = find_worker_id(&fetch_workers(client, &args.node)?, &args.worker)?;
             let body = api::WorkerRequest { id };
-            let json = find::call_nodes(client, Call::GetWorkerInfo, &args.node, &body)?;
+            let json = find::call_nodes(client, call::GetWorkerInfo, &args.node, &body)?;
             Output::per_node(json, show_worker)
         }
         WorkerCommand::Get(args) => {
             let body = api::GetVariableRequest { variable: args.variable };
-            let json = find::call_nodes(client, Call::GetWorkerVariable, &args.node, &body)?;
+            let json = find::call_nodes(client, call::GetWorkerVariable, &args.node, &body)?;
             Output::per_node(json, show_variables)
         }
         WorkerCommand::Set(args) => {
             confirm_removal(client, &args)?;
             let body = api::SetVariableRequest { variable: args.variable, value: args.value };
-            let json = find::call_nodes(client, Call::SetWorkerVariable, &args.node, &body)?;
+            let json = find::call_nodes(client, call::SetWorkerVariable, &args.node, &body)?;
             Output::per_node(json, |set: LocalSetWorkerVariableResponse| {
                 let page = Page::new().line(format!("Set {} to {}.", set.variable, set.value));
                 let removed = set.removed_snapshots.iter();
@@ -144,8 +144,8 @@ fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
     };
     let body = api::GetVariableRequest { variable: Some(args.variable.clone()) };
     // A token that may only set variables cannot tell, so it is asked in any case.
-    if let Ok(json) = find::call_nodes(client, Call::GetWorkerVariable, &args.node, &body) {
-        let present: PerNode<BTreeMap<String, String>> = parse_answer(&json)?;
+    if let Ok(json) = find::call_nodes(client, call::GetWorkerVariable, &args.node, &body) {
+        let present = json.parse()?;
         let mut values = present.success.values().flat_map(BTreeMap::values);
         if values.all(|value| value.parse().is_ok_and(|before: u32| before <= kept)) {
             return Ok(());
@@ -160,7 +160,7 @@ fn confirm_removal(client: &Client, args: &WorkerSet) -> Result<(), Failure> {
 pub(super) type WorkersByNode = PerNode<Vec<WorkerInfoResp>>;
 
 pub(super) fn fetch_workers(client: &Client, node: &str) -> Result<WorkersByNode, Failure> {
-    parse_answer(&find::call_nodes(client, Call::ListWorkers, node, &api::WorkerFilter::default())?)
+    find::call_nodes(client, call::ListWorkers, node, &api::WorkerFilter::default())?.parse()
 }
 
 fn find_worker_id(answer: &WorkersByNode, wanted: &str) -> Result<u64, Failure> {
@@ -180,7 +180,7 @@ pub(super) fn show_workers(workers: Vec<WorkerInfoResp>) -> Page {
         let notes = list_notes(&worker).join(", ");
         let queue = or_dash(worker.queue_length);
         let progress = or_dash(worker.progress);
-        [worker.name, worker.state.0, errors, queue, progress, notes]
+        [worker.name, worker.state.to_string(), errors, queue, progress, notes]
     });
     Page::new().table(["worker", "state", "errors", "queue", "progress", "more"], rows)
 }
@@ -197,7 +197,7 @@ fn show_worker(worker: WorkerInfoResp) -> Page {
     let mut rows = vec![
         labelled_row("worker", &worker.name),
         labelled_row("number", worker.id),
-        labelled_row("state", &worker.state.0),
+        labelled_row("state", &worker.state),
         labelled_row("consecutive errors", worker.consecutive_errors),
         labelled_row("total errors", worker.errors),
         labelled_row("queue", or_dash(worker.queue_length)),

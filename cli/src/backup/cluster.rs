@@ -7,13 +7,13 @@ use std::{
 
 use mews_admin_api::{
     api::{self, BucketRecord, ObjectRecord},
-    call::Call,
+    call::{self, NoBody, TypedCall},
 };
 use mews_backup::{KeyListing, KeyRecord, ObjectReader, ReadError, Source};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    admin::{Client, LIST_PAGE_SIZE, value::parse_answer},
+    admin::{Client, LIST_PAGE_SIZE},
     client::{ATTEMPTS_MAX, HttpResponse, S3Bucket, S3Connection, S3Request, back_off},
     failure::Failure,
     import::{matches_pattern, select_version},
@@ -23,18 +23,18 @@ use crate::{
 const FAILURES_IN_A_ROW_MAX: u32 = 16;
 
 /// A read-only call, repeated while the cluster restarts or is busy. `None` if its subject does not exist.
-fn fetch_patiently<T: DeserializeOwned>(
+fn fetch_patiently<C: TypedCall<Body = NoBody, Answer: DeserializeOwned>>(
     client: &Client,
-    call: Call,
+    call: C,
     query: &[(&str, &str)],
-) -> Result<Option<T>, Failure> {
-    let mut response = client.get_response(call, query);
+) -> Result<Option<C::Answer>, Failure> {
+    let mut response = client.get_response(C::CALL, query);
     for attempts in 0..ATTEMPTS_MAX - 1 {
         if response.as_ref().is_ok_and(|response| !response.is_transient()) {
             break;
         }
         smol::block_on(back_off(attempts));
-        response = client.get_response(call, query);
+        response = client.get_response(C::CALL, query);
     }
     let response = response?;
     if response.status == 404 {
@@ -43,16 +43,15 @@ fn fetch_patiently<T: DeserializeOwned>(
     // Pages of objects are too large for the detour through a tree of values.
     match serde_json::from_slice(&response.body) {
         Ok(answer) if response.is_success() => Ok(Some(answer)),
-        Ok(_) | Err(_) => parse_answer(&client.parse_response(&response)?).map(Some),
+        Ok(_) | Err(_) => client.parse_as(call, &response).map(Some),
     }
 }
 
 /// All pages as one.
 pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, Failure> {
-    let mut all: api::ListBucketRecordsResponse = client.fetch(Call::ListBucketRecords, &[])?;
+    let mut all = client.fetch(call::ListBucketRecords, &[])?;
     while let Some(after) = all.next.take() {
-        let page: api::ListBucketRecordsResponse =
-            client.fetch(Call::ListBucketRecords, &[("after", &after)])?;
+        let page = client.fetch(call::ListBucketRecords, &[("after", &after)])?;
         all.buckets.extend(page.buckets);
         all.next = page.next;
     }
@@ -60,12 +59,11 @@ pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, 
 }
 
 pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
-    let listed: Vec<api::ListKeysResponseItem> =
-        parse_answer(&client.get_all(Call::ListKeys, LIST_PAGE_SIZE)?)?;
+    let listed = client.get_all(call::ListKeys, LIST_PAGE_SIZE)?.parse()?;
     let mut keys = Vec::new();
     for api::ListKeysResponseItem { id, .. } in listed {
         let query = [("id", &*id), ("showSecretKey", "true")];
-        let found = fetch_patiently::<api::GetKeyInfoResponse>(client, Call::GetKeyInfo, &query)?;
+        let found = fetch_patiently(client, call::GetKeyInfo, &query)?;
         let Some(key) = found else { continue };
         let hidden = || Failure::Failed(format!("the token may not read the secret of key {id}"));
         keys.push(KeyRecord {
@@ -159,7 +157,7 @@ impl<'a> VersionPages<'a> {
         let after = self.after.take().unwrap_or_default();
         let query = [("bucketId", &*self.bucket.id), ("prefix", self.prefix), ("after", &after)];
         let query: Vec<_> = query.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-        let page = fetch_patiently(self.client, Call::ListObjectRecords, &query);
+        let page = fetch_patiently(self.client, call::ListObjectRecords, &query);
         let page: api::ListObjectRecordsResponse =
             page.map_err(|failure| failure.to_string())?.ok_or("it was deleted during the run")?;
         self.page = page.versions.into_iter().peekable();
@@ -246,7 +244,7 @@ impl ObjectReader for ClusterReader<'_> {
         let id = version.version_id.as_deref().unwrap_or("null");
         let query = [("bucketId", &*bucket.id), ("key", &version.key), ("versionId", id)];
         let parts: Option<api::ListObjectPartsResponse> =
-            fetch_patiently(self.source.client, Call::ListObjectParts, &query).map_err(
+            fetch_patiently(self.source.client, call::ListObjectParts, &query).map_err(
                 |failure| self.source.count_failure(format!("cannot list its parts: {failure}")),
             )?;
         parts.filter(|it| it.etag == version.etag).map(|it| it.sizes).ok_or(ReadError::Changed)

@@ -12,7 +12,7 @@ use std::{
 pub use args::BackupArgs;
 use args::BackupCommand;
 use cluster::ClusterSource;
-use mews_admin_api::{api, call::Call};
+use mews_admin_api::{api, call};
 use mews_backup::{Findings, Folder, Operator, RunOptions, RunProgress, RunReport};
 use mews_base::{date, span};
 use serde_json::json;
@@ -138,7 +138,7 @@ impl Backup<'_> {
 
     /// A cluster has no reports until its last node is upgraded, and needs backups most then.
     fn fetch_reports(&self, may_begin: bool) -> Result<Vec<api::BackupResp>, Failure> {
-        match self.client.fetch(Call::ListBackups, &[]) {
+        match self.client.fetch(call::ListBackups, &[]) {
             // The report after the run fails likewise, with a warning.
             Err(_) if may_begin || Folder::is_backup(self.dir) => Ok(Vec::new()),
             result => result.map_err(|failure| {
@@ -187,7 +187,7 @@ impl Backup<'_> {
             bytes: progress.bytes,
             overdue_after_secs: overdue_after.map(|after| after.as_secs()),
         };
-        if let Err(failure) = self.client.post(Call::ReportBackup, &request) {
+        if let Err(failure) = self.client.post(call::ReportBackup, &request) {
             terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
         } else if earlier.is_none() && overdue_after.is_none() {
             terminal::print_message(

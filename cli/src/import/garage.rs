@@ -190,7 +190,7 @@ fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<UnreadableItem
     let mut failures = Vec::new();
     let mut fetch_all = |noun: &str, list, call, more: &[(&str, &str)]| {
         let mut answers = Vec::new();
-        for item in as_list(&client.get_all(list, LIST_PAGE_SIZE)?) {
+        for item in as_list(&client.send_for_pages(list, LIST_PAGE_SIZE)?) {
             let id = to_text(&item["id"]);
             let response = client.get_response(call, &[&[("id", &*id)], more].concat())?;
             match client.parse_response(&response) {

@@ -46,7 +46,7 @@ use copy::{BucketDiff, BucketWalk, CACHED_VERSIONS_MAX};
 pub use glob::matches as matches_pattern;
 use inventory::{Inventory, InventoryBucket};
 use listing::KeyPair;
-use mews_admin_api::call::Call;
+use mews_admin_api::call;
 use parsed::Encryption;
 use plan::{Destination, ImportPlan};
 use progress::Progress;
@@ -118,7 +118,8 @@ fn select_buckets(source: &mut Inventory, target: &Inventory, options: &CommonAr
 
 /// False only if the status says so. Otherwise, a cluster without a key refuses each encrypted copy.
 fn has_encryption_key(client: &Client) -> bool {
-    let status = client.get(Call::GetClusterStatus, &[]).unwrap_or_default();
+    let status =
+        client.call(call::GetClusterStatus, &[]).map(serde_json::Value::from).unwrap_or_default();
     let mut keys =
         as_list(&status["nodes"]).iter().map(|node| &node["encryptionKeys"]["configured"]);
     keys.len() == 0 || keys.any(|keys| keys.as_array().is_none_or(|keys| !keys.is_empty()))

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use mews_admin_api::{api, call::Call};
+use mews_admin_api::{api, call};
 
 use crate::admin::{
     Client, Failure,
     change::{Change, ChangeApplier, KeyAccess},
     expire, key,
-    value::parse_answer,
 };
 
 pub const TEMPORARY_KEY_NAME: &str = "mews-import (temporary)";
@@ -25,14 +24,14 @@ pub struct TemporaryKey<'a> {
 
 impl<'a> TemporaryKey<'a> {
     pub fn new(client: &'a Client) -> Result<Self, Failure> {
-        for key in client.fetch::<Vec<api::ListKeysResponseItem>>(Call::ListKeys, &[])? {
+        for key in client.fetch(call::ListKeys, &[])? {
             if key.name == TEMPORARY_KEY_NAME && key.expired {
-                client.send(Call::DeleteKey, &[("id", &key.id)], None)?;
+                client.call(call::DeleteKey, &[("id", &key.id)])?;
             }
         }
         let expiration = expire::to_expiration(Some(TEMPORARY_KEY_LIFETIME), false)?;
         let api::GetKeyInfoResponse { access_key_id: id, secret_access_key, .. } =
-            parse_answer(&key::create_key(client, TEMPORARY_KEY_NAME, expiration)?)?;
+            key::create_key(client, TEMPORARY_KEY_NAME, expiration)?.parse()?;
         Ok(Self { client, id, secret: secret_access_key.unwrap_or_default() })
     }
 
@@ -47,6 +46,6 @@ impl<'a> TemporaryKey<'a> {
     }
 
     pub fn delete(self) -> Result<(), Failure> {
-        self.client.send(Call::DeleteKey, &[("id", &self.id)], None).map(|_| ())
+        self.client.call(call::DeleteKey, &[("id", &self.id)]).map(|_| ())
     }
 }

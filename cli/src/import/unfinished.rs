@@ -2,7 +2,7 @@
 //!
 //! Without it, the restore after an interrupted one could not tell its own work from changes of the cluster's users.
 
-use mews_admin_api::call::Call;
+use mews_admin_api::call;
 use mews_domain::digest;
 
 use crate::{
@@ -35,5 +35,5 @@ pub fn mark_creation(change: &Change) -> Vec<Change> {
 
 pub fn remove_mark(client: &Client, bucket: &str, id: &str) -> Result<(), Failure> {
     let request = build_alias_request(id, &build_mark(bucket), None);
-    client.post(Call::RemoveBucketAlias, &request).map(drop)
+    client.post(call::RemoveBucketAlias, &request).map(drop)
 }

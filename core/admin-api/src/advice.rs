@@ -9,8 +9,8 @@ use mews_cluster::{placement::explain::BinarySize, problem::join_some};
 
 use crate::{
     api::{
-        Advice, CopyingResp, GetClusterHealthResponse, GetClusterStatusResponse, LayoutWait,
-        NodeResp,
+        Advice, CopyingResp, GetClusterHealthResponse, GetClusterStatusResponse, HealthStatus,
+        LayoutWait, NodeResp, WaitingStep,
     },
     node_names::NodeNames,
     value::{format_duration, shorten_id},
@@ -84,25 +84,25 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
     };
     let intact =
         format!("All data can be read and written, and all replicas are available: {nodes}.");
-    match health.status.0.as_str() {
-        "healthy" => note(intact),
-        "degraded" if health.nodes_with_unreadable_data > 0 => {
+    match health.status {
+        HealthStatus::Healthy => note(intact),
+        HealthStatus::Degraded if health.nodes_with_unreadable_data > 0 => {
             warning(format!("Some objects cannot be read; {nodes}."))
         }
-        "degraded" if health.partitions_lacking_blocks > 0 => warning(format!(
+        HealthStatus::Degraded if health.partitions_lacking_blocks > 0 => warning(format!(
             "Some objects may be unreadable, because no reachable node is known to have all their \
              blocks: {nodes}."
         )),
-        "degraded" if outage.has_stalled_reads => warning(format!(
+        HealthStatus::Degraded if outage.has_stalled_reads => warning(format!(
             "Some data cannot be written, and recent objects may be unreadable: {nodes}."
         )),
-        "degraded" if health.unwritable_directories > 0 && !outage.disks.is_empty() => {
+        HealthStatus::Degraded if health.unwritable_directories > 0 && !outage.disks.is_empty() => {
             warning(match health.partitions_writable < all {
                 true => format!("Some data cannot be written: {nodes}."),
                 false => format!("Requests are served, but {nodes}."),
             })
         }
-        "degraded" if health.storage_nodes_full > 0 => warning(format!(
+        HealthStatus::Degraded if health.storage_nodes_full > 0 => warning(format!(
             "{}, but {} of {} storage nodes reject writes: {}.",
             if health.partitions_writable < all {
                 "All data can be read"
@@ -117,21 +117,23 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
                 "their disks are full. Free space or add capacity"
             }
         )),
-        "degraded" if health.unwritable_directories > 0 => warning(format!(
+        HealthStatus::Degraded if health.unwritable_directories > 0 => warning(format!(
             "{} directories of storage nodes are not writable: their disks are read-only or \
              failing.",
             health.unwritable_directories
         )),
-        "degraded" if complete == all && health.blocks_failed > 0 => warning(format!(
+        HealthStatus::Degraded if complete == all && health.blocks_failed > 0 => warning(format!(
             "{} copies of blocks could not be fetched from any node, so their objects may be \
              unreadable. See `mews lost`.",
             health.blocks_failed
         )),
-        "degraded" if complete == all && health.nodes_with_problems > 0 => warning(format!(
-            "Requests are served, but attention is needed at {} of the nodes; {nodes}.",
-            health.nodes_with_problems
-        )),
-        "degraded"
+        HealthStatus::Degraded if complete == all && health.nodes_with_problems > 0 => {
+            warning(format!(
+                "Requests are served, but attention is needed at {} of the nodes; {nodes}.",
+                health.nodes_with_problems
+            ))
+        }
+        HealthStatus::Degraded
             if complete == all && health.blocks_missing == 0 && health.nodes_catching_up > 0 =>
         {
             note(format!(
@@ -140,14 +142,14 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
                 health.nodes_catching_up
             ))
         }
-        "degraded" if complete == all && health.blocks_missing == 0 => warning(intact),
-        "degraded" if complete == all => warning(format!(
+        HealthStatus::Degraded if complete == all && health.blocks_missing == 0 => warning(intact),
+        HealthStatus::Degraded if complete == all => warning(format!(
             "All data can be read and written, but {} blocks (about {}) lack a replica and are \
              being fetched.",
             health.blocks_missing,
             BinarySize(health.bytes_missing)
         )),
-        "degraded" => {
+        HealthStatus::Degraded => {
             let copies = match (outage.copies.map(usize::from), outage.complete_copies) {
                 (Some(all), (least @ 1.., most)) if least < all => {
                     let some = if least == most { "" } else { "some " };
@@ -157,8 +159,10 @@ fn describe_data(health: &GetClusterHealthResponse, outage: &Outage) -> Advice {
             };
             warning(format!("All data can be read and written, {copies}: {nodes}."))
         }
-        _ if all == 0 => warning("The cluster cannot store data yet."),
-        _ => warning(format!(
+        HealthStatus::Unavailable | HealthStatus::Other(_) if all == 0 => {
+            warning("The cluster cannot store data yet.")
+        }
+        HealthStatus::Unavailable | HealthStatus::Other(_) => warning(format!(
             "{} % of the data has no quorum and is unavailable: {nodes}.",
             (all.saturating_sub(quorum) * 100).div_ceil(all),
         )),
@@ -201,11 +205,11 @@ fn describe_layout(status: &GetClusterStatusResponse) -> Vec<Advice> {
 pub fn describe_waiting(steps: &[LayoutWait]) -> Vec<String> {
     let line = |waiting: &LayoutWait| {
         let nodes: Vec<String> = waiting.nodes.iter().map(|id| shorten_id(id)).collect();
-        let step = match waiting.step.0.as_str() {
-            "ack" => "to finish earlier requests",
-            "sync" if nodes.len() == 1 => "to fetch its data",
-            "sync" => "to fetch their data",
-            _ => "to switch reads to it",
+        let step = match waiting.step {
+            WaitingStep::Ack => "to finish earlier requests",
+            WaitingStep::Sync if nodes.len() == 1 => "to fetch its data",
+            WaitingStep::Sync => "to fetch their data",
+            WaitingStep::SyncAck | WaitingStep::Other(_) => "to switch reads to it",
         };
         format!("Version {} waits for {} {step}.", waiting.version, nodes.join(", "))
     };

@@ -8,6 +8,7 @@ pub mod call;
 pub mod node_names;
 #[cfg(test)]
 mod openapi;
+pub mod refusal;
 pub mod value;
 
 /// The OpenAPI document. A test generates it from the types of this crate, so that no program contains the generator.

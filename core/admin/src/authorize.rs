@@ -4,6 +4,7 @@
 //! CreateAdminToken permits what its scope lists, until it expires. All other requests get 403, as in Garage.
 
 use mews_admin_api::call::Call;
+pub(super) use mews_admin_api::call::{BACKUP_SCOPE, READ_OBJECTS};
 use mews_base::{date, id::Tenant, time::Timestamp};
 use mews_cluster::{quorum, task::Cx};
 use mews_domain::bucket::find::RowSource;
@@ -23,44 +24,23 @@ use crate::{
 /// The name of `/metrics` in the scope of a token.
 pub(super) const METRICS_SCOPE: &str = "Metrics";
 
-/// Reading and listing objects by this API, in the scope of a token.
-pub(super) const READ_OBJECTS: &str = "ReadObjects";
-
 /// Writing and deleting objects by this API, in the scope of a token.
 pub(super) const WRITE_OBJECTS: &str = "WriteObjects";
 
 /// GetKeyInfo without `showSecretKey`, in the scope of a token.
 pub(super) const KEY_INFO_WITHOUT_SECRET: &str = "GetKeyInfoWithoutSecret";
 
-/// Reading objects below `/backup/`, and the [`BACKUP_CALLS`], in the scope of a token.
-pub(super) const BACKUP_SCOPE: &str = "Backup";
-
-const BACKUP_CALLS: [Call; 5] = [
-    Call::ListBucketRecords,
-    Call::ListObjectRecords,
-    Call::ListObjectParts,
-    Call::ReportBackup,
-    Call::ListBackups,
-];
-
 /// Not for scopes: the operations that either [`READ_OBJECTS`] or [`WRITE_OBJECTS`] permits.
 pub(super) const READ_OR_WRITE_OBJECTS: &str = "ReadObjects or WriteObjects";
 
 /// Whether a scope permits `name`, by itself or as a step of something that it names.
 fn is_in_scope(scope: &Scope, name: &str) -> bool {
-    let is_step = |calls: &[Call], of: &[&str]| {
-        calls.iter().any(|call| call.name() == name) && of.iter().any(|each| scope.covers(each))
-    };
+    let others = Call::from_name(name).map(Call::other_scopes).unwrap_or_default();
     scope.covers(name)
         || name == Call::GetCurrentAdminTokenInfo.name()
         || (name == READ_OR_WRITE_OBJECTS
             && (scope.covers(READ_OBJECTS) || scope.covers(WRITE_OBJECTS)))
-        || is_step(&BACKUP_CALLS, &[BACKUP_SCOPE])
-        || is_step(&[Call::CreateObjectTicket], &[READ_OBJECTS])
-        || is_step(
-            &[Call::ListCertificates],
-            &[Call::RenewCertificate.name(), Call::ReplaceCertificateKeys.name()],
-        )
+        || others.iter().any(|other| scope.covers(other))
 }
 
 /// The token that has authorized a request.
@@ -113,7 +93,7 @@ impl AdminPrincipal {
 
     /// Fails unless the token also permits `name`.
     pub(super) fn check_scope(&self, name: &str) -> Result<(), AdminError> {
-        let missing = || AdminError::denied(format!("this token has no access to {name}"));
+        let missing = || AdminError::out_of_scope(format!("this token has no access to {name}"));
         self.covers(name).then_some(()).ok_or_else(missing)
     }
 }
@@ -242,7 +222,7 @@ fn check_token_row(
         Scope::Calls(names) => {
             let names: Vec<&str> = names.iter().map(|name| &**name).collect();
             let names = if names.is_empty() { "empty".to_owned() } else { names.join(", ") };
-            Err(AdminError::denied(format!(
+            Err(AdminError::out_of_scope(format!(
                 "this token has no access to {name}: its scope is {names}"
             )))
         }

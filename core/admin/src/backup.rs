@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_admin_api::api::{self, ReportBackupRequest};
+use mews_admin_api::api::{self, ErrorCode, ReportBackupRequest};
 use mews_base::{
     date,
     time::{Stamp, Timestamp},
@@ -166,7 +166,9 @@ pub(super) async fn forget(cx: &Cx, name: &str) -> Result<api::Nothing, AdminErr
     };
     edit_report(cx, name, change).await?;
     let message = format!("no backup has the name `{name}`; see `mews backup list`");
-    is_known.then_some(api::Nothing).ok_or_else(|| AdminError::not_found("NoSuchBackup", message))
+    is_known
+        .then_some(api::Nothing)
+        .ok_or_else(|| AdminError::not_found(ErrorCode::NoSuchBackup, message))
 }
 
 async fn edit_report(
@@ -193,7 +195,7 @@ pub(super) async fn read_status_with_backups(
         log::warn!("cannot read the reports of backups: {error}");
         Vec::new()
     });
-    let mut status = cluster::read_status(cx).await?;
+    let mut status = cluster::read_status(cx).await;
     add_problems(&mut status, &reports);
     Ok((status, reports))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mews_admin_api::api::{self, BlockRequest, PURGE_MAX, PurgeRequest, RetryRequest};
+use mews_admin_api::api::{self, BlockRequest, ErrorCode, PURGE_MAX, PurgeRequest, RetryRequest};
 use mews_base::id::Hash;
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_job::block::{
@@ -62,7 +62,7 @@ pub(super) async fn get_info(
     let info = inspect::read_info(cx, parse_hash(&request.block_hash)?).await?;
     if info.refs.is_none() && info.referrers.is_empty() && !info.has_file {
         let message = format!("this node has no record of block {}", info.block);
-        return Err(AdminError::not_found("NoSuchBlock", message));
+        return Err(AdminError::not_found(ErrorCode::NoSuchBlock, message));
     }
     let versions = info.referrers.iter().map(|referrer| {
         api::BlockVersion {
@@ -129,7 +129,7 @@ async fn check_lost(cx: &Cx, PurgeRequest(hashes): PurgeRequest) -> Result<Vec<H
                 node.to_string()
             ),
         };
-        return Err(AdminError::conflict("BlockNotLost", message));
+        return Err(AdminError::conflict(ErrorCode::BlockNotLost, message));
     }
     Ok(blocks)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mews_admin_api::api::{
-    self, CreateBucketRequest, NewPublicRead, NewQuotas, UpdateBucketRequest,
+    self, CreateBucketRequest, ErrorCode, NewPublicRead, NewQuotas, UpdateBucketRequest,
 };
 use mews_base::{date, id::BucketId};
 use mews_cluster::{quorum, task::Cx, view::View};
@@ -288,7 +288,7 @@ pub(super) async fn update(
         if let Some(versioning) = versioning {
             if !bucket::lock_allows_versioning(bucket, versioning) {
                 return Err(AdminError::conflict(
-                    "InvalidBucketState",
+                    ErrorCode::InvalidBucketState,
                     "the bucket has object lock, so its versioning cannot be suspended",
                 ));
             }
@@ -318,7 +318,7 @@ pub(super) async fn delete(cx: &Cx, id: &str) -> Result<api::Nothing, AdminError
         DeleteOutcome::NotFound => Err(domain::Error::NoSuchBucket(id.to_owned()).into()),
         DeleteOutcome::Contended => Err(domain::Error::Contended(id.to_owned()).into()),
         DeleteOutcome::HasHeldObjects => Err(AdminError::conflict(
-            "BucketNotEmpty",
+            ErrorCode::BucketNotEmpty,
             "a node holds objects of this bucket back; publish or discard them first, see `mews \
              node held`",
         )),
@@ -330,9 +330,10 @@ pub(super) async fn delete(cx: &Cx, id: &str) -> Result<api::Nothing, AdminError
                 many => format!("{many} objects"),
             };
             Err(AdminError::conflict(
-                "BucketNotEmpty",
+                ErrorCode::BucketNotEmpty,
                 format!("the bucket is not empty: it has {many}; delete them first"),
-            ))
+            )
+            .with_refusal(api::Refusal::HasObjects))
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_admin_api::api;
+use mews_admin_api::api::{self, ErrorCode};
 use mews_base::{date, span, time::Timestamp};
 use mews_cluster::task::Cx;
 use mews_domain::site;
@@ -79,7 +79,7 @@ pub(super) async fn renew(
             "`{name}` has no certificate; see `mews tls list`. A website gets its first one when a \
              client connects"
         );
-        return Err(AdminError::not_found("NoSuchCertificate", message));
+        return Err(AdminError::not_found(ErrorCode::NoSuchCertificate, message));
     };
     if !is_served(cx, &inventory, &name).await? {
         return Err(AdminError::invalid(format!(
@@ -95,7 +95,7 @@ pub(super) async fn renew(
         let message = format!(
             "the authority accepts no order for {wait}; Mews retries then. It says: {reason}"
         );
-        return Err(AdminError { status: 429, code: "TooManyRequests", message });
+        return Err(AdminError::new(429, ErrorCode::TooManyRequests, message));
     }
     let replaced = renewal::request_renewal(cx, &name).await?;
     Ok(api::RenewCertificateResponse { domain: name, replaces: replaced.map(|found| found.id) })
@@ -108,7 +108,7 @@ pub(super) async fn replace_keys(
     let inventory = read_inventory(cx).await?;
     let unfinished = |error: OrderError| {
         let message = format!("cannot replace all keys: {error}; repeat the command");
-        AdminError { status: 503, code: "ServiceUnavailable", message }
+        AdminError::new(503, ErrorCode::ServiceUnavailable, message)
     };
     let (account, refusal) =
         revocation::replace_account(cx, inventory.authority).await.map_err(unfinished)?;

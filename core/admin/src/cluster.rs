@@ -29,8 +29,8 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long ConnectClusterNodes waits for answers of nodes. Known failures are reported at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn read_status(cx: &Cx) -> Result<Status, AdminError> {
-    Ok(cx.ask(control::ReadStatus).await)
+pub(super) async fn read_status(cx: &Cx) -> Status {
+    cx.ask(control::ReadStatus).await
 }
 
 /// The status once all changes until now are on disk, so that a crash after the response does not lose them.
@@ -38,7 +38,7 @@ pub(super) async fn wait_for_save(cx: &Cx) -> Result<Status, AdminError> {
     let begun = cx.now().mono;
     let mut wanted = None;
     loop {
-        let status = read_status(cx).await?;
+        let status = read_status(cx).await;
         if status.last_save >= *wanted.get_or_insert(status.pending_save) {
             return Ok(status);
         }
@@ -133,7 +133,7 @@ pub(super) fn describe_problem(
 ) -> api::ProblemResp {
     let (kind, name) = problem.subject.describe();
     api::ProblemResp {
-        severity: api::ProblemSeverity(problem.severity.name().to_owned()),
+        severity: problem.severity.into(),
         subject: api::ProblemSubject {
             kind: kind.to_owned(),
             node: problem.node.map(|node| node.to_string()),
@@ -247,7 +247,7 @@ pub(super) async fn connect_nodes(
     cx.ask(control::Connect(contacts)).await;
     let begun = cx.now().mono;
     loop {
-        let status = read_status(cx).await?;
+        let status = read_status(cx).await;
         let waits = parsed.iter().any(|place| is_pending(place, &status));
         if !waits || cx.now().mono.since(begun) > CONNECT_TIMEOUT {
             let results = parsed.iter().map(|place| connect_result(place, &status));

@@ -22,7 +22,7 @@ pub(super) fn describe_disk(disk: &DiskStatus, is_node_up: bool) -> api::DiskRes
         path: disk.path.clone(),
         kind: disk.kind().to_owned(),
         read_only: disk.is_read_only,
-        state: if is_node_up { disk.state.name() } else { "unknown" }.to_owned(),
+        state: if is_node_up { disk.state.name().into() } else { api::DiskStateResp::Unknown },
         seen: disk.seen.clone(),
         read_errors: disk.errors.read,
         write_errors: disk.errors.write,
@@ -36,7 +36,7 @@ pub(super) async fn clear_errors(
     cx: &Cx,
     request: Option<api::DiskClearRequest>,
 ) -> Result<api::LocalClearDiskErrorsResponse, AdminError> {
-    let me = cluster::read_status(cx).await?.nodes.into_iter().filter(|it| it.id == cx.view().node);
+    let me = cluster::read_status(cx).await.nodes.into_iter().filter(|it| it.id == cx.view().node);
     let mut paths: Vec<String> = me.flat_map(|node| node.disks).map(|disk| disk.path).collect();
     if let Some(wanted) = request.and_then(|request| request.path) {
         paths.retain(|path| path.trim_end_matches('/') == wanted.trim_end_matches('/'));

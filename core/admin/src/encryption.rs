@@ -41,7 +41,7 @@ pub(super) async fn check_same_key(cx: &Cx) -> Result<(), AdminError> {
     else {
         return Err(AdminError::invalid("this node has no encryption_key"));
     };
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let mut members = status.nodes.iter().filter(|node| status.history.role(node.id).is_some());
     match members.find(|node| !node.up || node.encryption_keys.first() != Some(&ours)) {
         None => Ok(()),

@@ -1,6 +1,6 @@
 //! Errors of the Admin API.
 
-use mews_admin_api::api;
+use mews_admin_api::api::{self, ErrorCode};
 use mews_cluster::{effect::PeerError, node::control::CommandError};
 use mews_domain as domain;
 use mews_domain::{bucket::name::InvalidName, object::ObjectError};
@@ -12,43 +12,56 @@ use mews_store::StoreError;
 #[error("{code}: {message}")]
 pub struct AdminError {
     pub status: u16,
-    pub code: &'static str,
+    pub code: ErrorCode,
     pub message: String,
+    pub refusal: Option<api::Refusal>,
 }
 
 impl AdminError {
+    pub fn new(status: u16, code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { status, code, message: message.into(), refusal: None }
+    }
+
+    pub fn with_refusal(self, refusal: api::Refusal) -> Self {
+        Self { refusal: Some(refusal), ..self }
+    }
+
+    pub fn out_of_scope(message: impl Into<String>) -> Self {
+        Self::denied(message).with_refusal(api::Refusal::OutOfScope)
+    }
+
     pub fn invalid(message: impl Into<String>) -> Self {
-        Self { status: 400, code: "InvalidRequest", message: message.into() }
+        Self::new(400, ErrorCode::InvalidRequest, message)
     }
 
     pub fn denied(message: impl Into<String>) -> Self {
-        Self { status: 403, code: "AccessDenied", message: message.into() }
+        Self::new(403, ErrorCode::AccessDenied, message)
     }
 
-    pub fn not_found(code: &'static str, message: impl Into<String>) -> Self {
-        Self { status: 404, code, message: message.into() }
+    pub fn not_found(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::new(404, code, message)
     }
 
-    pub fn conflict(code: &'static str, message: impl Into<String>) -> Self {
-        Self { status: 409, code, message: message.into() }
+    pub fn conflict(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self::new(409, code, message)
     }
 
     pub fn not_implemented(what: &str) -> Self {
         let message = format!("{what} is not implemented yet");
-        Self { status: 501, code: "NotImplemented", message }
+        Self::new(501, ErrorCode::NotImplemented, message)
     }
 
     pub fn unavailable(message: impl Into<String>) -> Self {
-        Self { status: 503, code: "ServiceUnavailable", message: message.into() }
+        Self::new(503, ErrorCode::ServiceUnavailable, message)
     }
 
     pub fn internal(message: impl Into<String>) -> Self {
-        Self { status: 500, code: "InternalError", message: message.into() }
+        Self::new(500, ErrorCode::InternalError, message)
     }
 
     pub fn to_response(&self, region: &str, path: &str) -> api::ErrorResponse {
         api::ErrorResponse {
-            code: self.code.to_owned(),
+            code: self.code.to_string(),
             message: self.message.clone(),
             region: region.to_owned(),
             path: path.to_owned(),
@@ -67,33 +80,43 @@ impl From<domain::Error> for AdminError {
         use domain::Error as E;
         let (status, code, message) = match error {
             E::Peer(error) => return error.into(),
-            E::NoSuchBucket(id) => {
-                (404, "NoSuchBucket", format!("no bucket has the name or ID prefix `{id}`"))
-            }
-            E::NoSuchKey(id) => {
-                (404, "NoSuchAccessKey", format!("no access key has the name or ID prefix `{id}`"))
-            }
+            E::NoSuchBucket(id) => (
+                404,
+                ErrorCode::NoSuchBucket,
+                format!("no bucket has the name or ID prefix `{id}`"),
+            ),
+            E::NoSuchKey(id) => (
+                404,
+                ErrorCode::NoSuchAccessKey,
+                format!("no access key has the name or ID prefix `{id}`"),
+            ),
             E::Ambiguous(text, [a, b]) => (
                 400,
-                "InvalidRequest",
+                ErrorCode::InvalidRequest,
                 format!("`{text}` is ambiguous: {a} and {b} match; use the full ID"),
             ),
             E::KeyExists(id) => {
-                (409, "KeyAlreadyExists", format!("the access key ID `{id}` is in use"))
+                (409, ErrorCode::KeyAlreadyExists, format!("the access key ID `{id}` is in use"))
             }
-            E::KeyDeleted(id) => (409, "KeyAlreadyExists", domain::key::describe_deleted(&id)),
-            E::NoLongerKey(id) => (404, "NoSuchAccessKey", domain::key::describe_deleted(&id)),
+            E::KeyDeleted(id) => {
+                (409, ErrorCode::KeyAlreadyExists, domain::key::describe_deleted(&id))
+            }
+            E::NoLongerKey(id) => {
+                let message = domain::key::describe_deleted(&id);
+                let error = Self::not_found(ErrorCode::NoSuchAccessKey, message);
+                return error.with_refusal(api::Refusal::DeletedKey);
+            }
             E::NameTaken(name) => (
                 409,
-                "BucketAlreadyExists",
+                ErrorCode::BucketAlreadyExists,
                 format!("another bucket already has the alias `{name}`"),
             ),
             E::NoSuchAlias(name) => {
-                (400, "InvalidRequest", format!("this bucket has no alias `{name}`"))
+                (400, ErrorCode::InvalidRequest, format!("this bucket has no alias `{name}`"))
             }
             E::LastAlias => (
                 400,
-                "InvalidRequest",
+                ErrorCode::InvalidRequest,
                 "cannot remove the last alias of a bucket; add another alias first, or delete the \
                  bucket"
                     .to_owned(),
@@ -110,21 +133,21 @@ impl From<domain::Error> for AdminError {
                      bucket's policy";
                 (
                     400,
-                    "InvalidRequest",
+                    ErrorCode::InvalidRequest,
                     format!(
                         "removed for this prefix, but the key still has {kept} permission for \
                          {scope}; {remedy}"
                     ),
                 )
             }
-            E::Limit(message) => (400, "InvalidRequest", message),
+            E::Limit(message) => (400, ErrorCode::InvalidRequest, message),
             E::Contended(id) => (
                 409,
-                "OperationAborted",
+                ErrorCode::OperationAborted,
                 format!("concurrent changes to `{id}`; check it, then retry"),
             ),
         };
-        Self { status, code, message }
+        Self::new(status, code, message)
     }
 }
 
@@ -161,7 +184,7 @@ impl From<S3Error> for AdminError {
             Some(cause) => format!("{} ({cause})", error.message),
             None => error.message,
         };
-        Self { status: error.code.status(), code: error.code.name(), message }
+        Self::new(error.code.status(), error.code.name().into(), message)
     }
 }
 

@@ -27,7 +27,7 @@ pub(super) async fn continue_layout(
     request: ContinueRequest,
 ) -> Result<api::ContinueClusterLayoutResponse, AdminError> {
     let node = parse_node_id(&request.node)?;
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let fork = status.fork.as_ref().ok_or_else(|| AdminError::invalid(NO_FORK_MESSAGE))?;
     let resolution = fork.resolve(node).map_err(|error| AdminError::invalid(error.to_string()))?;
     check_releases(&status, fork, &resolution)?;

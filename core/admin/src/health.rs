@@ -17,7 +17,8 @@ const UNREADABLE: [Code; 3] = [code::UNREADABLE_OBJECTS, code::DAMAGED_ROWS, cod
 
 /// Whether the status claims that every object has all its copies, and can be read at every node.
 pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
-    compute_health(&Status { consistency: mode, ..status.clone() }).status.0 == "healthy"
+    compute_health(&Status { consistency: mode, ..status.clone() }).status
+        == api::HealthStatus::Healthy
 }
 
 /// Without the `message`.
@@ -44,15 +45,15 @@ pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     // Catching up is no problem, but it leaves the copies unproven.
     let is_proven = lagging == 0 && availability.fully_reached == availability.partitions;
     let summary = if problems.iter().any(|it| it.is_any(&[code::NO_LAYOUT, code::NO_QUORUM])) {
-        "unavailable"
+        api::HealthStatus::Unavailable
     } else if !is_proven || problems.iter().any(|problem| problem.severity >= Severity::Error) {
-        "degraded"
+        api::HealthStatus::Degraded
     } else {
-        "healthy"
+        api::HealthStatus::Healthy
     };
     let lag = status.nodes.iter().map(|node| status.count_lag_bytes(node));
     api::GetClusterHealthResponse {
-        status: api::HealthStatus(summary.to_owned()),
+        status: summary,
         message: String::new(),
         known_nodes: status.nodes.len(),
         connected_nodes: up().count(),
@@ -131,7 +132,7 @@ pub(super) fn health_line(status: &Status) -> (bool, String) {
         "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are \
          full, {} directories are not writable, {} blocks lack a replica, {} recent requests \
          failed.\n",
-        health.status.0,
+        health.status,
         health.partitions_quorum,
         health.partitions,
         health.storage_nodes_up,

@@ -1,6 +1,6 @@
 //! InspectObject: how an object is stored.
 
-use mews_admin_api::api;
+use mews_admin_api::api::{self, ErrorCode};
 use mews_base::date;
 use mews_cluster::{quorum, task::Cx};
 use mews_domain as domain;
@@ -44,7 +44,7 @@ pub(super) async fn inspect_object(
     versions.extend(list_uploads(cx, &target).await?);
     if versions.is_empty() {
         let message = format!("this bucket has no object `{key}`");
-        return Err(AdminError::not_found("NoSuchKey", message));
+        return Err(AdminError::not_found(ErrorCode::NoSuchKey, message));
     }
     Ok(api::InspectObjectResponse { bucket_id: id.to_string(), key: key.to_owned(), versions })
 }

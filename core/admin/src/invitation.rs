@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use mews_admin_api::api::{self, InvitationRequest, JoinedNodeRequest, RevokeInvitationRequest};
+use mews_admin_api::api::{
+    self, ErrorCode, InvitationRequest, JoinedNodeRequest, RevokeInvitationRequest,
+};
 use mews_base::{date, shell, time::Timestamp};
 use mews_cluster::{
     node::{
@@ -38,7 +40,7 @@ pub(super) async fn create(
     request: Option<InvitationRequest>,
 ) -> Result<api::CreateInvitationResponse, AdminError> {
     let InvitationRequest { address, nodes, expires_in_secs } = request.unwrap_or_default();
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let nodes_max = nodes.unwrap_or(if status.nodes.len() == 1 { 2 } else { 1 });
     let seconds = expires_in_secs.unwrap_or(DAY_SECS);
     if !(1..=NODES_MAX).contains(&nodes_max) || !(1..=DAYS_MAX * DAY_SECS).contains(&seconds) {
@@ -105,7 +107,7 @@ pub(super) async fn revoke(
 ) -> Result<api::Nothing, AdminError> {
     if list(cx).await?.iter().all(|it| it.id != request.id) {
         let message = "this node has no such invitation; see `mews node invitations`";
-        return Err(AdminError::not_found("NoSuchInvitation", message));
+        return Err(AdminError::not_found(ErrorCode::NoSuchInvitation, message));
     }
     save_change(cx, TrustCommand::Revoke(request.id)).await.map(|()| api::Nothing)
 }
@@ -120,7 +122,7 @@ pub(super) async fn assign_role(
     // A node measures its disks just after its start.
     wait_until(cx, |status, _| status.nodes.iter().all(|it| it.id != id || it.disk.is_some()))
         .await?;
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     if status.history.role(id).is_some() {
         return Ok(vec!["It keeps its role; change that with `mews layout assign`.".to_owned()]);
     }

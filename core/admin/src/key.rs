@@ -91,7 +91,7 @@ pub(super) async fn get(
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
     let secret = query.is_set("showSecretKey")?;
     if secret && !principal.covers(Call::GetKeyInfo.name()) {
-        return Err(AdminError::denied(
+        return Err(AdminError::out_of_scope(
             "this token has no access to secret keys; that needs the scope GetKeyInfo",
         ));
     }

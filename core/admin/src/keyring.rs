@@ -33,8 +33,7 @@ pub(super) async fn wait_until(
     is_done: impl Fn(&Status, &TrustReport) -> bool,
 ) -> Result<bool, AdminError> {
     let deadline = cx.now().mono.after(SPREAD_TIMEOUT);
-    while !is_done(&cluster::read_status(cx).await?, &control_trust(cx, TrustCommand::Read).await?)
-    {
+    while !is_done(&cluster::read_status(cx).await, &control_trust(cx, TrustCommand::Read).await?) {
         if cx.now().mono > deadline {
             return Ok(false);
         }
@@ -74,7 +73,7 @@ pub(super) async fn ban_nodes(
     if let Some(both) = banned.intersection(&members).next() {
         return Err(AdminError::invalid(format!("node {both} cannot both stay and be banned")));
     }
-    let mut status = cluster::read_status(cx).await?;
+    let mut status = cluster::read_status(cx).await;
     let (holds, message) = if request.dry_run {
         let with_role = status.history.members().into_iter().chain([cx.view().node]);
         members.extend(with_role.filter(|it| !banned.contains(it) && !status.is_locked_out(*it)));
@@ -85,7 +84,7 @@ pub(super) async fn ban_nodes(
             status.ban.iter().all(|ban| includes_connected(status, &ban.saved_by))
         })
         .await?;
-        status = cluster::read_status(cx).await?;
+        status = cluster::read_status(cx).await;
         let holds = status.ban.as_ref().is_some_and(|ban| ban.holds(&status.history.members()));
         (holds, problem::ban::find_problems(&status).iter().map(Problem::text).collect())
     };
@@ -136,7 +135,7 @@ fn describe_risks(
 pub(super) async fn rotate_encryption_key(
     cx: &Cx,
 ) -> Result<api::RotateEncryptionKeyResponse, AdminError> {
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let mut members = status.history.members();
     members.retain(|node| !status.is_locked_out(*node));
     if members.iter().filter(|it| status.is_up(**it)).count() * 2 <= members.len() {
@@ -168,7 +167,7 @@ pub(super) async fn rotate_encryption_key(
         trust.is_saved && includes_connected(status, &list_switched(status))
     })
     .await?;
-    let pending = &members - &list_switched(&cluster::read_status(cx).await?);
+    let pending = &members - &list_switched(&cluster::read_status(cx).await);
     Ok(api::RotateEncryptionKeyResponse {
         id: format!("{id:016x}"),
         key: hex::encode(key.0),

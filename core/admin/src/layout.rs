@@ -162,7 +162,7 @@ pub(super) async fn preview(
     cx: &Cx,
 ) -> Result<api::PreviewClusterLayoutChangesResponse, AdminError> {
     // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     match status.history.draft() {
         Ok(Draft { layout, mut plan, .. }) => {
             plan.stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
@@ -318,7 +318,7 @@ pub(super) async fn apply(
     cx: &Cx,
     request: ApplyLayoutRequest,
 ) -> Result<api::ApplyClusterLayoutResponse, AdminError> {
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let stored = usage::estimate_cluster_bytes(cx, &status).await?;
     let history = &status.history;
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
@@ -352,16 +352,25 @@ pub(super) async fn skip_dead(
 pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryResponse {
     let history = &status.history;
     let current = history.version();
-    let version = |layout: &Layout, state: &str| api::ClusterLayoutVersion {
+    let version = |layout: &Layout, status| api::ClusterLayoutVersion {
         version: layout.version,
-        status: api::ClusterLayoutVersionStatus(state.to_owned()),
+        status,
         storage_nodes: layout.storage.len(),
         gateway_nodes: layout.roles.len() - layout.storage.len(),
     };
     let active = history.active().rev().map(|layout| {
-        version(layout, if layout.version == current { "Current" } else { "Draining" })
+        version(
+            layout,
+            if layout.version == current {
+                api::ClusterLayoutVersionStatus::Current
+            } else {
+                api::ClusterLayoutVersionStatus::Draining
+            },
+        )
     });
-    let retired = history.retired().map(|layout| version(layout, "Historical"));
+    let retired = history
+        .retired()
+        .map(|layout| version(layout, api::ClusterLayoutVersionStatus::Historical));
     let trackers = history.members().into_iter().map(|node| {
         let at = |step| history.trackers().get(step, node);
         let ack = at(Step::Ack);
@@ -383,14 +392,15 @@ pub(super) fn get_history(status: &Status) -> api::GetClusterLayoutHistoryRespon
 
 pub(super) fn describe_wait(waiting: &PendingStep) -> api::LayoutWait {
     let step = match waiting.step {
-        Step::Ack => "ack",
-        Step::Sync => "sync",
-        Step::Read => "syncAck",
-        Step::Offload => "offload",
+        Step::Ack => api::WaitingStep::Ack,
+        Step::Sync => api::WaitingStep::Sync,
+        Step::Read => api::WaitingStep::SyncAck,
+        // The OpenAPI document does not list it.
+        Step::Offload => "offload".into(),
     };
     api::LayoutWait {
         version: waiting.version,
-        step: api::WaitingStep(step.to_owned()),
+        step,
         nodes: waiting.nodes.iter().map(ToString::to_string).collect(),
     }
 }

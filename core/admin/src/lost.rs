@@ -22,7 +22,7 @@ pub(super) async fn list_objects(
         ));
     }
     let page = lost::list_lost(cx, from).await?;
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
     let mut unasked = page.failed_nodes.clone();
     unasked.extend(holders.filter(|node| !status.is_up(*node)));

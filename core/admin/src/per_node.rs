@@ -2,26 +2,33 @@
 
 use std::collections::BTreeMap;
 
-use mews_admin_api::{api, call::Call};
+use mews_admin_api::{
+    api::{self, ErrorCode},
+    call::{Call, NodeCall, Target},
+};
 use mews_base::id::NodeId;
-use mews_cluster::{flow::BoxFuture, rpc::AdminCall, task::Cx, view::View};
-use serde_json::{Value, json};
+use mews_cluster::{effect::PeerError, flow::BoxFuture, rpc::AdminCall, task::Cx, view::View};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::{
-    block, cluster, disk, encryption, error::AdminError, history, invitation,
-    json_body::parse_body, kept, metrics_history, usage, warning, worker,
+    block, cluster, disk, encryption,
+    error::AdminError,
+    history, invitation, kept, metrics_history,
+    typed_call::{NodeAnswer, ServedCall},
+    usage, warning, worker,
 };
 
 /// Makes the call on every node that `selector` names: `self` (the default), `*`, or the prefix of one id.
 pub(super) async fn fan_out(
     cx: &Cx,
-    call: Call,
+    call: NodeCall,
     selector: Option<&str>,
     body: &[u8],
 ) -> Result<api::PerNode<Value>, AdminError> {
     let view = cx.view();
     let began = cx.now().wall;
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let nodes: Vec<NodeId> = match selector.unwrap_or("self") {
         "self" => vec![view.node],
         "*" => status
@@ -37,7 +44,7 @@ pub(super) async fn fan_out(
             match found.len() {
                 0 => {
                     let message = format!("no node has the ID prefix `{prefix}`");
-                    return Err(AdminError::not_found("NoSuchNode", message));
+                    return Err(AdminError::not_found(ErrorCode::NoSuchNode, message));
                 }
                 1 => found,
                 n => {
@@ -51,7 +58,7 @@ pub(super) async fn fan_out(
     let parameters =
         std::str::from_utf8(body).map_err(|_| AdminError::invalid("the body is not UTF-8"))?;
     // All nodes are asked concurrently. There are hundreds at most.
-    let request = build_call(call, parameters);
+    let request = build_call(call.into(), parameters);
     let others = nodes.iter().filter(|node| **node != view.node);
     let others: Vec<_> =
         others.map(|node| (*node, cx.call_admin(*node, request.clone()))).collect();
@@ -59,26 +66,33 @@ pub(super) async fn fan_out(
     let mut failed = BTreeMap::new();
     if nodes.contains(&view.node) {
         match Box::pin(run_locally(cx, call, body)).await {
-            Ok(answer) => drop(success.insert(view.node.to_string(), answer)),
+            Ok(answer) => drop(success.insert(view.node.to_string(), answer.into_value())),
             // If only one node is asked, its error is the request's.
             Err(error) if nodes.len() == 1 => return Err(error),
             Err(error) => drop(failed.insert(view.node.to_string(), error.message)),
         }
     }
     for (node, reply) in others {
-        let text = reply.await.unwrap_or_else(|error| Err(error.to_string()));
-        match text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string())) {
+        match parse_reply(reply.await) {
             Ok(answer) => drop(success.insert(node.to_string(), answer)),
             Err(message) => drop(failed.insert(node.to_string(), message)),
         }
     }
-    if call == Call::SetWorkerVariable
+    if let NodeCall::SetWorkerVariable(call) = call
         && selector == Some("*")
         && success.contains_key(&view.node.to_string())
     {
-        Box::pin(worker::share_variable(cx, parse_body(body)?, began, &mut failed)).await?;
+        Box::pin(worker::share_variable(cx, call.parse(body)?, began, &mut failed)).await?;
     }
     Ok(api::PerNode { success, error: failed })
+}
+
+/// The answer of another node, or the text to show in its place. Nodes send each other no error codes.
+pub(super) fn parse_reply<T: DeserializeOwned>(
+    reply: Result<Result<String, String>, PeerError>,
+) -> Result<T, String> {
+    let answer = reply.map_err(|error| error.to_string())??;
+    serde_json::from_str(&answer).map_err(|error| error.to_string())
 }
 
 /// Answers a peer that forwards a call about this node.
@@ -87,58 +101,83 @@ pub fn handle_peer_call<'a>(
     call: &'a AdminCall,
 ) -> BoxFuture<'a, Result<String, String>> {
     Box::pin(async move {
-        let Some(known) = Call::from_name(&call.call).filter(|call| call.is_per_node()) else {
+        let Some(Target::Nodes(known)) = Call::from_name(&call.call).map(Call::target) else {
             return Err(format!("this node runs a release without the call {}", call.call));
         };
         let answer = run_locally(cx, known, call.parameters.as_bytes()).await;
-        answer.map(|answer| answer.to_string()).map_err(|error| error.message)
+        answer.map(|answer| answer.into_value().to_string()).map_err(|error| error.message)
     })
 }
 
 /// Makes a call about this node.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "`dispatch_call` has the calls about the cluster"
-)]
-pub(super) async fn run_locally(cx: &Cx, call: Call, body: &[u8]) -> Result<Value, AdminError> {
+pub(super) async fn run_locally(
+    cx: &Cx,
+    call: NodeCall,
+    body: &[u8],
+) -> Result<NodeAnswer, AdminError> {
     Ok(match call {
-        Call::GetNodeInfo => json!(get_node_info(cx.view())),
-        Call::GetNodeHistory => json!(metrics_history::get_node_history(cx).await?),
-        Call::ListNodeHistory => json!(history::list_own_entries(cx, body).await?),
-        Call::GetNodeStatistics => json!(usage::get_node_statistics(cx).await?),
-        Call::LaunchRepairOperation => {
-            json!(worker::launch_repair(cx, parse_body(body)?).await?)
+        NodeCall::GetNodeInfo(call) => call.encode_own(get_node_info(cx.view())),
+        NodeCall::GetNodeHistory(call) => {
+            call.encode_own(metrics_history::get_node_history(cx).await?)
         }
-        Call::ListWorkers => json!(worker::list(cx, parse_body(body)?).await?),
-        Call::GetWorkerInfo => json!(worker::get_info(cx, parse_body(body)?).await?),
-        Call::GetWorkerVariable => json!(worker::get_variables(cx, parse_body(body)?).await?),
-        Call::SetWorkerVariable => json!(worker::set_variable(cx, parse_body(body)?).await?),
-        Call::CreateMetadataSnapshot => json!(worker::take_snapshot(cx).await?),
-        Call::ConfirmNodeWarning => {
-            json!(warning::confirm_warning(cx, parse_body(body)?).await?)
+        NodeCall::ListNodeHistory(call) => {
+            call.encode_own(history::list_own_entries(cx, call.parse(body)?).await?)
         }
-        Call::ClearDiskErrors => json!(disk::clear_errors(cx, parse_body(body)?).await?),
-        Call::TestAlertTargets => json!(crate::alert::send_test(cx).await?),
-        Call::ListHeldObjects => json!(warning::list_held(cx, parse_body(body)?).await?),
-        Call::ListObjectsWithOldKey => {
-            json!(encryption::list_objects(cx, parse_body(body)?).await?)
+        NodeCall::GetNodeStatistics(call) => call.encode_own(usage::get_node_statistics(cx).await?),
+        NodeCall::LaunchRepairOperation(call) => {
+            call.encode_own(worker::launch_repair(cx, call.parse(body)?).await?)
         }
-        Call::ListKeptObjects => json!(kept::list_objects(cx, parse_body(body)?).await?),
-        Call::RestoreKeptObjects => {
-            json!(kept::restore_objects(cx, parse_body(body)?).await?)
+        NodeCall::ListWorkers(call) => call.encode_own(worker::list(cx, call.parse(body)?).await?),
+        NodeCall::GetWorkerInfo(call) => {
+            call.encode_own(worker::get_info(cx, call.parse(body)?).await?)
         }
-        Call::DiscardKeptObjects => json!(kept::discard_objects(cx).await?),
-        Call::ListInvitations => json!(invitation::list(cx).await?),
-        Call::RevokeInvitation => json!(invitation::revoke(cx, parse_body(body)?).await?),
-        Call::AssignJoinedNode => {
-            json!(invitation::assign_role(cx, parse_body(body)?).await?)
+        NodeCall::GetWorkerVariable(call) => {
+            call.encode_own(worker::get_variables(cx, call.parse(body)?).await?)
         }
-        Call::ListBlockErrors => json!(block::list_errors(cx).await?),
-        Call::GetBlockInfo => json!(block::get_info(cx, parse_body(body)?).await?),
-        Call::RetryBlockResync => json!(block::retry_fetches(cx, parse_body(body)?).await?),
-        Call::PreviewPurgeBlocks => json!(block::preview_purge(cx, parse_body(body)?).await?),
-        Call::PurgeBlocks => json!(block::purge_blocks(cx, parse_body(body)?).await?),
-        _ => return Err(AdminError::internal("this call applies to the whole cluster")),
+        NodeCall::SetWorkerVariable(call) => {
+            call.encode_own(worker::set_variable(cx, call.parse(body)?).await?)
+        }
+        NodeCall::CreateMetadataSnapshot(call) => call.encode_own(worker::take_snapshot(cx).await?),
+        NodeCall::ConfirmNodeWarning(call) => {
+            call.encode_own(warning::confirm_warning(cx, call.parse(body)?).await?)
+        }
+        NodeCall::ClearDiskErrors(call) => {
+            call.encode_own(disk::clear_errors(cx, call.parse(body)?).await?)
+        }
+        NodeCall::TestAlertTargets(call) => call.encode_own(crate::alert::send_test(cx).await?),
+        NodeCall::ListHeldObjects(call) => {
+            call.encode_own(warning::list_held(cx, call.parse(body)?).await?)
+        }
+        NodeCall::ListObjectsWithOldKey(call) => {
+            call.encode_own(encryption::list_objects(cx, call.parse(body)?).await?)
+        }
+        NodeCall::ListKeptObjects(call) => {
+            call.encode_own(kept::list_objects(cx, call.parse(body)?).await?)
+        }
+        NodeCall::RestoreKeptObjects(call) => {
+            call.encode_own(kept::restore_objects(cx, call.parse(body)?).await?)
+        }
+        NodeCall::DiscardKeptObjects(call) => call.encode_own(kept::discard_objects(cx).await?),
+        NodeCall::ListInvitations(call) => call.encode_own(invitation::list(cx).await?),
+        NodeCall::RevokeInvitation(call) => {
+            call.encode_own(invitation::revoke(cx, call.parse(body)?).await?)
+        }
+        NodeCall::AssignJoinedNode(call) => {
+            call.encode_own(invitation::assign_role(cx, call.parse(body)?).await?)
+        }
+        NodeCall::ListBlockErrors(call) => call.encode_own(block::list_errors(cx).await?),
+        NodeCall::GetBlockInfo(call) => {
+            call.encode_own(block::get_info(cx, call.parse(body)?).await?)
+        }
+        NodeCall::RetryBlockResync(call) => {
+            call.encode_own(block::retry_fetches(cx, call.parse(body)?).await?)
+        }
+        NodeCall::PreviewPurgeBlocks(call) => {
+            call.encode_own(block::preview_purge(cx, call.parse(body)?).await?)
+        }
+        NodeCall::PurgeBlocks(call) => {
+            call.encode_own(block::purge_blocks(cx, call.parse(body)?).await?)
+        }
     })
 }
 

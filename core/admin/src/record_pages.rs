@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mews_admin_api::api;
+use mews_admin_api::api::{self, ErrorCode};
 use mews_base::{
     date,
     id::{BucketId, VersionId},
@@ -75,7 +75,7 @@ pub(super) async fn list_buckets(
 ) -> Result<api::ListBucketRecordsResponse, AdminError> {
     let after = query.get("after").map(|id| BucketId::from_hex(id).ok_or_else(row::invalid_after));
     let from = after.transpose()?.map_or_else(Vec::new, |id| key::successor(&id.0));
-    let cluster_id = cluster::read_status(cx).await?.history.cluster();
+    let cluster_id = cluster::read_status(cx).await.history.cluster();
     let cluster_id =
         cluster_id.ok_or_else(|| AdminError::unavailable("this node belongs to no cluster"))?;
     let (buckets, mut has_more) = read_bucket_rows(cx, from).await?;
@@ -208,7 +208,7 @@ pub(super) async fn list_parts(
         }
         Some(Content::Deleted | Content::Marker) | None => {
             let message = format!("the object `{key}` has no version {version}");
-            return Err(AdminError::not_found("NoSuchVersion", message));
+            return Err(AdminError::not_found(ErrorCode::NoSuchVersion, message));
         }
     };
     let sizes = parts.iter().map(|each| each.part.size).collect();

@@ -25,7 +25,7 @@ pub(super) async fn recover_layout(
     if lost.is_empty() {
         return Err(AdminError::invalid("lostNodes: expected the IDs of permanently lost nodes"));
     }
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     if let Some(alive) = lost.iter().find(|node| status.is_up(**node)) {
         return Err(AdminError::invalid(format!(
             "node {alive} is up, so it cannot be removed as lost"

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mews_admin_api::{
     OPENAPI_DOCUMENT, OPENAPI_PATH,
-    call::{Call, Method},
+    api::ErrorCode,
+    call::{Call, Method, Target},
+    refusal,
 };
-use mews_base::{api::Api, id::BucketId, metrics::page::CONTENT_TYPE, seed::Seed};
+use mews_base::{api::Api, metrics::page::CONTENT_TYPE, seed::Seed};
 use mews_cluster::{
     effect::ResponseBody,
     task::{Cx, Task},
@@ -16,24 +18,20 @@ use mews_cluster::{
 use mews_domain::request_log::RequestLog;
 use mews_http::{RequestHead, ResponseHead};
 use mews_s3::{body::S3BodyDecoder, error::S3Error};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
-    alert, alias,
     auth::Tokens,
-    authorize::{AdminPrincipal, METRICS_SCOPE, authorize_request},
-    backup, browser, bucket, certificate, check_domain, cluster, console,
+    authorize::{METRICS_SCOPE, authorize_request},
+    browser, check_domain, cluster, console,
+    dispatch::{ClusterRequest, dispatch_call},
     error::AdminError,
-    fork, health,
-    history::{
-        self,
-        change::{PendingChange, set_actor},
-    },
-    inspect,
-    json_body::{encode_answer, parse_body},
-    key, layout, metrics, objects, per_node, permission,
+    health,
+    history::change::{PendingChange, set_actor},
+    json_body::parse_body,
+    metrics, objects, per_node,
     query::AdminQuery,
-    record_pages, recovery, share, ticket, token, upload,
+    typed_call::Answer,
 };
 
 /// The largest body. A role has some 200 bytes, and a body may have one for each of a thousand nodes.
@@ -64,6 +62,7 @@ pub async fn serve(cx: Cx, head: RequestHead, tokens: Arc<Tokens>) {
     }
     let path = &visit.path;
     let operation = operation_name(&head.method, path);
+    let mut refused = None;
     let result = match Box::pin(handle_request(cx, &head, path, &tokens)).await {
         Ok(result) => result,
         Err(mut error) => {
@@ -78,12 +77,13 @@ pub async fn serve(cx: Cx, head: RequestHead, tokens: Arc<Tokens>) {
             } else {
                 log::debug!("{} {path}: {error}", head.method);
             }
-            AdminBody::Json(error.status, json!(error.to_response(&view.config.region, path)))
+            refused = error.refusal.take().filter(|_| has_preference(&head, refusal::PREFERENCE));
+            let response = json!(error.to_response(&view.config.region, path));
+            AdminBody::Json(error.status, response.to_string())
         }
     };
     let (status, content_type, body) = match result {
-        AdminBody::Json(status, value) => (status, "application/json", value.to_string()),
-        AdminBody::EncodedJson(text) => (200, "application/json", text),
+        AdminBody::Json(status, text) => (status, "application/json", text),
         AdminBody::Text(status, text) => (status, "text/plain; charset=utf-8", text),
         AdminBody::Metrics(page) => (200, CONTENT_TYPE, page),
         AdminBody::OpenApi => (200, "application/json", OPENAPI_DOCUMENT.to_owned()),
@@ -93,6 +93,9 @@ pub async fn serve(cx: Cx, head: RequestHead, tokens: Arc<Tokens>) {
         .header("x-request-id", &visit.id);
     if let Some(allowed) = allowed_methods(status, path) {
         response = response.header("allow", allowed);
+    }
+    if let Some(refused) = refused {
+        response = response.header(refusal::HEADER, refused.as_str());
     }
     let empty = head.method == "HEAD" || body.is_empty();
     let body = if empty { ResponseBody::Empty } else { ResponseBody::Full(Bytes::from(body)) };
@@ -142,8 +145,7 @@ pub(super) fn build_response_head(request: &RequestHead, status: u16, len: u64) 
 }
 
 enum AdminBody {
-    Json(u16, Value),
-    EncodedJson(String),
+    Json(u16, String),
     Text(u16, String),
     Metrics(String),
     OpenApi,
@@ -158,7 +160,7 @@ async fn handle_request(
     match (head.method.as_str(), path) {
         ("OPTIONS", _) => return Ok(AdminBody::Text(200, String::new())),
         ("GET" | "HEAD", HEALTH_PATH) => {
-            let (is_available, text) = health::health_line(&cluster::read_status(cx).await?);
+            let (is_available, text) = health::health_line(&cluster::read_status(cx).await);
             return Ok(AdminBody::Text(if is_available { 200 } else { 503 }, text));
         }
         ("GET" | "HEAD", metrics::PATH) => {
@@ -190,23 +192,22 @@ async fn handle_request(
     if !call.takes_body() {
         check_empty_body(call, &body)?;
     }
-    if call == Call::ListObjectRecords {
-        // A backup without changes consists of these pages. A `Value` would allocate for each field of each record.
-        let page = Box::pin(record_pages::list_objects(cx, &query)).await?;
-        return encode_answer(&page).map(AdminBody::EncodedJson);
-    }
     let change = PendingChange::begin(cx, call, &query, &body).await;
-    let answer = if call.is_per_node() {
-        per_node::fan_out(cx, call, query.get("node"), &body).await.map(|all| json!(all))
-    } else {
-        let request =
-            ClusterRequest { query, body, principal, tokens, is_minimal: prefers_minimal(head) };
-        Box::pin(dispatch_call(cx, call, &request)).await
+    let answer = match call.target() {
+        Target::Nodes(call) => {
+            let answers = per_node::fan_out(cx, call, query.get("node"), &body).await;
+            answers.map(|all| Answer::from_nodes(&all))
+        }
+        Target::Cluster(call) => {
+            let is_minimal = has_preference(head, "return=minimal");
+            let request = ClusterRequest { query, body, principal, tokens, is_minimal };
+            Box::pin(dispatch_call(cx, call, &request)).await
+        }
     };
     if let Some(change) = change {
-        change.record(cx, &answer);
+        change.record(cx, answer.as_ref().map(Answer::fields));
     }
-    Ok(AdminBody::Json(200, answer?))
+    Ok(AdminBody::Json(200, answer?.into_text()))
 }
 
 /// For load balancers: whether to send requests to this node.
@@ -219,17 +220,17 @@ pub(super) const SPECIAL_PATHS: [&str; 4] =
 pub(super) fn route_call(method: &str, path: &str) -> Result<Call, AdminError> {
     if SPECIAL_PATHS.contains(&path) {
         let message = format!("{path} requires GET");
-        return Err(AdminError { status: 405, code: "MethodNotAllowed", message });
+        return Err(AdminError::new(405, ErrorCode::MethodNotAllowed, message));
     }
     let Some(name) = path.strip_prefix("/v2/") else {
-        return Err(AdminError::not_found("NoSuchCall", format!("unknown path {path}")));
+        return Err(AdminError::not_found(ErrorCode::NoSuchCall, format!("unknown path {path}")));
     };
     let Some(call) = Call::from_name(name) else {
-        return Err(AdminError::not_found("NoSuchCall", format!("unknown call {name}")));
+        return Err(AdminError::not_found(ErrorCode::NoSuchCall, format!("unknown call {name}")));
     };
     if call.method().name() != method {
         let message = format!("{name} requires {}", call.method().name());
-        return Err(AdminError { status: 405, code: "MethodNotAllowed", message });
+        return Err(AdminError::new(405, ErrorCode::MethodNotAllowed, message));
     }
     Ok(call)
 }
@@ -243,124 +244,9 @@ pub(super) fn check_empty_body(call: Call, body: &[u8]) -> Result<(), AdminError
     document.map(|_| ()).map_err(|_| AdminError::invalid(format!("{} takes no body", call.name())))
 }
 
-/// The inputs of a call about the cluster.
-struct ClusterRequest<'a> {
-    query: AdminQuery,
-    body: Bytes,
-    principal: AdminPrincipal,
-    tokens: &'a Tokens,
-    is_minimal: bool,
-}
-
-/// Whether the request has `Prefer: return=minimal` (RFC 7240).
-fn prefers_minimal(head: &RequestHead) -> bool {
+/// Whether the request has this value in `Prefer` (RFC 7240).
+fn has_preference(head: &RequestHead, wanted: &str) -> bool {
     let mut preferences =
         head.get_all("prefer").flat_map(|value| value.split(|byte| *byte == b','));
-    preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(b"return=minimal"))
-}
-
-#[expect(clippy::wildcard_enum_match_arm, reason = "`run_locally` has the calls about nodes")]
-async fn dispatch_call(
-    cx: &Cx,
-    call: Call,
-    request: &ClusterRequest<'_>,
-) -> Result<Value, AdminError> {
-    let query = &request.query;
-    let body = &*request.body;
-    // The whole answer needs every access key, so many changes in a row would be quadratic.
-    let changed = async |id: BucketId| match request.is_minimal {
-        true => Ok(json!({ "id": id.to_string() })),
-        false => bucket::read_info(cx, id).await.map(|info| json!(info)),
-    };
-    let status = || cluster::read_status(cx);
-    let id = || query.require("id");
-    Ok(match call {
-        Call::GetClusterStatus => json!(cluster::get_status_with_policies(cx).await?),
-        Call::GetClusterHealth => {
-            json!(health::get_health(&backup::read_status_with_backups(cx).await?.0))
-        }
-        Call::GetClusterStatistics => {
-            json!(crate::space::get_statistics(cx, query.is_set("showUsage")?).await?)
-        }
-        Call::ConnectClusterNodes => json!(cluster::connect_nodes(cx, parse_body(body)?).await?),
-        Call::GetClusterLayout => json!(layout::get(&status().await?)),
-        Call::UpdateClusterLayout => json!(layout::update(cx, parse_body(body)?).await?),
-        Call::PreviewClusterLayoutChanges => json!(layout::preview(cx).await?),
-        Call::ApplyClusterLayout => json!(layout::apply(cx, parse_body(body)?).await?),
-        Call::RevertClusterLayout => json!(layout::revert(cx).await?),
-        Call::GetClusterLayoutHistory => json!(layout::get_history(&status().await?)),
-        Call::ClusterLayoutSkipDeadNodes => json!(layout::skip_dead(cx, parse_body(body)?).await?),
-        Call::RecoverClusterLayout => {
-            json!(recovery::recover_layout(cx, parse_body(body)?).await?)
-        }
-        Call::ContinueClusterLayout => json!(fork::continue_layout(cx, parse_body(body)?).await?),
-        Call::DrainNode => json!(layout::drain_node(cx, parse_body(body)?).await?),
-        Call::ReplaceNode => json!(layout::replace_node(cx, parse_body(body)?).await?),
-        Call::ForgetNode => json!(cluster::forget_node(cx, parse_body(body)?).await?),
-        Call::CreateInvitation => json!(crate::invitation::create(cx, parse_body(body)?).await?),
-        Call::BanNodes => json!(crate::keyring::ban_nodes(cx, parse_body(body)?).await?),
-        Call::RotateEncryptionKey => json!(crate::keyring::rotate_encryption_key(cx).await?),
-        Call::ListLostObjects => {
-            json!(crate::lost::list_objects(cx, parse_body(body)?).await?)
-        }
-        Call::ListHistory => json!(history::list_entries(cx, body).await?),
-        Call::ListCertificates => json!(certificate::list(cx).await?),
-        Call::RenewCertificate => json!(certificate::renew(cx, parse_body(body)?).await?),
-        Call::ReplaceCertificateKeys => json!(certificate::replace_keys(cx).await?),
-        Call::ListAlertTargets => json!(alert::list(cx).await?),
-        Call::AddAlertTarget => {
-            json!(alert::add(cx, &request.principal, parse_body(body)?).await?)
-        }
-        Call::RemoveAlertTarget => json!(alert::remove(cx, &request.principal, id()?).await?),
-        Call::ListAdminTokens => json!(token::list(cx, request.tokens).await?),
-        Call::GetAdminTokenInfo => json!(token::get(cx, query).await?),
-        Call::GetCurrentAdminTokenInfo => json!(token::get_current(cx, &request.principal)),
-        Call::CreateAdminToken => {
-            json!(token::create(cx, request.tokens, &request.principal, parse_body(body)?).await?)
-        }
-        Call::UpdateAdminToken => json!(token::update(cx, id()?, parse_body(body)?).await?),
-        Call::DeleteAdminToken => json!(token::delete(cx, query).await?),
-        Call::ListKeys => json!(key::list(cx, query.page(key::LIST_MAX)?).await?),
-        Call::ListKeysInfo => {
-            json!(key::list_info(cx, query.page(key::INFO_LIST_MAX)?).await?)
-        }
-        Call::GetKeyInfo => json!(key::get(cx, &request.principal, query).await?),
-        Call::CreateKey => json!(key::create(cx, parse_body(body)?).await?),
-        Call::ImportKey => json!(key::import(cx, parse_body(body)?).await?),
-        Call::UpdateKey => json!(key::update(cx, id()?, parse_body(body)?).await?),
-        Call::RotateKey => json!(key::rotate(cx, id()?, parse_body(body)?).await?),
-        Call::DeleteKey => json!(key::delete(cx, id()?).await?),
-        Call::ListBuckets => json!(bucket::list(cx, query.page(key::LIST_MAX)?).await?),
-        Call::ListBucketsInfo => {
-            json!(bucket::list_info(cx, query.page(key::INFO_LIST_MAX)?).await?)
-        }
-        Call::GetBucketInfo => json!(bucket::get(cx, query).await?),
-        Call::CreateBucket => changed(bucket::create(cx, parse_body(body)?).await?).await?,
-        Call::UpdateBucket => changed(bucket::update(cx, id()?, parse_body(body)?).await?).await?,
-        Call::DeleteBucket => json!(bucket::delete(cx, id()?).await?),
-        Call::AllowBucketKey => changed(permission::allow(cx, parse_body(body)?).await?).await?,
-        Call::DenyBucketKey => changed(permission::deny(cx, parse_body(body)?).await?).await?,
-        Call::AddBucketAlias => changed(alias::add(cx, parse_body(body)?).await?).await?,
-        Call::RemoveBucketAlias => changed(alias::remove(cx, parse_body(body)?).await?).await?,
-        Call::CleanupIncompleteUploads => {
-            json!(upload::abort_incomplete(cx, parse_body(body)?).await?)
-        }
-        Call::InspectObject => json!(
-            inspect::inspect_object(cx, query.require("bucketId")?, query.require("key")?).await?
-        ),
-        Call::CreateObjectTicket => {
-            json!(ticket::create(cx, &request.principal, parse_body(body)?)?)
-        }
-        Call::CreateShareLink => {
-            json!(share::create_link(cx, &request.principal, parse_body(body)?).await?)
-        }
-        Call::ListBucketRecords => json!(record_pages::list_buckets(cx, query).await?),
-        Call::ListObjectParts => json!(record_pages::list_parts(cx, query).await?),
-        Call::ReportBackup => {
-            json!(backup::report(cx, &request.principal, parse_body(body)?).await?)
-        }
-        Call::ListBackups => json!(backup::list(cx).await?),
-        Call::ForgetBackup => json!(backup::forget(cx, query.require("name")?).await?),
-        _ => per_node::run_locally(cx, call, body).await?,
-    })
+    preferences.any(|each| each.trim_ascii().eq_ignore_ascii_case(wanted.as_bytes()))
 }

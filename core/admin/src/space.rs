@@ -21,7 +21,7 @@ pub(super) async fn get_statistics(
     cx: &Cx,
     shows_usage: bool,
 ) -> Result<api::GetClusterStatisticsResponse, AdminError> {
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     let mut answer = describe_free_space(&status);
     if shows_usage {
         answer.usage = usage::estimate_cluster_usage(cx, &status).await?;

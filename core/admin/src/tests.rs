@@ -401,7 +401,7 @@ fn admin_token_works_on_all_nodes_until_deleted() {
         token::update(&cx, query.require("id")?, change).await
     };
     let error = cluster.run_flow(0, update).expect_err("it stays dead");
-    assert_eq!((error.status, error.code), (404, "NoSuchAdminToken"));
+    assert_eq!((error.status, error.code.as_str()), (404, "NoSuchAdminToken"));
 }
 
 #[test]

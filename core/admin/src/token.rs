@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use mews_admin_api::{
-    api::{self, TokenChange},
+    api::{self, ErrorCode, TokenChange},
     call::Call,
 };
 use mews_base::{
@@ -193,7 +193,7 @@ fn search_token(
 }
 
 fn no_such_token(id: &str) -> AdminError {
-    AdminError::not_found("NoSuchAdminToken", format!("no admin token has the ID `{id}`"))
+    AdminError::not_found(ErrorCode::NoSuchAdminToken, format!("no admin token has the ID `{id}`"))
 }
 
 async fn read_token(cx: &Cx, id: &str) -> Result<AdminTokenRow, AdminError> {
@@ -345,7 +345,7 @@ mod tests {
         assert_eq!(find("0").map_err(|error| error.status), Err(400));
         assert_eq!(
             find("x").map_err(|error| (error.status, error.code)),
-            Err((404, "NoSuchAdminToken"))
+            Err((404, ErrorCode::NoSuchAdminToken))
         );
     }
 }

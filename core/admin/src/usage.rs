@@ -114,8 +114,7 @@ async fn ask_storage_nodes(
         counts.push((view.node, get_node_statistics(cx).await?));
     }
     for (node, asked) in asked {
-        let text = asked.await.unwrap_or_else(|error| Err(error.to_string()));
-        match text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string())) {
+        match per_node::parse_reply(asked.await) {
             Ok(answer) => counts.push((node, answer)),
             // The other nodes are enough for an estimate.
             Err(error) => log::debug!("cannot get the usage of {node}: {error}"),

@@ -4,9 +4,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use mews_admin_api::{
     api::{
-        self, GetVariableRequest, RepairRequest, RepairType, ScrubAction, SetVariableRequest,
-        WorkerFilter, WorkerRequest,
+        self, ErrorCode, GetVariableRequest, RepairRequest, RepairType, ScrubAction,
+        SetVariableRequest, WorkerFilter, WorkerRequest,
     },
+    refusal,
     value::format_duration,
 };
 use mews_base::{
@@ -80,7 +81,9 @@ async fn hand_over_rows(cx: &Cx, request: &RepairRequest) -> Result<api::Nothing
         ));
     }
     if !held_rows::request_publication(cx).await? {
-        return Err(AdminError::invalid(api::NOTHING_HELD));
+        return Err(
+            AdminError::invalid(refusal::NOTHING_HELD).with_refusal(api::Refusal::NothingHeld)
+        );
     }
     cx.ask(control::StartJob(Job::Offload)).await;
     Ok(api::Nothing)
@@ -115,8 +118,11 @@ pub(super) async fn launch_repair(
         repair::launch(cx, repair).await?
     };
     if !changed {
-        let is = if request.cancel { "not running" } else { "already running" };
-        return Err(AdminError::invalid(format!("repair {} is {is}", repair.name())));
+        let refuse = |is: &str| AdminError::invalid(format!("repair {} is {is}", repair.name()));
+        return Err(match request.cancel {
+            true => refuse("not running"),
+            false => refuse(refusal::ALREADY_RUNNING).with_refusal(api::Refusal::RepairRunning),
+        });
     }
     // The job finds the new row when it runs. Start it now, instead of within a minute.
     cx.ask(control::StartJob(Job::Repair)).await;
@@ -159,7 +165,7 @@ pub(super) async fn list(
     filter: Option<WorkerFilter>,
 ) -> Result<Vec<api::WorkerInfoResp>, AdminError> {
     let filter = filter.unwrap_or_default();
-    let status = cluster::read_status(cx).await?;
+    let status = cluster::read_status(cx).await;
     // The scrub comes first, so that the counts include all blocks that a complete pass has queued.
     let scrub = scrub::read_status(cx).await?;
     let resync = inspect::read_resync_progress(cx).await?;
@@ -181,7 +187,7 @@ pub(super) async fn list(
         let pace = busy.then(|| describe_pace(&status.pace)).flatten();
         let wait = wait.map(|secs| format!("next run in {}", format_duration(secs)));
         let mut freeform: Vec<String> = wait.into_iter().chain(pace).collect();
-        freeform.extend(job.stall.map(|reason| format!("no progress: {reason}")));
+        freeform.extend(job.stall.map(|reason| format!("{}{reason}", api::STALL_PREFIX)));
         let mut left = None;
         let mut progress = None;
         if job.job == Job::Fetch {
@@ -199,7 +205,7 @@ pub(super) async fn list(
         api::WorkerInfoResp {
             id: 0,
             name: job.job.name().to_owned(),
-            state: api::WorkerStateResp(if busy { "busy" } else { "idle" }.to_owned()),
+            state: if busy { api::WorkerStateResp::Busy } else { api::WorkerStateResp::Idle },
             errors: job.errors,
             consecutive_errors: job.failures.into(),
             last_error: job.last_error.as_ref().map(|error| describe_job_error(error, now.mono)),
@@ -221,7 +227,7 @@ pub(super) async fn list(
         let freeform: Vec<String> = [done].into_iter().chain(left).collect();
         api::WorkerInfoResp {
             name: format!("repair {}", repair.name()),
-            state: api::WorkerStateResp("busy".to_owned()),
+            state: api::WorkerStateResp::Busy,
             progress: Some(format_percent(row.thousandths())),
             freeform,
             secs_left: row.time_left(now.wall).map(|left| left.as_secs()),
@@ -229,7 +235,7 @@ pub(super) async fn list(
         }
     });
     let wanted = |worker: &api::WorkerInfoResp| {
-        (!filter.busy_only || worker.state.0 == "busy")
+        (!filter.busy_only || worker.state == api::WorkerStateResp::Busy)
             && (!filter.error_only || worker.consecutive_errors != 0)
     };
     // Numbered before filtering, so that a job has the same number in every list until a repair begins.
@@ -245,7 +251,10 @@ pub(super) async fn get_info(
     let all = list(cx, None).await?;
     let found = all.into_iter().find(|worker| worker.id == request.id);
     let missing = || {
-        AdminError::not_found("NoSuchWorker", format!("no worker has the number {}", request.id))
+        AdminError::not_found(
+            ErrorCode::NoSuchWorker,
+            format!("no worker has the number {}", request.id),
+        )
     };
     found.ok_or_else(missing)
 }
@@ -266,7 +275,7 @@ pub(super) async fn get_variables(
 }
 
 fn no_such_variable(reason: String) -> AdminError {
-    AdminError::not_found("NoSuchVariable", reason)
+    AdminError::not_found(ErrorCode::NoSuchVariable, reason)
 }
 
 pub(super) async fn set_variable(
@@ -317,7 +326,7 @@ pub(super) async fn take_snapshot(
             Ok(api::LocalCreateMetadataSnapshotResponse { snapshot: snapshots::format_name(id) })
         }
         Err(PeerError::Busy) => {
-            Err(AdminError::conflict("Busy", "another snapshot is in progress"))
+            Err(AdminError::conflict(ErrorCode::Busy, "another snapshot is in progress"))
         }
         Err(error) => Err(error.into()),
     }
@@ -375,12 +384,12 @@ fn describe_pace(pace: &PaceStatus) -> Option<String> {
 
 fn describe_pass(scrub: &scrub::ScrubStatus) -> api::ScrubPass {
     let state = match scrub {
-        scrub::ScrubStatus { is_cancelled: true, .. } => "cancelled",
-        scrub::ScrubStatus { ended: true, .. } => "complete",
-        scrub::ScrubStatus { is_requested: true, .. } => "requested",
-        scrub::ScrubStatus { .. } => "scheduled",
+        scrub::ScrubStatus { is_cancelled: true, .. } => api::ScrubState::Cancelled,
+        scrub::ScrubStatus { ended: true, .. } => api::ScrubState::Complete,
+        scrub::ScrubStatus { is_requested: true, .. } => api::ScrubState::Requested,
+        scrub::ScrubStatus { .. } => api::ScrubState::Scheduled,
     };
-    api::ScrubPass { state: state.to_owned(), checked: scrub.checked, bad_blocks: scrub.bad_blocks }
+    api::ScrubPass { state, checked: scrub.checked, bad_blocks: scrub.bad_blocks }
 }
 
 fn describe_scrub(scrub: &scrub::ScrubStatus, now: Timestamp) -> Vec<String> {

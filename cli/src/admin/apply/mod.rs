@@ -14,7 +14,7 @@ use argh::{ArgsInfo, FromArgs};
 use file::DesiredState;
 use mews_admin_api::{
     api::{self, GetBucketInfoResponse, GetKeyInfoResponse},
-    call::Call,
+    call,
 };
 use plan::CurrentState;
 use serde_json::json;
@@ -124,8 +124,7 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
     let mut current = CurrentState::default();
     if wanted.buckets.values().any(|bucket| matches!(bucket.public, Some(Some(_)))) {
         // The token may lack this call. Then only the change itself shows the refusal.
-        let info =
-            client.fetch::<api::PerNode<api::LocalGetNodeInfoResponse>>(Call::GetNodeInfo, &[]);
+        let info = client.fetch(call::GetNodeInfo, &[]);
         current.refuses_public_access = info.is_ok_and(|info| {
             info.success.values().any(|node| node.allow_public_access == Some(false))
         });
@@ -140,7 +139,7 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
         current.down_nodes =
             status.nodes.iter().filter(|node| !node.is_up).map(|node| node.id.clone()).collect();
         current.nodes = find::list_nodes(status);
-        let layout = current.layout.insert(client.fetch(Call::GetClusterLayout, &[])?);
+        let layout = current.layout.insert(client.fetch(call::GetClusterLayout, &[])?);
         if layout.version == 0 {
             // The first layout creates the cluster. Before it, there are no keys and buckets, and requests for them fail.
             return Ok(current);
@@ -158,16 +157,17 @@ fn fetch_current_state(client: &Client, wanted: &DesiredState) -> Result<Current
 
 /// Zero if the token lacks this call. Then only the change itself shows a refusal.
 fn count_active_layouts(client: &Client) -> usize {
-    let history =
-        client.fetch::<api::GetClusterLayoutHistoryResponse>(Call::GetClusterLayoutHistory, &[]);
+    let history = client.fetch(call::GetClusterLayoutHistory, &[]);
     let versions = history.map(|history| history.versions).unwrap_or_default();
-    versions.iter().filter(|version| version.status.0 != "Historical").count()
+    versions
+        .iter()
+        .filter(|version| version.status != api::ClusterLayoutVersionStatus::Historical)
+        .count()
 }
 
 fn is_deleted_key(client: &Client, id: &str) -> bool {
-    let deleted = mews_domain::key::describe_deleted(id);
-    let found = client.get(Call::GetKeyInfo, &[("id", id)]);
-    matches!(found, Err(Failure::Failed(reason)) if reason.starts_with(&deleted))
+    let found = client.call(call::GetKeyInfo, &[("id", id)]);
+    found.is_err_and(|failure| failure.is_refusal(api::Refusal::DeletedKey))
 }
 
 fn read_keys(
@@ -191,7 +191,7 @@ fn read_keys(
         {
             [] => {}
             [id] => {
-                drop(found.insert(name.clone(), client.fetch(Call::GetKeyInfo, &[("id", id)])?))
+                drop(found.insert(name.clone(), client.fetch(call::GetKeyInfo, &[("id", id)])?))
             }
             several => {
                 return Err(Failure::Failed(format!(
@@ -217,9 +217,9 @@ fn read_buckets(
     let mut found = BTreeMap::new();
     // The token or the daemon may lack this call. Other failures repeat below.
     if wanted.buckets.len() >= BULK_READ_MIN_BUCKETS
-        && let Ok(infos) = client.get_all(Call::ListBucketsInfo, INFO_PAGE_SIZE)
+        && let Ok(infos) = client.get_all(call::ListBucketsInfo, INFO_PAGE_SIZE)
     {
-        for info in as_list(&infos) {
+        for info in as_list(infos.raw()) {
             let names = parse_answer::<GetBucketInfoResponse>(info)?.global_aliases;
             for name in names.into_iter().filter(is_wanted) {
                 found.insert(name, parse_answer(info)?);
@@ -229,7 +229,7 @@ fn read_buckets(
     }
     for listed in all {
         for name in listed.global_aliases.iter().filter(|name| is_wanted(name)) {
-            found.insert(name.clone(), client.fetch(Call::GetBucketInfo, &[("id", &listed.id)])?);
+            found.insert(name.clone(), client.fetch(call::GetBucketInfo, &[("id", &listed.id)])?);
         }
     }
     Ok(found)

@@ -18,18 +18,15 @@ use mews_admin_api::{
         self, AliasRequest, GetBucketInfoKey, GetBucketInfoResponse, ListBucketsResponseItem,
         PermissionFlags, UpdateBucketRequest, WebsiteAccess,
     },
-    call::Call,
+    call::{self, Call, NoBody, TypedCall},
 };
 use mews_base::shell;
 use serde_json::{Map, Value, json};
 pub use show::{format_grant, format_quotas};
 
 use super::{
-    Client, Failure, INFO_PAGE_SIZE, LIST_PAGE_SIZE, Output,
-    change::WebsiteDocuments,
-    confirm::require_confirmation,
-    find,
-    value::{parse_answer, shorten_id},
+    Client, Failure, INFO_PAGE_SIZE, Json, LIST_PAGE_SIZE, Output, change::WebsiteDocuments,
+    confirm::require_confirmation, find, value::shorten_id,
 };
 use crate::{page::Page, terminal};
 
@@ -39,7 +36,7 @@ pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> 
         BucketCommand::List(_) => list_buckets(client),
         BucketCommand::Info(args) => {
             let id = find::bucket_id(client, &args.bucket)?;
-            Output::parse(client.get(Call::GetBucketInfo, &[("id", &id)])?, show::bucket_details)
+            Output::parse(client.call(call::GetBucketInfo, &[("id", &id)])?, show::bucket_details)
         }
         BucketCommand::Create(args) => create_for_keys(client, &args),
         BucketCommand::Delete(args) => delete_bucket(client, &args),
@@ -47,11 +44,11 @@ pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> 
         BucketCommand::Unalias(args) => remove_alias(client, &args),
         BucketCommand::Allow(it) => {
             let flags = PermissionFlags { read: it.read, write: it.write, owner: it.owner };
-            change_permissions(client, Call::AllowBucketKey, &it.bucket, &it.key, it.prefix, flags)
+            change_permissions(client, call::AllowBucketKey, &it.bucket, &it.key, it.prefix, flags)
         }
         BucketCommand::Deny(it) => {
             let flags = PermissionFlags { read: it.read, write: it.write, owner: it.owner };
-            change_permissions(client, Call::DenyBucketKey, &it.bucket, &it.key, it.prefix, flags)
+            change_permissions(client, call::DenyBucketKey, &it.bucket, &it.key, it.prefix, flags)
         }
         BucketCommand::Website(args) => set_website(client, &args),
         BucketCommand::SetQuotas(args) => set_quotas(client, &args),
@@ -63,12 +60,13 @@ pub fn run_bucket(client: &Client, args: BucketArgs) -> Result<Output, Failure> 
 }
 
 fn list_buckets(client: &Client) -> Result<Output, Failure> {
-    let mut json = client.get_all(Call::ListBuckets, LIST_PAGE_SIZE)?;
-    let buckets: Vec<ListBucketsResponseItem> = parse_answer(&json)?;
+    let json = client.get_all(call::ListBuckets, LIST_PAGE_SIZE)?;
+    let buckets = json.parse()?;
+    let mut json = Value::from(json);
     // The sizes need another scope, a later release and more nodes than the names.
-    let infos = client.get_all(Call::ListBucketsInfo, INFO_PAGE_SIZE);
+    let infos = client.get_all(call::ListBucketsInfo, INFO_PAGE_SIZE);
     let infos: Vec<GetBucketInfoResponse> = match infos {
-        Ok(infos) => parse_answer(&infos)?,
+        Ok(infos) => infos.parse()?,
         Err(reason) => {
             terminal::print_warning(&format!("cannot get the sizes: {reason}"));
             Vec::new()
@@ -97,7 +95,7 @@ fn create_for_keys(
     if keys.is_empty() {
         return Ok(Output::with_line(json, format!("Created bucket {name}. {hint}")));
     }
-    let GetBucketInfoResponse { id, .. } = parse_answer(&json)?;
+    let GetBucketInfoResponse { id, .. } = json.parse()?;
     for access_key_id in keys {
         let permissions = PermissionFlags { read: true, write: true, owner: false };
         let body = api::PermissionChange {
@@ -106,7 +104,7 @@ fn create_for_keys(
             permissions,
             prefix: None,
         };
-        json = client.post(Call::AllowBucketKey, &body).map_err(|failure| {
+        json = client.post(call::AllowBucketKey, &body).map_err(|failure| {
             failure.map_reason(|reason| format!("{reason}\nThe bucket {name} was created. {hint}"))
         })?;
     }
@@ -123,11 +121,11 @@ pub(super) fn create_bucket(
     client: &Client,
     alias: String,
     key_id: Option<String>,
-) -> Result<Value, Failure> {
+) -> Result<Json<GetBucketInfoResponse>, Failure> {
     let global_alias = key_id.is_none().then(|| alias.clone());
     let local_alias =
         key_id.map(|access_key_id| api::LocalAliasRequest { access_key_id, alias, allow: None });
-    client.post(Call::CreateBucket, &api::CreateBucketRequest { global_alias, local_alias })
+    client.post(call::CreateBucket, &api::CreateBucketRequest { global_alias, local_alias })
 }
 
 /// Names a global alias, or the local alias of a key.
@@ -166,14 +164,14 @@ fn delete_bucket(client: &Client, args: &BucketDelete) -> Result<Output, Failure
         has_object_lock = info.object_lock;
     }
     require_confirmation(args.yes, &effect)?;
-    let delete = || client.send(Call::DeleteBucket, &[("id", &bucket.id)], None);
+    let delete = || client.call(call::DeleteBucket, &[("id", &bucket.id)]);
     // The first attempt shows every other reason for a refusal, before any object is deleted.
     let json = match delete() {
-        Err(Failure::Failed(reason)) if reason.contains("not empty") && args.force => {
+        Err(reason) if reason.is_refusal(api::Refusal::HasObjects) && args.force => {
             empty::delete_contents(client, &bucket.id, has_object_lock)?;
             delete()?
         }
-        Err(Failure::Failed(reason)) if reason.contains("not empty") => {
+        Err(reason) if reason.is_refusal(api::Refusal::HasObjects) => {
             return Err(Failure::Failed(format!(
                 "{reason}. To delete them with the bucket, add --force"
             )));
@@ -187,7 +185,7 @@ fn add_alias(client: &Client, args: &BucketAlias) -> Result<Output, Failure> {
     let id = find::bucket_id(client, &args.bucket)?;
     let key = args.local.as_ref().map(|key| find::key_id(client, key)).transpose()?;
     let whose = key.as_ref().map(|key| format!(" for the key {key}")).unwrap_or_default();
-    let json = client.post(Call::AddBucketAlias, &build_alias_request(&id, &args.name, key))?;
+    let json = client.post(call::AddBucketAlias, &build_alias_request(&id, &args.name, key))?;
     let message = format!("Added alias {1} to bucket {0}{whose}.", args.bucket, args.name);
     Ok(Output::with_line(json, message))
 }
@@ -207,14 +205,16 @@ fn remove_alias(client: &Client, args: &BucketUnalias) -> Result<Output, Failure
         Failure::Failed(format!("no bucket has the alias {name}{who}. See `mews bucket list`"))
     })?;
     let id = &bucket.id;
-    let json = client.post(Call::RemoveBucketAlias, &build_alias_request(id, &args.name, key))?;
+    let json = client.post(call::RemoveBucketAlias, &build_alias_request(id, &args.name, key))?;
     let message = format!("Removed alias {} from bucket {id}.", args.name);
     Ok(Output::with_line(json, message))
 }
 
-fn change_permissions(
+fn change_permissions<
+    C: TypedCall<Body = api::PermissionChange, Answer = GetBucketInfoResponse>,
+>(
     client: &Client,
-    call: Call,
+    call: C,
     bucket: &str,
     key: &str,
     prefix: Option<String>,
@@ -224,7 +224,7 @@ fn change_permissions(
         return Err(Failure::usage("missing permission: --read, --write or --owner"));
     }
     warn_of_odd_prefixes(&prefix);
-    let is_grant = call == Call::AllowBucketKey;
+    let is_grant = C::CALL == Call::AllowBucketKey;
     let (bucket, key) = match is_grant {
         true => (find::bucket_id_for_grant(client, bucket)?, find::key_id_for_grant(client, key)?),
         false => (find::bucket_id(client, bucket)?, find::key_id(client, key)?),
@@ -317,7 +317,7 @@ pub(super) fn update_website(
     client: &Client,
     id: &str,
     site: Option<WebsiteDocuments>,
-) -> Result<Value, Failure> {
+) -> Result<Json<GetBucketInfoResponse>, Failure> {
     let enabled = site.is_some();
     let (index_document, error_document) = site.map(|it| (it.index, it.error)).unwrap_or_default();
     let website_access =
@@ -341,7 +341,7 @@ fn set_versioning(client: &Client, args: &BucketVersioning) -> Result<Output, Fa
 
 fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure> {
     let find_id = || find::bucket_id(client, &args.bucket);
-    let calls = (Call::GetBucketInfo, Call::UpdateBucket);
+    let calls = (call::GetBucketInfo, call::UpdateBucket);
     let json = update_quotas(
         client,
         calls,
@@ -353,13 +353,13 @@ fn set_quotas(client: &Client, args: &BucketSetQuotas) -> Result<Output, Failure
 }
 
 /// Changes the quotas of a bucket or a key, with the calls that get and update it.
-pub(super) fn update_quotas(
+pub(super) fn update_quotas<U: TypedCall>(
     client: &Client,
-    (get, update): (Call, Call),
+    (get, update): (impl TypedCall<Body = NoBody>, U),
     find_id: impl FnOnce() -> Result<String, Failure>,
     max_size: Option<&str>,
     max_objects: Option<&str>,
-) -> Result<Value, Failure> {
+) -> Result<Json<U::Answer>, Failure> {
     let number = |text: &str| {
         text.parse().map_err(|_| format!("--max-objects {text}: must be a number or none"))
     };
@@ -370,11 +370,11 @@ pub(super) fn update_quotas(
     }
     let id = find_id()?;
     // The call sets all quotas, so the others must be sent unchanged, even those of a later release, which no type has.
-    let mut quotas = client.get(get, &[("id", &id)])?["quotas"].take();
+    let mut quotas = client.call(get, &[("id", &id)])?.raw()["quotas"].clone();
     for (name, quota) in [("maxSize", max_size), ("maxObjects", max_objects)] {
         quotas[name] = json!(quota.unwrap_or(quotas[name].as_u64()));
     }
-    client.post_with_query(update, &[("id", &id)], &json!({ "quotas": quotas }))
+    client.post_raw(update, &[("id", &id)], &json!({ "quotas": quotas }))
 }
 
 /// Returns `None` to keep the quota, and `Some(None)` to remove it.
@@ -387,15 +387,15 @@ fn parse_quota(
 }
 
 fn fetch_bucket(client: &Client, id: &str) -> Result<GetBucketInfoResponse, Failure> {
-    client.fetch(Call::GetBucketInfo, &[("id", id)])
+    client.fetch(call::GetBucketInfo, &[("id", id)])
 }
 
 pub(super) fn update_bucket(
     client: &Client,
     id: &str,
     change: &UpdateBucketRequest,
-) -> Result<Value, Failure> {
-    client.post_with_query(Call::UpdateBucket, &[("id", id)], change)
+) -> Result<Json<GetBucketInfoResponse>, Failure> {
+    client.post_with_query(call::UpdateBucket, &[("id", id)], change)
 }
 
 fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Failure> {
@@ -414,17 +414,17 @@ fn abort_old_uploads(client: &Client, args: &BucketCleanup) -> Result<Output, Fa
             bucket_id: bucket.id.clone(),
             older_than_secs: args.older_than.as_secs(),
         };
-        let answer = client.post(Call::CleanupIncompleteUploads, &body)?;
+        let answer = client.post(call::CleanupIncompleteUploads, &body)?;
         let name = bucket.names.first().unwrap_or(&bucket.id);
-        let api::CleanupIncompleteUploadsResponse { uploads_deleted } = parse_answer(&answer)?;
+        let api::CleanupIncompleteUploadsResponse { uploads_deleted } = answer.parse()?;
         page = page.line(format!("{name}: {uploads_deleted} uploads aborted."));
-        answers.insert(bucket.id.clone(), answer);
+        answers.insert(bucket.id.clone(), answer.into());
     }
     Ok(Output::with_page(Value::Object(answers), page))
 }
 
 fn inspect_object(client: &Client, args: &BucketInspect) -> Result<Output, Failure> {
     let id = find::bucket_id(client, &args.bucket)?;
-    let json = client.get(Call::InspectObject, &[("bucketId", &id), ("key", &args.object)])?;
+    let json = client.call(call::InspectObject, &[("bucketId", &id), ("key", &args.object)])?;
     Output::parse(json, show::object_details)
 }

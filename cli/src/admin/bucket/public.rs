@@ -6,7 +6,7 @@ use mews_admin_api::api::{
 
 use super::{args::BucketPublic, fetch_bucket, show, update_bucket, warn_of_odd_prefixes};
 use crate::{
-    admin::{Client, Failure, Output, find, value::parse_answer},
+    admin::{Client, Failure, Output, find},
     page::Page,
 };
 
@@ -63,7 +63,7 @@ fn close_public_access(client: &Client, wanted: &str) -> Result<Output, Failure>
     let json = update_bucket(client, &id, &change)?;
     let closed = list_openings(&before).into_iter().map(|opening| format!("Closed: {opening}."));
     let page = Page::new().lines(closed);
-    let name = show::display_name(&parse_answer(&json)?);
+    let name = show::display_name(&json.parse()?);
     let page = page.line(format!("Bucket {name} is private.")).line(
         "Public ACLs are ignored from now on. To undo that, delete the public access block of the \
          bucket with an S3 client.",

@@ -7,11 +7,11 @@ use std::{
 
 use mews_admin_api::{
     api::{self, UpdateBucketRequest, UpdateKeyRequest},
-    call::Call,
+    call::{self, TypedCall},
 };
 
 use super::{Change, Dialect, KeyAccess};
-use crate::admin::{Client, Failure, bucket, key, value::parse_answer, wait};
+use crate::admin::{Client, Failure, bucket, key, wait};
 
 /// Applies changes, and remembers the IDs of the keys and buckets that they create.
 pub struct ChangeApplier<'a> {
@@ -83,8 +83,8 @@ impl<'a> ChangeApplier<'a> {
         if body.roles.is_empty() && body.parameters.is_none() {
             return Ok(());
         }
-        self.client.post(Call::UpdateClusterLayout, &body)?;
-        self.client.post(Call::ApplyClusterLayout, &api::ApplyLayoutRequest { version })?;
+        self.client.post(call::UpdateClusterLayout, &body)?;
+        self.client.post(call::ApplyClusterLayout, &api::ApplyLayoutRequest { version })?;
         for api::RoleChange { id, .. } in body.roles.iter().filter(|role| role.remove) {
             let skip = api::SkipDeadRequest {
                 version,
@@ -97,7 +97,7 @@ impl<'a> ChangeApplier<'a> {
                      mews layout skip-dead-nodes --node {id}"
                 )
             };
-            let skipped = self.client.post(Call::ClusterLayoutSkipDeadNodes, &skip);
+            let skipped = self.client.post(call::ClusterLayoutSkipDeadNodes, &skip);
             skipped.map_err(|failure| failure.map_reason(explain))?;
         }
         if version == 1 && has_others {
@@ -113,7 +113,7 @@ impl<'a> ChangeApplier<'a> {
             Change::Role { .. } | Change::RemoveLostNode { .. } | Change::Parameters(_) => {}
             Change::MakeKey { key } => {
                 let created = key::create_key(self.client, &key, None)?;
-                let api::GetKeyInfoResponse { access_key_id, .. } = parse_answer(&created)?;
+                let api::GetKeyInfoResponse { access_key_id, .. } = created.parse()?;
                 self.key_ids.insert(key, access_key_id);
             }
             Change::ImportKey { id, name, secret, expiration } => {
@@ -144,13 +144,13 @@ impl<'a> ChangeApplier<'a> {
             Change::MakeBucket { bucket, alias, key } => {
                 let key = key.map(|key| self.key_id(key));
                 let created = bucket::create_bucket(self.client, alias, key)?;
-                let api::GetBucketInfoResponse { id, .. } = parse_answer(&created)?;
+                let api::GetBucketInfoResponse { id, .. } = created.parse()?;
                 self.bucket_ids.insert(bucket, id);
             }
             Change::Alias { bucket, alias, key } => {
                 let key = key.map(|key| self.key_id(key));
                 let body = bucket::build_alias_request(&self.bucket_id(bucket), &alias, key);
-                self.client.post(Call::AddBucketAlias, &body)?;
+                self.client.post(call::AddBucketAlias, &body)?;
             }
             Change::Quotas { bucket, max_size, max_objects } => {
                 let quotas = Some(api::NewQuotas { max_size, max_objects });
@@ -165,8 +165,8 @@ impl<'a> ChangeApplier<'a> {
                 let body = UpdateBucketRequest { public_read: Some(public), ..Default::default() };
                 bucket::update_bucket(self.client, &self.bucket_id(bucket), &body)?;
             }
-            Change::Allow(access) => self.change_access(Call::AllowBucketKey, access)?,
-            Change::Revoke(access) => self.change_access(Call::DenyBucketKey, access)?,
+            Change::Allow(access) => self.change_access(call::AllowBucketKey, access)?,
+            Change::Revoke(access) => self.change_access(call::DenyBucketKey, access)?,
         }
         Ok(())
     }
@@ -179,7 +179,11 @@ impl<'a> ChangeApplier<'a> {
         self.bucket_ids.get(&name).cloned().unwrap_or(name)
     }
 
-    fn change_access(&self, call: Call, access: KeyAccess) -> Result<(), Failure> {
+    fn change_access(
+        &self,
+        call: impl TypedCall<Body = api::PermissionChange>,
+        access: KeyAccess,
+    ) -> Result<(), Failure> {
         let KeyAccess { bucket, key, permissions: [read, write, owner], prefix } = access;
         let bucket_id = self.bucket_id(bucket);
         let access_key_id = self.key_id(key);

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::{HealthStatus, ProblemSeverity};
+
 use super::{BackupResp, LayoutWait};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -53,11 +55,6 @@ impl ProblemResp {
         format!("{} {}", self.seen, self.advice).trim_end().to_owned()
     }
 }
-
-#[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(extend("enum" = ["warning", "error", "critical"])))]
-pub struct ProblemSeverity(pub String);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -300,11 +297,6 @@ pub struct GetClusterHealthResponse {
     pub blocks_failed: u64,
     pub bytes_missing: u64,
 }
-
-#[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(extend("enum" = ["healthy", "degraded", "unavailable"])))]
-pub struct HealthStatus(pub String);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

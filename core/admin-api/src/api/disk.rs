@@ -13,7 +13,8 @@ pub struct DiskResp {
     /// `read_only` in the configuration.
     pub read_only: bool,
     /// `ok`, `full`, `failing`, `hung` or `missing`; `unknown` while its node is down.
-    pub state: String,
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub state: super::DiskStateResp,
     /// The cause of the state, or else the last error.
     pub seen: Option<String>,
     pub read_errors: u64,

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::{ClusterLayoutVersionStatus, WaitingStep};
+
 use super::{CopyingResp, NodeAssignedRole};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -162,11 +164,6 @@ pub struct ClusterLayoutVersion {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(extend("enum" = ["Current", "Draining", "Historical"])))]
-pub struct ClusterLayoutVersionStatus(pub String);
-
-#[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct NodeUpdateTrackers {
     pub ack: u64,
@@ -182,11 +179,6 @@ pub struct LayoutWait {
     pub step: WaitingStep,
     pub nodes: Vec<String>,
 }
-
-#[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(extend("enum" = ["ack", "sync", "syncAck"])))]
-pub struct WaitingStep(pub String);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -74,6 +74,14 @@ impl<'de> Deserializer<'de> for LenientValue<'de> {
             .visit_map(MapDeserializer::new(names.iter().map(|name| (*name, Self(&self.0[*name])))))
     }
 
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_unit()
+    }
+
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -99,8 +107,8 @@ impl<'de> Deserializer<'de> for LenientValue<'de> {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u32 u128 f32 f64 char str bytes byte_buf unit unit_struct tuple tuple_struct identifier
-        ignored_any
+        i8 i16 i32 i64 i128 u8 u32 u128 f32 f64 char str bytes byte_buf unit tuple
+        tuple_struct identifier ignored_any
     }
 }
 
@@ -124,7 +132,7 @@ mod tests {
     #[test]
     fn unknown_words_and_variants_are_accepted() {
         let health: GetClusterHealthResponse = read_answer(&json!({ "status": "new" })).unwrap();
-        assert_eq!(health.status.0, "new");
+        assert_eq!(health.status.as_str(), "new");
         assert!(matches!(read_answer(&json!({ "new": 2 })), Ok(ZoneRedundancy::Maximum)));
         assert!(matches!(read_answer(&json!({ "atLeast": 2 })), Ok(ZoneRedundancy::AtLeast(2))));
     }

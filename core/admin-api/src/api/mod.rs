@@ -1,7 +1,6 @@
 //! The requests and answers of the Admin API, for the server, its OpenAPI document and its clients.
 //!
-//! The doc comment of a field is its description in the document, so notes for developers are plain comments. Words
-//! such as [`HealthStatus`] are strings, because a later release may know more of them.
+//! The doc comment of a field is its description in the document, so notes for developers are plain comments.
 
 mod alert;
 mod backup;
@@ -18,6 +17,7 @@ mod node;
 mod record;
 mod request;
 mod trust;
+mod words;
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::{
     alert::*, backup::*, bucket::*, certificate::*, cluster::*, disk::*, history::*, kept::*,
-    key::*, layout::*, lenient::read_answer, node::*, record::*, request::*, trust::*,
+    key::*, layout::*, lenient::read_answer, node::*, record::*, request::*, trust::*, words::*,
 };
 
 /// The answer of a call about nodes, by their IDs.

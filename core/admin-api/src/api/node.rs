@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::WorkerStateResp;
+
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -108,15 +110,12 @@ pub struct WorkerInfoResp {
 #[serde(rename_all = "camelCase")]
 pub struct ScrubPass {
     /// `scheduled` or `requested` while it runs; then `complete` or `cancelled`.
-    pub state: String,
+    #[cfg_attr(test, schemars(with = "String"))]
+    pub state: super::ScrubState,
     pub checked: u64,
     /// Damaged and missing blocks.
     pub bad_blocks: u64,
 }
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema), schemars(extend("enum" = ["busy", "idle"])))]
-pub struct WorkerStateResp(pub String);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -195,9 +194,6 @@ pub struct LocalConfirmNodeWarningResponse {
     pub message: String,
 }
 
-/// The error of the repair `handOver` at a node that holds nothing back.
-pub const NOTHING_HELD: &str = "this node has no rows to hand over";
-
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LocalListHeldObjectsResponse {
@@ -251,3 +247,6 @@ pub struct LocalSetWorkerVariableResponse {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed_snapshots: Vec<String>,
 }
+
+/// Begins the line in `freeform` that says why a job stalls. Never reword it: `mews` looks for it.
+pub const STALL_PREFIX: &str = "no progress: ";

@@ -26,6 +26,7 @@ fn openapi_describes_method_and_parameters_of_every_call() {
         let names: Vec<&str> =
             parameters.iter().filter_map(|parameter| parameter["name"].as_str()).collect();
         assert_eq!(names, call.parameters(), "{}", call.name());
+        assert_eq!(names == ["node"], call.is_per_node(), "{}", call.name());
         assert_eq!(operation["requestBody"].is_object(), call.takes_body(), "{}", call.name());
     }
 }

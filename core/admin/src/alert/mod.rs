@@ -7,7 +7,7 @@ pub(crate) mod memory;
 mod message;
 mod plan;
 
-use mews_admin_api::api;
+use mews_admin_api::api::{self, ErrorCode};
 use mews_cluster::{alert::Delivery, flow::Window, task::Cx, view::View};
 use mews_daemon::webhook::{Url, format_authorization};
 use mews_domain::{
@@ -106,7 +106,7 @@ pub(super) async fn send_test(cx: &Cx) -> Result<Vec<api::AlertTestResp>, AdminE
             "alerts have no target; add one with `mews alert add URL`",
         ));
     }
-    let message = &Message::for_test(&cluster::read_status(cx).await?);
+    let message = &Message::for_test(&cluster::read_status(cx).await);
     let tests = targets.iter().map(|target| async move {
         let error = target.send_message(cx, message).await.err();
         api::AlertTestResp { target: target.describe(), error }
@@ -201,7 +201,7 @@ pub(super) async fn remove(
          configuration file";
     is_known
         .then_some(api::Nothing)
-        .ok_or_else(|| AdminError::not_found("NoSuchAlertTarget", message))
+        .ok_or_else(|| AdminError::not_found(ErrorCode::NoSuchAlertTarget, message))
 }
 
 async fn edit_targets(

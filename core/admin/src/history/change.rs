@@ -1,8 +1,8 @@
-//! Records each change through the Admin API. A new call needs no code here.
+//! Records each change through the Admin API. The [`Effect`] of a call says how.
 //!
 //! **Invariant:** a text is recorded only if its field is in [`SHOWN_FIELDS`]. So a new secret stays out by default.
 
-use mews_admin_api::call::{Call, Method};
+use mews_admin_api::call::{Call, Effect};
 use mews_base::id::BucketId;
 use mews_cluster::{
     history::{Action, ActorKind, EntryKind},
@@ -24,10 +24,6 @@ const SHOWN_FIELDS: &str = "accessKeyId alias blockHashes domain errorDocument e
      prefixes primaryZone repairType scope scrub tags versionId versioning warning zone \
      zoneRedundancy";
 
-/// Calls without any secret in their body.
-const SHOWN_CALLS: [Call; 4] =
-    [Call::ConnectClusterNodes, Call::PurgeBlocks, Call::ReplaceNode, Call::SetWorkerVariable];
-
 /// Names the token in the request's entries and log lines.
 pub(crate) fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
     let kind = if principal.has_full_access() { ActorKind::Admin } else { ActorKind::Token };
@@ -38,11 +34,9 @@ pub(crate) fn set_actor(cx: &Cx, principal: &AdminPrincipal) {
 }
 
 fn is_change(call: Call, body: &Value) -> bool {
-    let only_reads = call.method() == Method::Get
-        || call == Call::CreateObjectTicket
-        || ["Get", "List", "Preview", "Test"].iter().any(|verb| call.name().starts_with(verb));
-    let has_dry_run = matches!(call, Call::RecoverClusterLayout | Call::ContinueClusterLayout);
-    !(only_reads || body["dryRun"] == true || (has_dry_run && body["version"].is_null()))
+    let is_dry_run = body["dryRun"] == true
+        || (call.effect() == Effect::ChangesWithVersion && body["version"].is_null());
+    call.effect() != Effect::Reads && !is_dry_run
 }
 
 /// A call that is about to change something.
@@ -69,7 +63,7 @@ impl PendingChange {
             return None;
         }
         let mut take = |field| Some(body.get_mut(field)?.take().as_str()?.to_owned());
-        let in_query = query.get("id").filter(|_| is_about_bucket(call));
+        let in_query = query.get("id").filter(|_| call.effect() == Effect::ChangesBucket);
         let in_body = take("bucketId");
         let key = in_body.as_ref().and_then(|_| take("key")).unwrap_or_default();
         let bucket_id = in_query.or(in_body.as_deref()).and_then(BucketId::from_hex);
@@ -85,27 +79,27 @@ impl PendingChange {
             describe_value(call, name, &query.get(name).into(), &mut details);
         }
         describe_value(call, "", &body, &mut details);
-        if call == Call::CreateBucket {
+        if call.effect() == Effect::CreatesBucket {
             let name = body["globalAlias"].as_str().or(body["localAlias"]["alias"].as_str());
             bucket = name.unwrap_or_default().to_owned();
         }
         Some(Self { call, bucket_id, bucket, key, details })
     }
 
-    pub(crate) fn record(self, cx: &Cx, result: &Result<Value, AdminError>) {
+    pub(crate) fn record(self, cx: &Cx, result: Result<&Value, &AdminError>) {
         let Self { call, mut bucket_id, bucket, key, mut details } = self;
         let (answer, failure) = match result {
             Ok(answer) if answer["error"].as_object().is_some_and(|nodes| !nodes.is_empty()) => {
                 (answer, "FailedOnSomeNodes")
             }
             Ok(answer) => (answer, ""),
-            Err(error) if matches!(error.status, 500 | 503) => (&Value::Null, error.code),
+            Err(error) if matches!(error.status, 500 | 503) => (&Value::Null, error.code.as_str()),
             // A refusal has changed nothing.
             Err(_) => return,
         };
-        if call == Call::CreateBucket {
+        if call.effect() == Effect::CreatesBucket {
             bucket_id = answer["id"].as_str().and_then(BucketId::from_hex);
-        } else if call.name().starts_with("Create") {
+        } else if call.effect() == Effect::Creates {
             for name in ["id", "accessKeyId"] {
                 describe_value(call, name, &answer[name], &mut details);
             }
@@ -118,10 +112,6 @@ impl PendingChange {
         // The call is not part of the bucket's traffic.
         cx.with_facts(|facts| facts.bucket_id = None);
     }
-}
-
-fn is_about_bucket(call: Call) -> bool {
-    call.name().contains("Bucket")
 }
 
 /// More values do not fit into an entry.
@@ -159,7 +149,7 @@ fn is_shown(call: Call, path: &str, text: &str) -> bool {
     let may_be_secret = text.contains("://")
         || (path == "id" && text.len() > ID_LEN_MAX)
         || text.split_once('.').is_some_and(|(id, _)| is_token_id(id));
-    (is_listed || SHOWN_CALLS.contains(&call)) && !may_be_secret
+    (is_listed || call.effect() == Effect::ChangesWithoutSecret) && !may_be_secret
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 
 use mews_admin_api::{
     api::{self, ListHistoryRequest, ListHistoryResponse},
-    call::Call,
+    call::{self, NodeCall},
     node_names::NodeNames,
 };
 use mews_base::{
@@ -27,7 +27,7 @@ use mews_cluster::{
 use mews_domain::bucket::find::find_bucket_locally;
 use serde_json::Value;
 
-use crate::{cluster, error::AdminError, json_body::parse_body, per_node};
+use crate::{cluster, error::AdminError, per_node};
 
 const DEFAULT_LIMIT: u32 = 100;
 
@@ -49,9 +49,9 @@ fn parse_cursor(cursor: &str, own: NodeId) -> Option<(Timestamp, u64)> {
     Some((date::parse_iso8601(time.as_bytes())?, number))
 }
 
-fn parse_filter(body: &[u8], own: NodeId) -> Result<Filter, AdminError> {
+fn parse_filter(request: Option<ListHistoryRequest>, own: NodeId) -> Result<Filter, AdminError> {
     let ListHistoryRequest { kind, bucket, key, prefix, actor, since, until, before, limit } =
-        parse_body::<Option<_>>(body)?.unwrap_or_default();
+        request.unwrap_or_default();
     let parse_kind = |name: String| {
         EntryKind::ALL.into_iter().find(|kind| kind.name() == name).ok_or_else(|| {
             let known = EntryKind::ALL.map(EntryKind::name).join(", ");
@@ -89,9 +89,9 @@ fn parse_filter(body: &[u8], own: NodeId) -> Result<Filter, AdminError> {
 /// ListNodeHistory. Needs no quorum.
 pub(super) async fn list_own_entries(
     cx: &Cx,
-    body: &[u8],
+    request: Option<ListHistoryRequest>,
 ) -> Result<ListHistoryResponse, AdminError> {
-    let mut filter = parse_filter(body, cx.view().node)?;
+    let mut filter = parse_filter(request, cx.view().node)?;
     let node = cx.view().node.to_string();
     if let (Some(name), None) = (&filter.bucket, filter.bucket_id) {
         filter.bucket_id = find_bucket_locally(cx, name).await?.map(|bucket| bucket.id);
@@ -101,7 +101,7 @@ pub(super) async fn list_own_entries(
         return Err(AdminError::unavailable("the metadata disk has not answered in time"));
     };
     let found = found.map_err(AdminError::internal)?;
-    let names = NodeNames::from_status(&cluster::read_status(cx).await?);
+    let names = NodeNames::from_status(&cluster::read_status(cx).await);
     let name = names.get(&node);
     let beginnings = found.beginnings.iter().map(|(section, at)| {
         let actor = section.actor.name();
@@ -141,11 +141,16 @@ fn describe_entry(entry: Entry, node: &str, names: &NodeNames) -> api::HistoryEn
     }
 }
 
-/// ListHistory.
-pub(super) async fn list_entries(cx: &Cx, body: &[u8]) -> Result<ListHistoryResponse, AdminError> {
-    let limit = parse_filter(body, cx.view().node)?.limit;
-    let answers = per_node::fan_out(cx, Call::ListNodeHistory, Some("*"), body).await?;
-    let names = NodeNames::from_status(&cluster::read_status(cx).await?);
+/// ListHistory. The nodes get the `body` of the request as it came.
+pub(super) async fn list_entries(
+    cx: &Cx,
+    request: Option<ListHistoryRequest>,
+    body: &[u8],
+) -> Result<ListHistoryResponse, AdminError> {
+    let limit = parse_filter(request, cx.view().node)?.limit;
+    let call = NodeCall::ListNodeHistory(call::ListNodeHistory);
+    let answers = per_node::fan_out(cx, call, Some("*"), body).await?;
+    let names = NodeNames::from_status(&cluster::read_status(cx).await);
     Ok(merge_answers(answers, limit, &names))
 }
 

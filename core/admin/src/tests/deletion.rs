@@ -1,11 +1,12 @@
 //! Deletion of buckets through the Admin API.
 
 use mews_admin_api::call::Call;
+use mews_admin_api::call::Target;
 use mews_core::testing::{Host, KEY_ID, Req, cluster::Cluster};
 use serde_json::{Value, json};
 
 use super::buckets::get_bucket_id;
-use crate::per_node::run_locally;
+use crate::{per_node::run_locally, typed_call::NodeAnswer};
 
 #[test]
 fn deleting_a_non_empty_bucket_fails_with_its_object_count() {
@@ -92,7 +93,9 @@ fn purge_is_refused_while_a_node_may_have_the_block_and_names_its_objects() {
     let call = |cluster: &mut Cluster, call: Call| {
         cluster.run_flow(0, move |cx| async move {
             let body = json!([block.to_string()]).to_string();
-            run_locally(&cx, call, body.as_bytes()).await.map_err(|error| error.message)
+            let Target::Nodes(call) = call.target() else { panic!("it is about nodes") };
+            let answer = run_locally(&cx, call, body.as_bytes()).await;
+            answer.map(NodeAnswer::into_value).map_err(|error| error.message)
         })
     };
     cluster.hosts[..2].iter().for_each(|host| host.lose_block(block));

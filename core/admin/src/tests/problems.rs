@@ -157,11 +157,14 @@ fn all_views_show_the_same_state_of_a_disk() {
         let name = state.name();
         set_only_disk(&mut status.nodes[0], state);
         assert_eq!(list_codes(&status), [format!("disk-{name}").replace("failing", "unwritable")]);
-        assert_eq!(cluster::get_status(&status).nodes[0].disks[0].state, name);
+        assert_eq!(cluster::get_status(&status).nodes[0].disks[0].state.as_str(), name);
         let health = health::get_health(&status);
         let advice = join_advice(&status);
         assert!(advice.contains(&format!("The data disk /a of attic is {name}")), "{advice}");
-        assert!(health.status.0 == "degraded" && health.message.contains(name), "{health:?}");
+        assert!(
+            health.status.as_str() == "degraded" && health.message.contains(name),
+            "{health:?}"
+        );
         assert_eq!(health.storage_nodes_full == 0, state.is_faulty());
         assert_ne!((advice + &health.message).contains("full"), state.is_faulty());
         let page = metrics::format_page(single_node().0.view(), &status, &[], &[], &[]);

@@ -7,6 +7,10 @@ use std::{
     time::Duration,
 };
 
+use mews_admin_api::{
+    api::JoinedNodeRequest,
+    call::{AssignJoinedNode, TypedCall},
+};
 use mews_base::{id::NodeId, seed::Seed};
 use mews_cluster::{
     rpc::AdminCall,
@@ -89,10 +93,11 @@ pub fn create_role_task(
     seed: Seed,
 ) -> (Task, RoleSlot) {
     let id = view.node.to_string();
-    let body = serde_json::json!({ "id": id, "zone": options.zone, "capacity": options.capacity });
+    let body: <AssignJoinedNode as TypedCall>::Body =
+        JoinedNodeRequest { id, zone: options.zone.clone(), capacity: options.capacity };
     let call = AdminCall {
-        call: "AssignJoinedNode".to_owned(),
-        parameters: body.to_string(),
+        call: AssignJoinedNode::CALL.name().to_owned(),
+        parameters: serde_json::json!(body).to_string(),
         request: None,
     };
     let slot = RoleSlot::default();

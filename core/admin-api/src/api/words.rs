@@ -1,0 +1,178 @@
+//! Words of the API that programs decide on. A later release may know more of them, so each has a variant `Other`.
+
+use std::fmt;
+
+use mews_cluster::problem::Severity;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+macro_rules! words {
+    ($(
+        $(#[$meta:meta])*
+        $name:ident { $($(#[$doc:meta])* $variant:ident = $text:literal,)* }
+    )*) => {$(
+        $(#[$meta])*
+        #[derive(Clone, Debug, PartialEq, Eq)]
+        pub enum $name {
+            $($(#[$doc])* $variant,)*
+            Other(String),
+        }
+
+        impl $name {
+            pub fn as_str(&self) -> &str {
+                match self {
+                    $(Self::$variant => $text,)*
+                    Self::Other(text) => text,
+                }
+            }
+        }
+
+        impl From<&str> for $name {
+            fn from(text: &str) -> Self {
+                match text {
+                    $($text => Self::$variant,)*
+                    _ => Self::Other(text.to_owned()),
+                }
+            }
+        }
+
+        /// As for a missing field.
+        impl Default for $name {
+            fn default() -> Self {
+                Self::Other(String::new())
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+
+        impl Serialize for $name {
+            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.serialize_str(self.as_str())
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                String::deserialize(deserializer).map(|text| Self::from(text.as_str()))
+            }
+        }
+
+        #[cfg(test)]
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({ "type": "string", "enum": [$($text),*] })
+            }
+        }
+    )*};
+}
+
+words! {
+    HealthStatus {
+        Healthy = "healthy",
+        Degraded = "degraded",
+        Unavailable = "unavailable",
+    }
+
+    ProblemSeverity {
+        Warning = "warning",
+        Error = "error",
+        Critical = "critical",
+    }
+
+    ClusterLayoutVersionStatus {
+        Current = "Current",
+        Draining = "Draining",
+        Historical = "Historical",
+    }
+
+    WaitingStep {
+        Ack = "ack",
+        Sync = "sync",
+        SyncAck = "syncAck",
+    }
+
+    WorkerStateResp {
+        Busy = "busy",
+        Idle = "idle",
+    }
+
+    ScrubState {
+        Scheduled = "scheduled",
+        Requested = "requested",
+        Complete = "complete",
+        Cancelled = "cancelled",
+    }
+
+    DiskStateResp {
+        Ok = "ok",
+        Full = "full",
+        Failing = "failing",
+        Hung = "hung",
+        Missing = "missing",
+        /// Its node is down.
+        Unknown = "unknown",
+    }
+
+    /// The `code` of an error. Some calls pass on other codes of the S3 API.
+    ErrorCode {
+        AccessDenied = "AccessDenied",
+        BlockNotLost = "BlockNotLost",
+        BucketAlreadyExists = "BucketAlreadyExists",
+        BucketNotEmpty = "BucketNotEmpty",
+        Busy = "Busy",
+        InternalError = "InternalError",
+        InvalidBucketState = "InvalidBucketState",
+        InvalidRequest = "InvalidRequest",
+        KeyAlreadyExists = "KeyAlreadyExists",
+        MethodNotAllowed = "MethodNotAllowed",
+        NoSuchAccessKey = "NoSuchAccessKey",
+        NoSuchAdminToken = "NoSuchAdminToken",
+        NoSuchAlertTarget = "NoSuchAlertTarget",
+        NoSuchBackup = "NoSuchBackup",
+        NoSuchBlock = "NoSuchBlock",
+        NoSuchBucket = "NoSuchBucket",
+        NoSuchCall = "NoSuchCall",
+        NoSuchCertificate = "NoSuchCertificate",
+        NoSuchInvitation = "NoSuchInvitation",
+        NoSuchKey = "NoSuchKey",
+        NoSuchNode = "NoSuchNode",
+        NoSuchVariable = "NoSuchVariable",
+        NoSuchVersion = "NoSuchVersion",
+        NoSuchWorker = "NoSuchWorker",
+        NotImplemented = "NotImplemented",
+        OperationAborted = "OperationAborted",
+        ServiceUnavailable = "ServiceUnavailable",
+        TooManyRequests = "TooManyRequests",
+    }
+
+    /// Tells errors with the same code apart; see [`crate::refusal`].
+    Refusal {
+        /// The bucket has objects that a client can delete. Held ones have the same code.
+        HasObjects = "HasObjects",
+        /// The token is valid, but its scope lacks something.
+        OutOfScope = "OutOfScope",
+        /// The access key has existed, so its ID cannot be used again.
+        DeletedKey = "DeletedKey",
+        RepairRunning = "RepairRunning",
+        NothingHeld = "NothingHeld",
+        /// The body has a field or a variant of a later release.
+        UnknownField = "UnknownField",
+    }
+}
+
+impl From<Severity> for ProblemSeverity {
+    fn from(severity: Severity) -> Self {
+        match severity {
+            Severity::Warning => Self::Warning,
+            Severity::Error => Self::Error,
+            Severity::Critical => Self::Critical,
+        }
+    }
+}
