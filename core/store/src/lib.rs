@@ -13,6 +13,7 @@ mod answer;
 pub mod apply;
 mod batch;
 pub mod block;
+pub mod cbor;
 pub mod claim;
 pub mod copy;
 mod counts;

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::History;
 use crate::{
-    cbor::{append_encoded, is_default},
+    cbor::{append_encoded, is_default, take_decoded},
     placement::{
         layout::{Layout, NODES_MAX},
         staging::Staged,
@@ -187,8 +187,7 @@ impl StoredHistory<'_> {
             let format = bytes.first().map_or("none".to_owned(), u8::to_string);
             return Err(format!("layout history: unknown format {format}, expected {FORMAT}"));
         };
-        let stored =
-            ciborium::from_reader(&mut body).map_err(|error| format!("layout history: {error}"))?;
+        let stored = take_decoded(&mut body).map_err(|error| format!("layout history: {error}"))?;
         if body.is_empty() {
             Ok(stored)
         } else {
@@ -289,7 +288,7 @@ mod tests {
             required_level: Level::default(),
             level: Level::default(),
         };
-        ciborium::into_writer(&stored, &mut twice).expect("it encodes");
+        twice = append_encoded(twice, &stored);
         assert!(History::decode(&twice).is_err_and(|error| error.contains("duplicate")));
     }
 
