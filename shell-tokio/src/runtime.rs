@@ -1,6 +1,7 @@
 //! The tokio runtime for `mews-host`.
 
 use std::{
+    any::Any,
     future::Future,
     io::{self, ErrorKind},
     net::SocketAddr,
@@ -30,6 +31,22 @@ use tokio::{
 #[derive(Clone)]
 pub struct Tokio(pub Handle);
 
+type AnyOutput = Box<dyn Any + Send>;
+
+// Tokio's code for a task is compiled again for each type of task, so all tasks have one of two types.
+impl Tokio {
+    fn spawn_boxed(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) -> JoinHandle<()> {
+        self.0.spawn(task)
+    }
+
+    fn spawn_blocking_boxed(
+        &self,
+        work: Box<dyn FnOnce() -> AnyOutput + Send>,
+    ) -> JoinHandle<AnyOutput> {
+        self.0.spawn_blocking(work)
+    }
+}
+
 /// A task that is aborted when this is dropped.
 pub struct AbortOnDrop(JoinHandle<()>);
 
@@ -48,11 +65,11 @@ impl Runtime for Tokio {
     const READ_BUFFER: usize = 256 << 10;
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        drop(self.0.spawn(task));
+        drop(self.spawn_boxed(Box::pin(task)));
     }
 
     fn spawn_cancellable(&self, task: impl Future<Output = ()> + Send + 'static) -> AbortOnDrop {
-        AbortOnDrop(self.0.spawn(task))
+        AbortOnDrop(self.spawn_boxed(Box::pin(task)))
     }
 
     async fn run_blocking<T: Send + 'static>(
@@ -60,8 +77,11 @@ impl Runtime for Tokio {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, PeerError> {
         // It fails if the work has panicked, which is logged already, or if the runtime shuts down.
-        let result = self.0.spawn_blocking(work).await;
-        result.map_err(|_| PeerError::Disk("the work was not finished".to_owned()))
+        let result = self.spawn_blocking_boxed(Box::new(|| Box::new(work()))).await;
+        let output = result.ok().and_then(|output| output.downcast().ok());
+        output
+            .map(|output| *output)
+            .ok_or_else(|| PeerError::Disk("the work was not finished".to_owned()))
     }
 
     fn sleep_until(at: Instant) -> impl Future<Output = ()> + Send {
