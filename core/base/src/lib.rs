@@ -18,6 +18,7 @@ pub mod release;
 pub mod seed;
 pub mod shell;
 pub mod size;
+pub mod sort;
 pub mod span;
 pub mod spelling;
 pub mod syncfs;

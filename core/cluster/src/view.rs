@@ -29,6 +29,7 @@ use mews_base::{
     id::{ClusterId, NodeId, Position},
     level::{Feature, Level, LevelTooLow},
     metrics::Metrics,
+    sort,
 };
 use mews_store::{block::status::DiskState, claim::ProcessId};
 
@@ -283,14 +284,14 @@ impl ReplicaSets {
             let nodes = layout.replicas(partition);
             *index.entry(nodes).or_insert_with_key(|nodes| {
                 let mut nodes = nodes.clone();
-                nodes.sort_by_key(|node| distance(*node));
+                sort::by_key(&mut nodes, |node| distance(*node));
                 sets.push(ReplicaSet::new(nodes));
                 u16::try_from(sets.len() - 1).expect("not more sets than partitions, at most 4096")
             })
         });
         let set_indices = set_indices.collect();
         let mut storage = ReplicaSet::new(layout.storage.clone());
-        storage.nodes.sort_by_key(|node| distance(*node));
+        sort::by_key(&mut storage.nodes, |node| distance(*node));
         Self { version: layout.version, bits: layout.parameters.bits, sets, set_indices, storage }
     }
 
@@ -299,7 +300,7 @@ impl ReplicaSets {
         let mut sets = self.sets.clone();
         let mut storage = self.storage.clone();
         for set in sets.iter_mut().chain([&mut storage]) {
-            set.nodes.sort_by_key(|node| distance(*node));
+            sort::by_key(&mut set.nodes, |node| distance(*node));
         }
         Self { sets, set_indices: Arc::clone(&self.set_indices), storage, ..*self }
     }
@@ -394,7 +395,7 @@ impl Ring {
         let read = Arc::clone(read.expect("reads go to a version in force"));
         let mut members: Vec<NodeId> =
             active.iter().flat_map(|layout| layout.roles.keys().copied()).collect();
-        members.sort_by_key(|node| distance(*node));
+        sort::by_key(&mut members, |node| distance(*node));
         members.dedup();
         let roles = active.iter().flat_map(|layout| &layout.roles);
         let zones = Arc::new(roles.map(|(node, role)| (*node, role.zone.clone())).collect());
@@ -418,7 +419,7 @@ impl Ring {
         let writes: Vec<Arc<ReplicaSets>> = self.writes.iter().map(ordered).collect();
         let read = writes.iter().find(|sets| sets.version == self.read.version);
         let mut members = self.members.clone();
-        members.sort_by_key(|node| distance(*node));
+        sort::by_key(&mut members, |node| distance(*node));
         Self {
             version: self.version,
             read: Arc::clone(read.expect("reads go to a version in force")),

@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use mews_base::seed::Seed;
+use mews_base::{seed::Seed, sort};
 use mews_cluster::{
     effect::PeerError,
     quorum,
@@ -316,7 +316,7 @@ async fn find_bucket_to_show(
             names.extend(bucket.global_aliases().map(str::to_owned));
         }
     }
-    names.sort_by_key(|name| (name != DEFAULT_BUCKET, name.clone()));
+    sort::by_key(&mut names, |name| (name != DEFAULT_BUCKET, name.clone()));
     Ok(names.into_iter().next())
 }
 

@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use crate::sort;
+
 /// A number that only grows.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
@@ -199,7 +201,7 @@ impl<K: Copy + Ord, T: Default, const N: usize> Labelled<K, T, N> {
     /// All entries, sorted by key. The overflow entry is last, without a key.
     pub fn iter(&self) -> impl Iterator<Item = (Option<K>, &T)> {
         let mut all: Vec<_> = self.slots.iter().filter_map(OnceLock::get).collect();
-        all.sort_by_key(|(key, _)| *key);
+        sort::by_key(&mut all, |(key, _)| *key);
         let rest = self.overflow.get().map(|value| (None, &**value));
         all.into_iter().map(|(key, value)| (Some(*key), &**value)).chain(rest)
     }

@@ -5,6 +5,8 @@ mod node;
 
 use std::cmp::Reverse;
 
+use mews_base::sort;
+
 use super::{Problem, Severity};
 use crate::node::status::Status;
 
@@ -41,7 +43,7 @@ impl Status {
             // Another node's clock may be ahead.
             problem.since = Some(since.min(self.now.wall));
         }
-        problems.sort_by_key(|problem| Reverse(problem.severity));
+        sort::by_key(&mut problems, |problem| Reverse(problem.severity));
         problems
     }
 }

@@ -8,6 +8,7 @@ use std::{cmp::Reverse, time::Duration};
 use mews_base::{
     id::{Hash, NodeId, Position},
     level::Feature,
+    sort,
     time::Instant,
 };
 use mews_store::{Batch, Op, Outcome, block::Payload, table::queue::QueueItem};
@@ -90,9 +91,9 @@ pub(super) fn list_slow_holders(cx: &Cx, block: &Payload) -> Vec<(NodeId, u64)> 
         let first = count_turn(cx, block.hash()) % slow.len() as u64;
         slow.rotate_left(usize::try_from(first).unwrap_or(0));
         let keeps_up = |node| view.slow_rates(node).uplink >= Some(best / 3 * 2);
-        slow.sort_by_key(|(node, rate)| (Reverse((*rate).min(best / 3)), !keeps_up(*node)));
+        sort::by_key(&mut slow, |(node, rate)| (Reverse((*rate).min(best / 3)), !keeps_up(*node)));
     }
-    slow.sort_by_key(|(node, _)| (view.is_late(*node), view.is_relayed_by(*node, &holders)));
+    sort::by_key(&mut slow, |(node, _)| (view.is_late(*node), view.is_relayed_by(*node, &holders)));
     slow
 }
 
@@ -229,7 +230,7 @@ pub(super) async fn store_on_quorum(
 ) -> Result<Outcome, PeerError> {
     let view = cx.view();
     let avoided = record_step(cx, DeliveryStep::Begin).await;
-    spare.sort_by_key(|node| avoided.contains(node));
+    sort::by_key(&mut spare, |node| avoided.contains(node));
     let hash = block.hash();
     let holders = view.ring.holders(Position::of_block(hash));
     let timeout = STALL_TIMEOUT + hedge_delay(view, holders.iter().copied());

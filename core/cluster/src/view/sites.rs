@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, sort};
 
 use super::{Consistency, Ring, collect_distinct};
 
@@ -35,7 +35,7 @@ impl Ring {
         ahead.remove(&self.zones.get(&node));
         let mut nodes = self.list_storage_nodes();
         nodes.retain(|other| !ahead.contains(&self.zones.get(other)));
-        nodes.sort_by_key(|other| *other != node);
+        sort::by_key(&mut nodes, |other| *other != node);
         Site { may_lag: !ahead.is_empty() && nodes.contains(&node), nodes }
     }
 }

@@ -14,7 +14,7 @@ mod rows;
 
 use std::time::Duration;
 
-use mews_base::{id::Position, time::Timestamp};
+use mews_base::{id::Position, sort, time::Timestamp};
 use mews_cluster::{
     effect::{PeerError, choose_log_level},
     node::pace::WorkKind,
@@ -271,7 +271,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     let mut repairs = list_running(cx).await?;
     // The repair of tables reads every row, which may take days. The others run first: they stop at a damaged row
     // themselves.
-    repairs.sort_by_key(|(repair, _)| *repair == Repair::Tables);
+    sort::by_key(&mut repairs, |(repair, _)| *repair == Repair::Tables);
     for (repair, row) in repairs {
         // A row with a damaged key exists, but no lookup finds it. Its data would look orphaned.
         if damage.is_some() && repair.drops_data() {

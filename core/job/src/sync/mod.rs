@@ -27,6 +27,7 @@ use std::{
 use compare::FIRST_WINDOW;
 use mews_base::{
     id::{NodeId, Position},
+    sort,
     time::Timestamp,
 };
 use mews_cluster::{
@@ -123,7 +124,7 @@ pub(super) async fn compare_access_rows(cx: &Cx) -> Result<JobOutcome, PeerError
     let replicas = view.ring.full_copy();
     let mut peers: Vec<NodeId> = replicas.nodes.to_vec();
     peers.retain(|node| *node != view.node && view.is_up(*node));
-    peers.sort_by_key(|node| view.is_late(*node));
+    sort::by_key(&mut peers, |node| view.is_late(*node));
     let own = usize::from(replicas.nodes.contains(&view.node) && !view.recovering);
     let mut peers = peers.into_iter();
     let mut run = SyncRun::new(cx);
@@ -234,7 +235,9 @@ impl<'a> SyncRun<'a> {
         peers.remove(&self.cx.view().node);
         // The first one sends most of the rows.
         let mut peers = Vec::from_iter(peers);
-        peers.sort_by_key(|peer| self.cx.view().slow_rates(*peer).guess_incoming().map(Reverse));
+        sort::by_key(&mut peers, |peer| {
+            self.cx.view().slow_rates(*peer).guess_incoming().map(Reverse)
+        });
         let mut responders = Responders::default();
         for peer in peers {
             let shared = chunk.iter().filter(|(first, _)| ring.holds(peer, *first));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use mews_base::{error::PeerError, id::Hash};
+use mews_base::{error::PeerError, id::Hash, sort};
 
 use super::{
     BlockEncoding,
@@ -126,7 +126,7 @@ impl BlockStore {
             }
         }
         let mut sorted = blocks.to_vec();
-        sorted.sort_by_key(|hash| positions[hash]);
+        sort::by_key(&mut sorted, |hash| positions[hash]);
         sorted
     }
 
@@ -233,7 +233,7 @@ impl BlockStore {
             }
         }
         let order = self.dirs.rank_dirs(hash);
-        copies.sort_by_key(|copy| order.iter().position(|dir| *dir == copy.dir));
+        sort::by_key(&mut copies, |copy| order.iter().position(|dir| *dir == copy.dir));
         Ok(copies)
     }
 }

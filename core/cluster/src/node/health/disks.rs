@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mews_base::{id::NodeId, time::Now};
+use mews_base::{id::NodeId, sort, time::Now};
 use mews_store::block::status::{DiskErrors, DiskState, DiskStatus, ErrorRecord};
 
 use crate::{
@@ -154,7 +154,7 @@ fn find_same<'a>(disks: &'a [DiskStatus], disk: &DiskStatus) -> Option<&'a DiskS
 /// Bounds the size of gossip. Sound disks are left out first.
 pub(in crate::node) fn limit_disks(disks: &mut Vec<DiskStatus>) {
     if disks.len() > GOSSIP_DISKS_MAX {
-        disks.sort_by_key(|it| {
+        sort::by_key(disks, |it| {
             (!it.state.is_faulty(), it.errors.is_empty(), it.state == DiskState::Ok)
         });
         disks.truncate(GOSSIP_DISKS_MAX);

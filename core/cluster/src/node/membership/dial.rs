@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mews_base::{
     id::NodeId,
+    sort,
     time::{Instant, Now},
 };
 
@@ -153,7 +154,7 @@ impl Membership {
         let peers =
             self.peers_to_dial().map(|(id, peer)| (peer.backoff.retry_at, DialTarget::Peer(*id)));
         let mut due: Vec<_> = places.chain(peers).filter(|(at, _)| *at <= now.mono).collect();
-        due.sort_by_key(|(at, _)| *at);
+        sort::by_key(&mut due, |(at, _)| *at);
         for (_, target) in due.into_iter().take(DIALS_MAX.saturating_sub(self.attempts.len())) {
             let (address, expected) = match target {
                 DialTarget::Bootstrap(index) => {

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use mews_base::{id::NodeId, time::Instant};
+use mews_base::{id::NodeId, sort, time::Instant};
 use mews_wire::{Rate, Rates};
 
 use crate::{
@@ -131,7 +131,7 @@ impl Membership {
         });
         let mut lines: Vec<Line> = lines.collect();
         // Each node begins with its successors, so that all nodes together cover the pairs of zones.
-        lines.sort_by_key(|line| {
+        sort::by_key(&mut lines, |line| {
             (
                 Reverse((line.missed_bytes > 0, line.relay.is_some(), line.is_yielding)),
                 line.peer < self.me,

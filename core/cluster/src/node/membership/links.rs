@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
-use mews_base::{id::NodeId, time::Instant};
+use mews_base::{id::NodeId, sort, time::Instant};
 
 /// Identifies a connection to a peer, or an attempt at one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -182,7 +182,7 @@ impl Links {
         });
         let mut found: Vec<_> =
             concurrent.filter_map(|link| Some((link, link.process.as_ref()?))).collect();
-        found.sort_by_key(|(link, process)| (process.number, link.relay.is_some()));
+        sort::by_key(&mut found, |(link, process)| (process.number, link.relay.is_some()));
         found.dedup_by_key(|(_, process)| process.number);
         found
     }

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use mews_base::{
     id::NodeId,
     level::{Feature, Level},
+    sort,
     time::{Instant, Now},
 };
 use mews_wire::{Message, limits::HANDSHAKE_TIMEOUT};
@@ -119,7 +120,7 @@ impl Membership {
         is_wanted: impl Fn(NodeId) -> bool,
     ) -> Vec<(NodeId, LinkId)> {
         let mut peers: Vec<_> = self.up_peers().filter(|(id, _)| is_wanted(*id)).collect();
-        peers.sort_by_key(|(id, peer)| {
+        sort::by_key(&mut peers, |(id, peer)| {
             (
                 Reverse(peer.relay_rate.unwrap_or(UNMEASURED_RATE)),
                 !summary.gateways.contains(id),

@@ -1,6 +1,6 @@
 //! Lists the nodes of a status.
 
-use mews_base::level::Level;
+use mews_base::{level::Level, sort};
 
 use super::NodeStatus;
 use crate::node::{gossip::Network, state::ClusterState};
@@ -43,6 +43,6 @@ pub(in crate::node) fn list_nodes(cluster: &ClusterState, own_level: Level) -> V
             nodes.push(NodeStatus { id: member, ..NodeStatus::default() });
         }
     }
-    nodes.sort_by_key(|node| node.id);
+    sort::by_key(&mut nodes, |node| node.id);
     nodes
 }
