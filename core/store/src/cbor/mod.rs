@@ -42,7 +42,7 @@ struct Output<'a>(&'a mut Vec<u8>);
 impl ciborium_io::Write for Output<'_> {
     type Error = Infallible;
 
-    #[inline(never)]
+    #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         self.0.extend_from_slice(bytes);
         Ok(())
