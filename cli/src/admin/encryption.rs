@@ -178,7 +178,7 @@ fn show_objects(objects: Vec<ObjectWithOldKey>) -> Page {
 }
 
 /// Runs a repair on all members, and waits for its end.
-fn run_repair(client: &Client, name: &str, repair_type: RepairType) -> Result<(), Failure> {
+fn run_repair(client: &Client, repair_type: RepairType) -> Result<(), Failure> {
     let request = api::RepairRequest { repair_type, cancel: false, pause_secs: None };
     let members = fetch_members(client)?;
     for node in &members {
@@ -188,11 +188,11 @@ fn run_repair(client: &Client, name: &str, repair_type: RepairType) -> Result<()
             launched => launched.map(|api::Nothing| ())?,
         }
     }
-    members.iter().try_for_each(|node| wait::for_repair(client, &node.id, name).map(drop))
+    members.iter().try_for_each(|node| wait::for_repair(client, &node.id, repair_type).map(drop))
 }
 
 fn rewrite_objects(client: &Client, _: EncryptionRewrite) -> Result<Output, Failure> {
-    run_repair(client, "encryption", RepairType::Encryption)?;
+    run_repair(client, RepairType::Encryption)?;
     let left = fetch_objects(client)?;
     let count = left.len();
     let left = json!(left);
@@ -204,7 +204,7 @@ fn rewrite_objects(client: &Client, _: EncryptionRewrite) -> Result<Output, Fail
         return Ok(Output::with_page(left, Page::new()).with_failure(Some(reason)));
     }
     // Only this repair lets the nodes forget a key.
-    run_repair(client, "objects", RepairType::Objects)?;
+    run_repair(client, RepairType::Objects)?;
     Ok(Output::with_page(
         left,
         "No object needs an old key. Remove it from encryption_key once `mews encryption status` \

@@ -1,5 +1,7 @@
 //! `mews repair`.
 
+use std::mem::discriminant;
+
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{PerNode, Refusal, RepairRequest, RepairType, ScrubAction},
@@ -47,6 +49,12 @@ pub const KINDS: [(&str, RepairType); 11] = [
     ("scrub", RepairType::Scrub(ScrubAction::Start)),
 ];
 
+/// The name of a repair on the command line and in the list of workers.
+pub(super) fn name_repair(repair: RepairType) -> &'static str {
+    let same = KINDS.iter().find(|(_, kind)| discriminant(kind) == discriminant(&repair));
+    same.map_or("", |(name, _)| name)
+}
+
 /// `mews repair`.
 pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure> {
     let action = args.action.as_deref().unwrap_or("start");
@@ -71,13 +79,13 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
     if args.wait && action != "start" {
         return Err(Failure::Usage("--wait requires start".to_owned()));
     }
-    if args.wait && repair == "hand-over" {
+    if args.wait && *kind == RepairType::HandOver {
         let message = "hand-over does not support --wait; see `mews worker info offload`";
         return Err(Failure::Usage(message.to_owned()));
     }
     let body = RepairRequest { repair_type, cancel, pause_secs: None };
     let mut json = find::call_nodes(client, call::LaunchRepairOperation, &args.node, &body)?;
-    if repair == "hand-over" {
+    if *kind == RepairType::HandOver {
         // With `--node '*'`, only some nodes need to have rows.
         let mut answers: PerNode<Value> = parse_answer(json.raw())?;
         if !answers.success.is_empty() {
@@ -98,7 +106,7 @@ pub fn run_repair(client: &Client, args: &RepairArgs) -> Result<Output, Failure>
         (_, _) => "Repair started. See `mews worker list`.",
     };
     if args.wait && format_node_errors(&json.parse()?).is_none() {
-        let words = wait::for_repair(client, &args.node, repair)?;
+        let words = wait::for_repair(client, &args.node, *kind)?;
         return Ok(Output::with_page(json, words));
     }
     Output::per_node(json, |_| Page::new().line(message))

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use mews_admin_api::api::RepairType;
 use mews_admin_api::{
     advice,
     api::{GetClusterLayoutHistoryResponse, STALL_PREFIX, ScrubPass, ScrubState, WorkerInfoResp},
@@ -12,6 +13,7 @@ use mews_admin_api::{
 };
 use mews_cluster::placement::explain::BinarySize;
 
+use super::repair::name_repair;
 use super::{
     Client, Failure, format_node_errors,
     value::{format_duration, has_field, or_dash, shorten_id},
@@ -47,7 +49,11 @@ pub(super) fn for_layout_change(client: &Client) -> Result<String, Failure> {
 }
 
 /// Waits for the end of a repair on these nodes. Returns the final message.
-pub(super) fn for_repair(client: &Client, node: &str, repair: &str) -> Result<String, Failure> {
+pub(super) fn for_repair(
+    client: &Client,
+    node: &str,
+    repair: RepairType,
+) -> Result<String, Failure> {
     terminal::print_message("Waiting for the repair. Ctrl-C does not stop it.");
     poll_until_complete(
         || assess_repair(&fetch_workers(client, node)?, repair),
@@ -56,11 +62,11 @@ pub(super) fn for_repair(client: &Client, node: &str, repair: &str) -> Result<St
 }
 
 /// The stage of a repair, from the answer of `ListWorkers`.
-fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Failure> {
+fn assess_repair(answer: &WorkersByNode, repair: RepairType) -> Result<WaitStatus, Failure> {
     let passes = || answer.success.values().filter_map(|workers| find_pass(workers));
-    let is_scrubbing =
-        repair == "scrub" && passes().any(|pass| pass.state == ScrubState::Requested);
-    let worker = if is_scrubbing { "scrub".to_owned() } else { format!("repair {repair}") };
+    let is_scrubbing = is_scrub(repair) && passes().any(|pass| pass.state == ScrubState::Requested);
+    let worker =
+        if is_scrubbing { "scrub".to_owned() } else { format!("repair {}", name_repair(repair)) };
     if let Some(left) = format_repair_progress(answer, &worker) {
         return Ok(WaitStatus::Running(left));
     }
@@ -83,7 +89,7 @@ fn assess_repair(answer: &WorkersByNode, repair: &str) -> Result<WaitStatus, Fai
     let failures: Vec<String> = nodes.iter().filter_map(describe).collect();
     Ok(if !failures.is_empty() {
         WaitStatus::Failed(format!("the repair is incomplete\n{}", failures.join("\n")))
-    } else if repair == "scrub" {
+    } else if is_scrub(repair) {
         let checked: u64 = passes().map(|pass| pass.checked).sum();
         let found = match passes().map(|pass| pass.bad_blocks).sum::<u64>() {
             0 => "none is damaged".to_owned(),
@@ -109,10 +115,14 @@ fn find_busy_fetch(workers: &[WorkerInfoResp]) -> Option<&WorkerInfoResp> {
     workers.iter().find(|worker| worker.name == "fetch" && worker.queue_length > Some(0))
 }
 
+fn is_scrub(repair: RepairType) -> bool {
+    matches!(repair, RepairType::Scrub(_))
+}
+
 /// Whether the repair has left blocks to the job `fetch`.
-fn needs_fetches(workers: &[WorkerInfoResp], repair: &str) -> bool {
-    repair == "blocks"
-        || (repair == "scrub" && find_pass(workers).is_some_and(|it| it.bad_blocks > 0))
+fn needs_fetches(workers: &[WorkerInfoResp], repair: RepairType) -> bool {
+    repair == RepairType::Blocks
+        || (is_scrub(repair) && find_pass(workers).is_some_and(|it| it.bad_blocks > 0))
 }
 
 /// Releases before 0.3.0 do not report unrepaired items.
@@ -121,12 +131,12 @@ fn reports_leftovers(workers: &[WorkerInfoResp]) -> bool {
 }
 
 /// Describes the items that a finished repair could not fix on one node.
-fn find_leftovers(workers: &[WorkerInfoResp], repair: &str) -> Option<String> {
+fn find_leftovers(workers: &[WorkerInfoResp], repair: RepairType) -> Option<String> {
     let unfetched: u64 = workers.iter().filter_map(|worker| worker.persistent_errors).sum();
     let state = find_pass(workers).map(|pass| &pass.state);
-    if repair == "scrub" && state == Some(&ScrubState::Cancelled) {
+    if is_scrub(repair) && state == Some(&ScrubState::Cancelled) {
         Some("the scrub was cancelled".to_owned())
-    } else if repair == "scrub" && state != Some(&ScrubState::Complete) {
+    } else if is_scrub(repair) && state != Some(&ScrubState::Complete) {
         Some(
             "it does not tell the result of this pass; see `mews worker info scrub` and its log"
                 .to_owned(),
@@ -138,7 +148,7 @@ fn find_leftovers(workers: &[WorkerInfoResp], repair: &str) -> Option<String> {
         )
     } else if needs_fetches(workers, repair) && unfetched > 0 {
         Some(format!("{unfetched} blocks could not be fetched; see `mews block list-errors`"))
-    } else if repair == "rebalance" && !reports_leftovers(workers) {
+    } else if repair == RepairType::Rebalance && !reports_leftovers(workers) {
         // The next step would be to remove a disk.
         Some(
             "its release does not tell whether all blocks have moved; upgrade it before you remove \
@@ -146,7 +156,10 @@ fn find_leftovers(workers: &[WorkerInfoResp], repair: &str) -> Option<String> {
                 .to_owned(),
         )
     } else {
-        workers.iter().find_map(|worker| worker.unrepaired.as_ref()?.as_ref()?.get(repair)).cloned()
+        workers
+            .iter()
+            .find_map(|worker| worker.unrepaired.as_ref()?.as_ref()?.get(name_repair(repair)))
+            .cloned()
     }
 }
 
@@ -274,6 +287,8 @@ fn format_repair_progress(answer: &WorkersByNode, name: &str) -> Option<String> 
 mod tests {
     use serde_json::{Value, json};
 
+    use mews_admin_api::api::ScrubAction;
+
     use super::*;
     use crate::admin::value::sample;
 
@@ -302,13 +317,17 @@ mod tests {
     fn a_repair_is_complete_only_if_every_node_has_answered_and_left_nothing() {
         let worker = json!({ "name": "repair", "unrepaired": { "rebalance": "23 blocks" } });
         let answer = json!({ "success": { "aa": [worker] }, "error": {} });
-        assert!(matches!(assess_repair(&sample(&answer), "tables"), Ok(WaitStatus::Complete(_))));
-        let Ok(WaitStatus::Failed(reason)) = assess_repair(&sample(&answer), "rebalance") else {
+        assert!(matches!(
+            assess_repair(&sample(&answer), RepairType::Tables),
+            Ok(WaitStatus::Complete(_))
+        ));
+        let Ok(WaitStatus::Failed(reason)) = assess_repair(&sample(&answer), RepairType::Rebalance)
+        else {
             panic!("blocks are left");
         };
         assert_eq!(reason, "the repair is incomplete\nnode aa: 23 blocks");
         let answer = json!({ "success": { "aa": [worker] }, "error": { "bb": "not connected" } });
-        assert!(assess_repair(&sample(&answer), "tables").is_err());
+        assert!(assess_repair(&sample(&answer), RepairType::Tables).is_err());
     }
 
     #[test]
@@ -318,7 +337,7 @@ mod tests {
                 json!({ "name": "fetch", "queueLength": queued, "persistentErrors": errors });
             assess_repair(
                 &sample(&json!({ "success": { "aa": [fetch, { "unrepaired": {} }] } })),
-                "blocks",
+                RepairType::Blocks,
             )
         };
         assert!(matches!(judge(3, 0), Ok(WaitStatus::Running(_))));
@@ -343,7 +362,8 @@ mod tests {
                 { "name": "scrub", "scrub": { "state": state, "badBlocks": bad } },
                 { "name": "fetch", "queueLength": queued, "consecutiveErrors": failures, "persistentErrors": errors },
             ] } });
-            let found = match assess_repair(&sample(&answer), "scrub") {
+            let found = match assess_repair(&sample(&answer), RepairType::Scrub(ScrubAction::Start))
+            {
                 Ok(WaitStatus::Running(_)) => "running",
                 Ok(WaitStatus::Complete(_)) => "complete",
                 Ok(WaitStatus::Failed(_)) | Err(_) => "failed",
@@ -355,10 +375,12 @@ mod tests {
     #[test]
     fn no_repair_of_an_earlier_release_is_called_complete() {
         let answer = json!({ "success": { "aa": [{ "name": "repair" }] } });
-        assert!(matches!(assess_repair(&sample(&answer), "rebalance"), Ok(WaitStatus::Failed(_))));
-        assert!(
-            matches!(assess_repair(&sample(&answer), "tables"), Ok(WaitStatus::Complete(words)) if !words.contains("complete"))
-        );
+        assert!(matches!(
+            assess_repair(&sample(&answer), RepairType::Rebalance),
+            Ok(WaitStatus::Failed(_))
+        ));
+        assert!(matches!(assess_repair(&sample(&answer), RepairType::Tables),
+                Ok(WaitStatus::Complete(words)) if !words.contains("complete")));
     }
 
     #[test]

@@ -101,11 +101,23 @@ fn admin_task(seed: crate::seed::Seed, view: Arc<View>, head: RequestHead) -> Ta
 impl Host {
     /// Makes a call of the Admin API, such as `GetKeyInfo?id=GK1`; `null` is no body.
     pub fn admin(&mut self, call: &str, body: &Value) -> AdminResponse {
-        let (head, body) = build_request(TOKEN, call, body);
+        AdminResponse::of(&self.admin_with_headers(call, body, &[]))
+    }
+
+    /// The same with more headers, and with the whole reply.
+    pub fn admin_with_headers(
+        &mut self,
+        call: &str,
+        body: &Value,
+        headers: &[(&str, &'static str)],
+    ) -> Reply {
+        let (mut head, body) = build_request(TOKEN, call, body);
+        head.headers
+            .extend(headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).into())));
         let task = admin_task(self.seed.child(), Arc::clone(&self.view), head);
         let mut running = RunningTask::start(self, task, BodyReader::new(body, None));
         while running.step(self) {}
-        AdminResponse::of(&running.reply)
+        running.reply
     }
 }
 

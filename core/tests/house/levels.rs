@@ -59,7 +59,10 @@ fn list_fields(fields: &Fields) -> Vec<String> {
 /// The fields and variants of all types in a source file that derive `Serialize`.
 fn find_fields(source: &str) -> BTreeSet<ItemName> {
     let is_encoded = |attributes: &[Attribute]| {
-        list_options(attributes, "derive").iter().any(|(word, _)| word == "Serialize")
+        let has =
+            |name, wanted| list_options(attributes, name).iter().any(|(word, _)| word == wanted);
+        // With `into`, another type is encoded in its place.
+        has("derive", "Serialize") && !has("serde", "into")
     };
     let mut found = BTreeSet::new();
     for mut item in syn::parse_file(source).expect("Rust").items {

@@ -8,12 +8,16 @@ use crate::{list_sources, read_code};
 #[test]
 fn troubleshooting_quotes_only_existing_messages() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let files = [list_sources(core), list_sources(&core.join("../cli/src"))].concat();
+    let files = [".", "../shell-tokio", "../cli/src"]
+        .map(|folder| list_sources(&core.join(folder)))
+        .concat();
     let is_test = |file: &Path| {
         file.strip_prefix(core).is_ok_and(|path| path.to_string_lossy().contains("tests"))
     };
     let code: String =
         files.iter().filter(|file| !is_test(file)).map(|file| read_code(file)).collect();
+    // Joins the lines of wrapped strings.
+    let code: String = code.split("\\\n").map(str::trim_start).collect();
     let page = fs::read_to_string(core.join("docs/troubleshooting.md")).expect("the page");
     let cells = page.lines().filter(|line| line.starts_with("| `"));
     let cells = cells.filter_map(|row| row.split('|').nth(1));

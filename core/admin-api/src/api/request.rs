@@ -302,7 +302,7 @@ pub struct RepairRequest {
     pub pause_secs: Option<u64>,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(transform = list_repair_names))]
 #[serde(rename_all = "camelCase")]
 pub enum RepairType {
@@ -324,7 +324,7 @@ pub enum RepairType {
     Scrub(ScrubAction),
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScrubCommand"))]
 #[serde(rename_all = "camelCase")]
 pub enum ScrubAction {

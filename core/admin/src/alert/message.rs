@@ -84,7 +84,8 @@ impl Message {
             "resolved": describe(ended),
             "open": describe(lasting),
         });
-        let severity = main.first().filter(|_| event != "resolved").map(|it| it.severity);
+        let is_good_news = begun.is_empty() && !ended.is_empty();
+        let severity = main.first().filter(|_| !is_good_news).map(|it| it.severity);
         Self { title, text, severity, document }
     }
 

@@ -1,7 +1,10 @@
 //! Deletion of buckets through the Admin API.
 
-use mews_admin_api::call::Call;
-use mews_admin_api::call::Target;
+use mews_admin_api::{
+    api::Refusal,
+    call::{Call, Target},
+    refusal,
+};
 use mews_core::testing::{Host, KEY_ID, Req, cluster::Cluster};
 use serde_json::{Value, json};
 
@@ -109,4 +112,18 @@ fn purge_is_refused_while_a_node_may_have_the_block_and_names_its_objects() {
     let preview = call(&mut cluster, Call::PreviewPurgeBlocks);
     assert_eq!(preview, Ok(json!({ "names": ["\"bucket/k\""], "more": false })));
     assert_eq!(call(&mut cluster, Call::PurgeBlocks).expect("it is lost")["objectsDeleted"], 1);
+}
+
+#[test]
+fn a_refusal_is_named_only_to_a_client_that_asks_for_it() {
+    let mut host = mews_core::testing::Host::new();
+    assert_eq!(host.send(mews_core::testing::Req::put("/bucket/key", "body")).status, 200);
+    let bucket = host.admin("GetBucketInfo?globalAlias=bucket", &json!(null)).ok();
+    let call = format!("DeleteBucket?id={}", bucket["id"].as_str().unwrap());
+    let asked = [("prefer", "return=minimal, refusal")];
+    let named = host.admin_with_headers(&call, &json!(null), &asked);
+    let refusal = named.header(refusal::HEADER).map(Refusal::from);
+    assert_eq!(refusal, Some(Refusal::HasObjects));
+    let plain = host.admin_with_headers(&call, &json!(null), &[]);
+    assert_eq!((plain.header(refusal::HEADER), plain.status), (None, named.status));
 }
