@@ -58,8 +58,8 @@ pub fn founding_rows() -> [(&'static [u8], Vec<u8>); 2] {
 pub const LOSS_KEY: &[u8] = MetaKey::Loss.bytes();
 
 /// The value of the row at [`LOSS_KEY`]. It is stored as its text alone, which all releases read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "String", into = "String")]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(from = "String")]
 pub struct Loss {
     /// `None` if the stored text has no time.
     pub at: Option<Timestamp>,
@@ -88,9 +88,9 @@ impl From<String> for Loss {
     }
 }
 
-impl From<Loss> for String {
-    fn from(loss: Loss) -> Self {
-        loss.text
+impl Serialize for Loss {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.text.serialize(serializer)
     }
 }
 

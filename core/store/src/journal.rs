@@ -27,7 +27,7 @@ use std::io;
 use bytes::Bytes;
 use mews_base::id::Hash;
 
-use super::{Applied, Batch, Outcome, StoreError, cbor};
+use super::{Applied, Batch, Outcome, StoreError};
 use crate::block::{
     BlockEncoding, Payload,
     encoding::{BLOCK_MAX, verify_block},
@@ -145,7 +145,9 @@ pub(super) fn encode_record(
     batches: &[(&Batch, Option<Hash>)],
     blocks: &[&Payload],
 ) -> Vec<u8> {
-    let mut bytes = cbor::append_encoded(vec![0; RECORD_HEAD_LEN], &batches);
+    let mut bytes = vec![0; RECORD_HEAD_LEN];
+    ciborium::into_writer(batches, &mut bytes)
+        .expect("batches are plain data and memory does not fail");
     let added: usize =
         blocks.iter().map(|block| BLOCK_HEAD_LEN + block.stored_bytes().1.len()).sum();
     bytes.reserve_exact((bytes.len() + added).next_multiple_of(PAGE_BYTES) - bytes.len());
@@ -262,8 +264,9 @@ fn take_block<'a>(bytes: &mut &'a [u8]) -> Option<(Hash, BlockEncoding, &'a [u8]
 }
 
 fn decode_record(mut body: &[u8]) -> io::Result<JournalRecord<'_>> {
+    // `&mut` as everywhere: for another type of reader, all of the decoder would be in the program twice.
     let batches: Vec<(Batch, Option<Hash>)> =
-        cbor::take_decoded(&mut body).map_err(io::Error::other)?;
+        ciborium::from_reader(&mut body).map_err(io::Error::other)?;
     let stored = |(batch, stored)| Batch { stored, ..batch };
     Ok(JournalRecord { batches: batches.into_iter().map(stored).collect(), blocks: body })
 }

@@ -13,7 +13,6 @@ mod answer;
 pub mod apply;
 mod batch;
 pub mod block;
-pub mod cbor;
 pub mod claim;
 pub mod copy;
 mod counts;

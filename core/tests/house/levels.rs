@@ -59,10 +59,7 @@ fn list_fields(fields: &Fields) -> Vec<String> {
 /// The fields and variants of all types in a source file that derive `Serialize`.
 fn find_fields(source: &str) -> BTreeSet<ItemName> {
     let is_encoded = |attributes: &[Attribute]| {
-        let has =
-            |name, wanted| list_options(attributes, name).iter().any(|(word, _)| word == wanted);
-        // With `into`, another type is encoded in its place.
-        has("derive", "Serialize") && !has("serde", "into")
+        list_options(attributes, "derive").iter().any(|(word, _)| word == "Serialize")
     };
     let mut found = BTreeSet::new();
     for mut item in syn::parse_file(source).expect("Rust").items {
@@ -114,8 +111,7 @@ fn find_items() -> BTreeSet<ItemName> {
 
 #[test]
 fn every_encoded_field_and_call_has_a_compatibility_level() {
-    let found = find_items();
-    let listed = list_levels().into_keys().map(own_name).collect();
+    let (found, listed) = (find_items(), list_levels().into_keys().map(own_name).collect());
     let new: Vec<_> = found.difference(&listed).collect();
     assert!(new.is_empty(), "add these to the newest testdata/encodings/level-N.txt: {new:?}");
     let gone: Vec<_> = listed.difference(&found).collect();

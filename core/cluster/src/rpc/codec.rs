@@ -39,8 +39,8 @@ fn encode_head<T: Serialize>(value: &T) -> Bytes {
     cbor::append_encoded(bytes, value).into()
 }
 
-/// The peer may lie about lengths in the head. The decoder never allocates for more than has
-/// arrived (except at most 1 MiB ahead for lists, as serde bounds its size hints).
+/// The peer may lie about lengths in the head. The decoder reads piece by piece and never allocates for more than has
+/// arrived (4 KiB at a time for strings, at most 1 MiB ahead for lists, as serde bounds its size hints).
 fn decode_head<T: DeserializeOwned>(head: &[u8]) -> Result<T, PeerError> {
     let malformed = |reason: &dyn std::fmt::Display| {
         log::warn!("invalid message from a peer: {reason}");
@@ -49,6 +49,6 @@ fn decode_head<T: DeserializeOwned>(head: &[u8]) -> Result<T, PeerError> {
     let Some((&FORMAT, mut body)) = head.split_first() else {
         return Err(malformed(&"it is of another format"));
     };
-    let value = cbor::take_decoded(&mut body).map_err(|error| malformed(&error))?;
+    let value = ciborium::from_reader(&mut body).map_err(|error| malformed(&error))?;
     if body.is_empty() { Ok(value) } else { Err(malformed(&"it goes on after its end")) }
 }

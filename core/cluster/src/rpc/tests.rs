@@ -190,7 +190,7 @@ fn request_id_adds_at_most_sixteen_bytes() {
                 hash: Hash,
             },
         }
-        crate::cbor::take_decoded::<OldRequest>(&mut &message.head[1..]).unwrap()
+        ciborium::from_reader::<OldRequest, _>(&message.head[1..]).unwrap()
     };
     assert_eq!(old(&with), old(&without));
     for (message, request) in [(&without, None), (&with, Some(id))] {

@@ -54,7 +54,7 @@ impl KeyringFile {
             bytes.split_last_chunk::<32>().filter(|(body, hash)| blake3::hash(body) == **hash);
         match intact {
             Some(([FORMAT, body @ ..], _)) => {
-                cbor::take_decoded(&mut &*body).map_err(|error| error.to_string())
+                ciborium::from_reader(body).map_err(|error| error.to_string())
             }
             Some(_) => Err("it is from a newer version of Mews".to_owned()),
             None => Err("it is damaged".to_owned()),

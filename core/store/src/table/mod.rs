@@ -31,7 +31,7 @@ use serde::{
 };
 use serde_bytes::ByteBuf;
 
-use crate::{StoreError, Table, cbor};
+use crate::{StoreError, Table};
 
 /// The first byte of every encoded row. A later format takes the next number, and old ones stay readable for ever.
 pub const ROW_VERSION: u8 = 1;
@@ -41,7 +41,8 @@ pub const ROW_VERSION: u8 = 1;
 pub fn encode<T: Serialize>(row: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     bytes.push(ROW_VERSION);
-    cbor::append_encoded(bytes, row)
+    ciborium::into_writer(row, &mut bytes).expect("rows are plain data and memory does not fail");
+    bytes
 }
 
 /// A type of row. [`impl_decode`](crate::impl_decode) gives it one decoder that is not generic: a generic one would be
@@ -93,7 +94,9 @@ pub fn deserialize_row<T: DeserializeOwned>(table: Table, bytes: &[u8]) -> Resul
              used by a newer Mews?"
         )));
     }
-    let row = cbor::take_decoded(&mut body).map_err(|error| damaged(error.to_string()))?;
+    // Only names of fields and variants need the buffer. The default one has 4 KiB, which would be cleared for each row.
+    let row = ciborium::de::from_reader_with_buffer(&mut body, &mut [0; 256]);
+    let row = row.map_err(|error| damaged(error.to_string()))?;
     if body.is_empty() {
         Ok(row)
     } else {

@@ -69,5 +69,5 @@ pub(super) fn decode_peers(bytes: &[u8]) -> Result<Vec<Known>, String> {
     let Some((&FORMAT, mut body)) = bytes.split_first() else {
         return Err("unknown format; it may be from a newer version of Mews".to_owned());
     };
-    cbor::take_decoded(&mut body).map_err(|error| error.to_string())
+    ciborium::from_reader(&mut body).map_err(|error| error.to_string())
 }

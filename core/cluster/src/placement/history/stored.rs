@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::History;
 use crate::{
-    cbor::{append_encoded, is_default, take_decoded},
+    cbor::{append_encoded, is_default},
     placement::{
         layout::{Layout, NODES_MAX},
         staging::Staged,
@@ -187,7 +187,8 @@ impl StoredHistory<'_> {
             let format = bytes.first().map_or("none".to_owned(), u8::to_string);
             return Err(format!("layout history: unknown format {format}, expected {FORMAT}"));
         };
-        let stored = take_decoded(&mut body).map_err(|error| format!("layout history: {error}"))?;
+        let stored =
+            ciborium::from_reader(&mut body).map_err(|error| format!("layout history: {error}"))?;
         if body.is_empty() {
             Ok(stored)
         } else {
@@ -288,7 +289,7 @@ mod tests {
             required_level: Level::default(),
             level: Level::default(),
         };
-        twice = append_encoded(twice, &stored);
+        ciborium::into_writer(&stored, &mut twice).expect("it encodes");
         assert!(History::decode(&twice).is_err_and(|error| error.contains("duplicate")));
     }
 
