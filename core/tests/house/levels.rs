@@ -111,7 +111,8 @@ fn find_items() -> BTreeSet<ItemName> {
 
 #[test]
 fn every_encoded_field_and_call_has_a_compatibility_level() {
-    let (found, listed) = (find_items(), list_levels().into_keys().map(own_name).collect());
+    let found = find_items();
+    let listed = list_levels().into_keys().map(own_name).collect();
     let new: Vec<_> = found.difference(&listed).collect();
     assert!(new.is_empty(), "add these to the newest testdata/encodings/level-N.txt: {new:?}");
     let gone: Vec<_> = listed.difference(&found).collect();
