@@ -108,7 +108,7 @@ async fn fetch_setting(
     let document = response.text();
     let root = Element::parse_any(&document).ok();
     // SeaweedFS ignores parameters that it does not know, and lists the bucket.
-    let is_listing = root.as_ref().is_some_and(|root| root.name == "ListBucketResult");
+    let is_listing = super::xml::has_root(&document, "ListBucketResult");
     Ok(if response.is_unsupported() || is_listing {
         FetchedSetting::Unsupported
     } else if response.status == 404 {

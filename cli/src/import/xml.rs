@@ -51,6 +51,20 @@ impl Element {
     }
 }
 
+/// Whether the first element has this name, even if the rest is malformed.
+pub fn has_root(document: &str, name: &str) -> bool {
+    let mut reader = Reader::from_str(document);
+    loop {
+        match reader.read_event() {
+            Ok(Event::Start(start) | Event::Empty(start)) => {
+                return start.name().0.rsplit(':').next() == Some(name);
+            }
+            Ok(Event::Eof) | Err(_) => return false,
+            Ok(_) => {}
+        }
+    }
+}
+
 fn parse_elements(xml: &str, depth: usize) -> Result<Vec<Element>, String> {
     if depth > DEPTH_MAX {
         return Err("the XML is nested too deeply".to_owned());
@@ -98,5 +112,12 @@ mod tests {
         for wrong in ["<html></html>", "<A><B></A>", "<A><B>1</B>", ""] {
             assert!(Element::parse(wrong, "A").is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn the_root_is_known_in_a_malformed_document() {
+        assert!(has_root("<?xml version=\"1.0\"?>\n<A><B>a&b</B>", "A"));
+        assert!(!has_root("<B><A/></B>", "A"));
+        assert!(!has_root("{}", "A"));
     }
 }

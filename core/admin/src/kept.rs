@@ -124,8 +124,8 @@ pub async fn describe_kept(
         match inventory::count_objects(cx, node).await {
             Ok(kept) if kept.overwritten + kept.deleted == 0 => {}
             Ok(kept) => {
-                overwritten = overwritten + kept.overwritten;
-                deleted = deleted + kept.deleted;
+                overwritten += kept.overwritten;
+                deleted += kept.deleted;
                 lines.push(format!(
                     "{name} has kept the earlier contents of {} overwritten and {} deleted \
                      objects, up to {}.",

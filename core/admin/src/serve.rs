@@ -48,7 +48,7 @@ pub fn create_task(view: Arc<View>, seed: Seed, head: RequestHead, tokens: Arc<T
 pub async fn serve(cx: Cx, head: RequestHead, tokens: Arc<Tokens>) {
     let cx = &cx;
     let view = cx.view();
-    if let Some(path) = objects::ObjectPath::find(&view, &head) {
+    if let Some(path) = objects::ObjectPath::find(view, &head) {
         return Box::pin(objects::serve(cx, path, head, tokens)).await;
     }
     let visit = RequestLog::begin(cx, &head);

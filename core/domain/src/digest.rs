@@ -189,7 +189,7 @@ impl CrcPolynomial {
                 factor = self.multiply(factor, square);
             }
             square = self.multiply(square, square);
-            len = len >> 1;
+            len >>= 1;
         }
         factor
     }

@@ -116,7 +116,7 @@ pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
     Ok(id)
 }
 
-/// Applies changed settings at once: removes snapshots, and releases blocks. `view` has the settings from before.
+/// Applies changed settings at once: removes snapshots, and releases blocks. The task's view has the settings from before.
 /// Returns the removed snapshots.
 pub async fn apply_settings(cx: &Cx, tuning: Tuning) -> Result<Vec<SnapshotId>, PeerError> {
     let before = cx.view().config.tuning;

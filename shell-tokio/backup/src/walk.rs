@@ -103,8 +103,7 @@ pub fn walk_bucket(
                     // The walk would wait for ever for the result of a thread that has ended.
                     let fetch =
                         AssertUnwindSafe(|| abort.map_or_else(|| fetcher.fetch_key(task), Err));
-                    let result =
-                        catch_unwind(fetch).unwrap_or_else(|_| Err(BackupError::ThreadsEnded));
+                    let result = catch_unwind(fetch).unwrap_or(Err(BackupError::ThreadsEnded));
                     if let Err(reason) = &result {
                         transfer.abort.get_or_init(|| reason.clone());
                     }

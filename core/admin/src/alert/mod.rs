@@ -157,7 +157,7 @@ fn parse_request(cx: &Cx, request: api::AddAlertTargetRequest) -> Result<AlertTa
         return Err(AdminError::invalid(message));
     }
     let id: [u8; 4] = cx.random();
-    let authorization: _ = auth.as_deref().map(format_authorization);
+    let authorization = auth.as_deref().map(format_authorization);
     let url = format!(
         "http{}://{}{}",
         if parsed.is_secure { "s" } else { "" },

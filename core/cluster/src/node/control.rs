@@ -11,7 +11,8 @@ pub use super::{
 };
 use crate::{rpc::Origin, view::View};
 
-/// A task sends it with [`Cx::ask`](crate::task::Cx::ask), and a host executes it with [`Node::control`].
+/// A request to the node, with the type of its answer. A task sends it with [`Cx::ask`](crate::task::Cx::ask), and a
+/// host executes it with [`Node::control`].
 pub trait Command: Debug + Send + 'static {
     type Answer: Debug + Send + 'static;
 

@@ -34,7 +34,8 @@ pub(super) const CLOCK_CHANGE_MIN: Duration = Duration::from_secs(60);
 /// an answer.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The other parts of the node decide by it, and add their findings to its gossip and to its view.
+/// The members, the layouts, and the view made from them. The other parts of the node decide by these, and add their
+/// findings to the gossip and to the view.
 pub(super) struct ClusterState {
     pub(super) membership: Membership,
     pub(super) layouts: Layouts,

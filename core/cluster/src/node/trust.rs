@@ -91,7 +91,7 @@ struct Guest {
     deadline: Instant,
 }
 
-/// The inputs of the node that belong to no file.
+/// The configured keys and address, and the connections of joining nodes. The keyring is in the membership.
 #[derive(Default)]
 pub(super) struct Trust {
     configured_keys: Vec<EncryptionKey>,

@@ -83,8 +83,8 @@ pub enum ClaimQuorum {
     All,
 }
 
-/// Claims the key of an object row under this ballot. `view` must have overlapping quorums
-/// ([`View::for_deletion`]).
+/// Claims the key of an object row under this ballot. The view of `cx` must have overlapping quorums
+/// ([`Cx::for_deletion`]).
 ///
 /// # Errors
 /// [`PeerError`] if too few replicas answer.

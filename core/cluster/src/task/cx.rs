@@ -114,7 +114,7 @@ impl Cx {
         with_context(|a| a.request = Some(request));
     }
 
-    /// The id of the request that the task serves. Creates one if [`Task::with_request_id`] has not.
+    /// The id of the request that the task serves. Creates one if the task has none.
     pub fn request_id(&self) -> RequestId {
         with_context(|a| {
             let request = a.request.unwrap_or_else(|| RequestId(a.seed.bytes()));

@@ -38,8 +38,8 @@ pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy)]
 pub struct RowRegister<'a> {
+    /// The quorums of its view overlap ([`Cx::for_deletion`]).
     pub cx: &'a Cx,
-    /// Its quorums overlap ([`View::for_deletion`]).
     pub target: &'a Target,
     /// The bucket's name, for errors.
     pub bucket: &'a str,

@@ -59,7 +59,7 @@ pub struct Inventory<'a> {
     has_other_accounts: bool,
     /// When this node has read its configuration: the origin of its monotonic clock.
     started: Timestamp,
-    /// See [`View::latest_time`].
+    /// See [`View::latest_time`](mews_cluster::view::View::latest_time).
     pub latest_time: Timestamp,
 }
 

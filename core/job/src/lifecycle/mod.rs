@@ -142,7 +142,7 @@ pub(super) async fn confirm_rules(
 
 struct LifecyclePass<'a> {
     cx: &'a Cx,
-    /// The [agreed time](View::agreed_time) at the start of the run. It decides what is due.
+    /// The [agreed time](mews_cluster::view::View::agreed_time) at the start of the run. It decides what is due.
     now: Timestamp,
     progress: LifecycleProgress,
     /// The versions read last.

@@ -81,7 +81,7 @@ pub(super) async fn release(cx: &Cx, at: Timestamp) -> Result<(), PeerError> {
     recheck_blocks(cx, hold.map_or(at, |hold| hold.since)).await
 }
 
-/// Lets the queue judge all held blocks again, after the operator has shortened the hold that `view` has.
+/// Lets the queue judge all held blocks again, after the operator has shortened the hold that the task's view has.
 pub(super) async fn recheck_all(cx: &Cx) -> Result<(), PeerError> {
     for (_, hold) in list_holds(cx).await? {
         recheck_blocks(cx, hold.since).await?;

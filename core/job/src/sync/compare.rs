@@ -86,7 +86,7 @@ fn append_range(ranges: &mut Vec<(PositionRange, u64)>, range: PositionRange, ro
         && *sum + rows < HASHES_PER_READ as u64
     {
         *last = joined;
-        *sum = *sum + rows;
+        *sum += rows;
     } else {
         ranges.push((range, rows));
     }

@@ -67,7 +67,7 @@ impl SyncRun<'_> {
         commit_local(self.cx, ops).await
     }
 
-    /// See [`View::median_time`].
+    /// See [`View::median_time`](mews_cluster::view::View::median_time).
     pub(super) fn now(&self) -> Timestamp {
         self.cx.view().median_time(self.cx.now())
     }

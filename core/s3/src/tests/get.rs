@@ -334,7 +334,7 @@ fn put_parts(host: &mut Host, key: &str, parts: &[(u16, usize)]) -> Vec<u8> {
         };
         listed.push(ManifestPart { number: *number, offset, part });
         rest = after;
-        offset = offset + size;
+        offset += size;
     }
     let mut pages = Vec::new();
     for (page, parts) in (0..).zip(listed.chunks(ManifestRow::PARTS_PER_PAGE)) {

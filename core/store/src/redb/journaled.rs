@@ -268,7 +268,7 @@ impl Db {
                 whole = false;
             }
             last = number;
-            count = count + 1;
+            count += 1;
         }
         // Records that were not synced may be missing in the middle.
         if !journal.may_be_truncated && records.has_record_after(last) {

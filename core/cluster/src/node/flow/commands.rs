@@ -155,7 +155,7 @@ impl Command for RecordAbsent {
     }
 }
 
-/// Takes bytes from the allowances of quotas. The answer is one that is used up.
+/// Takes bytes from the allowances of quotas. The answer is an allowance that is used up, if any.
 #[derive(Debug)]
 pub struct Charge(pub Vec<(Allowance, u64)>);
 

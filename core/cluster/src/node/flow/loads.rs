@@ -142,7 +142,7 @@ impl LoadScheduler {
                 first.begins = first.begins.max(if *node == from { now } else { ended.begins });
             } else if *node == from && first.passed_by < PASSED_BY_MAX {
                 first.begins = now;
-                first.passed_by = first.passed_by + 1;
+                first.passed_by += 1;
             }
         }
     }

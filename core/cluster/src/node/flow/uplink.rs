@@ -157,7 +157,7 @@ impl Uplink {
         self.virtual_time = start;
         let upload = self.uploads.get_mut(&request).expect("inserted above");
         upload.waiting = 0;
-        upload.sending = upload.sending + bytes;
+        upload.sending += bytes;
         upload.since = now;
         Admission::Now
     }

@@ -24,7 +24,7 @@ impl DiskReport {
             }
             if let Some(info) = info.filter(|info| info.space.total > 0) {
                 let sum: &mut Space = sum.get_or_insert_default();
-                let device: _ = (disk.is_metadata, info.device);
+                let device = (disk.is_metadata, info.device);
                 if counted.insert(device) {
                     sum.total = sum.total.saturating_add(disk.total);
                 }

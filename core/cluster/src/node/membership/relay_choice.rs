@@ -97,8 +97,8 @@ impl Membership {
             }
             let relay = others[peer.relays_asked % others.len()];
             peer.move_at = now.mono.after(MOVE_BACKOFF.delay(peer.moves));
-            peer.moves = peer.moves + 1;
-            peer.relays_asked = peer.relays_asked + 1;
+            peer.moves += 1;
+            peer.relays_asked += 1;
             self.ask_relay(relay, id, effects);
         }
         self.probe_next_relay(now, effects);

@@ -175,8 +175,8 @@ fn store_grows_only_with_three_running_nodes_and_enough_space() {
             node.control(now, control::Stage { roles, parameters: None, force: false })?;
             node.control(now, control::Grow { stored_bytes })
         });
-        let growth = report.expect("nothing is refused");
-        growth
+
+        report.expect("nothing is refused")
     };
     assert_eq!(add_node(&mut net, 1, Some(0)), Growth::NeedsThirdNode);
     let problems = net.node(0).status(net.clock(0)).list_problems();

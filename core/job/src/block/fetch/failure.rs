@@ -68,3 +68,16 @@ impl RetryTrigger {
         Self::HolderReturns(holders)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Rows of earlier releases have this text, and [`RetryTrigger::from_stored`] reads it.
+    #[test]
+    fn an_unreached_holder_keeps_its_stored_text() {
+        let node = NodeId([1; 32]);
+        let stored = FailureReason::NotProvided(vec![(node, PeerError::Unreachable)]);
+        assert_eq!(stored.to_string(), format!("{node:?}: node unreachable"));
+    }
+}

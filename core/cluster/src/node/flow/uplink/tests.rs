@@ -67,7 +67,7 @@ fn admitted_parts_keep_moving_and_fill_a_line_of_two_megabits() {
             };
             assert!(now.since(at) < Duration::from_secs(25), "part {part} at {now:?}");
             if uplink.take_turn(now, turn(*left - 1)) == Admission::Now {
-                *left = *left - 1;
+                *left -= 1;
                 *moved_at = Some(now);
                 line.push_back(turn(*left));
             }
