@@ -42,7 +42,7 @@ pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     let slot = ResultSlot::default();
     let result = Arc::clone(&slot);
     let task = Task::new(Job::Alerts.name(), seed, view, |cx| async move {
-        let error = run(&cx).await.err().map(|error| error.message);
+        let error = send_due_alerts(&cx).await.err().map(|error| error.message);
         let outcome = if error.is_some() { JobOutcome::Failed } else { JobOutcome::Done };
         let ended = JobResult { outcome, error, missing: None, offloaded: None };
         slot.set(ended).expect("a job ends once");
@@ -50,7 +50,7 @@ pub fn create_alert_task(view: Arc<View>, seed: Seed) -> (Task, ResultSlot) {
     (task, result)
 }
 
-async fn run(cx: &Cx) -> Result<(), AdminError> {
+async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
     let view = cx.view();
     let old = cx.ask(control::Recall::<AlertMemory>::default()).await;
     let read = read_row(cx, view.node, ALERT_TARGETS.key("")).await;

@@ -5,6 +5,7 @@
 mod data_dirs;
 mod environment;
 mod keys;
+mod node_secrets;
 mod placeholders;
 pub mod reader;
 mod reference;
@@ -12,6 +13,7 @@ mod secrets;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod unknown_keys;
 mod webhooks;
 
 use core::{net::SocketAddr, time::Duration};
@@ -24,21 +26,19 @@ use mews_base::{id::NodeId, span};
 use mews_cluster::{
     node::{Api, Contact},
     placement::layout::REPLICATION_MAX,
-    view::{Config, Consistency, EncryptionKey, WebConfig},
+    view::{Config, Consistency, WebConfig},
 };
 use mews_domain::{policy::parse_network, website};
 use mews_http::host;
 use mews_store::block::{encoding::BLOCK_MAX, files::DataFsync};
+use node_secrets::{NodeSecrets, disable_placeholder, read_node_secrets};
 pub use reader::ConfigError;
 use reader::{ConfigReader, Located, Table};
 pub use reference::format_reference;
 pub use secrets::SecretFile;
 use secrets::SecretReader;
 
-use crate::{
-    identity,
-    setup::{Listen, Setup, list_address_conflicts},
-};
+use crate::setup::{Listen, Setup, list_address_conflicts};
 
 /// The default address for connections from other nodes.
 pub const DEFAULT_RPC_ADDRESS: &str = "[::]:3901";
@@ -245,55 +245,6 @@ fn check_ports(reader: &mut ConfigReader<'_>, setup: &Setup) {
     }
 }
 
-/// The secrets that the environment may also set.
-struct NodeSecrets {
-    rpc_secret: Option<[u8; 32]>,
-    encryption_keys: Vec<EncryptionKey>,
-    admin_token: Option<String>,
-    metrics_token: Option<String>,
-}
-
-fn read_node_secrets(
-    reader: &mut ConfigReader<'_>,
-    secrets: &SecretReader<'_>,
-    top: Option<Table<'_, '_>>,
-    admin: Option<Table<'_, '_>>,
-) -> NodeSecrets {
-    let rpc_secret = secrets.read(reader, top, "rpc_secret").and_then(|text| {
-        let secret = identity::parse_secret(&text);
-        if secret.is_none() {
-            let name = secrets.name_secret("rpc_secret");
-            reader.error(format!(
-                "{name} must be 64 hexadecimal digits; create one with `openssl rand -hex 32`"
-            ));
-        }
-        secret
-    });
-    let encryption_keys = secrets.read(reader, top, "encryption_key").and_then(|text| {
-        let keys = identity::parse_encryption_keys(&text);
-        if keys.is_none() {
-            let name = secrets.name_secret("encryption_key");
-            reader.error(format!(
-                "{name} must be 64 hexadecimal digits, or several such keys separated by \
-                 spaces; create one with `openssl rand -hex 32`"
-            ));
-        }
-        keys
-    });
-    let encryption_keys = encryption_keys.unwrap_or_default();
-    let admin_token = read_token(reader, secrets, admin, "admin_token");
-    let metrics_token = read_token(reader, secrets, admin, "metrics_token");
-    if metrics_token.is_some() && metrics_token == admin_token {
-        let admin = secrets.name_secret("admin_token");
-        let metrics = secrets.name_secret("metrics_token");
-        reader.error(format!(
-            "{admin} and {metrics} are equal, which gives metrics readers full access; use \
-             different tokens"
-        ));
-    }
-    NodeSecrets { rpc_secret, encryption_keys, admin_token, metrics_token }
-}
-
 /// The configuration of requests and background work.
 fn read_node_config(
     reader: &mut ConfigReader<'_>,
@@ -438,43 +389,6 @@ fn read_root_domain(
         return None;
     }
     Some(domain)
-}
-
-fn read_token(
-    reader: &mut ConfigReader<'_>,
-    secrets: &SecretReader<'_>,
-    admin: Option<Table<'_, '_>>,
-    key: &str,
-) -> Option<String> {
-    let token = secrets.read(reader, admin, key)?;
-    // The token must fit into an `Authorization` header, and must be hard to guess.
-    let is_valid = token.len() >= 16 && token.bytes().all(|b| b.is_ascii_graphic());
-    if !is_valid && !placeholders::is_placeholder(&token) {
-        let name = secrets.name_secret(key);
-        reader.error(format!(
-            "{name} must be at least 16 visible ASCII characters; create one with `openssl rand \
-             -hex 32`"
-        ));
-    }
-    Some(token)
-}
-
-/// Anybody could guess a token such as `${TOKEN}`.
-fn disable_placeholder(
-    reader: &mut ConfigReader<'_>,
-    key: &str,
-    token: Option<String>,
-) -> Option<String> {
-    if !token.as_deref().is_some_and(placeholders::is_placeholder) {
-        return token;
-    }
-    let text = format!(
-        "{key} looks like a variable, which is not expanded, so this token is disabled; remove it \
-         and set the environment variable MEWS_{}, or write the token itself",
-        key.to_ascii_uppercase()
-    );
-    reader.mistakes.push(ConfigError { line: None, text });
-    None
 }
 
 /// A path without a trailing slash.

@@ -9,8 +9,9 @@ use toml::{
 };
 
 use super::{
-    keys::{Section, describe_unknown_key, qualify_key},
+    keys::{Section, qualify_key},
     placeholders,
+    unknown_keys::describe_unknown_key,
 };
 
 /// An error in the configuration.
