@@ -228,8 +228,7 @@ async fn handle_request(
 const HEALTH_PATH: &str = "/health";
 
 /// Paths that are not calls. They are read with GET.
-pub(super) const SPECIAL_PATHS: [&str; 4] =
-    [HEALTH_PATH, metrics::PATH, check_domain::PATH, OPENAPI_PATH];
+pub const SPECIAL_PATHS: [&str; 4] = [HEALTH_PATH, metrics::PATH, check_domain::PATH, OPENAPI_PATH];
 
 pub(super) fn route_call(method: &str, path: &str) -> Result<Call, AdminError> {
     if SPECIAL_PATHS.contains(&path) {

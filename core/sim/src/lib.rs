@@ -34,6 +34,7 @@ pub mod planted;
 pub mod race;
 mod rebalance;
 pub mod rng;
+pub mod round_trips;
 pub mod scale;
 pub mod scenario;
 mod scripts;

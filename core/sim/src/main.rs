@@ -15,7 +15,7 @@ use argh::FromArgs;
 use mews_sim::{
     disk_faults::DiskFaultChoice,
     fault::PlantedFault,
-    planted,
+    planted, round_trips,
     scale::{self, TrafficCost},
     scenario::{self, PlanOverrides, RunSetup},
     workload::{RunReport, SingleNodeScenario},
@@ -37,6 +37,7 @@ enum Command {
     Replay(ReplayCommand),
     Faults(FaultsCommand),
     Scale(ScaleCommand),
+    RoundTrips(RoundTripsCommand),
 }
 
 /// Run many seeds; exit 0 if all held.
@@ -102,6 +103,15 @@ struct ScaleCommand {
     objects: u64,
 }
 
+/// Count the round trips of every request, and print them as Markdown; exit 0 if all are within their limits.
+#[derive(FromArgs)]
+#[argh(subcommand, name = "round-trips", example = "mews-sim round-trips DeleteObjects")]
+struct RoundTripsCommand {
+    /// only the rows whose name contains this text
+    #[argh(positional)]
+    filter: Option<String>,
+}
+
 fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let parse = |text: &str| text.parse::<u64>().map_err(|error| format!("`{text}`: {error}"));
     let (from, to) = text.split_once("..").ok_or("seeds are given as A..B")?;
@@ -152,6 +162,7 @@ fn main() -> ExitCode {
         Command::Replay(replay) => replay_seed(&replay),
         Command::Faults(faults) => Ok(plant_faults(faults.only)),
         Command::Scale(size) => measure_scale(&size),
+        Command::RoundTrips(rows) => print_round_trips(&rows),
     };
     match passed {
         Ok(true) => ExitCode::SUCCESS,
@@ -336,6 +347,13 @@ fn plant_faults(only: Option<PlantedFault>) -> bool {
     }
     println!("{}", if missed == 0 { "every fault was caught" } else { "some faults were missed" });
     missed == 0
+}
+
+fn print_round_trips(command: &RoundTripsCommand) -> Result<bool, String> {
+    let report = round_trips::run(command.filter.as_deref().unwrap_or_default())?;
+    print!("{}", report.markdown);
+    report.violations.iter().for_each(|violation| eprintln!("{violation}"));
+    Ok(report.violations.is_empty())
 }
 
 fn measure_scale(&ScaleCommand { nodes, objects }: &ScaleCommand) -> Result<bool, String> {

@@ -304,7 +304,10 @@ impl Net {
         }
     }
 
-    fn draw_delay(&mut self, conn: u64, from: usize, bytes: usize) -> Duration {
+    fn draw_delay(&mut self, world: &World, conn: u64, from: usize, bytes: usize) -> Duration {
+        if world.has_exact_timing {
+            return Duration::from_micros(self.conditions.far_us);
+        }
         let hops = self.conns[&conn].list_hops(from);
         hops.into_iter().map(|(a, b)| self.latency(a, b, bytes)).sum()
     }
@@ -440,7 +443,7 @@ impl Net {
                 if self.conditions.uplink_rate.is_some() {
                     return self.respond_by_wire(world, hosts, token, message);
                 }
-                let wait = self.draw_delay(token.conn, 1 - token.from, message.len());
+                let wait = self.draw_delay(world, token.conn, 1 - token.from, message.len());
                 world.schedule(wait, world::WorldEvent::Net(NetEvent::Reply(token, message)));
             }
             NetOutput::Cancel { host, caller } => {

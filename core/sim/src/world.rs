@@ -131,6 +131,8 @@ pub struct World {
     /// Two partitioned sides acknowledge writes independently, so a quorum of one does not know what the other has
     /// replaced.
     pub(crate) is_split_brain: bool,
+    /// Effects take no time, and each message takes exactly its latency. Time then counts round trips.
+    pub(crate) has_exact_timing: bool,
     /// A banned host that no other one may admit.
     pub(crate) thief: Option<usize>,
     /// Errors: data that was dropped without proof.
@@ -156,6 +158,7 @@ impl World {
             offline_hosts: Vec::new(),
             dropped_data: Vec::new(),
             is_split_brain: false,
+            has_exact_timing: false,
             thief: None,
             errors: Vec::new(),
             events: BTreeMap::new(),
@@ -200,6 +203,9 @@ impl World {
 
     /// A random duration: usually short, sometimes long enough for all other events to overtake it.
     pub fn random_delay(&mut self) -> Duration {
+        if self.has_exact_timing {
+            return Duration::ZERO;
+        }
         let micros = match self.rng.below(16) {
             0..4 => 1,
             4..15 => 50 + self.rng.below(3_000),

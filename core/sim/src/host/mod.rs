@@ -70,6 +70,9 @@ pub const SINGLE_NODE_ID: NodeId = NodeId([0xa1; 32]);
 /// The token of the Admin API on every host.
 pub const ADMIN_TOKEN: &str = "operator";
 
+/// The client whose requests go to the Admin API.
+pub(crate) const OPERATOR: &str = "operator";
+
 /// The setup of a simulated machine.
 #[derive(Clone, Debug)]
 pub struct HostOptions {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mews_core::{
-    acme::{AcmeError, AcmeErrorKind},
+    acme::{Account, AcmeCommand, AcmeError, AcmeErrorKind, AcmeReport},
     block::{Payload, chore::BlockChore, deferred::DEFERRED_BLOCK_MAX},
     effect::{
         ClientEffect, ClientGone, Completion, Effect, EffectId, LocalEffect, PeerEffect, PeerError,
@@ -94,9 +94,8 @@ impl Host {
             Effect::Local(LocalEffect::Snapshot(command)) => {
                 Completion::Snapshots(self.perform_snapshot(world, command))
             }
-            // No scenario has an authority.
-            Effect::Local(LocalEffect::Acme(_)) => {
-                Completion::Acme(Err(AcmeError::new(AcmeErrorKind::Unavailable, "no authority")))
+            Effect::Local(LocalEffect::Acme(command)) => {
+                Completion::Acme(simulate_authority(&command))
             }
             Effect::Local(LocalEffect::Control(command)) => {
                 let now = self.now(world);
@@ -105,8 +104,9 @@ impl Host {
                 self.check_withdrawal(world);
                 Completion::Control(answer)
             }
+            // The simulator keeps no history.
             Effect::Local(LocalEffect::SearchHistory(_)) => {
-                Completion::Searched(Err("the simulator keeps no history".to_owned()))
+                Completion::Searched(Ok(Default::default()))
             }
             Effect::Local(LocalEffect::InitializeDisk(path)) => {
                 Completion::Initialized(self.initialize_disk(&path))
@@ -355,6 +355,17 @@ impl Host {
         if process.is_committing {
             self.schedule_soon(world, HostEvent::CommitBatches);
         }
+    }
+}
+
+/// A certificate authority that keeps accounts, and issues nothing.
+fn simulate_authority(command: &AcmeCommand) -> Result<AcmeReport, AcmeError> {
+    if matches!(command, AcmeCommand::Register { .. }) {
+        Ok(AcmeReport::Registered(Account { url: "account".to_owned(), key: "key".to_owned() }))
+    } else if matches!(command, AcmeCommand::Deactivate { .. }) {
+        Ok(AcmeReport::Done)
+    } else {
+        Err(AcmeError::new(AcmeErrorKind::Unavailable, "no certificates"))
     }
 }
 

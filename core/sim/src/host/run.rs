@@ -10,7 +10,9 @@ use mews_core::{
     task::Task,
 };
 
-use super::{ClientEvent, Host, HostEvent, HttpResponse, RunningTask, SentRequest, TaskKind};
+use super::{
+    ClientEvent, Host, HostEvent, HttpResponse, OPERATOR, RunningTask, SentRequest, TaskKind,
+};
 use crate::{
     body::IncomingBody,
     fault::PlantedFault,
@@ -33,7 +35,7 @@ impl Host {
             now.mono,
             format_args!("host {} request {request}: {method} {target}", self.number),
         );
-        let api = if target.starts_with("/v2/") { Api::Admin } else { Api::S3 };
+        let api = if sent.head.peer == OPERATOR { Api::Admin } else { Api::S3 };
         let task = process.node.admit(api, now, sent.head.clone());
         let body = IncomingBody::new(sent.pieces, sent.is_broken);
         let is_read = ["GET", "HEAD"].contains(&&*sent.head.method);

@@ -48,7 +48,7 @@ impl Net {
         if self.conditions.uplink_rate.is_some() {
             return self.request_by_wire(world, hosts, token, call);
         }
-        let wait = self.draw_delay(number, from, call.message.len());
+        let wait = self.draw_delay(world, number, from, call.message.len());
         world.schedule(
             call.timeout.duration(),
             world::WorldEvent::Net(NetEvent::CallTimeout(token)),

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::{NEMESIS_WAKE, RECOVERY_TIME, Stress};
 use crate::{
     client::ClientRequest,
-    host::{ADMIN_TOKEN, ClientEvent, HttpResponse, SentRequest},
+    host::{ADMIN_TOKEN, ClientEvent, HttpResponse, OPERATOR, SentRequest},
 };
 
 /// A call of the Admin API that has failed, or has got no answer.
@@ -38,7 +38,7 @@ impl SentRequest {
                 ("prefer".to_owned(), refusal::PREFERENCE.into()),
             ],
             body_len: Some(body.len() as u64),
-            peer: "operator".to_owned(),
+            peer: OPERATOR.to_owned(),
             is_secure: false,
         };
         Self { head, pieces: vec![body.into()], is_broken: false }
@@ -73,10 +73,7 @@ impl Stress {
         query: &str,
         body: &Value,
     ) -> Result<Value, Refused> {
-        let request = self.next_request;
-        self.next_request += 1;
-        self.cluster.send(host, request, SentRequest::for_admin(call, query, body));
-        let response = self.wait_for_response(host, request, &call)?;
+        let response = self.exchange(host, SentRequest::for_admin(call, query, body), &call)?;
         let answer: Value =
             serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
         if response.head.status == 200 {
@@ -84,6 +81,19 @@ impl Stress {
         }
         let refusal = response.header(refusal::HEADER).map(|name| Refusal::from(name.as_str()));
         Err(Refused { refusal, message: answer["message"].to_string() })
+    }
+
+    /// Sends a request as it is, and waits for its response. Errors call it `name`.
+    pub(crate) fn exchange(
+        &mut self,
+        host: usize,
+        sent: SentRequest,
+        name: &impl Debug,
+    ) -> Result<HttpResponse, String> {
+        let request = self.next_request;
+        self.next_request += 1;
+        self.cluster.send(host, request, sent);
+        self.wait_for_response(host, request, name)
     }
 
     /// Sends a request that the model of the clients does not know, and demands this status.

@@ -8,6 +8,7 @@ mod first_start;
 mod journal;
 mod planted_faults;
 mod reaped_while_written;
+mod round_trips;
 mod scale;
 mod scenarios;
 mod search;
