@@ -41,7 +41,9 @@ impl Node {
 
     /// Reports the end of such a commit, also if its task no longer waits for it.
     pub fn record_commit_end(&mut self, now: Now, at: NodeId, has_failed: bool) {
-        self.flow.commits.record_end(now, at, has_failed);
+        // A node that is down is late anyway, and these failures say nothing about it after its return.
+        let is_down = self.cluster.view.peers.get(&at).is_some_and(|peer| !peer.up);
+        self.flow.commits.record_end(now, at, has_failed && !is_down);
     }
 
     /// Records a request's waits and failure: see [`Effect::Waited`](crate::effect::Effect::Waited).
