@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mews_admin_api::api::{self, BlockRequest, ErrorCode, PURGE_MAX, PurgeRequest, RetryRequest};
 use mews_base::id::Hash;
-use mews_cluster::{effect::PeerError, task::Cx};
+use mews_cluster::{effect::PeerError, flow, task::Cx};
 use mews_job::block::{
     inspect,
     purge::{self, Survival},
@@ -104,34 +104,43 @@ pub(super) async fn retry_fetches(
 /// Bounds the response of a preview: a key has up to 1 KiB.
 const PREVIEW_NAMES_MAX: usize = 500;
 
+/// Lost blocks that are examined at a time. Each may load a whole block, or pages of rows.
+const CONCURRENT_BLOCKS: usize = 8;
+
+/// The share of a request's concurrent calls that one of these blocks takes.
+const BLOCK_WEIGHT: usize = flow::CONCURRENT_CALLS / CONCURRENT_BLOCKS;
+
 /// The blocks of the request. Fails unless all of them are lost for certain.
 async fn check_lost(cx: &Cx, PurgeRequest(hashes): PurgeRequest) -> Result<Vec<Hash>, AdminError> {
     if hashes.is_empty() || hashes.len() > PURGE_MAX {
         return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
     }
     let blocks: Vec<Hash> = hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
-    for block in &blocks {
-        let message = match purge::find_survival(cx, *block).await {
-            None => continue,
-            Some(Survival::Sound(node)) => format!(
-                "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To \
-                 fetch it, run `mews block retry-now --all --node '*'`",
-                node.to_string()
-            ),
-            Some(Survival::Unknown(node, PeerError::Disk(reason))) => format!(
-                "node {:.16} may have block {block} on a disk that it cannot read: {reason}. \
-                 Nothing was deleted. Reconnect that disk, or replace it if it is gone for good",
-                node.to_string()
-            ),
-            Some(Survival::Unknown(node, error)) => format!(
-                "node {:.16} may have block {block}, and cannot be asked: {error}. Nothing was \
-                 deleted. Start that node, or replace it if it is gone for good",
-                node.to_string()
-            ),
-        };
-        return Err(AdminError::conflict(ErrorCode::BlockNotLost, message));
-    }
+    let checks = blocks.iter().map(|block| (BLOCK_WEIGHT, check_block_lost(cx, *block))).collect();
+    flow::try_join_weighted(checks).await?;
     Ok(blocks)
+}
+
+async fn check_block_lost(cx: &Cx, block: Hash) -> Result<(), AdminError> {
+    let message = match purge::find_survival(cx, block).await {
+        None => return Ok(()),
+        Some(Survival::Sound(node)) => format!(
+            "block {block} is not lost: node {:.16} has a sound copy. Nothing was deleted. To \
+                 fetch it, run `mews block retry-now --all --node '*'`",
+            node.to_string()
+        ),
+        Some(Survival::Unknown(node, PeerError::Disk(reason))) => format!(
+            "node {:.16} may have block {block} on a disk that it cannot read: {reason}. \
+                 Nothing was deleted. Reconnect that disk, or replace it if it is gone for good",
+            node.to_string()
+        ),
+        Some(Survival::Unknown(node, error)) => format!(
+            "node {:.16} may have block {block}, and cannot be asked: {error}. Nothing was \
+                 deleted. Start that node, or replace it if it is gone for good",
+            node.to_string()
+        ),
+    };
+    Err(AdminError::conflict(ErrorCode::BlockNotLost, message))
 }
 
 pub(super) async fn preview_purge(
@@ -140,10 +149,12 @@ pub(super) async fn preview_purge(
 ) -> Result<api::LocalPreviewPurgeBlocksResponse, AdminError> {
     let mut names = BTreeSet::new();
     let mut more = false;
-    for block in check_lost(cx, request).await? {
-        let (counts, found) = purge::preview_purge(cx, block).await?;
-        more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
-        names.extend(found.iter().map(ToString::to_string));
+    for blocks in check_lost(cx, request).await?.chunks(CONCURRENT_BLOCKS) {
+        let previews = blocks.iter().map(|block| purge::preview_purge(cx, *block)).collect();
+        for (counts, found) in flow::try_join_bounded(previews).await? {
+            more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
+            names.extend(found.iter().map(ToString::to_string));
+        }
         if names.len() > PREVIEW_NAMES_MAX {
             more = true;
             names = names.into_iter().take(PREVIEW_NAMES_MAX).collect();

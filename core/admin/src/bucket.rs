@@ -6,7 +6,12 @@ use mews_admin_api::api::{
     self, CreateBucketRequest, ErrorCode, NewPublicRead, NewQuotas, UpdateBucketRequest,
 };
 use mews_base::{date, id::BucketId};
-use mews_cluster::{quorum, task::Cx, view::View};
+use mews_cluster::{
+    flow,
+    quorum::{self, BucketUsage},
+    task::Cx,
+    view::View,
+};
 use mews_domain as domain;
 use mews_domain::{
     bucket::{
@@ -74,12 +79,18 @@ fn describe_cors_rule(rule: &CorsRule) -> api::CorsRuleResponse {
     }
 }
 
+async fn list_buckets_and_keys(
+    cx: &Cx,
+) -> Result<(BTreeMap<BucketId, BucketRow>, KeysById), AdminError> {
+    let (buckets, keys) = flow::join(bucket::list_all(cx), key::list_all(cx)).await;
+    Ok((buckets?, keys?))
+}
+
 pub(super) async fn list(
     cx: &Cx,
     page: Pagination,
 ) -> Result<Vec<api::ListBucketsResponseItem>, AdminError> {
-    let buckets = bucket::list_all(cx).await?;
-    let keys = key::list_all(cx).await?;
+    let (buckets, keys) = list_buckets_and_keys(cx).await?;
     let keys = group_by_bucket(&keys);
     let line = |(id, bucket): (&BucketId, &BucketRow)| {
         let local = keys.get(id).into_iter().flatten().flat_map(|(key_id, key)| {
@@ -104,14 +115,23 @@ pub(super) async fn list_info(
     cx: &Cx,
     page: Pagination,
 ) -> Result<Vec<api::GetBucketInfoResponse>, AdminError> {
-    let buckets = bucket::list_all(cx).await?;
-    let keys = key::list_all(cx).await?;
+    let (buckets, keys) = list_buckets_and_keys(cx).await?;
     let mut keys = group_by_bucket(&keys);
+    let buckets = Vec::from_iter(page.select(buckets.iter()));
+    let usages = buckets.iter().map(|(id, bucket)| read_usage(cx, **id, bucket)).collect();
+    let usages = flow::try_join_bounded(usages).await?;
     let mut infos = Vec::new();
-    for (id, bucket) in page.select(buckets.iter()) {
-        infos.push(build_info(cx, *id, bucket, keys.remove(id).unwrap_or_default()).await?);
+    for ((id, bucket), usage) in buckets.into_iter().zip(usages) {
+        // The parts of each open upload are a call.
+        let calls = usize::try_from(usage.uploads).unwrap_or(usize::MAX);
+        let keys = keys.remove(id).unwrap_or_default();
+        infos.push((calls, build_info(cx, *id, bucket, usage, keys)));
     }
-    Ok(infos)
+    flow::try_join_weighted(infos).await
+}
+
+async fn read_usage(cx: &Cx, id: BucketId, bucket: &BucketRow) -> Result<BucketUsage, AdminError> {
+    Ok(quorum::read_usage(cx, id, &bucket.all_shards()).await?)
 }
 
 pub(super) async fn get(
@@ -133,19 +153,20 @@ pub(super) async fn read_info(
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
     let bucket = bucket::get(cx, id).await?;
     let keys = key::list_all(cx).await?;
-    build_info(cx, id, &bucket, keys.iter().collect()).await
+    let usage = read_usage(cx, id, &bucket).await?;
+    build_info(cx, id, &bucket, usage, keys.iter().collect()).await
 }
 
 async fn build_info(
     cx: &Cx,
     id: BucketId,
     bucket: &BucketRow,
+    usage: BucketUsage,
     keys: KeysOfBucket<'_>,
 ) -> Result<api::GetBucketInfoResponse, AdminError> {
-    let usage = quorum::read_usage(cx, id, &bucket.all_shards()).await?;
     let open = match usage.uploads {
         0 => OpenUploadTotals::default(),
-        _ => upload::count_open_uploads(cx, id, bucket).await?,
+        _ => Box::pin(upload::count_open_uploads(cx, id, bucket)).await?,
     };
     let key = |(key_id, key): (&String, &AccessKeyRow)| {
         let granted = key.permissions(id);
@@ -323,7 +344,7 @@ pub(super) async fn delete(cx: &Cx, id: &str) -> Result<api::Nothing, AdminError
              node held`",
         )),
         DeleteOutcome::NotEmpty => {
-            let counted = quorum::read_usage(cx, bucket, &stored.all_shards()).await?.objects;
+            let counted = read_usage(cx, bucket, &stored).await?.objects;
             let many = match counted {
                 // The object that prevented the deletion is not counted yet.
                 0 | 1 => "1 object".to_owned(),

@@ -7,7 +7,7 @@ use mews_admin_api::{
     call::Call,
 };
 use mews_base::{date, id::BucketId, level::Feature, time::Timestamp};
-use mews_cluster::{task::Cx, view::View};
+use mews_cluster::{flow, task::Cx, view::View};
 use mews_daemon::identity::KeyPair;
 use mews_domain::{
     bucket,
@@ -79,9 +79,11 @@ pub(super) async fn list_info(
     let keys = key::list_all(cx).await?;
     let mut infos = Vec::new();
     for (id, key) in page.select(keys.iter()) {
-        infos.push(build_info(cx, id, key, false).await?);
+        // With a quota, the usage of each bucket is a call.
+        let calls = if key.quotas.value == Quotas::default() { 1 } else { key.buckets.len() };
+        infos.push((calls, build_info(cx, id, key, false)));
     }
-    Ok(infos)
+    flow::try_join_weighted(infos).await
 }
 
 pub(super) async fn get(

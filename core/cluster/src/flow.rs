@@ -82,6 +82,40 @@ where
     .await
 }
 
+/// The small calls to other nodes that one request may have in flight: half of the streams that a connection has for them.
+pub const CONCURRENT_CALLS: usize = 128;
+
+/// The outputs of all `calls` in their order, or the first error in that order. At most [`CONCURRENT_CALLS`] run at a time.
+pub async fn try_join_bounded<T, E, F>(calls: Vec<F>) -> Result<Vec<T>, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    try_join_weighted(calls.into_iter().map(|call| (1, call)).collect()).await
+}
+
+/// Like [`try_join_bounded`], for futures that each make this many concurrent calls. One that exceeds the bound runs alone.
+pub async fn try_join_weighted<T, E, F>(calls: Vec<(usize, F)>) -> Result<Vec<T>, E>
+where
+    F: Future<Output = Result<T, E>>,
+{
+    let mut outputs = Vec::with_capacity(calls.len());
+    let mut window = Window::new(CONCURRENT_CALLS);
+    let mut weights = VecDeque::new();
+    for (weight, call) in calls {
+        let weight = weight.clamp(1, CONCURRENT_CALLS);
+        while weights.iter().sum::<usize>() + weight > CONCURRENT_CALLS {
+            outputs.extend(window.next().await.transpose()?);
+            weights.pop_front();
+        }
+        weights.push_back(weight);
+        window.push(call);
+    }
+    while let Some(output) = window.next().await {
+        outputs.push(output?);
+    }
+    Ok(outputs)
+}
+
 /// A sliding window of futures that run concurrently and return their results in order.
 ///
 /// It bounds the work in flight of a request to `max` futures. [`Window::push`] may only be called while
@@ -221,6 +255,22 @@ mod tests {
         };
         assert_eq!(poll_once(try_join_all(calls(&[Ok(1), Ok(3)]))), Some(Ok(vec![1, 3])));
         assert_eq!(poll_once(try_join_all(calls(&[Ok(1), Err("a"), Err("b")]))), Some(Err("a")));
+    }
+
+    #[test]
+    fn bounded_join_keeps_the_order_and_its_bound() {
+        let calls = (0..300).map(|number| std::future::ready(Ok::<_, ()>(number)));
+        assert_eq!(poll_once(try_join_bounded(calls.collect())), Some(Ok((0..300).collect())));
+        for (weight, expected) in [(0, CONCURRENT_CALLS), (50, 2), (usize::MAX, 1)] {
+            let started = std::cell::Cell::new(0);
+            let call = || async {
+                started.set(started.get() + 1);
+                std::future::pending::<Result<(), ()>>().await
+            };
+            let calls = (0..300).map(|_| (weight, call())).collect();
+            assert_eq!(poll_once(try_join_weighted(calls)), None);
+            assert_eq!(started.get(), expected);
+        }
     }
 
     #[test]

@@ -15,9 +15,6 @@ use mews_store::{
     },
 };
 
-/// Buckets whose usage is read at a time. Each may need all nodes.
-const CONCURRENT_BUCKETS: usize = 16;
-
 /// The buckets of an owner with their index shards, by this node's rows.
 pub async fn list_owned(
     cx: &Cx,
@@ -38,7 +35,7 @@ pub async fn list_owned(
 
 pub async fn read_key_usage(cx: &Cx, key: &AccessKeyRow) -> Result<BucketUsage, PeerError> {
     let mut sum = BucketUsage::default();
-    for buckets in list_owned(cx, key).await?.chunks(CONCURRENT_BUCKETS) {
+    for buckets in list_owned(cx, key).await?.chunks(flow::CONCURRENT_CALLS) {
         let mut reads = Vec::new();
         for (id, shards) in buckets {
             reads.push(Box::pin(quorum::read_usage_nearby(cx, *id, shards)));

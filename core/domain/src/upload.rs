@@ -29,9 +29,6 @@ const UPLOADS_PER_READ: usize = 100;
 /// 1,000 part rows are about 150 KiB.
 const PARTS_PER_READ: usize = 1000;
 
-/// Uploads whose parts are counted concurrently.
-const CONCURRENT_COUNTS: usize = 8;
-
 /// An upload by its ID, whether or not it exists.
 #[derive(Clone, Debug)]
 pub struct Upload {
@@ -181,12 +178,10 @@ pub async fn count_open_uploads(
         let (uploads, next) = read_upload_page(cx, bucket, row, begin).await?;
         from = next;
         sum.uploads += uploads.len() as u64;
-        for chunk in uploads.chunks(CONCURRENT_COUNTS) {
-            let counts = chunk.iter().map(|upload| Box::pin(count_parts(cx, upload))).collect();
-            for (parts, bytes) in flow::try_join_all(counts).await? {
-                sum.parts += parts;
-                sum.bytes = sum.bytes.saturating_add(bytes);
-            }
+        let counts = uploads.iter().map(|upload| count_parts(cx, upload)).collect();
+        for (parts, bytes) in flow::try_join_bounded(counts).await? {
+            sum.parts += parts;
+            sum.bytes = sum.bytes.saturating_add(bytes);
         }
     }
     Ok(sum)
@@ -218,9 +213,8 @@ pub async fn abort_older(
         from = next;
         // An age of zero also covers uploads that a wrong clock has dated in the future.
         let is_old = |upload: &&Upload| age.is_zero() || upload.id.stamp().wall() <= before;
-        for upload in uploads.iter().filter(is_old) {
-            aborted += u64::from(upload.close(cx).await?);
-        }
+        let closings = uploads.iter().filter(is_old).map(|upload| upload.close(cx)).collect();
+        aborted += flow::try_join_bounded(closings).await?.into_iter().map(u64::from).sum::<u64>();
     }
     Ok(aborted)
 }

@@ -1,7 +1,7 @@
 //! Reads the manifest of an object: the list of its parts.
 
 use mews_base::id::Position;
-use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_cluster::{effect::PeerError, flow, quorum, task::Cx};
 use mews_store::{
     Answer, Read, Table,
     table::{
@@ -65,11 +65,9 @@ impl Manifest {
         cx: &Cx,
         position: Position,
     ) -> Result<Vec<ManifestPart>, PeerError> {
-        let mut all = Vec::with_capacity(usize::from(self.parts.count));
-        for page in (0..).take(self.parts.pages.len()) {
-            all.extend(self.read_page(cx, position, page).await?);
-        }
-        Ok(all)
+        let pages = (0..).take(self.parts.pages.len());
+        let reads = pages.map(|page| self.read_page(cx, position, page)).collect();
+        Ok(flow::try_join_bounded(reads).await?.into_iter().flatten().collect())
     }
 }
 

@@ -53,7 +53,7 @@ const KEYS_MAX: usize = 1000;
 const CONCURRENT_REPLICA_SETS: usize = 256;
 
 /// Objects that are handled concurrently, where each needs steps of its own.
-const CONCURRENT_OBJECTS: usize = 16;
+const CONCURRENT_OBJECTS: usize = mews_cluster::flow::CONCURRENT_CALLS;
 
 /// Limits how often the tombstones of a batch are retried. Each retry means that a concurrent writer succeeded.
 const RETRIES_MAX: usize = 64;
