@@ -129,6 +129,7 @@ impl Player {
         variables.set("token", vec![ADMIN_TOKEN.to_owned()]);
         variables.set("key", vec![access_key().id]);
         variables.set("node0", vec![ids[0].clone()]);
+        variables.set("short0", vec![format!("{:.16}", ids[0])]);
         variables.set("node1", vec![ids[1].clone()]);
         variables.set("others", vec![Value::from(&ids[1..setting.nodes]).to_string()]);
         variables.set("spare", vec![ids[setting.nodes].clone()]);
@@ -272,19 +273,6 @@ impl Player {
                     wait,
                     ROUND_TRIP,
                     Stress::check_mesh,
-                )?;
-            }
-            ("await", _) if object == "revocations" => {
-                let check = |stress: &Stress| match stress.cluster.hosts[0].view() {
-                    Some(view) if !view.may_lack_revocations() => Ok(()),
-                    Some(_) | None => Err("it still asks a quorum".to_owned()),
-                };
-                let wait = Duration::from_secs(1);
-                stress.wait_until(
-                    "host 0 did not trust its access keys",
-                    wait,
-                    ROUND_TRIP,
-                    check,
                 )?;
             }
             ("await", _) if object == "layout" => {
