@@ -5,6 +5,7 @@ mod bucket_creation;
 mod buckets;
 mod conditional;
 mod copies;
+mod copy_trips;
 mod dates;
 mod deletion;
 mod deletion_race;

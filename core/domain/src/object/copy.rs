@@ -1,23 +1,27 @@
 //! Copies a range of an object by listing its blocks again under a new data ID.
 //!
-//! A reference keeps its block only if the block still exists when the reference is committed, so a guard on each page
-//! of references checks that. If a block was dropped in between (its object was overwritten, and the delay expired), it
-//! is read and stored again, provided its file still exists. The same applies to a block with files on fewer than a
-//! write quorum: an acknowledged copy is on as many disks as an upload.
+//! Each page of the new list takes three steps: the source's rows are read, the page is written, and then its
+//! [references](super::references). The steps of consecutive pages overlap, so a further page adds one round trip.
 
-use std::{collections::BTreeSet, ops::Range};
+use std::ops::Range;
 
 use bytes::Bytes;
 use fast_md5::Md5;
 use mews_base::{
     checksum::{Algorithm, Checksum},
-    id::{Hash, Position, VersionId},
+    id::{Position, VersionId},
     time::Stamp,
 };
-use mews_cluster::{effect::PeerError, flow::Window, quorum, task::Cx};
+use mews_cluster::{
+    effect::PeerError,
+    flow::Window,
+    quorum,
+    task::Cx,
+    view::{SlowRates, View},
+};
 use mews_store::{
-    Batch, Guard, Op, Outcome,
-    block::{Payload, encoding::encode_block},
+    Batch, Op,
+    block::encoding::encode_block,
     table::{
         block::BlockListRow,
         key,
@@ -32,13 +36,20 @@ use crate::{
     encryption::{Decryptor, Encryptor, decrypt},
     object::{
         block_writer,
+        references::Referrer,
         row::StoredObject,
         slices::{BlockSlice, BlockSlices, load_slice},
     },
 };
 
-/// Blocks per commit: 256 MiB of an object in about 30 KiB of rows.
-const BLOCKS_PER_COMMIT: usize = 256;
+/// Blocks in a page: 2 GiB of an object in about 500 KiB of rows, so that the largest copy has three pages.
+const PAGE_BLOCKS: usize = 2048;
+
+/// The same if a line is slow. At 1 Mbit/s, a larger page could time out.
+const SLOW_LINE_PAGE_BLOCKS: usize = 256;
+
+/// One page is being listed, while the previous one gets its references.
+const PAGES_IN_FLIGHT: usize = 2;
 
 /// Blocks in memory where the copy must read them: one being hashed, one being loaded.
 const BLOCKS_IN_MEMORY: usize = 2;
@@ -137,13 +148,6 @@ impl Reencryption {
     }
 }
 
-#[derive(Clone, Copy)]
-struct CopyDestination<'a> {
-    cx: &'a Cx,
-    position: Position,
-    data: VersionId,
-}
-
 /// Copies `slices` to data listed at `position`, protected by an intent. The row `named_by` will name the data. On
 /// failure, queues the copied data to be dropped.
 pub async fn copy_data(
@@ -159,7 +163,7 @@ pub async fn copy_data(
     let row = intent_op(position, data, intent.clone());
     let batch = Batch::new(cx.now().wall, vec![row]);
     quorum::write(cx, position, batch).await?;
-    let dest = CopyDestination { cx, position, data };
+    let dest = Referrer { cx, position, data };
     match Box::pin(copy_slices(dest, slices, options, recode)).await {
         Ok((list, len, new_len, digests)) => Ok(CopiedData { list, len, new_len, digests, intent }),
         Err(error) => {
@@ -176,31 +180,33 @@ pub fn close_intent_op(position: Position, data: VersionId) -> Op {
 
 /// Returns the new block list, its length in bytes, the length of its new blocks, and the digests.
 async fn copy_slices(
-    dest: CopyDestination<'_>,
-    mut slices: BlockSlices,
+    dest: Referrer<'_>,
+    slices: BlockSlices,
     options: DigestOptions,
     recode: &Reencryption,
 ) -> Result<(BlockListRef, u64, u64, DigestValues), PeerError> {
-    let CopyDestination { cx, data, .. } = dest;
+    let Referrer { cx, data, .. } = dest;
     let read_all = options.md5 || options.checksum.is_some() || recode.is_needed();
     let decryptor = recode.decryptor.as_ref();
+    let page_blocks = choose_page_size(cx.view());
+    let mut slices = slices.with_page_size(page_blocks);
     let mut digests = DigestHashers::new(options);
-    let mut page = PendingEntries::default();
+    let mut page = Vec::new();
+    let mut pages = Window::new(PAGES_IN_FLIGHT);
+    let mut incomplete = Vec::new();
     let mut offset = 0;
     let mut new_len = 0;
     let mut block_max = 0;
-    let mut window = Window::new(BLOCKS_IN_MEMORY);
+    let mut loads = Window::new(BLOCKS_IN_MEMORY);
     let mut ended = false;
     loop {
-        // A commit may load a block again, and copies that held others meanwhile could deadlock over memory. So it
-        // starts only when no other block is held.
-        while !ended && !window.is_full() && page.blocks.len() + window.len() < BLOCKS_PER_COMMIT {
-            match window.run_during(slices.next(cx)).await? {
-                Some(slice) => window.push(load_if_needed(cx, slice, read_all, decryptor)),
+        while !ended && !loads.is_full() {
+            match pages.run_during(loads.run_during(slices.next(cx))).await? {
+                Some(slice) => loads.push(load_if_needed(cx, slice, read_all, decryptor)),
                 None => ended = true,
             }
         }
-        let Some(next) = window.next().await else { break };
+        let Some(next) = pages.run_during(loads.next()).await else { break };
         let (slice, bytes) = next?;
         if let Some(bytes) = &bytes {
             digests.update(bytes);
@@ -209,19 +215,37 @@ async fn copy_slices(
             Some(bytes) => {
                 new_len += u64::from(slice.take);
                 let bytes = recode.encrypt_at(offset, bytes);
-                window.run_during(store_new_block(dest, offset, bytes)).await?;
+                let store = Box::pin(store_new_block(dest, offset, bytes));
+                pages.run_during(loads.run_during(store)).await?;
             }
-            None => page.push(offset, slice),
+            None => page.push((offset, BlockListRow { block: slice.block, len: slice.block_len })),
         }
         offset += u64::from(slice.take);
         block_max = block_max.max(slice.take);
-        if page.blocks.len() == BLOCKS_PER_COMMIT {
-            page.commit(dest).await?;
+        let is_last = ended && loads.is_empty();
+        if page.len() == page_blocks || (is_last && !page.is_empty()) {
+            if pages.is_full() {
+                let oldest = loads.run_during(pages.next()).await;
+                incomplete.extend(oldest.transpose()?.into_iter().flatten());
+            }
+            pages.push(share_blocks(dest, std::mem::take(&mut page)));
         }
     }
-    page.commit(dest).await?;
+    assert!(page.is_empty(), "the window looks ahead, so the end is known at the last slice");
+    while let Some(blocks) = pages.next().await {
+        incomplete.extend(blocks?);
+    }
+    // Only now, because copies that load a block while they hold others could deadlock over memory.
+    for block in incomplete {
+        Box::pin(dest.store_again(block)).await?;
+    }
     let digests = digests.finish(recode.encryptor.as_ref());
     Ok((BlockListRef { data, block_max }, offset, new_len, digests))
+}
+
+fn choose_page_size(view: &View) -> usize {
+    let is_any_slow = view.peers.values().any(|peer| peer.slow_rates != SlowRates::default());
+    if is_any_slow { SLOW_LINE_PAGE_BLOCKS } else { PAGE_BLOCKS }
 }
 
 /// Reads a piece. Loads its bytes only if needed: for a digest, or because the block is cut.
@@ -239,120 +263,34 @@ async fn load_if_needed(
     Ok((slice, bytes))
 }
 
-async fn store_new_block(
-    dest: CopyDestination<'_>,
-    offset: u64,
-    bytes: Bytes,
-) -> Result<(), PeerError> {
-    let block = encode_block(bytes, dest.cx.view().config.compression);
-    let entry = BlockEntry { offset, block: block.hash(), len: block.len() };
-    store_block(dest, block, entry).await
+/// Writes a page of the block list, by offset, and then its references. Returns the blocks to store again.
+async fn share_blocks(
+    dest: Referrer<'_>,
+    page: Vec<(u64, BlockListRow)>,
+) -> Result<Vec<BlockListRow>, PeerError> {
+    let ops = page.iter().map(|(offset, row)| list_op(dest, *offset, row)).collect();
+    quorum::write(dest.cx, dest.position, Batch::new(dest.cx.now().wall, ops)).await?;
+    dest.add_references(page.into_iter().map(|(_, row)| row).collect()).await
 }
 
-#[derive(Clone, Copy, Debug)]
-struct BlockEntry {
-    offset: u64,
-    block: Hash,
-    len: u32,
-}
-
-impl BlockEntry {
-    fn list_op(self, dest: CopyDestination<'_>) -> Op {
-        let row = BlockListRow { block: self.block, len: self.len };
-        Op::merge(key::block_list(dest.position, dest.data, self.offset), &row)
+/// Stores a block with its reference. Its entry in the list is in the same batch, or is written before, because the
+/// collection of intents finds the reference through it.
+async fn store_new_block(dest: Referrer<'_>, offset: u64, bytes: Bytes) -> Result<(), PeerError> {
+    let Referrer { cx, position, data } = dest;
+    let block = encode_block(bytes, cx.view().config.compression);
+    let row = BlockListRow { block: block.hash(), len: block.len() };
+    let mut ops = vec![list_op(dest, offset, &row)];
+    if !quorum::have_same_replicas(cx.view(), position, Position::of_block(row.block)) {
+        quorum::write(cx, position, Batch::new(cx.now().wall, std::mem::take(&mut ops))).await?;
     }
-
-    fn reference_op(self, dest: CopyDestination<'_>) -> Op {
-        block_writer::block_ref_op(dest.position, dest.data, self.block)
-    }
-
-    fn has_same_replicas(self, dest: CopyDestination<'_>) -> bool {
-        quorum::have_same_replicas(dest.cx.view(), dest.position, Position::of_block(self.block))
-    }
-}
-
-/// Block list entries that are committed together.
-#[derive(Default)]
-struct PendingEntries {
-    blocks: Vec<BlockEntry>,
-}
-
-impl PendingEntries {
-    fn push(&mut self, offset: u64, slice: BlockSlice) {
-        debug_assert!(self.blocks.len() < BLOCKS_PER_COMMIT, "a full page is committed first");
-        self.blocks.push(BlockEntry { offset, block: slice.block, len: slice.block_len });
-    }
-
-    async fn commit(&mut self, dest: CopyDestination<'_>) -> Result<(), PeerError> {
-        let entries = std::mem::take(&mut self.blocks);
-        if entries.is_empty() {
-            return Ok(());
-        }
-        if entries.iter().all(|entry| entry.has_same_replicas(dest)) {
-            let blocks: BTreeSet<Hash> = entries.iter().map(|entry| entry.block).collect();
-            let blocks: Vec<Hash> = blocks.into_iter().collect();
-            let guards = blocks.iter().map(|block| Guard::Held { block: *block }).collect();
-            let ops =
-                entries.iter().flat_map(|entry| [entry.list_op(dest), entry.reference_op(dest)]);
-            let batch = Batch { guards, ..Batch::new(dest.cx.now().wall, ops.collect()) };
-            let CopyDestination { cx, position, .. } = dest;
-            let written = quorum::write_references(cx, position, batch, &blocks).await?;
-            if let (Outcome::Applied(_), underreplicated) = written {
-                for block in underreplicated {
-                    let entry = entries.iter().find(|entry| entry.block == block);
-                    store_again(dest, *entry.expect("made from the same lines")).await?;
-                }
-                return Ok(());
-            }
-        }
-        for entry in entries {
-            add_reference(dest, entry).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Adds a reference to a block. If fewer than a write quorum have its file, stores it again.
-async fn add_reference(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(), PeerError> {
-    let batch =
-        prepare_reference_batch(dest, entry).await?.with_guard(Guard::Held { block: entry.block });
-    let at = Position::of_block(entry.block);
-    match quorum::write_references(dest.cx, at, batch, &[entry.block]).await? {
-        (Outcome::Applied(_), underreplicated) if underreplicated.is_empty() => Ok(()),
-        (Outcome::Applied(_) | Outcome::Refused { .. }, _) => store_again(dest, entry).await,
-    }
-}
-
-async fn store_again(dest: CopyDestination<'_>, entry: BlockEntry) -> Result<(), PeerError> {
-    let block = quorum::load_block(dest.cx, entry.block, entry.len).await?;
-    // A load decompresses the block.
-    let encode = |plain| encode_block(plain, dest.cx.view().config.compression);
-    store_block(dest, block.plain_bytes().map_or(block, encode), entry).await
-}
-
-async fn store_block(
-    dest: CopyDestination<'_>,
-    block: Payload,
-    entry: BlockEntry,
-) -> Result<(), PeerError> {
-    let batch = prepare_reference_batch(dest, entry).await?;
-    let refreshed = quorum::refresh_line_rates(dest.cx).await;
+    ops.push(block_writer::block_ref_op(position, data, row.block));
+    let refreshed = quorum::refresh_line_rates(cx).await;
     // The batch has no guards, so it cannot be refused.
-    quorum::store_block(refreshed.as_ref().unwrap_or(dest.cx), block, batch).await?;
+    let batch = Batch::new(cx.now().wall, ops);
+    quorum::store_block(refreshed.as_ref().unwrap_or(cx), block, batch).await?;
     Ok(())
 }
 
-/// The batch with the reference to a block. The block's entry in the list is in it, or is written before, because the
-/// collection of intents finds the reference through it.
-async fn prepare_reference_batch(
-    dest: CopyDestination<'_>,
-    entry: BlockEntry,
-) -> Result<Batch, PeerError> {
-    let CopyDestination { cx, position, .. } = dest;
-    let now = cx.now().wall;
-    if entry.has_same_replicas(dest) {
-        return Ok(Batch::new(now, vec![entry.list_op(dest), entry.reference_op(dest)]));
-    }
-    quorum::write(cx, position, Batch::new(now, vec![entry.list_op(dest)])).await?;
-    Ok(Batch::new(now, vec![entry.reference_op(dest)]))
+fn list_op(dest: Referrer<'_>, offset: u64, row: &BlockListRow) -> Op {
+    Op::merge(key::block_list(dest.position, dest.data, offset), row)
 }

@@ -9,6 +9,7 @@ pub mod in_flight;
 pub mod lock;
 pub mod manifest;
 pub mod reencrypt;
+pub mod references;
 pub mod register;
 pub mod row;
 pub mod slices;

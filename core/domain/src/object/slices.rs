@@ -1,4 +1,4 @@
-//! Finds and loads the blocks of a range of an object. Reads block lists page by page.
+//! Finds and loads the blocks of a range of an object. Reads block lists page by page, and those of several parts at once.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -6,18 +6,19 @@ use bytes::Bytes;
 use mews_base::id::{Hash, Position, VersionId};
 use mews_cluster::{
     effect::{PeerError, choose_log_level},
+    flow::{self, BoxFuture},
     quorum,
     task::Cx,
 };
 use mews_store::{
-    Read, Table,
+    Answer, Read, Table,
     block::Payload,
     table::{
         self,
         block::BlockListRow,
         key,
         object::{BlockListRef, Content},
-        upload::ManifestPart,
+        upload::{ManifestPart, ManifestRow},
     },
 };
 
@@ -64,16 +65,18 @@ impl BlockSlice {
     }
 }
 
-/// Iterates over the blocks of a range in order. Keeps one page of each list in memory, however long the object is.
+/// Iterates over the blocks of a range in order. Keeps a few pages of rows in memory, however long the object is.
 #[derive(Debug)]
 pub struct BlockSlices {
     position: Position,
     /// The remaining range, as offsets in the object.
     from: u64,
     until: u64,
-    /// The run whose blocks are being read.
-    current: Option<BlockListCursor>,
+    /// The run whose blocks are being read, and the parts that are known to follow it.
+    runs: VecDeque<BlockListCursor>,
     parts: Option<ManifestCursor>,
+    /// Rows of block lists per read.
+    page_size: usize,
 }
 
 impl BlockSlices {
@@ -117,57 +120,118 @@ impl BlockSlices {
                     manifest: manifest.clone(),
                     page_count: u16::try_from(parts.pages.len()).unwrap_or(u16::MAX),
                     next_page: u16::try_from(page.saturating_sub(1)).unwrap_or(u16::MAX),
-                    parts: VecDeque::new(),
                 };
                 (None, Some(list))
             }
         };
-        Self { position, from: range.start, until: range.end, current, parts }
+        let runs = current.into_iter().collect();
+        let page_size = BLOCK_LIST_PAGE;
+        Self { position, from: range.start, until: range.end, runs, parts, page_size }
+    }
+
+    /// Sets the rows per read, for callers that need fewer round trips because they load no blocks.
+    #[must_use]
+    pub fn with_page_size(self, page_size: usize) -> Self {
+        Self { page_size, ..self }
     }
 
     /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
     /// was overwritten and its data dropped, or the database is damaged.
     pub async fn next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
         while self.from < self.until {
-            match &mut self.current {
-                Some(cursor) if self.from < cursor.end => {
-                    if cursor.rows.is_empty() {
-                        cursor.read_page(cx, self.position).await?;
-                    }
-                    if let Some(slice) = cursor.next_slice(self.from, self.until)? {
+            match self.runs.front_mut() {
+                None => self.read_parts(cx).await?,
+                Some(run) if run.end <= self.from => drop(self.runs.pop_front()),
+                Some(run) if run.rows.is_empty() => self.read_rows(cx).await?,
+                Some(run) => {
+                    if let Some(slice) = run.next_slice(self.from, self.until)? {
                         self.from += u64::from(slice.take);
                         return Ok(Some(slice));
                     }
                 }
-                Some(_) | None => self.current = Some(self.next_part(cx).await?),
             }
         }
         Ok(None)
     }
 
-    async fn next_part(&mut self, cx: &Cx) -> Result<BlockListCursor, PeerError> {
-        let truncated_error =
-            || damaged_error(Table::Manifest, "the parts end before the object does");
-        let list = self.parts.as_mut().ok_or_else(truncated_error)?;
-        loop {
-            if list.parts.is_empty() {
-                if list.next_page >= list.page_count {
-                    return Err(truncated_error());
-                }
-                let page = list.manifest.read_page(cx, self.position, list.next_page);
-                list.parts = page.await?.into();
-                list.next_page += 1;
+    /// Reads the next pages of the manifest at once: enough to fill a page of blocks.
+    fn read_parts<'a>(&'a mut self, cx: &'a Cx) -> BoxFuture<'a, Result<(), PeerError>> {
+        Box::pin(async move {
+            let Self { position, from, until, page_size, .. } = *self;
+            let list = self.parts.as_mut().filter(|list| list.next_page < list.page_count);
+            let list = list.ok_or_else(|| {
+                damaged_error(Table::Manifest, "the parts end before the object does")
+            })?;
+            let first = list.next_page;
+            let manifest = &list.manifest;
+            let is_needed =
+                |page: &u16| *page == first || manifest.parts.pages[usize::from(*page)] < until;
+            let count = page_size.div_ceil(ManifestRow::PARTS_PER_PAGE);
+            let mut reads = flow::Window::new(count);
+            for page in (first..list.page_count).take(count).take_while(is_needed) {
+                reads.push(manifest.read_page(cx, position, page));
             }
-            while let Some(part) = list.parts.pop_front() {
-                let end = part.offset.saturating_add(part.part.size);
-                if end > self.from {
-                    let ManifestPart { offset, part, .. } = part;
-                    let cursor =
-                        BlockListCursor::new(part.data, part.block_max, offset, end, self.from);
-                    return Ok(BlockListCursor { salt: part.salt, ..cursor });
+            let mut runs = VecDeque::new();
+            let mut next_page = first;
+            while let Some(parts) = reads.next().await {
+                next_page += 1;
+                for ManifestPart { offset, part, .. } in parts? {
+                    let end = offset.saturating_add(part.size);
+                    let run = BlockListCursor::new(part.data, part.block_max, offset, end, from);
+                    runs.push_back(BlockListCursor { salt: part.salt, ..run });
                 }
             }
+            drop(reads);
+            list.next_page = next_page;
+            self.runs = runs;
+            Ok(())
+        })
+    }
+
+    /// Reads a page of the current run. If that leaves room, it reads rows of the following parts in parallel.
+    fn read_rows<'a>(&'a mut self, cx: &'a Cx) -> BoxFuture<'a, Result<(), PeerError>> {
+        Box::pin(async move {
+            let Self { position, until, page_size, .. } = *self;
+            let guesses = self.guess_later_rows();
+            let keys = guesses.iter().map(|(at, offset)| {
+                (Table::BlockList, key::block_list(position, self.runs[*at].data, *offset))
+            });
+            let keys: Vec<_> = keys.collect();
+            let later = async {
+                if keys.is_empty() {
+                    return Vec::new();
+                }
+                // After a failure, each part gets a read of its own, which reports the error if it lasts.
+                let answer = quorum::read(cx, position, Read::Get(keys)).await;
+                answer.map(Answer::into_values).unwrap_or_default()
+            };
+            let page = self.runs[0].read_page(cx, position, until, page_size);
+            let (page, values) = flow::join(page, later).await;
+            page?;
+            for ((at, offset), value) in guesses.into_iter().zip(values) {
+                let run = &mut self.runs[at];
+                if offset == run.next_offset
+                    && let Some(Ok(row)) = value.map(|it| table::decode(Table::BlockList, &it))
+                {
+                    run.push_row(offset, row);
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The probable rows of the parts after the current run: an index in `runs`, and an offset. Parts have unrelated IDs, so
+    /// no scan covers several. But nearly all blocks of a part have the same length, so their keys can be computed.
+    fn guess_later_rows(&self) -> Vec<(usize, u64)> {
+        if self.runs[0].guess_offsets(self.until).nth(self.page_size).is_some() {
+            return Vec::new();
         }
+        let later = self.runs.iter().enumerate().skip(1);
+        let known: usize = later.clone().map(|(_, run)| run.rows.len()).sum();
+        let guesses =
+            later.flat_map(|(at, run)| run.guess_offsets(self.until).map(move |it| (at, it)));
+        // Known rows count only beyond one page, so that memory is bounded and a page of irregular parts can be completed.
+        guesses.take(self.page_size.min((2 * self.page_size).saturating_sub(known))).collect()
     }
 }
 
@@ -180,6 +244,7 @@ struct BlockListCursor {
     start: u64,
     /// The offset in the object at which the data ends.
     end: u64,
+    block_max: u32,
     /// The first offset in the data that no page has covered.
     next_offset: u64,
     rows: VecDeque<(u64, BlockListRow)>,
@@ -190,7 +255,7 @@ impl BlockListCursor {
         // The block with the first byte begins at most this many bytes earlier.
         let reach = u64::from(block_max.saturating_sub(1));
         let next_offset = from.saturating_sub(start).saturating_sub(reach);
-        Self { data, salt: None, start, end, next_offset, rows: VecDeque::new() }
+        Self { data, salt: None, start, end, block_max, next_offset, rows: VecDeque::new() }
     }
 
     /// Uses rows that are already known, up to the first missing or damaged one. [`BlockListCursor::read_page`] reports that one.
@@ -206,23 +271,39 @@ impl BlockListCursor {
             }
             end = offset + u64::from(row.len.max(1));
             if offset >= self.next_offset {
-                self.next_offset = end;
-                self.rows.push_back((offset, row));
+                self.push_row(offset, row);
             }
         }
     }
 
-    async fn read_page(&mut self, cx: &Cx, position: Position) -> Result<(), PeerError> {
-        let (_, until) = key::data_range(position, self.data);
+    fn push_row(&mut self, offset: u64, row: BlockListRow) {
+        self.next_offset = offset + u64::from(row.len.max(1));
+        self.rows.push_back((offset, row));
+    }
+
+    /// The offsets of the unread rows before the object's offset `until`, if all blocks have the full length.
+    fn guess_offsets(&self, until: u64) -> impl Iterator<Item = u64> + use<> {
+        let end = self.end.min(until).saturating_sub(self.start);
+        (self.next_offset..end).step_by(self.block_max.max(1) as usize)
+    }
+
+    /// Reads up to `limit` rows before the object's offset `until`.
+    async fn read_page(
+        &mut self,
+        cx: &Cx,
+        position: Position,
+        until: u64,
+        limit: usize,
+    ) -> Result<(), PeerError> {
+        let until = Some(key::block_list(position, self.data, until.saturating_sub(self.start)));
         let from = key::block_list(position, self.data, self.next_offset);
-        let read = Read::Scan { table: Table::BlockList, from, until, limit: BLOCK_LIST_PAGE };
+        let read = Read::Scan { table: Table::BlockList, from, until, limit };
         for (row_key, value) in quorum::read(cx, position, read).await?.into_rows() {
             let offset = key::parse_block_list_offset(&row_key)
                 .ok_or_else(|| damaged_error(Table::BlockList, "a key without an offset"))?;
             let row: BlockListRow =
                 table::decode(Table::BlockList, &value).map_err(PeerError::Store)?;
-            self.next_offset = offset + u64::from(row.len.max(1));
-            self.rows.push_back((offset, row));
+            self.push_row(offset, row);
         }
         if self.rows.is_empty() {
             return Err(damaged_error(Table::BlockList, "the blocks end before the object does"));
@@ -254,7 +335,6 @@ struct ManifestCursor {
     manifest: Manifest,
     page_count: u16,
     next_page: u16,
-    parts: VecDeque<ManifestPart>,
 }
 
 /// Loads a piece, and decrypts it if necessary.

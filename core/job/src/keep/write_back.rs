@@ -8,10 +8,10 @@ use mews_base::{
     id::{Hash, Position, VersionId},
     time::Stamp,
 };
-use mews_cluster::{effect::PeerError, quorum};
+use mews_cluster::effect::PeerError;
 use mews_domain::{
     data::{Target, intent_op},
-    object::block_writer::block_ref_op,
+    object::references::Referrer,
     pager::Pager,
     version::object_row_ops,
 };
@@ -173,27 +173,14 @@ async fn copy_list(
             page.iter().map(|(offset, row)| Op::merge(key::block_list(to, data, *offset), row)),
         );
         commit_quorum(cx, to, std::mem::take(&mut ops)).await?;
-        let references = page.into_iter().map(|(_, row)| add_reference(reader, to, data, row));
-        run_concurrently(CONCURRENT_BLOCKS, references.collect()).await?;
+        let referrer = Referrer { cx, position: to, data };
+        let blocks = page.into_iter().map(|(_, row)| row).collect();
+        // A kept block has no references, so a layout change has not moved it to its new holders.
+        let incomplete = referrer.add_references(blocks).await?;
+        let stores = incomplete.into_iter().map(|row| referrer.store_again(row));
+        run_concurrently(CONCURRENT_BLOCKS, stores.collect()).await?;
     }
     if list.is_at_end() { Ok(data) } else { Err(PeerError::Missing) }
-}
-
-/// A kept block has no references, so a layout change has not moved it to its new holders.
-async fn add_reference(
-    Reader { cx, .. }: Reader<'_>,
-    owner: Position,
-    data: VersionId,
-    BlockListRow { block, len }: BlockListRow,
-) -> Result<(), PeerError> {
-    let batch = Batch::new(cx.now().wall, vec![block_ref_op(owner, data, block)]);
-    let at = Position::of_block(block);
-    let (_, short) = quorum::write_references(cx, at, batch.clone(), &[block]).await?;
-    if !short.is_empty() {
-        let payload = quorum::load_block(cx, block, len).await?;
-        quorum::store_block(cx, payload, batch).await?;
-    }
-    Ok(())
 }
 
 /// Removes the rows of a lost version's data, without tombstones. Lost nodes that return hand them over again.
