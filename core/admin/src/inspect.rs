@@ -13,7 +13,7 @@ use mews_domain::{
     },
 };
 use mews_store::{
-    ListEntry, ListQuery, ListStart, Table,
+    ListEntry, ListFilter, ListQuery, ListStart, Table,
     table::{
         object::{Content, Meta, ObjectRow},
         upload::ManifestPart,
@@ -128,6 +128,7 @@ async fn list_uploads(
         from: ListStart::Start,
         limit: UPLOADS_MAX,
         merged: false,
+        filter: ListFilter::All,
     };
     let listing = quorum::list_bucket(cx, list).await?;
     // Keys that begin with this one sort after it.

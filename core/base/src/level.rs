@@ -38,6 +38,8 @@ pub enum Feature {
     CertificateIssuance,
     /// `BlockedEncryptionTypes` and `BucketKeyEnabled`.
     EncryptionOptions,
+    /// Listings in which replicas skip their tombstones.
+    ListFilters,
     /// Digests in place of a second answer.
     DigestReads,
     /// Connections have room for many background blocks beside rows.
@@ -102,6 +104,7 @@ impl Feature {
             | Self::MachineIdentity
             | Self::DiskStates => Level(4),
             Self::DailyHolds
+            | Self::ListFilters
             | Self::ObjectDates
             | Self::BackupDeletions
             | Self::GoneNodes

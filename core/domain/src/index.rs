@@ -6,7 +6,7 @@ use mews_base::{
 };
 use mews_cluster::{effect::PeerError, quorum, task::Cx, view::View};
 use mews_store::{
-    Batch, ListEntry, ListQuery, ListStart, Listing, Op, Read, Table,
+    Batch, ListEntry, ListFilter, ListQuery, ListStart, Listing, Op, Read, Table,
     table::{self, access::BucketRow, key, merge::Row, reshard::KeyBound},
 };
 
@@ -87,7 +87,8 @@ impl ListKind {
         let (shards, prefix, delimiter) = Default::default();
         let table = self.table();
         let from = ListStart::Start;
-        ListQuery { table, bucket, shards, prefix, delimiter, from, limit, merged: false }
+        let filter = ListFilter::All;
+        ListQuery { table, bucket, shards, prefix, delimiter, from, limit, merged: false, filter }
     }
 }
 

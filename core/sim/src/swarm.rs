@@ -506,9 +506,12 @@ impl RunPlan {
 }
 
 fn random_config(rng: &mut Rng) -> Config {
+    // Small blocks, so that objects have many.
+    let block_size = rng.pick(&[1 << 10, 4 << 10]);
     Config {
-        // Small blocks, so that objects have many.
-        block_size: rng.pick(&[1 << 10, 4 << 10]),
+        block_size,
+        // In half of the runs, pages end among tombstones.
+        list_skips_max: if block_size == 1 << 10 { 2 } else { Config::default().list_skips_max },
         inline_max: rng.pick(&[64, 512]),
         part_min: 1,
         index_shards: rng.pick(&[1, 4, 16]),

@@ -9,7 +9,7 @@ use crate::{
     id::{BucketId, NodeId, Position, VersionId},
     placement::layout::Layout,
     quorum,
-    store::{ListEntry, ListQuery, ListStart, Listing, Op, Table},
+    store::{ListEntry, ListFilter, ListQuery, ListStart, Listing, Op, Table},
     table::{
         self, key,
         object::{BlockListRef, Content, Meta, ObjectRow},
@@ -132,6 +132,7 @@ fn build_list(
         from: after.map_or(ListStart::Start, |after| ListStart::After(after.as_bytes().to_vec())),
         limit,
         merged: false,
+        filter: ListFilter::All,
     }
 }
 
@@ -157,11 +158,17 @@ proptest! {
         limit in 1..8_usize,
         at in 0..4_usize,
         dead in proptest::option::of(0..5_usize),
+        // More tombstones than the first page has rows, so that the changes are on a page without them.
+        deleted in prop_oneof![Just(0), Just(150_usize)],
+        skips_max in prop_oneof![0..5_usize, Just(1000)],
     ) {
         let table = if uploads { Table::Upload } else { Table::Object };
         let copies = usize::from(layout.parameters.replication);
         let count = layout.roles.len();
         let mut cluster = Cluster::without_bucket(count, &layout);
+        cluster.hosts[at].view_mut().config.list_skips_max = skips_max;
+        let tombstone = |n| KeyChange { key: format!("{prefix}!{n}"), live: false, left_out: n % 3 };
+        let changes: Vec<KeyChange> = (0..deleted).map(tombstone).chain(changes).collect();
         let live = apply_changes(&mut cluster, table, &changes);
         // Any one of three replicas may be dead, but not the node that is asked.
         if let Some(dead) = dead.filter(|dead| copies == 3 && *dead != at) {

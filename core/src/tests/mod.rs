@@ -7,6 +7,7 @@ mod conditional;
 mod copies;
 mod copy_trips;
 mod dates;
+mod deleted_keys;
 mod deletion;
 mod deletion_race;
 mod digests;

@@ -105,13 +105,3 @@ fn multi_object_delete_takes_one_round_trip() {
         assert_eq!(get_object(&mut cluster, 5, &key), Err("404 NoSuchKey".to_owned()));
     }
 }
-
-#[test]
-fn listing_skips_a_thousand_tombstones_per_round_trip() {
-    let mut cluster = Cluster::replicated(3);
-    put_object(&mut cluster, 0, "z", "x");
-    let keys: String = (0..1000).map(|n| format!("<Object><Key>{n}</Key></Object>")).collect();
-    let delete = Req::new("POST", "/bucket?delete").body(format!("<Delete>{keys}</Delete>"));
-    assert_eq!(cluster.send(0, delete.with_md5()).status, 200);
-    assert_eq!(cluster.send_timed(0, Req::get("/bucket?max-keys=1")), ("200".to_owned(), 2));
-}

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use mews_base::id::{BucketId, Hash, Position, VersionId};
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 
 use super::{Table, digest, recount, serial};
 
@@ -91,6 +92,27 @@ pub struct ListQuery {
     /// Whether several replicas are read and their pages merged. Then deleted rows are entries too, because another
     /// replica may not know of the deletion, and common prefixes have witnesses.
     pub merged: bool,
+    /// Narrows a merged page.
+    #[serde(default, skip_serializing_if = "ListFilter::is_all")]
+    pub filter: ListFilter,
+}
+
+/// The rows of a [merged](ListQuery::merged) page.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ListFilter {
+    /// Live rows and tombstones.
+    #[default]
+    All,
+    /// Live rows. After skipping `skips_max` tombstones, the page ends with the next one.
+    Live { skips_max: usize },
+    /// Only the rows with these keys and IDs, which are in order, whether live or not. No common prefixes.
+    Only(Vec<(ByteBuf, Option<VersionId>)>),
+}
+
+impl ListFilter {
+    pub fn is_all(&self) -> bool {
+        *self == Self::All
+    }
 }
 
 impl ListQuery {

@@ -41,7 +41,7 @@ pub mod weight;
 pub use mews_base::{error::StoreError, table::Table};
 
 pub use answer::{
-    Answer, ListEntry, ListQuery, ListStart, Listing, ObjectReply, Read, Rows, Witness,
+    Answer, ListEntry, ListFilter, ListQuery, ListStart, Listing, ObjectReply, Read, Rows, Witness,
 };
 pub use batch::{Applied, Batch, Guard, Op, Outcome, Refusable, Superseded};
 pub use claim::ClaimReply;

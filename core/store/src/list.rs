@@ -11,8 +11,8 @@ use std::{
 use mews_base::id::VersionId;
 
 use super::{
-    Cursor, ListEntry, ListQuery, ListStart, Listing, Snapshot, StoreError, Table, Witness,
-    is_damaged,
+    Cursor, ListEntry, ListFilter, ListQuery, ListStart, Listing, Snapshot, StoreError, Table,
+    Witness, is_damaged,
 };
 use crate::table::{
     self, key,
@@ -28,15 +28,34 @@ pub(super) fn list_page(plan: &ListQuery, snapshot: &dyn Snapshot) -> Result<Lis
     if plan.limit == 0 {
         return Ok(listing);
     }
-    let Some(start) = first_row_key(plan) else { return Ok(listing) };
+    let Some(mut start) = first_row_key(plan) else { return Ok(listing) };
+    if let ListFilter::Only(wanted) = &plan.filter
+        && let Some((first, _)) = wanted.first()
+    {
+        start = start.max(encode_key(plan, first));
+    }
     let mut merge = ShardMerger::open(plan, snapshot, &start)?;
     listing.entries.reserve(plan.limit.min(PREALLOCATED_ENTRIES));
+    let mut skipped = 0;
+    let mut has_skips_left = true;
     while let Some(Reverse(head)) = merge.heads.peek() {
-        if listing.entries.len() == plan.limit {
+        let is_wanted = match &plan.filter {
+            ListFilter::All => true,
+            ListFilter::Live { skips_max } => head.is_live || skipped >= *skips_max,
+            ListFilter::Only(wanted) => {
+                let sought = (&head.key[..], head.upload);
+                match wanted.binary_search_by(|(key, upload)| (&key[..], *upload).cmp(&sought)) {
+                    Err(after) if after == wanted.len() => break,
+                    found => found.is_ok(),
+                }
+            }
+        };
+        if listing.entries.len() == plan.limit || !has_skips_left {
             listing.truncated = true;
             break;
         }
-        listing.entries.push(match plan.common_prefix(&head.key) {
+        let is_live = head.is_live;
+        let entry = match plan.common_prefix(&head.key) {
             Some(prefix) => {
                 ListEntry::CommonPrefix { witnesses: merge.skip_prefix(&prefix)?, prefix }
             }
@@ -44,7 +63,13 @@ pub(super) fn list_page(plan: &ListQuery, snapshot: &dyn Snapshot) -> Result<Lis
                 let ShardHead { key, upload, value, .. } = merge.pop_head(head.shard)?;
                 ListEntry::Row { key, upload, value }
             }
-        });
+        };
+        if is_wanted {
+            listing.entries.push(entry);
+            has_skips_left = is_live || !matches!(plan.filter, ListFilter::Live { .. });
+        } else {
+            skipped += 1;
+        }
     }
     Ok(listing)
 }
@@ -90,6 +115,7 @@ struct ShardHead {
     upload: Option<VersionId>,
     shard: usize,
     value: Vec<u8>,
+    is_live: bool,
 }
 
 impl ShardHead {
@@ -179,7 +205,7 @@ impl<'a> ShardMerger<'a> {
             };
             if is_live || lists_tombstone(&key) {
                 let value = if is_damaged { placeholder_row() } else { value.to_vec() };
-                return Ok(Some(ShardHead { key, upload, shard, value }));
+                return Ok(Some(ShardHead { key, upload, shard, value, is_live }));
             }
         }
         Ok(None)

@@ -104,6 +104,32 @@ fn run_listing(plan: &ListQuery, store: &MapStore) -> Listing {
     }
 }
 
+#[test]
+fn filters_skip_a_bounded_number_of_tombstones_or_select_rows() {
+    let rows = (b'a'..=b'h').map(|key| ((vec![key], None), key == b'b' || key == b'g')).collect();
+    let store = build_store(Table::Object, 3, &rows);
+    let list = |filter| {
+        let plan = ListQuery {
+            table: Table::Object,
+            bucket: BUCKET,
+            shards: vec![0, 1, 2],
+            prefix: Vec::new(),
+            delimiter: Vec::new(),
+            from: ListStart::Start,
+            limit: 3,
+            merged: true,
+            filter,
+        };
+        let page = run_listing(&plan, &store);
+        (page.entries.iter().map(|entry| char::from(entry.key()[0])).collect(), page.truncated)
+    };
+    assert_eq!(list(ListFilter::All), ("abc".to_owned(), true));
+    assert_eq!(list(ListFilter::Live { skips_max: 6 }), ("bg".to_owned(), false));
+    assert_eq!(list(ListFilter::Live { skips_max: 2 }), ("bd".to_owned(), true));
+    let wanted = b"cfg".map(|key| (vec![key].into(), None));
+    assert_eq!(list(ListFilter::Only(wanted.to_vec())), ("cfg".to_owned(), false));
+}
+
 /// Keys of critical bytes: the delimiter, its neighbours, and both ends of the range.
 fn any_key() -> impl Strategy<Value = Vec<u8>> {
     let byte = prop_oneof![
@@ -135,7 +161,17 @@ fn any_plan(
     let plan = (1..5_u16, any_prefix(), any_delimiter(), from, 0..8_usize);
     plan.prop_map(move |(shards, prefix, delimiter, from, limit)| {
         let shards = (0..shards).collect();
-        ListQuery { table, bucket: BUCKET, shards, prefix, delimiter, from, limit, merged: false }
+        ListQuery {
+            table,
+            bucket: BUCKET,
+            shards,
+            prefix,
+            delimiter,
+            from,
+            limit,
+            merged: false,
+            filter: ListFilter::All,
+        }
     })
 }
 

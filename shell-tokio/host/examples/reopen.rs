@@ -19,7 +19,7 @@ use std::{
 use mews_core::{
     id::{BucketId, Position, VersionId},
     store::{
-        Batch, ListQuery, ListStart, Op, Read, Table,
+        Batch, ListFilter, ListQuery, ListStart, Op, Read, Table,
         apply::DeletionDelays,
         journal::{self, SyncPolicy},
         read::answer_read,
@@ -102,6 +102,7 @@ fn measure_listing(
             from,
             limit: 1000,
             merged: false,
+            filter: ListFilter::All,
         });
         let snapshot = db.snapshot()?;
         let mut times = Vec::new();

@@ -1,9 +1,15 @@
 //! Listings: reads every index shard from a read quorum of its replicas, and asks each node once.
+//!
+//! Replicas skip their tombstones, so that the round trips do not grow with the deletions. A row that too few of them
+//! list is either new or deleted, and one more call decides on all such rows of a page.
 
 use std::collections::BTreeMap;
 
-use mews_base::id::{BucketId, NodeId, Position};
-use mews_store::{Answer, ListEntry, ListQuery, Listing, Read};
+use mews_base::{
+    id::{BucketId, NodeId, Position},
+    level::Feature,
+};
+use mews_store::{Answer, ListEntry, ListFilter, ListQuery, Listing, Read};
 
 use super::{
     digests::{DigestPlan, find_agreed},
@@ -88,20 +94,28 @@ async fn list_replicated(
     // One more entry than requested shows whether there are more.
     let page = limit.saturating_add(1).max(PAGE_MIN);
     let mut query = ListQuery { merged: true, limit: page, ..list };
+    if cx.view().supports(Feature::ListFilters) {
+        query.filter = ListFilter::Live { skips_max: cx.view().config.list_skips_max };
+        // Each further live row might lie behind many tombstones.
+        query.limit = limit.saturating_add(1);
+    }
     let mut is_first = true;
     let mut tries_digests = among.is_none();
     loop {
         let agreed = if tries_digests { read_agreed_page(cx, &query).await? } else { None };
         tries_digests = agreed.is_some();
-        let merged = match agreed {
-            Some(page) => pages::merge_pages(&query, vec![page], |_| 1),
-            None => {
-                let mut reader = ShardReader::new(cx, &query, among, is_first)?;
-                let answered = reader.read_pages().await?;
-                pages::merge_pages(&query, answered, |shard| reader.quorum_of(shard))
+        let mut merged = match agreed {
+            Some(page) => {
+                pages::merge_pages(&query, vec![page], |_| 1).map_err(PeerError::Store)?
             }
+            // Most pages have few tombstones. With them, a concurrent write costs no further call.
+            None if is_first => {
+                let query = ListQuery { filter: ListFilter::All, limit: page, ..query.clone() };
+                read_merged_page(cx, &query, among, true).await?
+            }
+            None => read_merged_page(cx, &query, among, false).await?,
         };
-        let merged = merged.map_err(PeerError::Store)?;
+        verify_rows(cx, &query, among, &mut merged).await?;
         is_first = false;
         let wanted = limit + 1 - entries.len();
         // Check further entries only if some of these turn out not to exist.
@@ -125,6 +139,46 @@ async fn list_replicated(
             }
         }
     }
+}
+
+/// One page, merged from a read quorum of each shard.
+async fn read_merged_page(
+    cx: &Cx,
+    list: &ListQuery,
+    among: Option<&[NodeId]>,
+    by_share: bool,
+) -> Result<pages::MergedPage, PeerError> {
+    let mut reader = ShardReader::new(cx, list, among, by_share)?;
+    let answered = reader.read_pages().await?;
+    pages::merge_pages(list, answered, |shard| reader.quorum_of(shard)).map_err(PeerError::Store)
+}
+
+/// Reads the uncertain rows of a page again, now with their tombstones, and keeps those that are live.
+async fn verify_rows(
+    cx: &Cx,
+    list: &ListQuery,
+    among: Option<&[NodeId]>,
+    page: &mut pages::MergedPage,
+) -> Result<(), PeerError> {
+    let is_uncertain = |line: &mut pages::MergedEntry| {
+        !line.certain && matches!(line.entry, ListEntry::Row { .. })
+    };
+    let wanted = page.entries.extract_if(.., is_uncertain).map(|line| {
+        let (key, upload) = pages::sort_key(&line.entry);
+        (key.to_vec().into(), upload)
+    });
+    let wanted: Vec<_> = wanted.collect();
+    if wanted.is_empty() {
+        return Ok(());
+    }
+    let query = ListQuery { filter: ListFilter::Only(wanted), ..list.clone() };
+    let live = read_merged_page(cx, &query, among, false).await?;
+    if live.next.is_some() {
+        return Err(PeerError::Malformed);
+    }
+    page.entries.extend(live.entries);
+    page.entries.sort_by(|a, b| pages::sort_key(&a.entry).cmp(&pages::sort_key(&b.entry)));
+    Ok(())
 }
 
 /// The entries that exist. If the replicas disagree on a prefix, it exists if it has a live key.
@@ -156,6 +210,7 @@ async fn verify_prefixes(
                 limit: 1,
                 shards: list.shards.clone(),
                 from: list.from.clone(),
+                filter: ListFilter::All,
                 ..*list
             };
             let found = list_replicated(cx, under, among).await?;

@@ -4,15 +4,17 @@
 //! page does. Up to there, each row is the merge of a read quorum's rows, tombstones included. A common prefix is
 //! certain if a read quorum names the same live row under it. Otherwise, it may come from a replica that has missed a
 //! deletion.
+//!
+//! If the replicas have skipped their tombstones, the same holds for a row: it is certain if a read quorum lists it.
 
 use mews_base::id::VersionId;
 use mews_store::{
-    ListEntry, ListQuery, ListStart, Listing, StoreError, Table, Witness,
+    ListEntry, ListFilter, ListQuery, ListStart, Listing, StoreError, Table, Witness,
     table::{self, merge, object, upload::UploadRow},
 };
 
 /// The sort key of an entry: key or prefix, and in listings of uploads also the upload.
-type SortKey<'a> = (&'a [u8], Option<VersionId>);
+pub(super) type SortKey<'a> = (&'a [u8], Option<VersionId>);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MergedPage {
@@ -29,7 +31,7 @@ pub(super) struct MergedEntry {
     pub certain: bool,
 }
 
-fn sort_key(entry: &ListEntry) -> SortKey<'_> {
+pub(super) fn sort_key(entry: &ListEntry) -> SortKey<'_> {
     match entry {
         ListEntry::Row { key, upload, .. } => (key, *upload),
         ListEntry::CommonPrefix { prefix, .. } => (prefix, None),
@@ -44,7 +46,7 @@ pub(super) fn merge_pages(
 ) -> Result<MergedPage, StoreError> {
     let truncated_pages = pages.iter().filter(|page| page.truncated);
     let bound = truncated_pages.filter_map(|page| page.entries.last().map(sort_key)).min();
-    let bound = bound.map(|(key, upload)| (key.to_vec(), upload));
+    let mut bound = bound.map(|(key, upload)| (key.to_vec(), upload));
     let mut all: Vec<ListEntry> = pages.into_iter().flat_map(|page| page.entries).collect();
     // This sort finds the pages as sorted runs, and only merges them.
     all.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
@@ -52,13 +54,24 @@ pub(super) fn merge_pages(
         all.truncate(all.partition_point(|entry| sort_key(entry) <= (&key[..], *upload)));
     }
     let mut entries = Vec::with_capacity(all.len());
+    // An entry does not name its shard, so it needs the largest quorum.
+    let copies_needed = match list.filter {
+        ListFilter::Live { .. } => list.shards.iter().map(|shard| need(*shard)).max().unwrap_or(1),
+        ListFilter::All | ListFilter::Only(_) => 1,
+    };
+    let mut uncertain_rows = 0;
     let mut all = all.into_iter().peekable();
     while let Some(mut entry) = all.next() {
+        let mut copies = 1;
         while let Some(other) = all.next_if(|other| sort_key(other) == sort_key(&entry)) {
             entry = merge_entries(list.table, entry, other)?;
+            copies += 1;
         }
         let certain = match &mut entry {
-            ListEntry::Row { value, .. } if is_listable(list.table, value)? => true,
+            ListEntry::Row { value, .. } if is_listable(list.table, value)? => {
+                uncertain_rows += usize::from(copies < copies_needed);
+                copies >= copies_needed
+            }
             ListEntry::Row { .. } => continue,
             ListEntry::CommonPrefix { witnesses, .. } => {
                 let mut seen = std::mem::take(witnesses);
@@ -66,7 +79,16 @@ pub(super) fn merge_pages(
                 seen.chunk_by(Witness::eq).any(|same| same.len() >= need(same[0].shard))
             }
         };
+        // One more page must be able to decide on all uncertain rows.
+        let is_last = uncertain_rows == list.limit;
+        if is_last {
+            let (key, upload) = sort_key(&entry);
+            bound = Some((key.to_vec(), upload));
+        }
         entries.push(MergedEntry { entry, certain });
+        if is_last {
+            break;
+        }
     }
     let next = bound.map(|(key, upload)| match upload {
         Some(upload) => ListStart::AfterUpload(key, upload),

@@ -144,6 +144,8 @@ pub struct Config {
     pub compression: Option<i32>,
     /// The number of index shards of a new bucket, in a cluster of up to eight storage nodes.
     pub index_shards: u16,
+    /// The tombstones that a replica skips for one page of a listing, at most.
+    pub list_skips_max: usize,
     /// `None` only in the simulator, where most runs have no moves.
     pub resharding: Option<Resharding>,
     /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks stay on disk for the
@@ -204,6 +206,8 @@ impl Default for Config {
             part_min: PART_MIN,
             compression: Some(1),
             index_shards: 16,
+            // Some 15 MB of rows, which a board reads well within the timeout of a call.
+            list_skips_max: 1 << 17,
             resharding: Some(Resharding::default()),
             block_delay: Duration::from_secs(600),
             tombstone_delay: Duration::from_secs(24 * 3600),

@@ -5,7 +5,9 @@ use std::{borrow::Cow, fmt::Write};
 use mews_base::{checksum::ChecksumKind, date};
 use mews_cluster::{effect::PeerError, task::Cx};
 use mews_domain::index::{self, ListKind};
-use mews_store::{ListEntry, ListQuery, ListStart, Listing, Table, table::summary::ObjectSummary};
+use mews_store::{
+    ListEntry, ListFilter, ListQuery, ListStart, Listing, Table, table::summary::ObjectSummary,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use quick_xml::escape::partial_escape;
 use serde::Serialize;
@@ -125,6 +127,7 @@ pub fn build_query(
         from,
         limit: params.max_keys,
         merged: false,
+        filter: ListFilter::All,
     }
 }
 

@@ -538,10 +538,12 @@ impl Content {
 /// [`StoreError::Damaged`] if the row does not decode.
 pub fn is_live(encoded: &[u8]) -> Result<bool, StoreError> {
     // Nearly all rows begin with their version and content, encoded like this. Listings look at each row.
-    if let [super::ROW_VERSION, 0xa0..=0xb7, 0x61, b'v', 0x50, rest @ ..] = encoded
-        && let Some([0x61, b'c', 0xa1, ..]) = rest.get(size_of::<VersionId>()..)
-    {
-        return Ok(true);
+    if let [super::ROW_VERSION, 0xa0..=0xb7, 0x61, b'v', 0x50, rest @ ..] = encoded {
+        match rest.get(size_of::<VersionId>()..) {
+            Some([0x61, b'c', 0xa1, ..]) => return Ok(true),
+            Some([0x61, b'c', 0x61, b'd', ..]) => return Ok(false),
+            Some(_) | None => {}
+        }
     }
     super::decode(Table::Object, encoded).map(|LivenessRow { content: Liveness(live) }| live)
 }
