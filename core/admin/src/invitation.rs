@@ -56,11 +56,14 @@ pub(super) async fn choose_address(
         AdminError::invalid(message).with_refusal(api::Refusal::NoAddress)
     })?;
     let port = control_trust(cx, TrustCommand::Read).await?.port.unwrap_or_default();
-    complete_address(address.trim(), port).ok_or_else(|| {
+    let address = complete_address(address.trim(), port).ok_or_else(|| {
         AdminError::invalid(format!(
             "invalid address {address:?}; expected HOST or HOST:PORT, such as home.example.org"
         ))
-    })
+    })?;
+    // A remedy invites last, after steps that cannot be undone.
+    control_trust(cx, TrustCommand::CheckAddress(address.clone())).await?;
+    Ok(address)
 }
 
 /// The invitation of a remedy. The new machine may have to be bought first.

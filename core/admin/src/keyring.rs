@@ -24,7 +24,7 @@ pub(super) async fn control_trust(
     cx: &Cx,
     command: TrustCommand,
 ) -> Result<TrustReport, AdminError> {
-    let is_change = command != TrustCommand::Read;
+    let is_change = !matches!(command, TrustCommand::Read | TrustCommand::CheckAddress(_));
     let report = cx.ask(command).await?;
     if is_change {
         cx.note_progress(ChangeProgress::Applied);

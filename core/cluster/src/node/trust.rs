@@ -52,6 +52,8 @@ pub enum PeerAccess {
 pub enum TrustCommand {
     /// Change nothing.
     Read,
+    /// Change nothing, but fail if an invitation cannot have this address.
+    CheckAddress(String),
     /// Add an invitation whose token has this address.
     Invite(Invitation, String),
     /// Delete the invitation with this ID.
@@ -289,6 +291,7 @@ impl Trust {
     ) -> Result<(), String> {
         match command {
             TrustCommand::Read => {}
+            TrustCommand::CheckAddress(address) => self.check_address(&address, cluster)?,
             TrustCommand::Invite(invitation, address) => {
                 self.add_invitation(now, invitation, address, cluster)?
             }
@@ -308,6 +311,17 @@ impl Trust {
         Ok(())
     }
 
+    fn check_address(&self, address: &str, cluster: &ClusterState) -> Result<(), String> {
+        if let Some(option) = self.loopback_option.filter(|_| !is_local_address(address)) {
+            let port = cluster.membership.info.port.unwrap_or_default();
+            return Err(format!(
+                "this node listens for other nodes only on this machine; set {option} to \
+                 \"[::]:{port}\", and restart it"
+            ));
+        }
+        Ok(())
+    }
+
     fn add_invitation(
         &self,
         now: Now,
@@ -315,15 +329,7 @@ impl Trust {
         address: String,
         cluster: &mut ClusterState,
     ) -> Result<(), String> {
-        let is_local = address.starts_with("localhost:")
-            || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback());
-        if let Some(option) = self.loopback_option.filter(|_| !is_local) {
-            let port = cluster.membership.info.port.unwrap_or_default();
-            return Err(format!(
-                "this node listens for other nodes only on this machine; set {option} to \
-                 \"[::]:{port}\", and restart it"
-            ));
-        }
+        self.check_address(&address, cluster)?;
         let keyring = &cluster.membership.keyring;
         if keyring.mark.lost.is_some() || !keyring.file().rivals.is_empty() {
             return Err("this node lacks the last ban; invite at a node that has it, or first \
@@ -351,7 +357,7 @@ impl Trust {
                 ));
             }
             file.invitations.push(invitation);
-            if !is_local {
+            if !is_local_address(&address) {
                 file.public_address = Some(address);
             }
             Ok(file.public_address.clone())
@@ -431,6 +437,11 @@ fn check_name_is_free(
 
 fn name_peer(membership: &Membership, node: NodeId) -> String {
     format_node_name(node, membership.peers.get(&node).and_then(|it| it.hostname.as_deref()))
+}
+
+fn is_local_address(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
 }
 
 fn find_invitation(file: &KeyringFile, secret: Secret) -> Option<&Invitation> {

@@ -130,6 +130,26 @@ fn dead_node_is_replaced_by_one_command_and_one_join() {
 
 #[test]
 #[ignore = "runs a cluster"]
+fn dead_node_stays_if_its_replacement_could_not_connect() {
+    let [home, _parents, mut office] = start_three_homes();
+    office.daemon.kill();
+    home.wait_until_down("office");
+    let before = home.read_status();
+    let mut remedies = before.problems.iter().filter_map(|it| it.remedy.as_ref());
+    let remedy = remedies.find(|it| it.choices.iter().any(|it| it.kind == ChoiceKind::Replace));
+    let problem = remedy.expect("a question about the node").problem.as_str();
+    for command in [["node", "replace", "office"], ["fix", problem, "replace"]] {
+        // The node listens only on loopback.
+        let options = ["--destroyed", "--yes", "--address", "home.example.org"];
+        home.expect_err(&[&command[..], &options].concat(), 1, "set --rpc-addr");
+        let after = home.read_status();
+        assert_eq!(after.layout_version, before.layout_version, "{command:?}");
+        assert!(after.gone_nodes.is_empty(), "{command:?}");
+    }
+}
+
+#[test]
+#[ignore = "runs a cluster"]
 fn advice_for_a_dead_node_leads_to_three_copies() {
     let [home, parents, mut office] = start_three_homes();
     office.daemon.kill();
