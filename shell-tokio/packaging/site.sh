@@ -20,6 +20,8 @@ cp testdata/fuzz/README.md "$work/src/fuzzing.md"
 cp README.md CHANGELOG.md .github/*.md "$work/src"
 sed -i -E -e 's#\]\((core/|\.\./)?README\.md#](crates.md#' -e 's#/fuzz/README\.md#/fuzzing.md#' \
   "$work/src/README.md" "$work/src/ARCHITECTURE.md" "$work/src/SUMMARY.md" "$work/src/CONTRIBUTING.md"
+# The list of pages is the sidebar here, and no page.
+sed -i '/SUMMARY\.md/d' "$work/src/README.md"
 for licence in LICENSE-*; do cp "$licence" "$work/src/$licence.txt"; done
 # All pages of the site are in one folder, so relative links lose theirs.
 sed -i -E -e 's#\]\(([A-Za-z.-]+/)*([^/)]+\.md)#](\2#g' -e 's#src="core/docs/#src="#' \

@@ -3,6 +3,7 @@
 
 mod levels;
 mod manual;
+mod readme;
 
 use std::{
     fs,

@@ -33,7 +33,10 @@ storage:
 
 # Further volumes of each node, for example with certificates or tokens. A Secret needs `defaultMode: 0440`.
 extraVolumes: []
+#  - name: tls
+#    secret: {secretName: s3-tls, defaultMode: 0440}
 extraVolumeMounts: []
+#  - {name: tls, mountPath: /tls}
 
 # User and group ID of all pods. With `auto`, the platform assigns them, as OpenShift does.
 user: 65532
