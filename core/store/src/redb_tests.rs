@@ -1,3 +1,5 @@
+#[path = "redb/checkpoint_tests.rs"]
+mod checkpoint;
 #[path = "redb/copy_tests.rs"]
 mod copy;
 #[path = "redb/damage_tests.rs"]

@@ -82,8 +82,9 @@ pub fn start_host<R: Runtime>(
     let monitor = DiskMonitor::new(setup, &db, &files, &reserve, &commits);
     let history = HistoryFiles::start(&state.meta, Arc::clone(&reserve)).map_err(system_error)?;
     let ballast = Arc::clone(&store_dir.ballast);
-    let (writer, ended) =
-        Writer::start(Arc::clone(&db), reserve, ballast, commits).map_err(system_error)?;
+    let database_path = store_dir.meta.join(mews_core::daemon::plan::DATABASE);
+    let (writer, ended) = Writer::start(Arc::clone(&db), database_path, reserve, ballast, commits)
+        .map_err(system_error)?;
     let config = &node.view().config;
     let blocks =
         Blocks::start(runtime.clone(), files, clock, bounds, config).map_err(system_error)?;

@@ -229,14 +229,14 @@ fn a_full_journal_does_not_grow() {
 }
 
 #[test]
-fn idling_or_ending_the_journal_checkpoints_all_records() {
+fn aging_or_ending_the_journal_checkpoints_all_records() {
     let (db, disk_image) = db_with_one_record();
     assert_eq!(
         count_objects(&open_db(&disk_image.copy())),
         1,
         "the second record is only in the journal"
     );
-    for _ in 0..20 {
+    for _ in 0..3600 {
         db.tick_journal().expect("the disk works");
     }
     assert_eq!(count_objects(&open_db(&disk_image.copy())), 2);

@@ -12,9 +12,9 @@ use crate::{
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
 
-/// Calls of [`Db::tick_journal`] without a commit before a checkpoint. Background jobs write a row from time to time, and each of
-/// these checkpoints writes 170 KiB.
-const IDLE_TICKS_MAX: u32 = 10;
+/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. Each checkpoint writes 125 kB for
+/// each GB of the database. But damage to the journal's end looks like a torn write, so its age must have a bound.
+const AGE_TICKS_MAX: u32 = 3600;
 
 /// The journal of an open database.
 pub(super) struct Journal {
@@ -30,8 +30,10 @@ pub(super) struct Journal {
     write_offset: u64,
     /// The length of the file, which does not change.
     len: u64,
-    /// Calls of [`Db::tick_journal`] since the last commit.
-    idle_ticks: u32,
+    /// Calls of [`Db::tick_journal`] since the first record.
+    age_ticks: u32,
+    /// Whether a record waits for the periodic sync.
+    needs_sync: bool,
     /// Whether a write or sync has failed. The last record may then be incomplete, so a replay would not find later
     /// ones. A second sync could succeed although the data is lost.
     failed: bool,
@@ -66,6 +68,7 @@ impl Journal {
     fn rewind(&mut self) {
         self.write_offset = journal::FIRST_RECORD_OFFSET;
         self.changes = 0;
+        self.age_ticks = 0;
         self.deferred.clear();
     }
 }
@@ -160,13 +163,12 @@ impl Db {
             self.sync_blocks(Some(journal), blocks, transaction)?;
             transaction.set_quick_repair(true);
             journal.last_record = number;
-            journal.idle_ticks = 0;
             // If this commit fails, the process writes no more.
             journal.rewind();
             return Ok(());
         }
         journal.last_record = number;
-        journal.idle_ticks = 0;
+        journal.needs_sync = !journal.syncs_each;
         journal.write(|journal| {
             journal.file.write(journal.write_offset, &record)?;
             if journal.syncs_each { journal.file.sync_data() } else { Ok(()) }
@@ -197,7 +199,8 @@ impl Db {
             changes: 0,
             write_offset: journal::FIRST_RECORD_OFFSET,
             len,
-            idle_ticks: 0,
+            age_ticks: 0,
+            needs_sync: false,
             failed: false,
         });
         Ok(())
@@ -304,18 +307,18 @@ impl Db {
         }
     }
 
-    /// Call each second. Syncs the journal if it is synced periodically. Makes a checkpoint once nothing has been
-    /// committed for a while: then nobody waits for it, and a restart has nothing to replay.
+    /// Call each second. Syncs the journal if it is synced periodically. Makes a checkpoint once its first record is
+    /// an hour old.
     ///
     /// # Errors
     /// See [`Db::checkpoint`].
     pub fn tick_journal(&self) -> Result<(), StoreError> {
         let mut journal = self.lock_journal();
         let Some(journal) = &mut *journal else { return Ok(()) };
-        journal.idle_ticks = journal.idle_ticks.saturating_add(1);
-        if journal.idle_ticks > IDLE_TICKS_MAX {
+        journal.age_ticks = journal.age_ticks.saturating_add((!journal.is_empty()).into());
+        if journal.age_ticks >= AGE_TICKS_MAX {
             self.checkpoint_journal(journal)
-        } else if journal.idle_ticks == 1 && !journal.syncs_each {
+        } else if std::mem::take(&mut journal.needs_sync) {
             journal.write(|journal| journal.file.sync_data())
         } else {
             Ok(())

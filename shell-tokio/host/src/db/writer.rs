@@ -1,7 +1,8 @@
 //! The writer thread: the only one that commits to the database.
 
 use std::{
-    io,
+    fs, io,
+    path::PathBuf,
     sync::Arc,
     thread,
     time::{Duration, Instant},
@@ -63,6 +64,7 @@ impl Writer {
     /// the last `Writer` was dropped.
     pub fn start(
         db: Arc<Db>,
+        database_path: PathBuf,
         reserve: Arc<SpaceReserve>,
         ballast: Arc<Ballast>,
         commits: Arc<CommitTimer>,
@@ -73,7 +75,7 @@ impl Writer {
         thread::Builder::new().name("writer".to_owned()).spawn(move || {
             // After a panic within a transaction, the process cannot continue.
             let _abort = AbortOnPanic::new("the writer").with_advice(messages::DAMAGED_DATABASE);
-            let result = run_writer(&db, (&space, &commits), &mut batches);
+            let result = run_writer(&db, database_path, (&space, &commits), &mut batches);
             // From now on, batches are refused immediately.
             drop(batches);
             // Without a receiver, the process is ending anyway.
@@ -103,11 +105,12 @@ impl Writer {
 
 fn run_writer(
     db: &Db,
+    database_path: PathBuf,
     (space, commits): (&SpaceReserve, &CommitTimer),
     queue: &mut mpsc::Receiver<(Batch, CommitWaiter)>,
 ) -> Result<(), StoreError> {
     let mut group = CommitGroup::default();
-    let mut checkpoints = CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX };
+    let mut checkpoints = CheckpointSchedule { interval: CHECKPOINT_CHANGES_MAX, database_path };
     while let Some(first) = queue.blocking_recv() {
         // A disk that does not report its space may be full.
         let full_disk = space.is_disk_full().unwrap_or(true);
@@ -167,6 +170,10 @@ const CHECKPOINT_CHANGES_MAX: usize = 4096;
 /// Changes between two checkpoints at least: those of a large group, which takes as long.
 const CHECKPOINT_CHANGES_MIN: usize = 64;
 
+/// Each checkpoint stores redb's allocator state: one page for about this many bytes of the database. Smaller checkpoints
+/// do not shorten that part, so each has at least as many changes as those pages.
+const DATABASE_BYTES_PER_ALLOCATOR_PAGE: u64 = 32 << 20;
+
 /// A checkpoint should take no longer. Meanwhile, commits wait.
 const CHECKPOINT_TARGET_TIME: Duration = Duration::from_millis(250);
 
@@ -175,6 +182,7 @@ const CHECKPOINT_TARGET_TIME: Duration = Duration::from_millis(250);
 struct CheckpointSchedule {
     /// Changes between two checkpoints.
     interval: usize,
+    database_path: PathBuf,
 }
 
 impl CheckpointSchedule {
@@ -186,14 +194,17 @@ impl CheckpointSchedule {
         }
         let began = Instant::now();
         if db.checkpoint_after(self.interval)? {
-            self.interval = next_checkpoint_interval(self.interval, began.elapsed());
+            let took = began.elapsed();
+            // The length only tunes the interval. A disk that fails shows in the next commit.
+            let len = fs::metadata(&self.database_path).map_or(0, |file| file.len());
+            self.interval = next_checkpoint_interval(self.interval, took, len);
         }
         Ok(())
     }
 }
 
 /// The number of changes before the next checkpoint, if one after `interval` changes took this long.
-fn next_checkpoint_interval(interval: usize, took: Duration) -> usize {
+fn next_checkpoint_interval(interval: usize, took: Duration, database_len: u64) -> usize {
     let next = if took > CHECKPOINT_TARGET_TIME {
         interval / 2
     } else if took < CHECKPOINT_TARGET_TIME / 4 {
@@ -201,7 +212,9 @@ fn next_checkpoint_interval(interval: usize, took: Duration) -> usize {
     } else {
         interval
     };
-    next.clamp(CHECKPOINT_CHANGES_MIN, CHECKPOINT_CHANGES_MAX)
+    let fixed_pages = usize::try_from(database_len / DATABASE_BYTES_PER_ALLOCATOR_PAGE);
+    next.max(fixed_pages.unwrap_or(usize::MAX))
+        .clamp(CHECKPOINT_CHANGES_MIN, CHECKPOINT_CHANGES_MAX)
 }
 
 #[cfg(test)]
@@ -210,8 +223,18 @@ mod tests {
 
     #[test]
     fn slow_checkpoints_become_smaller_and_fast_ones_larger() {
-        let after = |every, millis| next_checkpoint_interval(every, Duration::from_millis(millis));
+        let after =
+            |every, millis| next_checkpoint_interval(every, Duration::from_millis(millis), 0);
         assert_eq!([after(1000, 300), after(1000, 200), after(1000, 10)], [500, 1000, 2000]);
         assert_eq!([after(64, 9000), after(4096, 1)], [64, 4096]);
+    }
+
+    #[test]
+    fn slow_checkpoints_of_a_large_database_do_not_multiply_its_allocator_state() {
+        let settle = |gibibytes: u64| {
+            let slow = Duration::from_secs(9);
+            (0..20).fold(4096, |every, _| next_checkpoint_interval(every, slow, gibibytes << 30))
+        };
+        assert_eq!([1, 4, 50, 500].map(settle), [64, 128, 1600, 4096]);
     }
 }

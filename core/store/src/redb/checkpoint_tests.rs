@@ -1,0 +1,58 @@
+//! The bytes that rare commits write, and the age that the journal reaches.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use super::*;
+use crate::journal::{JOURNAL_BYTES, SyncPolicy, empty_journal};
+
+/// A file that counts the bytes written to it.
+#[derive(Clone, Debug, Default)]
+struct CountingDisk {
+    disk: TestDisk,
+    written: Arc<AtomicUsize>,
+}
+
+impl StorageBackend for CountingDisk {
+    fn len(&self) -> io::Result<u64> {
+        self.disk.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.disk.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.disk.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.disk.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.written.fetch_add(data.len(), Relaxed);
+        self.disk.write(offset, data)
+    }
+}
+
+#[test]
+fn commits_once_a_minute_write_only_the_journal_for_exactly_an_hour() {
+    let file = CountingDisk::default();
+    let journal = CountingDisk::default();
+    let db = Db::open(file.clone(), 16 * CACHE_BYTES, DELAYS).unwrap();
+    journal.disk.lock_state().0 = empty_journal(&[1; 16], SyncPolicy::EachRecord, JOURNAL_BYTES);
+    db.begin_journal(journal.clone(), [1; 16], SyncPolicy::EachRecord).unwrap();
+    let count_bytes_of_seconds = |seconds: usize| {
+        (0..seconds).for_each(|_| db.tick_journal().unwrap());
+        file.written.swap(0, Relaxed)
+    };
+    count_bytes_of_seconds(0);
+    assert_eq!(count_bytes_of_seconds(5000), 0, "an empty journal does not age");
+    for minute in 1..=120 {
+        db.commit(&[put_batch(&format!("{minute}"), 1)]).unwrap();
+        assert_eq!(count_bytes_of_seconds(60) > 0, minute % 60 == 0, "minute {minute}");
+        assert!((1..=4096).contains(&journal.written.swap(0, Relaxed)));
+    }
+    let copy = TestDisk(Arc::new(Mutex::new(file.disk.lock_state().clone())));
+    assert_eq!(read_text(&open_db(&copy), "120").as_deref(), Some("120 1"), "without the journal");
+}
