@@ -66,6 +66,8 @@ pub enum Feature {
     MinioEvents,
     /// Gossip about the deleted data that daily snapshots hold.
     DailyHolds,
+    /// Gossip without unchanged lists of peers and lines.
+    BriefGossip,
     /// Object rows with a date beside their stamp.
     ObjectDates,
     /// Reports of backups with deletions and answers.
@@ -105,6 +107,7 @@ impl Feature {
             | Self::DiskStates => Level(4),
             Self::DailyHolds
             | Self::ListFilters
+            | Self::BriefGossip
             | Self::ObjectDates
             | Self::BackupDeletions
             | Self::GoneNodes

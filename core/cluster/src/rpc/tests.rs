@@ -58,6 +58,7 @@ fn sample_gossip() -> Gossip {
             options: Default::default(),
         },
         lacks_options: false,
+        is_brief: false,
         clock: Timestamp(1_750_000_000_000),
         cluster: Some(ClusterId([8; 16])),
         peers: vec![Known {

@@ -158,13 +158,13 @@ impl Membership {
         self.peers.entry(id).and_modify(|peer| peer.pending_gossip = Some(effect));
     }
 
-    /// Composes a message to a peer.
-    fn build_gossip(&mut self, to: NodeId, now: Now, summary: &HistorySummary) -> (Gossip, Bytes) {
-        let mut info = self.describe_self(now);
-        if !self.links.is_direct(to) {
-            info.network.local_addresses.clone_from(&self.local_addresses);
-        }
-        let introduced = self.peers.get(&to).is_some_and(|peer| peer.has_peer_list);
+    /// The other nodes that a message to a peer names.
+    fn choose_listed_peers(
+        &mut self,
+        to: NodeId,
+        is_introduced: bool,
+        summary: &HistorySummary,
+    ) -> Vec<NodeId> {
         let candidates = self.peers.iter().filter(|(id, peer)| {
             **id != to
                 && !peer.addresses.is_empty()
@@ -172,11 +172,26 @@ impl Membership {
                 && (summary.members.contains(id) || self.is_up(**id) || self.is_suspect(**id))
         });
         let candidates: Vec<NodeId> = candidates.map(|(id, _)| *id).collect();
-        let named =
-            if introduced { self.sample_peers(candidates, GOSSIP_PEERS_MAX) } else { candidates };
+        if is_introduced { self.sample_peers(candidates, GOSSIP_PEERS_MAX) } else { candidates }
+    }
+
+    /// Composes a message to a peer.
+    fn build_gossip(&mut self, to: NodeId, now: Now, summary: &HistorySummary) -> (Gossip, Bytes) {
+        let mut info = self.describe_self(now);
+        if !self.links.is_direct(to) {
+            info.network.local_addresses.clone_from(&self.local_addresses);
+        }
+        let introduced = self.peers.get(&to).is_some_and(|peer| peer.has_peer_list);
         // Not the recorded level: the peer may have gone back to the release before.
         let protocol = self.links.of_peer(to).map(|(_, link)| link.protocol).min();
         let level = protocol.and_then(Level::of_protocol).unwrap_or_default();
+        let is_brief = level >= Feature::BriefGossip.level() && self.has_current_lists(to, now);
+        let named = if is_brief {
+            info.network.lines.clear();
+            Vec::new()
+        } else {
+            self.choose_listed_peers(to, introduced, summary)
+        };
         if level < Feature::TypedProblems.level() {
             info.downgrade_problems();
             info.filled_version = 0;
@@ -220,6 +235,7 @@ impl Membership {
             process: names_machines.then_some(self.process),
             duplicates: if names_machines { self.list_duplicates(to) } else { Vec::new() },
             lacks_options,
+            is_brief,
             info,
             clock: now.wall,
             cluster: summary.cluster,
@@ -231,6 +247,9 @@ impl Membership {
         };
         let Some(peer) = self.peers.get_mut(&to) else { return (gossip, Bytes::new()) };
         peer.has_peer_list = true;
+        if !is_brief {
+            peer.lists_sent_at = now.mono;
+        }
         // Before the peer has sent its hash, send no history: usually, it has the same one.
         if summary.digest.is_some() && peer.digest.is_some_and(|theirs| theirs != summary.digest) {
             peer.sent_digest = summary.digest;
@@ -303,6 +322,9 @@ impl Membership {
         let known = entry.info.as_ref().filter(|old| old.options_digest == info.options_digest);
         if let Some(old) = known.filter(|_| info.lacks_options()) {
             info.options.clone_from(&old.options);
+        }
+        if let Some(old) = entry.info.as_ref().filter(|_| gossip.is_brief) {
+            info.network.lines.clone_from(&old.network.lines);
         }
         let before = entry.info.replace(info);
         let counts = before.as_ref().and_then(|info| info.missing).zip(missing);

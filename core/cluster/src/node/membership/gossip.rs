@@ -64,6 +64,9 @@ pub struct Gossip {
     /// The sender asks for the receiver's [`NodeInfo::options`].
     #[serde(rename = "o", default, skip_serializing_if = "std::ops::Not::not")]
     pub lacks_options: bool,
+    /// The message omits [`Gossip::peers`] and [`Network::lines`], which have not changed. Not sent to nodes below level 5.
+    #[serde(rename = "n", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_brief: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

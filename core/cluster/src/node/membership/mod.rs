@@ -151,6 +151,8 @@ pub(super) struct Membership {
     pub(super) keyring: KeyringState,
     hearing: Option<Hearing>,
     announcement: Announcement,
+    /// The last change of the addresses, names, counters or connections of peers.
+    peers_changed_at: Instant,
     pub(super) peers: BTreeMap<NodeId, PeerState>,
     /// Peers below this level are refused.
     required_level: Level,
@@ -199,6 +201,7 @@ impl Membership {
             keyring: KeyringState::default(),
             hearing: None,
             announcement: Announcement::default(),
+            peers_changed_at: now.mono,
             peers: BTreeMap::new(),
             required_level: Level::OLDEST_PEER,
             has_recovery: false,
@@ -358,6 +361,7 @@ impl Membership {
         }
         log::debug!("connected to {peer} at {}", link.address);
         self.links.insert(id, link);
+        self.peers_changed_at = self.peers_changed_at.max(now.mono);
         let entry = self.peers.entry(peer).or_insert_with(|| PeerState::new(now));
         entry.address_index = 0;
         entry.relays_asked = 0;

@@ -26,8 +26,14 @@ const FORK_GOSSIP_INTERVAL: Duration = Duration::from_secs(10);
 /// A smaller jump of a clock causes no gossip.
 pub(super) const CLOCK_JUMP_MIN: Duration = Duration::from_secs(2);
 
-/// Other programs change the free space all the time.
+/// Other programs change the free space all the time. So only a change by this share of it causes gossip, and by
+/// [`SPACE_GRANULARITY`] at least.
+const SPACE_CHANGE_DIVISOR: u64 = 8;
+
 const SPACE_GRANULARITY: u64 = 64 << 20;
+
+/// Unchanged lists of peers and lines are repeated this often, with the present round trips.
+const LISTS_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The state whose changes cause gossip, and the time of its last change.
 #[derive(Default)]
@@ -46,7 +52,7 @@ impl Membership {
         info.network.lines = self.list_lines();
         info.problems.retain(|problem| !problem.is_local);
         limit_disks(&mut info.disks);
-        let rounded = round_figures(info.clone());
+        let rounded = round_figures(info.clone(), &self.announcement.info);
         let peers: Vec<_> = self.up_peers().map(|(id, peer)| (id, peer.addresses.len())).collect();
         let clock = PeerClock::new(now.wall, now.mono);
         let has_jumped =
@@ -56,6 +62,18 @@ impl Membership {
                 Announcement { info: rounded, peers, clock: Some(clock), changed_at: now.mono };
         }
         info
+    }
+
+    /// Whether a message to this peer may omit the lists of peers and lines. After a change, they are repeated for a
+    /// minute, because a peer that has just started may discard some messages.
+    pub(super) fn has_current_lists(&self, id: NodeId, now: Now) -> bool {
+        let changed_at = self.announcement.changed_at.max(self.peers_changed_at);
+        self.peers.get(&id).is_some_and(|peer| {
+            peer.is_admitted
+                && peer.has_peer_list
+                && peer.lists_sent_at >= changed_at.after(IDLE_GOSSIP_INTERVAL)
+                && now.mono < peer.lists_sent_at.after(LISTS_INTERVAL)
+        })
     }
 
     pub(super) fn list_outdated_peers(
@@ -88,11 +106,21 @@ impl Membership {
     }
 }
 
-fn round_figures(mut info: NodeInfo) -> NodeInfo {
-    for space in [&mut info.disk, &mut info.condition.metadata].into_iter().flatten() {
-        let available = if space.is_full() { 0 } else { 1 + space.available / SPACE_GRANULARITY };
-        *space = Space { total: space.total / SPACE_GRANULARITY, available };
-    }
+/// Keeps the announced space, unless the present one differs much. Rounding would flap at the boundary of two steps.
+fn keep_similar_space(announced: Option<Space>, present: Option<Space>) -> Option<Space> {
+    let Some((old, new)) = announced.zip(present) else { return present };
+    let is_near =
+        |old: u64, new: u64| old.abs_diff(new) < SPACE_GRANULARITY.max(old / SPACE_CHANGE_DIVISOR);
+    let is_similar = old.is_full() == new.is_full()
+        && is_near(old.total, new.total)
+        && (new.is_full() || is_near(old.available, new.available));
+    if is_similar { announced } else { present }
+}
+
+fn round_figures(mut info: NodeInfo, announced: &NodeInfo) -> NodeInfo {
+    info.disk = keep_similar_space(announced.disk, info.disk);
+    info.condition.metadata =
+        keep_similar_space(announced.condition.metadata, info.condition.metadata);
     info.notices.holds.bytes /= SPACE_GRANULARITY;
     for disk in &mut info.disks {
         disk.total = 0;

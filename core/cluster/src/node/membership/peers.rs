@@ -159,6 +159,8 @@ pub(in crate::node) struct PeerState {
     pub(in crate::node) pending_gossip: Option<EffectId>,
     /// It has received the list of all peers since this connection was established.
     pub(in crate::node) has_peer_list: bool,
+    /// When the latest gossip to it was sent that was not [brief](super::gossip::Gossip::is_brief).
+    pub(in crate::node) lists_sent_at: Instant,
     /// It has asked for this node's options of the store.
     pub(in crate::node) lacks_options: bool,
     /// The hash of its layout history, as last received; `None` before it has sent any.

@@ -26,6 +26,7 @@ impl Membership {
     }
 
     pub(super) fn save_by(&mut self, at: Instant) {
+        self.peers_changed_at = self.peers_changed_at.max(at);
         self.save_at = Some(self.save_at.map_or(at, |planned| planned.min(at)));
     }
 

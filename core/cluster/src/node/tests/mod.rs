@@ -6,6 +6,7 @@ mod first_layout;
 mod forks;
 mod hearing;
 mod identity;
+mod idle;
 mod layouts;
 mod levels;
 mod mesh;
