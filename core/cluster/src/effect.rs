@@ -206,6 +206,12 @@ pub enum SnapshotCommand {
         /// The pause after each piece, as a multiple of the time that the piece took.
         rest: u32,
     },
+    /// Read all rows of the database, and the file of a daily snapshot. Fails unless both are sound.
+    Verify {
+        id: SnapshotId,
+        /// As for [`Self::Take`].
+        rest: u32,
+    },
     /// Remove a snapshot. Idempotent.
     Remove {
         id: SnapshotId,
@@ -216,7 +222,7 @@ impl SnapshotCommand {
     pub fn is_daily(self) -> bool {
         match self {
             Self::List { is_daily } => is_daily,
-            Self::Take { id, .. } | Self::Remove { id } => id.is_daily,
+            Self::Take { id, .. } | Self::Verify { id, .. } | Self::Remove { id } => id.is_daily,
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Snapshots of the metadata: copies of the database, made while the node serves.
 //!
 //! Snapshots are for the loss of the database, and undo deletions: see [`hold`]. Operators or the configuration request
-//! some. The daily ones are made by default, so they yield to a full disk.
+//! some. The daily ones are made by default, so they yield to a full disk. A day without a change makes none
+//! (`renewal`).
 //!
 //! **Invariant:** a database removes only snapshots that it has made, in the order in which it has made them. Any other
 //! snapshot may be the last copy of a lost database, and the time in a name may be from a wrong clock.
 
 pub(crate) mod daily;
 pub mod hold;
+mod renewal;
 
 use std::time::Duration;
 
@@ -49,8 +51,12 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         let Some(every) = every.filter(|_| tuning.snapshots_kept > 0) else { continue };
         let (own, _) = load_own(cx).await?;
         let last = own.iter().rfind(|own| own.is_daily == is_daily && own.is_complete);
-        let is_pending = |now| last.is_some_and(|last| last.at.after(every).is_pending(now, every));
+        let last_at = last.map(|last| last.state.map_or(last.at, |state| state.seen_at));
+        let is_pending = |now| last_at.is_some_and(|at| at.after(every).is_pending(now, every));
         if is_pending(cx.now().wall) || known_time.is_some_and(is_pending) {
+            continue;
+        }
+        if is_daily && renewal::renew_if_unchanged(cx, &own).await? {
             continue;
         }
         // The two kinds may be on different disks, so one may still work.
@@ -99,14 +105,12 @@ pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
         id.at = id.at.after(Duration::from_millis(1));
     }
     // Recorded first, so that a snapshot is rotated even if a crash follows it at once.
-    let begun = OwnSnapshot { at: id.at, is_daily, is_complete: false };
+    let begun = OwnSnapshot { at: id.at, is_daily, is_complete: false, state: None };
     edit_own(cx, |own| own.push(begun)).await?;
+    // Before the hold and the copy, so that a change during them counts for the next day.
+    let state = if is_daily { renewal::read_state(cx, id.at).await } else { None };
     hold::begin(cx, id).await?;
-    let rest = match cx.view().config.tuning.pace {
-        Pace::Idle => 9,
-        Pace::Normal => 1,
-        Pace::Fast => 0,
-    };
+    let rest = choose_rest(cx);
     let on_disk = match cx.snapshot(SnapshotCommand::Take { id, rest }).await {
         Ok(on_disk) => on_disk,
         Err(error) => {
@@ -121,9 +125,12 @@ pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
         }
     };
     hold::finish(cx, id).await?;
+    // A copy of damaged rows must not outlast their repair.
+    let is_sound = repair::read_damage_count(cx).await == Ok(None);
+    let state = state.filter(|_| is_sound);
     edit_own(cx, |own| {
         own.retain(|own| to_id(own) != id);
-        own.push(OwnSnapshot { is_complete: true, ..begun });
+        own.push(OwnSnapshot { is_complete: true, state, ..begun });
     })
     .await?;
     // An operator has deleted these, or a crash has interrupted them.
@@ -133,6 +140,15 @@ pub async fn take(cx: &Cx, is_daily: bool) -> Result<SnapshotId, PeerError> {
     }
     remove_surplus(cx, cx.view().config.tuning, is_daily).await?;
     Ok(id)
+}
+
+/// See [`SnapshotCommand::Take`].
+fn choose_rest(cx: &Cx) -> u32 {
+    match cx.view().config.tuning.pace {
+        Pace::Idle => 9,
+        Pace::Normal => 1,
+        Pace::Fast => 0,
+    }
 }
 
 /// Applies changed settings at once: removes snapshots, and releases blocks. The task's view has the settings from before.
@@ -226,7 +242,9 @@ async fn load_own(cx: &Cx) -> Result<(Vec<OwnSnapshot>, Option<Vec<u8>>), PeerEr
         // Releases before 0.4.0 have recorded only the holds.
         None => {
             let times = hold::list_rotated(cx).await?.into_iter();
-            times.map(|at| OwnSnapshot { at, is_daily: false, is_complete: true }).collect()
+            times
+                .map(|at| OwnSnapshot { at, is_daily: false, is_complete: true, state: None })
+                .collect()
         }
     };
     Ok((own, value))

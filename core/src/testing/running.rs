@@ -224,9 +224,14 @@ impl RunningTask {
             {
                 Completion::Snapshots(host.faults.snapshot.clone().map_or(Ok(Vec::new()), Err))
             }
+            Effect::Local(LocalEffect::Snapshot(SnapshotCommand::Verify { id, .. }))
+                if !host.snapshots.contains(&id) =>
+            {
+                Completion::Snapshots(Err(PeerError::Disk("it is gone".to_owned())))
+            }
             Effect::Local(LocalEffect::Snapshot(shot)) => {
                 match shot {
-                    SnapshotCommand::List { .. } => {}
+                    SnapshotCommand::List { .. } | SnapshotCommand::Verify { .. } => {}
                     SnapshotCommand::Take { id, .. } => host.snapshots.push(id),
                     SnapshotCommand::Remove { id } => host.snapshots.retain(|other| *other != id),
                 }

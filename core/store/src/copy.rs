@@ -27,6 +27,8 @@ const CACHE_BYTES: usize = 16 << 20;
 /// The first row that is not copied yet; `None` after the last table.
 type CopyCursor = Option<(Table, Vec<u8>)>;
 
+type RawRow = (Vec<u8>, Vec<u8>);
+
 /// Copies all rows into a new database on `backend`, which must be empty, and returns their number. `pause` is called
 /// between two steps, and may block. The copy is marked as one: a node that opens it lacks all later changes. It does not
 /// need the journal, whose blocks are durable by then.
@@ -78,6 +80,47 @@ pub fn copy_database(
         format => mark_as_copy(&database, format).map_err(engine_error)?,
     }
     Ok(rows)
+}
+
+/// Verifies each row as [`copy_database`] does, but writes nothing. False after a damaged row, and if a table seems to lack
+/// rows, which a write meanwhile can also cause.
+pub fn verify_rows(db: &Db, pause: &mut dyn FnMut()) -> Result<bool, StoreError> {
+    for table in Table::ALL {
+        let mut from = Some(Vec::new());
+        let mut count = 0;
+        while let Some(first) = from.take() {
+            let rows = db.snapshot()?;
+            let source = rows.table(table)?;
+            let mut range = rows.damage.guard_read(|| source.range::<&[u8]>(&first[..]..))?;
+            let mut bytes = 0;
+            while let Some((key, value)) = rows.damage.guard_read(|| read_next_row(&mut range))? {
+                if bytes >= CHUNK_BYTES {
+                    from = Some(key);
+                    break;
+                }
+                if !rows.verify_stored(table, &key, &value) {
+                    return Ok(false);
+                }
+                bytes += key.len() + value.len();
+                count += 1;
+            }
+            if from.is_none() && count != rows.count(table)? {
+                return Ok(false);
+            }
+            drop(range);
+            drop(rows);
+            pause();
+        }
+    }
+    Ok(true)
+}
+
+/// The key and the value as it is stored.
+fn read_next_row(
+    range: &mut ::redb::Range<'_, &'static [u8], &'static [u8]>,
+) -> Result<Option<RawRow>, ::redb::StorageError> {
+    let row = range.next().transpose()?;
+    Ok(row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))
 }
 
 /// Damage can hide rows from a scan without an error. [`Table::Meta`] is left out, because checkpoints change it unnoticed.
@@ -146,11 +189,7 @@ fn copy_chunk(
         let mut target = transaction.open_table(table_definition(table)).map_err(engine_error)?;
         let source = rows.table(table)?;
         let mut range = rows.damage.guard_read(|| source.range::<&[u8]>(&from[..]..))?;
-        let mut read_next = || {
-            let row = range.next().transpose();
-            row.map(|row| row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec())))
-        };
-        while let Some((key, value)) = rows.damage.guard_read(&mut read_next)? {
+        while let Some((key, value)) = rows.damage.guard_read(|| read_next_row(&mut range))? {
             if bytes >= CHUNK_BYTES {
                 *cursor = Some((table, key));
                 return Ok(is_sound);

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Snapshot, StoreError, Table,
+    digest::Fingerprint,
     read::read_sound,
     table::{block::BlockCountRow, names::MetaKey},
 };
@@ -30,6 +31,23 @@ pub struct OwnSnapshot {
     /// False while it is being made, and after a crash during that.
     #[serde(rename = "c")]
     pub is_complete: bool,
+    /// Only a daily one that may stand for later days has it. Release 0.4.0 ignores it.
+    #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<CopiedState>,
+}
+
+/// The state of the database at the beginning of a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiedState {
+    /// Of all replicated rows.
+    #[serde(rename = "f")]
+    pub fingerprint: Fingerprint,
+    /// See [`DailyHold::layout_version`].
+    #[serde(rename = "v")]
+    pub layout_version: u64,
+    /// When the database was last found in this state.
+    #[serde(rename = "t")]
+    pub seen_at: Timestamp,
 }
 
 /// The value of the row at [`key::snapshot`](crate::table::key::snapshot): a snapshot's hold on blocks.

@@ -3,7 +3,10 @@
 use mews_cluster::{node::gossip::HoldSummary, problem::code};
 use mews_core::testing::{CommitFault, YEAR};
 
-use super::{snapshot::drop_data, *};
+use super::{
+    snapshot::{change_a_row, drop_data},
+    *,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -22,15 +25,16 @@ fn host_after_days(days: u8) -> Host {
     host
 }
 
-fn run_jobs(host: &mut Host) -> HoldSummary {
+pub(super) fn run_jobs(host: &mut Host) -> HoldSummary {
     for job in [Job::Snapshot, Job::Watch, Job::Watch, Job::Queue] {
         host.run(job);
     }
     host.watch_report.clone().unwrap().notices.holds
 }
 
-/// Returns the numbers of offered snapshots and of blocks.
+/// Returns the numbers of offered snapshots and of blocks, after a change.
 fn pass_time(host: &mut Host, time: Duration) -> (usize, usize) {
+    change_a_row(host);
     host.elapse(time);
     (run_jobs(host).offered.len(), host.blocks().len())
 }

@@ -29,6 +29,7 @@ mod shared_variables;
 mod snapshot;
 mod sync;
 mod tombstones;
+mod unchanged_days;
 mod unlink;
 mod uploads;
 mod usage;

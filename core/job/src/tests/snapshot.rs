@@ -47,8 +47,17 @@ fn run_queue_after(host: &mut Host, time: Duration) -> BTreeSet<Hash> {
     host.blocks()
 }
 
-/// Returns the daily snapshots after the run.
+/// Adds a replicated row, so that the next day gets its snapshot.
+pub(super) fn change_a_row(host: &mut Host) {
+    let name = format!("changed {}", host.count(Table::Object));
+    let row = ObjectRow::new(test_id(1), Content::Marker);
+    let row_key = key::object(mews_base::id::BucketId([5; 16]), 0, name.as_bytes());
+    host.apply_ops(vec![Op::merge(row_key, &row)]);
+}
+
+/// Returns the daily snapshots after a change and the run.
 fn run_job_after(host: &mut Host, time: Duration) -> Vec<SnapshotId> {
+    change_a_row(host);
     host.elapse(time);
     assert_eq!(host.run(Job::Snapshot), JobOutcome::Done);
     // Ends the holds that are over, and removes their snapshots.
@@ -308,6 +317,7 @@ fn failing_snapshot_is_a_problem_and_replaces_no_earlier_one() {
     let mut host = host_without_holds(14);
     let first = run_job_after(&mut host, Duration::ZERO);
     host.faults.snapshot = Some(PeerError::Disk("not enough space".to_owned()));
+    change_a_row(&mut host);
     host.elapse(DAY);
     assert_eq!((host.run(Job::Snapshot), &host.snapshots), (JobOutcome::Failed, &first));
     let text = host.find_problem(mews_cluster::problem::code::SNAPSHOT_FAILING).expect("a problem");

@@ -55,7 +55,9 @@ impl Host {
         if is_left_out || self.disk.find_dir_fault(dir).is_some() {
             return match command {
                 SnapshotCommand::List { .. } => Ok(Vec::new()),
-                SnapshotCommand::Take { .. } | SnapshotCommand::Remove { .. } => {
+                SnapshotCommand::Take { .. }
+                | SnapshotCommand::Verify { .. }
+                | SnapshotCommand::Remove { .. } => {
                     Err(PeerError::Disk(format!("{dir} does not work")))
                 }
             };
@@ -70,6 +72,15 @@ impl Host {
                 self.record_offer(world, id, &copy);
                 self.snapshots.insert(id, copy);
                 world.stats.snapshots += 1;
+            }
+            SnapshotCommand::Verify { id, .. } => {
+                let is_sound = match &self.process().db {
+                    Database::Redb(db) => copy::verify_rows(db, &mut || ())?,
+                    Database::Map { .. } => true,
+                };
+                if !is_sound || !self.snapshots.contains_key(&id) {
+                    return Err(PeerError::Disk("damaged or gone".to_owned()));
+                }
             }
             SnapshotCommand::Remove { id } => {
                 self.forget_offer(world, id);

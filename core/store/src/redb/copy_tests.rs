@@ -1,7 +1,7 @@
 //! Copies of a database that is being written.
 
 use super::*;
-use crate::copy::copy_database;
+use crate::copy::{copy_database, verify_rows};
 
 fn fill_database(count: u64) -> Db {
     let db = open_db(&TestDisk::default());
@@ -89,7 +89,7 @@ fn copy_owns_no_snapshots() {
     };
     let db = fill_database(1);
     let copied = TestDisk::default();
-    let own = [OwnSnapshot { at: Timestamp(1), is_daily: true, is_complete: true }];
+    let own = [OwnSnapshot { at: Timestamp(1), is_daily: true, is_complete: true, state: None }];
     db.set_meta(OWN_SNAPSHOTS_KEY, &table::encode(&own.to_vec())).unwrap();
     copy_database(&db, copied.clone(), &mut || {}).expect("copied");
     let value = open_db(&copied).snapshot().unwrap().get(Table::Meta, OWN_SNAPSHOTS_KEY).unwrap();
@@ -109,4 +109,19 @@ fn a_copy_records_rot_that_nobody_has_read() {
     drop(db);
     flip_bits(&disk, b"the only copy 7");
     assert!(is_recorded(&open_db(&disk)));
+}
+
+#[test]
+fn verification_finds_rot_in_any_step_and_writes_nothing() {
+    let disk = TestDisk::default();
+    let db = open_db(&disk);
+    let batches: Vec<Batch> = (0..500).map(|n| put_batch(&format!("row {n:04}"), 7)).collect();
+    db.commit(&batches).unwrap();
+    let before = disk.lock_state().0.clone();
+    let mut steps = 0;
+    assert_eq!(verify_rows(&db, &mut || steps += 1), Ok(true));
+    assert!(steps > Table::ALL.len() + 5 && disk.lock_state().0 == before, "{steps} steps");
+    drop(db);
+    flip_bits(&disk, b"row 0499 7");
+    assert_eq!(verify_rows(&open_db(&disk), &mut || {}), Ok(false));
 }

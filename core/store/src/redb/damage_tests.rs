@@ -14,7 +14,9 @@ fn a_zeroed_page_causes_errors_but_no_panic_and_no_wrong_answer() {
         let db = Db::open(disk.clone(), 0, DELAYS).unwrap();
         disk.lock_state().0[page * 4096..][..4096].fill(0);
         let mut errors = Vec::new();
+        let is_sound = crate::copy::verify_rows(&db, &mut || {}) == Ok(true);
         errors.extend(crate::copy::copy_database(&db, TestDisk::default(), &mut || {}).err());
+        assert_eq!(is_sound, errors.is_empty(), "page {page}");
         assert_eq!(db.is_damaged(), db.verify_pages().is_err(), "page {page}");
         assert_eq!(db.metrics().table(Table::Meta).damaged.get(), 0, "no false alarm");
         errors.extend(db.used_bytes().err());

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io,
+    io::{self, Read},
     os::unix::fs::{MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError, TryLockError},
@@ -19,6 +19,7 @@ use mews_core::{
         startup::StartupError,
     },
     effect::{PeerError, SnapshotCommand, SnapshotId},
+    id::Hash,
     store::{
         copy,
         redb::{Db, OpenError},
@@ -34,6 +35,12 @@ use crate::{
 
 /// The longest pause between two pieces of a copy.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// Beside the database of a daily snapshot: the hash of that file.
+const CHECKSUM_FILE: &str = "checksum";
+
+/// The bytes of a file that are hashed between two pauses.
+const HASHED_PIECE_BYTES: u64 = 4 << 20;
 
 /// The directories of a node's snapshots. None of them need exist.
 #[derive(Debug)]
@@ -91,6 +98,7 @@ impl Snapshots {
                 let _copying = self.copy_lock.lock().unwrap_or_else(PoisonError::into_inner);
                 self.take_snapshot(db, &snapshots::format_name(id), rest)?;
             }
+            SnapshotCommand::Verify { id, rest } => self.verify_snapshot(db, id, rest)?,
             SnapshotCommand::Remove { id } => {
                 for dir in self.select_dirs(is_daily) {
                     let path = dir.join(snapshots::format_name(id));
@@ -169,6 +177,9 @@ impl Snapshots {
         let private = if is_daily { check_private(&partial) } else { Ok(()) };
         let copied = private.and_then(|()| self.copy_database(db, &file, pause_factor));
         let made = copied.and_then(|rows| {
+            if is_daily {
+                write_checksum(&partial, pause_factor).map_err(|it| disk_error(&partial, &it))?;
+            }
             sync_all(&[&file, &partial]).map_err(|error| disk_error(&file, &error))?;
             fs::rename(&partial, &path).map_err(|error| disk_error(&path, &error))?;
             sync_all(&[&dir]).map_err(|error| disk_error(&dir, &error))?;
@@ -182,6 +193,23 @@ impl Snapshots {
         let rows = made?;
         log::info!("created metadata snapshot {} with {rows} rows", path.display());
         Ok(())
+    }
+
+    /// See [`SnapshotCommand::Verify`].
+    fn verify_snapshot(&self, db: &Db, id: SnapshotId, pause_factor: u32) -> Result<(), PeerError> {
+        let name = snapshots::format_name(id);
+        let mut paths = self.select_dirs(id.is_daily).iter().map(|dir| dir.join(&name));
+        let path = paths.find(|path| path.exists());
+        let path = path.ok_or_else(|| PeerError::Disk(format!("{name} is missing")))?;
+        let failed = |error: io::Error| disk_error(&path, &error);
+        let stored = fs::read(path.join(CHECKSUM_FILE)).map_err(failed)?;
+        if stored != compute_checksum(&path, pause_factor).map_err(failed)?.as_bytes() {
+            return Err(PeerError::Disk(format!("{} is damaged", path.display())));
+        }
+        if copy::verify_rows(db, &mut create_pause(pause_factor)).map_err(PeerError::Store)? {
+            return Ok(());
+        }
+        Err(PeerError::Disk("the database is damaged, or has just changed".to_owned()))
     }
 
     /// All databases that can be restored, by name: the snapshots, and those that a restore has set aside.
@@ -248,13 +276,40 @@ impl Snapshots {
         options.read(true).write(true).create_new(true).mode(plan::SECRET_MODE);
         let file = options.open(to).map_err(|error| disk_error(to, &error))?;
         let backend = FileBackend::new(file).map_err(|error| PeerError::Disk(error.to_string()))?;
-        let mut began = Instant::now();
-        let mut pause = || {
-            thread::sleep(began.elapsed().saturating_mul(pause_factor).min(PAUSE_MAX));
-            began = Instant::now();
-        };
-        copy::copy_database(db, backend, &mut pause).map_err(PeerError::Store)
+        copy::copy_database(db, backend, &mut create_pause(pause_factor)).map_err(PeerError::Store)
     }
+}
+
+/// Each call sleeps `factor` times as long as the work since the last one took.
+fn create_pause(factor: u32) -> impl FnMut() {
+    let mut began = Instant::now();
+    move || {
+        thread::sleep(began.elapsed().saturating_mul(factor).min(PAUSE_MAX));
+        began = Instant::now();
+    }
+}
+
+/// The checksum of the database in a snapshot's folder. Unlike redb, it notices any damage, and cannot panic over it.
+fn compute_checksum(folder: &Path, pause_factor: u32) -> io::Result<String> {
+    let file = File::open(folder.join(plan::DATABASE))?;
+    let mut pause = create_pause(pause_factor);
+    let mut hash = Hash::of(&[]);
+    let mut piece = Vec::new();
+    loop {
+        piece.clear();
+        piece.extend(hash.0);
+        if (&file).take(HASHED_PIECE_BYTES).read_to_end(&mut piece)? == 0 {
+            return Ok(format!("{hash}\n"));
+        }
+        hash = Hash::of(&piece);
+        pause();
+    }
+}
+
+fn write_checksum(folder: &Path, pause_factor: u32) -> io::Result<()> {
+    let path = folder.join(CHECKSUM_FILE);
+    fs::write(&path, compute_checksum(folder, pause_factor)?)?;
+    sync_all(&[&path])
 }
 
 /// Removes a directory with its contents. Idempotent.

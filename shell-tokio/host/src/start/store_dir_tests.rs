@@ -392,6 +392,26 @@ fn daily_snapshot_is_named_and_restored_after_the_loss_of_the_metadata_directory
     home.open_with_data_of(&home, true).expect("it starts as a new node");
 }
 
+#[test]
+fn verification_of_a_daily_snapshot_notices_damage_and_deletion() {
+    let home = TestHome::new("verified");
+    let node = home.open_ok();
+    let id = SnapshotId { at: Timestamp(1), is_daily: true };
+    node.snapshots.perform(&node.db, SnapshotCommand::Take { id, rest: 0 }).expect("taken");
+    let verify = || node.snapshots.perform(&node.db, SnapshotCommand::Verify { id, rest: 0 });
+    assert_eq!(verify(), Ok(vec![id]));
+    let folder = home.0.join("data/metadata-snapshots/1970-01-01T00-00-00.001Z-daily");
+    let sound = fs::read(folder.join(plan::DATABASE)).expect("it exists");
+    let mut flipped = sound.clone();
+    flipped[sound.len() / 2] ^= 1;
+    for bytes in [&flipped[..], &sound[..sound.len() - 1], &[], &sound[..]] {
+        fs::write(folder.join(plan::DATABASE), bytes).expect("written");
+        assert_eq!(verify().is_ok(), bytes == sound);
+    }
+    fs::remove_dir_all(&folder).expect("removed");
+    assert!(verify().is_err());
+}
+
 /// Without its key, a node gets a new id, and receives no rows before it has a role.
 #[test]
 fn lost_node_key_error_suggests_a_new_join() {
