@@ -13,7 +13,11 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 mkdir "$work/src"
 cp -r core/docs/book.toml core/docs/theme "$work"
-cp core/*.md core/architecture/*.md core/docs/*.md core/docs/*.svg core/docs/*.png "$work/src"
+cp core/*.md core/docs/*.md core/docs/*.svg core/docs/*.png "$work/src"
+# A prefix keeps a page of the architecture apart from a page of the manual with the same name.
+for page in core/architecture/*.md; do
+  sed -E 's#\]\(([a-z0-9-]+\.md)#](architecture-\1#g' "$page" > "$work/src/architecture-${page##*/}"
+done
 # Only the project's README keeps that name.
 mv "$work/src/README.md" "$work/src/crates.md"
 cp testdata/fuzz/README.md "$work/src/fuzzing.md"
@@ -24,7 +28,8 @@ sed -i -E -e 's#\]\((core/|\.\./)?README\.md#](crates.md#' -e 's#/fuzz/README\.m
 sed -i '/SUMMARY\.md/d' "$work/src/README.md"
 for licence in LICENSE-*; do cp "$licence" "$work/src/$licence.txt"; done
 # All pages of the site are in one folder, so relative links lose theirs.
-sed -i -E -e 's#\]\(([A-Za-z.-]+/)*([^/)]+\.md)#](\2#g' -e 's#src="core/docs/#src="#' \
+sed -i -E -e 's#(\]\(([A-Za-z.-]+/)*architecture)/#\1-#g' \
+  -e 's#\]\(([A-Za-z.-]+/)*([^/)]+\.md)#](\2#g' -e 's#src="core/docs/#src="#' \
   -e 's#\]\(([A-Za-z.-]+/)*(LICENSE-[A-Z0-9]+)\)#](\2.txt)#g' "$work"/src/*.md
 
 rm -rf target/site

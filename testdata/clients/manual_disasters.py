@@ -1,9 +1,9 @@
-"""Causes each disaster of the manual's page, and follows its steps: manual_disasters.py MEWSD MEWS EMPTY_FOLDER."""
+"""Causes each disaster of the page "Bad days", and follows its steps: manual_disasters.py MEWSD MEWS EMPTY_FOLDER."""
 
 import re
 import shutil
 
-from manual_machine import Network, Page, create_token, follow_all, wait_until
+from manual_machine import Network, Page, create_token, follow_all, start_without_invitations, wait_until
 
 # Too large for the metadata, so it is stored in a block.
 PHOTO = "a cat\n" * 5000
@@ -19,12 +19,15 @@ def take_steps(*parts):
 
 
 UNDELETE = take_steps("mewsd export")
-REBUILD = take_steps("mewsd --adopt-data", "mewsd join", "mews lost", "serve --config")
-RECOVER = take_steps("mews fix", "mews lost")
-RECOVER_SITE = take_steps("kept list", "mews lost")
-DRILL = take_steps("restore --dir drill", "--dir drill lost")
+FIX, RESTORE_KEPT, LIST_LOST = take_steps("mews fix", "kept list", "mews lost")
+REBUILD = take_steps("mewsd --adopt-data", "mewsd join")
+# manual.py runs these, at the end of the life of its cluster.
+take_steps("node ban", "node replace")
 PAGE.assert_all_taken()
-ROLES = Page("cluster.md").take("layout assign home")
+ADVANCED = Page("advanced.md")
+REBUILD_WITH_SECRET = ADVANCED.take("serve --config")
+DRILL = [ADVANCED.take("restore --dir drill"), ADVANCED.take("--dir drill lost")]
+ROLES = ADVANCED.take("layout assign home")
 INVITE = Page("cluster.md").take("node invite")
 
 
@@ -38,19 +41,8 @@ def has_block(machine):
 
 def create_cluster(machines, roles, bucket="photos"):
     """A cluster of configuration files with these roles, and a photo in a bucket. Each machine has the key in its terminal."""
-    home, page = machines[0], Page("cluster.md")
-    folders, secrets, config = page.take("mkdir"), page.take("openssl rand"), page.take("metadata_dir", "toml")
-    config = re.sub(r"bootstrap_peers = .*", 'bootstrap_peers = ["home.example.org:3901", "office.example.org:3901"]', config)
-    home.run(folders + secrets)
-    for machine in machines:
-        if machine is not home:
-            machine.run(folders)
-            for name in ("rpc_secret", "encryption_key"):
-                shutil.copy(home.folder / "etc/mews" / name, machine.folder / "etc/mews")
-        machine.configure(config.replace('rpc_public_addr = "home.', f'rpc_public_addr = "{machine.name}.'))
-        machine.start(SERVE)
-    home.wait_for_nodes(len(machines))
-    home.run(roles)
+    start_without_invitations(machines)
+    machines[0].run(roles)
     store_photo(machines, bucket)
 
 
@@ -118,7 +110,7 @@ def join_homes(machines, join):
 
 
 def rebuild_metadata_by_joins(folder, programs):
-    restore, join, list_lost, _ = REBUILD
+    restore, join = REBUILD
     *restore, adopt = restore.splitlines()
     with Network(folder, programs, HOMES) as machines:
         home = machines[0]
@@ -139,12 +131,11 @@ def rebuild_metadata_by_joins(folder, programs):
         join_homes(machines, join)
         wait_for_photo(machines[2])
         wait_for_photo(machines[2], "photos/secret.jpg")
-        assert_none_listed(home, list_lost)
+        assert_none_listed(home, LIST_LOST)
 
 
 def rebuild_metadata(folder, programs):
-    *_, list_lost, restore = REBUILD
-    restore, adopt = restore.splitlines()
+    restore, adopt = REBUILD_WITH_SECRET.splitlines()
     with Network(folder, programs, HOMES) as machines:
         home = machines[0]
         create_cluster(machines, ROLES)
@@ -172,11 +163,10 @@ def rebuild_metadata(folder, programs):
                 assert "photos/cat.jpg" in home.answer("restore")
             wait_for_photo(machines[2])
             wait_for_health(home)
-            home.run(list_lost)
+            home.run(LIST_LOST)
 
 
 def recover_from_two_lost_homes(folder, programs):
-    fix, list_lost = RECOVER
     with Network(folder, programs, HOMES) as machines:
         home, parents, office = machines
         create_cluster(machines, ROLES)
@@ -184,9 +174,9 @@ def recover_from_two_lost_homes(folder, programs):
         office.stop()
         home.wait_for_nodes(1)
         for _ in (parents, office):
-            assert "mewsd join" in home.answer("replace", fix, "--address home.example.org")
+            assert "mewsd join" in home.answer("replace", FIX, "--address home.example.org")
         wait_for_photo(home)
-        assert_none_listed(home, list_lost)
+        assert_none_listed(home, LIST_LOST)
         home.run(f"{AWS} cp cat.jpg s3://photos/alone.jpg")
         home.stop()
         for machine in (parents, office, home):
@@ -198,7 +188,6 @@ def recover_from_two_lost_homes(folder, programs):
 
 
 def recover_from_lost_primary_zone(folder, programs):
-    restore_kept, list_lost = RECOVER_SITE
     roles = """
         mews layout assign home --zone home --capacity 1T
         mews layout assign cellar --zone home --capacity 1T
@@ -215,8 +204,8 @@ def recover_from_lost_primary_zone(folder, programs):
         for _ in (home, cellar):
             office.answer("remove")
         wait_for_photo(office, "backups/cat.jpg")
-        office.run(restore_kept.replace("restore backups", "restore backups --yes"))
-        assert_none_listed(office, list_lost)
+        office.run(RESTORE_KEPT.replace("restore backups", "restore backups --yes"))
+        assert_none_listed(office, LIST_LOST)
 
 
 def drill_on_spare_machine(folder, programs):

@@ -7,6 +7,7 @@ import json
 import os
 import random
 import re
+import shutil
 import socket
 import subprocess
 import sys
@@ -50,7 +51,8 @@ def follow_all(*parts):
 class Page:
     def __init__(self, name):
         self.name = name
-        found = re.findall(r"^ *```(\w*)\n(.*?)^ *```$", (DOCS / name).read_text(), re.M | re.S)
+        self.text = (DOCS / name).read_text()
+        found = re.findall(r"^ *```(\w*)\n(.*?)^ *```$", self.text, re.M | re.S)
         self.blocks = [(language, textwrap.dedent(text)) for language, text in found]
 
     def take(self, part, language="sh"):
@@ -63,6 +65,24 @@ class Page:
     def assert_all_taken(self):
         left = [text for language, text in self.blocks if language == "sh"]
         assert not left, f"no test runs these commands of {self.name}: {left}"
+
+
+def start_without_invitations(machines):
+    """Starts a node on each machine, as the section "Without invitations" says. They store nothing yet."""
+    home, page = machines[0], Page("advanced.md")
+    folders, secrets = page.take("openssl rand").splitlines()
+    config = re.search(r"`(encryption_key_file = .*?)`", page.text)[1] + "\n" + Page("cluster.md").take("metadata_dir", "toml")
+    home.run(f"{folders}\n{secrets}")
+    for machine in machines:
+        if machine is not home:
+            machine.run(folders)
+            for name in ("rpc_secret", "encryption_key"):
+                shutil.copy(home.folder / "etc/mews" / name, machine.folder / "etc/mews")
+        peers = json.dumps([f"{other.name}.example.org:3901" for other in machines if other is not machine])
+        own = config.replace('rpc_public_addr = "home.', f'rpc_public_addr = "{machine.name}.')
+        machine.configure(re.sub(r"bootstrap_peers = .*", f"bootstrap_peers = {peers}", own))
+        machine.start("mewsd serve --config /etc/mews/mews.toml")
+    home.wait_for_nodes(len(machines))
 
 
 class Network:

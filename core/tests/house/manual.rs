@@ -1,8 +1,85 @@
 //! Rules for the pages of the manual.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use crate::{list_sources, read_code};
+
+const MANUAL_WORDS_MAX: usize = 18_000;
+
+/// The table of contents, and the pages that programs write.
+const UNWRITTEN_PAGES: [&str; 5] =
+    ["SUMMARY.md", "admin-api.md", "commands.md", "measurements.md", "problems.md"];
+
+/// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.4.0 name.
+const LINKS_OF_EARLIER_RELEASES: [&str; 6] = [
+    "docs/alerts.md#mail",
+    "docs/cluster.md#a-node-that-was-cut-off",
+    "docs/cluster.md#distant-sites",
+    "docs/disasters.md#a-damaged-database",
+    "docs/ports.md#one-public-port",
+    "docs/upgrades.md",
+];
+
+fn list_pages(folder: &str) -> Vec<PathBuf> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
+    let entries = fs::read_dir(folder).expect("the folder");
+    let files = entries.map(|entry| entry.expect("a readable folder").path());
+    files.filter(|file| file.extension().is_some_and(|end| end == "md")).collect()
+}
+
+/// The lines of a page outside its code blocks.
+fn read_prose(page: &Path) -> String {
+    let text = fs::read_to_string(page).expect("a readable page");
+    text.split("```").step_by(2).collect()
+}
+
+fn format_anchor(heading: &str) -> String {
+    let title = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+    title.chars().filter(|it| it.is_alphanumeric() || ['-', '_'].contains(it)).collect()
+}
+
+fn link_exists(page: &Path, link: &str) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
+    let has_anchor = || {
+        let prose = read_prose(&target);
+        prose.lines().any(|line| line.starts_with('#') && format_anchor(line) == anchor)
+    };
+    target.exists() && (anchor.is_empty() || has_anchor())
+}
+
+#[test]
+fn the_written_manual_stays_within_its_words() {
+    let mut pages = list_pages("docs");
+    pages.retain(|page| !UNWRITTEN_PAGES.iter().any(|name| page.ends_with(name)));
+    let text: String = pages.iter().map(|page| fs::read_to_string(page).expect("a page")).collect();
+    // Bullets and the rules of tables are no words.
+    let words = text.split_whitespace().filter(|it| it.contains(char::is_alphanumeric)).count();
+    assert!(words <= MANUAL_WORDS_MAX, "the manual has {words} words; cut a topic");
+}
+
+#[test]
+fn links_lead_to_existing_pages_and_sections() {
+    let mut broken = Vec::new();
+    for page in [".", "docs", "architecture"].map(list_pages).concat() {
+        let prose = read_prose(&page);
+        let links = prose.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let links = links.filter(|link| !link.contains("://") && !link_exists(&page, link));
+        broken.extend(links.map(|link| format!("{}: {link}", page.display())));
+    }
+    assert!(broken.is_empty(), "broken links: {broken:#?}");
+}
+
+#[test]
+fn links_that_earlier_releases_print_still_exist() {
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("CONFIGURATION.md");
+    for link in LINKS_OF_EARLIER_RELEASES {
+        assert!(link_exists(&page, link), "keep {link}, at least with a link to its new place");
+    }
+}
 
 /// A reworded message must also change on the page on which users search for it.
 #[test]

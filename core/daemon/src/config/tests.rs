@@ -101,8 +101,8 @@ golden! {
 #[test]
 fn the_documented_sample_is_valid() {
     let sample = include_str!("../../../../testdata/daemon/mews.toml");
-    let page = include_str!("../../../docs/operations.md");
-    assert!(page.contains(sample), "core/docs/operations.md shows another");
+    let page = include_str!("../../../docs/cluster.md");
+    assert!(page.contains(sample), "core/docs/cluster.md shows another");
     let setup = parse_setup(sample);
     assert_eq!((setup.metadata_dir.as_str(), setup.quickstart_dir), ("/var/lib/mews/meta", None));
     let data = DataDir { path: "/var/lib/mews/data".to_owned(), capacity: 1, read_only: false };
