@@ -21,6 +21,8 @@ done
 # Only the project's README keeps that name.
 mv "$work/src/README.md" "$work/src/crates.md"
 cp testdata/fuzz/README.md "$work/src/fuzzing.md"
+cp core/sim/round-trips/README.md "$work/src/round-trips.md"
+sed -i 's#/round-trips/README\.md#/round-trips.md#' "$work/src/architecture-testing.md" "$work/src/SUMMARY.md"
 cp README.md CHANGELOG.md .github/*.md "$work/src"
 sed -i -E -e 's#\]\((core/|\.\./)?README\.md#](crates.md#' -e 's#/fuzz/README\.md#/fuzzing.md#' \
   "$work/src/README.md" "$work/src/ARCHITECTURE.md" "$work/src/SUMMARY.md" "$work/src/CONTRIBUTING.md"

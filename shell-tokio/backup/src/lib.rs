@@ -1,4 +1,4 @@
-//! Backups as plain files. The manual describes the [format](../../../core/docs/backup.md#format) of the folder.
+//! Backups as plain files. `core/architecture/backups.md` describes the format of the folder.
 //!
 //! A [run](run_backup) compares the listing of a [`Source`] with the *catalog*, fetches the missing contents into a staging
 //! folder, and commits them by renames. A [`Folder`] also reads the state after any kept run.
