@@ -190,7 +190,7 @@ fn single_node_health_and_history_have_the_expected_json() {
     let (_, status) = single_node();
     let health = json!({
         "status": "healthy",
-        "message": "Everything works: each object has 1 copy, on 1 node.",
+        "message": "Everything works. Each object has 1 copy, on 1 node.",
         "knownNodes": 1, "connectedNodes": 1, "storageNodes": 1,
         "storageNodesUp": 1, "storageNodesOk": 1, "storageNodesFull": 0, "unwritableDirectories": 0,
         "failedRequests": 0, "partitions": 256, "partitionsWritable": 256,

@@ -64,7 +64,7 @@ impl Findings<'_> {
         let some = if copies < nodes { format!("{copies} of ") } else { String::new() };
         let copies = format_count(copies as u64, "copy", "copies");
         let nodes = format_count(nodes as u64, "node", "nodes");
-        format!("{state}: each object has {copies}, on {some}{nodes}")
+        format!("{state}. Each object has {copies}, on {some}{nodes}")
     }
 
     /// `None` if all objects can be read and written.

@@ -28,7 +28,7 @@ fn start_check(node: &mut NodeStatus) {
 fn health_message_says_what_works_with_how_many_copies_and_why() {
     type Change = fn(&mut [NodeStatus]);
     let cases: [(Change, &str); 9] = [
-        (|_| (), "Everything is safe: each object has 3 copies, on 3 nodes."),
+        (|_| (), "Everything is safe. Each object has 3 copies, on 3 nodes."),
         (|nodes| nodes[2].up = false, "Everything works, with 2 of 3 copies: shed is down."),
         (
             |nodes| nodes[2].missing = lacking(9),

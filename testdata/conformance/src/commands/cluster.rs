@@ -30,9 +30,9 @@ fn node_id(cli: &CliRunner) -> String {
 
 fn status_and_health_report_a_healthy_node(binary: &Path) {
     let cli = &CliRunner::start(binary);
-    cli.expect(&["status"], "Everything works: each object has 1 copy");
+    cli.expect(&["status"], "Everything works. Each object has 1 copy");
     cli.expect(&["status", "--verbose"], "Layout version 1.\n");
-    cli.expect(&["status", "--verbose"], "Each object has 1 copy");
+    cli.expect(&["status", "--verbose"], "Each object has 1 copy, so");
     assert_eq!(cli.json(&["status"])["layoutVersion"], 1);
     cli.expect(&["status"], "No backup yet.");
     assert!(!cli.run_ok(&["status"]).contains("Layout"));
