@@ -68,6 +68,10 @@ pub enum Feature {
     DailyHolds,
     /// Gossip without unchanged lists of peers and lines.
     BriefGossip,
+    /// Anti-entropy that compares recently changed rows first.
+    RecentChanges,
+    /// Anti-entropy that fetches payloads apart from their rows.
+    SortedPayloads,
     /// Object rows with a date beside their stamp.
     ObjectDates,
     /// Reports of backups with deletions and answers.
@@ -108,6 +112,8 @@ impl Feature {
             Self::DailyHolds
             | Self::ListFilters
             | Self::BriefGossip
+            | Self::RecentChanges
+            | Self::SortedPayloads
             | Self::ObjectDates
             | Self::BackupDeletions
             | Self::GoneNodes

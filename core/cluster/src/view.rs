@@ -16,7 +16,7 @@ use std::{
 };
 
 pub use clocks::{CLOCK_JUMP_MAX, PeerClock};
-pub use config::{Config, PART_MIN, Ports, Resharding, Tuning, WebConfig};
+pub use config::{Config, PART_MIN, Ports, Resharding, SyncLimits, Tuning, WebConfig};
 pub use encryption_key::EncryptionKey;
 pub use hours::DailyHours;
 pub use lines::{FAST_RATE, SlowRates};

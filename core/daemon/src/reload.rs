@@ -38,7 +38,7 @@ pub fn reload_options(running: &mut Config, started: &Setup, new: &Setup) -> Rel
             consistency "consistency_mode", snapshot_interval "metadata_auto_snapshot_interval",
             replication_factor "replication_factor", metadata_fsync "metadata_fsync",
             encryption_keys "encryption_key", acme "[tls.acme]";
-        no_option: commit, s3_ports, web_ports, inline_max, part_min, index_shards, resharding, block_delay,
+        no_option: commit, s3_ports, web_ports, inline_max, part_min, index_shards, resharding, sync, block_delay,
             tombstone_delay, list_skips_max, tuning, webhooks
     }
     compare! { Setup, started, new;

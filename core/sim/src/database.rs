@@ -21,6 +21,7 @@ use mews_core::store::{
     copy,
     journal::{self, SyncPolicy},
     map::{MapStore, UndoLog},
+    recent::RecentChanges,
     redb::{Db, Format, OpenError},
     snapshots::{OWN_SNAPSHOTS_KEY, OwnSnapshot},
     table,
@@ -30,6 +31,9 @@ use crate::{disk_image::DiskImage, rng::Rng};
 
 /// The size of redb's cache: small, so that pages are read back from the disk.
 const CACHE_SIZE: usize = 256 << 10;
+
+/// The memory for recent changes: small, so that it overflows.
+const RECENT_BYTES: usize = 8 << 10;
 
 /// The size of the journal: small, so that there are many checkpoints.
 pub const JOURNAL_SIZE: usize = 44 << 10;
@@ -211,7 +215,10 @@ impl DatabaseDisk {
     pub fn open_without_journal(&self, delays: DeletionDelays) -> Result<Database, StartupError> {
         match self.engine {
             Engine::Redb => match Db::open(self.disk_image.open(), CACHE_SIZE, delays) {
-                Ok(db) => Ok(Database::Redb(Box::new(db))),
+                Ok(db) => {
+                    db.set_recent_changes(RecentChanges::with_limit(RECENT_BYTES));
+                    Ok(Database::Redb(Box::new(db)))
+                }
                 Err(OpenError::Damaged(reason)) => Err(StartupError::DamagedDatabase { reason }),
                 Err(error) => Err(StartupError::explained(error)),
             },
@@ -224,6 +231,7 @@ impl DatabaseDisk {
                 let put = rows.store.put(Table::Meta, BOOT_COUNT_KEY, &boot.to_be_bytes());
                 put.map_err(StartupError::explained)?;
                 *rows.store.replaced_versions() = ReplacedVersions::default();
+                rows.store.set_recent_changes(RecentChanges::with_limit(RECENT_BYTES));
                 drop(rows);
                 Ok(Database::Map { map: self.tables.clone(), boot, delays })
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mews_core::{
     level::Level,
-    view::{Config, Consistency, Resharding},
+    view::{Config, Consistency, Resharding, SyncLimits},
 };
 
 use crate::{
@@ -410,7 +410,7 @@ impl RunPlan {
             .collect();
         faults.extend(restores_backups(seed).then_some(Disruption::RestoreBackup));
         let quiet = rng.one_in(10);
-        let config = random_config(&mut rng);
+        let config = Config { sync: choose_sync_limits(seed), ..random_config(&mut rng) };
         let workload = Workload {
             keys: rng.pick(&[1, 3, 6, 12, 40]),
             repeat_every: rng.pick(&[0, 3, 10]),
@@ -502,6 +502,15 @@ impl RunPlan {
     pub fn with_fault(mut self, fault: Option<PlantedFault>) -> Self {
         self.options.fault = fault;
         self
+    }
+}
+
+/// With the usual limits, the few rows of a run would always fit into one page of hashes.
+fn choose_sync_limits(seed: u64) -> SyncLimits {
+    if seed > 40 && Rng::new(seed ^ 0x7379_6e63).one_in(3) {
+        SyncLimits { leaf_rows: 2, page_rows: 2, waiting_bytes: 1000 }
+    } else {
+        SyncLimits::default()
     }
 }
 

@@ -159,6 +159,8 @@ fn find_synced_table(read: &Read) -> Option<Table> {
 fn count_sent(view: &View, wanted: Option<Table>, answer: &Answer) {
     if let (Some(table), Answer::Compared(CompareResult::Rows(rows))) = (wanted, answer) {
         view.metrics.table(table).sent.add(rows.iter().flatten().count() as u64);
+    } else if let Answer::Compared(CompareResult::Objects(rows)) = answer {
+        view.metrics.table(Table::Object).sent.add(rows.len() as u64);
     }
 }
 

@@ -100,6 +100,7 @@ impl Traffic {
             self.comparisons += 1;
             match findings {
                 CompareResult::Rows(rows) => self.rows += rows.len(),
+                CompareResult::Objects(rows) => self.rows += rows.len(),
                 CompareResult::Hashes(hashes) => self.hashes += hashes.len(),
                 _ => {}
             }

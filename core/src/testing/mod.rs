@@ -15,6 +15,7 @@ mod admin;
 mod body_reader;
 pub mod cluster;
 mod commands;
+mod counting;
 mod disk;
 mod job;
 mod req;
@@ -77,6 +78,8 @@ pub struct Host {
     pub now: Now,
     /// The effects performed, a line each.
     pub trace: Vec<String>,
+    /// The rows that reads have touched.
+    pub rows_read: u64,
     pub faults: Faults,
     pub authority: TestAuthority,
     /// The last report of `Job::Watch`.
@@ -148,6 +151,7 @@ impl Host {
             now: Now { mono: Instant(0), wall: START },
             history: Vec::new(),
             trace: Vec::new(),
+            rows_read: 0,
             faults: Faults::default(),
             authority: TestAuthority::default(),
             watch_report: None,

@@ -198,7 +198,7 @@ impl RunningTask {
     fn begin_effect(&mut self, host: &mut Host, effect: Effect) -> StepResult {
         let completion = match effect {
             Effect::At(_, PeerEffect::Read(read)) => {
-                Completion::Read(read::answer_read(&read, &host.store).map_err(PeerError::Store))
+                Completion::Read(host.answer_read(&read).map_err(PeerError::Store))
             }
             Effect::At(_, PeerEffect::Commit(batch)) => return host.commit(&batch, None),
             Effect::At(_, PeerEffect::StoreBlock { block, then }) => {

@@ -4,11 +4,17 @@
 //! Replicas compare these first. Where two differ, the node that pulls cuts the position's rows into ranges and
 //! requests the ranges' fingerprints. Then it requests the hashes of the rows in ranges that differ, and at last the
 //! rows whose hashes it lacks. This is a search tree over hashes (Merkle, 1987) that is built only where it is needed.
+//!
+//! That search hashes every row of the position. So replicas first try to explain the difference by their
+//! [recent changes](crate::recent): see [`Changes`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use mews_base::{id::Position, time::Timestamp};
+use mews_base::{
+    id::{Position, VersionId},
+    time::Timestamp,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{Snapshot, StoreError, Table, is_damaged, read, versions};
@@ -157,6 +163,17 @@ pub enum CompareQuery {
     },
     /// Whether this node has exactly these tombstones, and has removed everything that they void → [`CompareResult::Flags`].
     Forgettable(Vec<(Table, RowKey, RowHash)>),
+    /// The rows at these keys, and at most `recent` rows that this node has changed last → [`CompareResult::Changes`].
+    Changes { table: Table, position: Position, keys: Vec<RowKey>, recent: usize },
+    /// Rows of objects in key order, without their payloads → [`CompareResult::Objects`].
+    Objects {
+        range: KeyRange,
+        limit: usize,
+        /// The answer ends with the row that reaches this size.
+        bytes: usize,
+    },
+    /// The payloads of inline objects, given their versions and sizes → [`CompareResult::Payloads`].
+    Payloads { position: Position, versions: Vec<(VersionId, u64)> },
 }
 
 impl CompareQuery {
@@ -171,6 +188,12 @@ impl CompareQuery {
         match self {
             Self::Hashes { limit, .. } => *limit <= rows,
             Self::Rows { bytes, .. } => *bytes <= Self::BYTES_MAX,
+            Self::Changes { keys, recent, .. } => keys.len().saturating_add(*recent) <= rows,
+            Self::Objects { limit, bytes, .. } => *limit <= rows && *bytes <= Self::BYTES_MAX,
+            Self::Payloads { versions, .. } => {
+                let bytes = versions.iter().map(|(_, size)| *size).fold(0, u64::saturating_add);
+                versions.len() <= rows && bytes <= Self::BYTES_MAX as u64
+            }
             Self::Cut { .. } => false,
             Self::Ranges { rows, .. } => rows.is_none_or(|rows| rows <= Self::HASHED_ROWS_MAX),
             Self::Positions(_) | Self::Same { .. } | Self::Forgettable(_) => true,
@@ -186,6 +209,22 @@ pub type KeyRange = (RowKey, Option<RowKey>);
 /// A row's value, and the payload of an inline object.
 pub type FullRow = (RowKey, Option<serde_bytes::ByteBuf>);
 
+/// The rows of a table at a position, in two parts. If two replicas have the same `rest` for the same keys, they differ at
+/// no other key. That holds for any choice of keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changes {
+    /// In key order. `None` if there is no row.
+    pub rows: Vec<(RowKey, Option<RowHash>)>,
+    /// The fingerprint of all other rows.
+    pub rest: Fingerprint,
+}
+
+impl Changes {
+    pub fn list_keys(&self) -> Vec<RowKey> {
+        self.rows.iter().map(|(row_key, _)| row_key.clone()).collect()
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CompareResult {
     /// One for each range, in order; fewer if there are too many rows.
@@ -198,9 +237,26 @@ pub enum CompareResult {
     Rows(Vec<Option<FullRow>>),
     /// One for each row or tombstone.
     Flags(Vec<bool>),
+    Changes(Changes),
+    /// Keys and values. Empty only if the range is.
+    Objects(Vec<(RowKey, RowKey)>),
+    /// One for each version, in order. `None` if it is missing or damaged.
+    Payloads(Vec<Option<serde_bytes::ByteBuf>>),
 }
 
 impl CompareResult {
+    pub fn into_changes(self) -> Option<Changes> {
+        if let Self::Changes(changes) = self { Some(changes) } else { None }
+    }
+
+    pub fn into_objects(self) -> Option<Vec<(RowKey, RowKey)>> {
+        if let Self::Objects(rows) = self { Some(rows) } else { None }
+    }
+
+    pub fn into_payloads(self) -> Option<Vec<Option<serde_bytes::ByteBuf>>> {
+        if let Self::Payloads(payloads) = self { Some(payloads) } else { None }
+    }
+
     pub fn into_fingerprints(self) -> Option<Vec<Fingerprint>> {
         if let Self::Fingerprints(each) = self { Some(each) } else { None }
     }
@@ -266,7 +322,63 @@ pub fn answer_comparison(
                 .map(|(table, row_key, hash)| is_collectable(snapshot, *table, row_key, *hash));
             each.collect::<Result<_, _>>().map(CompareResult::Flags)
         }
+        CompareQuery::Changes { table, position, keys, recent } => {
+            read_changes(snapshot, *table, *position, keys, *recent).map(CompareResult::Changes)
+        }
+        CompareQuery::Objects { range, limit, bytes } => {
+            read_objects(snapshot, range, *limit, *bytes).map(CompareResult::Objects)
+        }
+        CompareQuery::Payloads { position, versions } => {
+            let read = |(version, size): &(VersionId, u64)| {
+                match read::read_payload(snapshot, *position, *version, *size) {
+                    Ok(payload) => Ok(Some(payload.into())),
+                    // Usually, its object was replaced meanwhile.
+                    Err(StoreError::Damaged { .. }) => Ok(None),
+                    Err(error) => Err(error),
+                }
+            };
+            versions.iter().map(read).collect::<Result<_, _>>().map(CompareResult::Payloads)
+        }
     }
+}
+
+fn read_changes(
+    snapshot: &dyn Snapshot,
+    table: Table,
+    position: Position,
+    keys: &[RowKey],
+    recent: usize,
+) -> Result<Changes, StoreError> {
+    let mut all = snapshot.list_recent_keys(table, position, recent);
+    all.extend(keys.iter().map(|row_key| row_key.to_vec()));
+    all.retain(|row_key| fingerprint_position(table, row_key) == Ok(Some(position)));
+    let stored = fingerprint_key(table, position);
+    let mut rest = sum_fingerprints(snapshot, stored, stored)?;
+    let mut rows = Vec::with_capacity(all.len());
+    for row_key in all {
+        let hash = snapshot.get(table, &row_key)?.map(|value| RowHash::of(&row_key, &value));
+        if let Some(hash) = hash {
+            rest.subtract(hash);
+        }
+        rows.push((row_key.into(), hash));
+    }
+    Ok(Changes { rows, rest })
+}
+
+fn read_objects(
+    snapshot: &dyn Snapshot,
+    (from, until): &KeyRange,
+    limit: usize,
+    bytes: usize,
+) -> Result<Vec<(RowKey, RowKey)>, StoreError> {
+    let mut rows = Vec::new();
+    let mut size = 0;
+    let mut cursor = snapshot.cursor(Table::Object, from, until.as_ref().map(|key| &key[..]))?;
+    while (rows.is_empty() || (rows.len() < limit && size < bytes)) && cursor.advance()? {
+        size += cursor.key().len() + cursor.value().len();
+        rows.push((RowKey::from(cursor.key()), RowKey::from(cursor.value())));
+    }
+    Ok(rows)
 }
 
 /// The sum of stored fingerprints, both ends included.

@@ -27,6 +27,7 @@ pub mod key_use;
 mod list;
 pub mod map;
 pub mod read;
+pub mod recent;
 pub mod recount;
 pub mod redb;
 pub mod replaced;
@@ -38,6 +39,9 @@ pub mod table;
 mod versions;
 pub mod weight;
 
+use std::collections::BTreeSet;
+
+use mews_base::id::Position;
 pub use mews_base::{error::StoreError, table::Table};
 
 pub use answer::{
@@ -121,6 +125,16 @@ pub trait Snapshot {
 
     /// The number of rows in a table, in constant time.
     fn count(&self, table: Table) -> Result<u64, StoreError>;
+
+    /// At most `limit` keys of [recently changed](recent) rows. They are hints, and no part of the consistent view.
+    fn list_recent_keys(
+        &self,
+        _table: Table,
+        _position: Position,
+        _limit: usize,
+    ) -> BTreeSet<Vec<u8>> {
+        BTreeSet::new()
+    }
 }
 
 /// Steps through rows in key order, without copying them.

@@ -1,19 +1,23 @@
 //! The tables in memory: the simplest [`Writer`], for tests.
 
 use std::{
-    collections::{BTreeMap, btree_map},
+    collections::{BTreeMap, BTreeSet, btree_map},
     ops::Bound,
 };
+
+use mews_base::id::Position;
 
 use super::{
     Batch, Cursor, Outcome, ReplacedVersions, Snapshot, StoreError, Table, Writer,
     apply::{DeletionDelays, apply_batch},
+    recent::RecentChanges,
 };
 
 #[derive(Clone, Debug, Default)]
 pub struct MapStore {
     tables: BTreeMap<Table, BTreeMap<Vec<u8>, Vec<u8>>>,
     replaced: ReplacedVersions,
+    recent: RecentChanges,
 }
 
 impl PartialEq for MapStore {
@@ -30,6 +34,10 @@ pub type UndoLog = Vec<(Table, Vec<u8>, Option<Vec<u8>>)>;
 impl MapStore {
     pub fn rows(&self, table: Table) -> impl Iterator<Item = (&[u8], &[u8])> {
         self.tables.get(&table).into_iter().flatten().map(|(key, value)| (&key[..], &value[..]))
+    }
+
+    pub fn set_recent_changes(&mut self, recent: RecentChanges) {
+        self.recent = recent;
     }
 
     /// Applies a batch in a transaction of its own. A batch that fails changes no row.
@@ -81,15 +89,26 @@ impl Snapshot for MapStore {
     fn count(&self, table: Table) -> Result<u64, StoreError> {
         Ok(self.tables.get(&table).map_or(0, |rows| rows.len() as u64))
     }
+
+    fn list_recent_keys(
+        &self,
+        table: Table,
+        position: Position,
+        limit: usize,
+    ) -> BTreeSet<Vec<u8>> {
+        self.recent.list_keys(table, position, limit)
+    }
 }
 
 impl Writer for MapStore {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        self.recent.record(table, key);
         self.tables.entry(table).or_default().insert(key.to_vec(), value.to_vec());
         Ok(())
     }
 
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError> {
+        self.recent.record(table, key);
         if let Some(rows) = self.tables.get_mut(&table) {
             rows.remove(key);
         }

@@ -35,6 +35,7 @@ use super::{
     apply::{DeletionDelays, apply_batch},
     block::{deferred::DeferredBlock, files::BlockStore},
     journal::applied_batches,
+    recent::RecentChanges,
 };
 use changes::ChangeLog;
 pub(crate) use changes::FollowedState;
@@ -77,6 +78,7 @@ pub struct Db {
     /// Only while a copy is made.
     change_log: Mutex<Option<ChangeLog>>,
     replaced: Mutex<ReplacedVersions>,
+    recent: Arc<Mutex<RecentChanges>>,
     damage: Arc<Damage>,
     metrics: Arc<Metrics>,
 }
@@ -125,6 +127,7 @@ impl Db {
                 run_sync: |sync| sync(),
                 change_log: Mutex::default(),
                 replaced,
+                recent: Arc::default(),
                 metrics,
             };
             db.finish_migration()?;
@@ -136,6 +139,10 @@ impl Db {
     #[must_use]
     pub fn with_metrics(self, metrics: Arc<Metrics>) -> Self {
         Self { metrics, ..self }
+    }
+
+    pub fn set_recent_changes(&self, recent: RecentChanges) {
+        *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = recent;
     }
 
     pub fn metrics(&self) -> &Metrics {

@@ -110,6 +110,23 @@ impl Default for Resharding {
     }
 }
 
+/// The sizes of the steps of anti-entropy: see `job::sync`. Only the simulator changes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SyncLimits {
+    /// A range with at most this many rows is not split further: their keys and hashes take a few KiB.
+    pub leaf_rows: u64,
+    /// Hashes or payloads per question: some 256 KiB of hashes with keys of 1 KiB, usually a tenth of that.
+    pub page_rows: usize,
+    /// The memory for rows that wait for their payloads: some 70,000 rows.
+    pub waiting_bytes: usize,
+}
+
+impl Default for SyncLimits {
+    fn default() -> Self {
+        Self { leaf_rows: 64, page_rows: 256, waiting_bytes: 16 << 20 }
+    }
+}
+
 /// The minimum length in bytes of a part, except for the last one.
 pub const PART_MIN: u64 = 5 << 20;
 
@@ -148,6 +165,7 @@ pub struct Config {
     pub list_skips_max: usize,
     /// `None` only in the simulator, where most runs have no moves.
     pub resharding: Option<Resharding>,
+    pub sync: SyncLimits,
     /// How long replaced or deleted data stays listed, for reads in flight. After that, its blocks stay on disk for the
     /// same time.
     pub block_delay: Duration,
@@ -203,6 +221,7 @@ impl Default for Config {
             block_cache_size: 256 << 20,
             // Two pages of the database. A larger row would be cheaper as a file.
             inline_max: 8 << 10,
+            sync: SyncLimits::default(),
             part_min: PART_MIN,
             compression: Some(1),
             index_shards: 16,

@@ -6,7 +6,9 @@ use mews_base::{
     id::{NodeId, Position},
     time::Instant,
 };
-use mews_cluster::{effect::PeerError, flow::Window, node::pace::WorkKind, quorum};
+use mews_cluster::{
+    effect::PeerError, flow::Window, node::pace::WorkKind, quorum, view::SyncLimits,
+};
 use mews_domain::meta;
 use mews_store::{
     Guard, Op, StoreError, Table,
@@ -29,9 +31,6 @@ const FAN_OUT: u32 = 16;
 /// Ranges per question: some 10 KiB each way.
 const RANGES_PER_READ: usize = 512;
 
-/// A range with at most this many rows is not split further: their keys and hashes take a few KiB.
-const LEAF_ROWS: u64 = 64;
-
 /// Ranges that fit into a page of hashes are pulled concurrently, because each takes two round trips.
 const CONCURRENT_RANGES: usize = 16;
 
@@ -49,14 +48,11 @@ const WINDOW_MAX: u64 = CompareQuery::HASHED_ROWS_MAX / 2;
 
 /// After a faster answer, the next question to a peer is larger. After an answer that takes four times as long, it is
 /// smaller.
-const FAST_RESPONSE: Duration = Duration::from_secs(1);
-
-/// Hashes per question: some 256 KiB with keys of 1 KiB, usually a tenth of that.
-const HASHES_PER_READ: usize = 256;
+pub(super) const FAST_RESPONSE: Duration = Duration::from_secs(1);
 
 /// The approximate size of a page of rows that is fetched and committed. Its commit occupies the writer for some ten
 /// milliseconds.
-const PAGE_BYTES: usize = 1 << 20;
+pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 pub(super) type PositionRange = (Table, Position, Position);
 
@@ -80,10 +76,15 @@ fn join_ranges(ranges: &[PositionRange]) -> Vec<PositionRange> {
 }
 
 /// Adds a range with its number of rows, as a part of the last one if both fit into a page of hashes.
-fn append_range(ranges: &mut Vec<(PositionRange, u64)>, range: PositionRange, rows: u64) {
+fn append_range(
+    ranges: &mut Vec<(PositionRange, u64)>,
+    range: PositionRange,
+    rows: u64,
+    page_rows: usize,
+) {
     if let Some((last, sum)) = ranges.last_mut()
         && let [joined] = join_ranges(&[*last, range])[..]
-        && *sum + rows < HASHES_PER_READ as u64
+        && *sum + rows < page_rows as u64
     {
         *last = joined;
         *sum += rows;
@@ -99,6 +100,7 @@ impl SyncRun<'_> {
         peer: NodeId,
         ranges: &[PositionRange],
     ) -> Result<(), SyncError> {
+        let SyncLimits { leaf_rows, page_rows, .. } = self.limits();
         let lacks = |theirs: &Fingerprint, ours: &Fingerprint| theirs.rows > 0 && theirs != ours;
         let joined = join_ranges(ranges);
         let mut ranges = ranges.to_vec();
@@ -117,12 +119,16 @@ impl SyncRun<'_> {
             let mut small = Vec::new();
             for (range, (theirs, ours)) in level {
                 // Narrowing down saves nothing where most rows are missing.
-                let is_sparse = ours <= theirs / 2 && theirs < HASHES_PER_READ as u64;
+                let is_sparse = ours <= theirs / 2 && theirs < page_rows as u64;
                 match split_positions(range) {
-                    _ if is_sparse => append_range(&mut small, range, theirs),
+                    _ if is_sparse => append_range(&mut small, range, theirs, page_rows),
                     Some(parts) => narrower.extend(parts),
-                    None if theirs <= LEAF_ROWS => small.push((range, theirs)),
-                    None => self.pull_position(peer, range).await?,
+                    None if theirs <= leaf_rows => small.push((range, theirs)),
+                    None => {
+                        if !Box::pin(self.pull_changes(peer, range, theirs, ours)).await? {
+                            self.pull_position(peer, range).await?;
+                        }
+                    }
                 }
             }
             let concurrent = (self.limit_bytes(peer) / SMALL_PAGE_BYTES).min(CONCURRENT_RANGES);
@@ -134,8 +140,12 @@ impl SyncRun<'_> {
         Ok(())
     }
 
+    pub(super) fn limits(&self) -> SyncLimits {
+        self.cx.view().config.sync
+    }
+
     /// The bytes of rows that a peer is asked for at a time. They must arrive long before their timeout.
-    fn limit_bytes(&self, peer: NodeId) -> usize {
+    pub(super) fn limit_bytes(&self, peer: NodeId) -> usize {
         let rate =
             self.cx.view().slow_rates(peer).incoming.and_then(|rate| usize::try_from(rate).ok());
         rate.unwrap_or(usize::MAX).clamp(SMALL_PAGE_BYTES, 8 * PAGE_BYTES)
@@ -146,7 +156,7 @@ impl SyncRun<'_> {
         4 * self.cx.view().peers.get(&peer).and_then(|peer| peer.rtt).unwrap_or_default()
     }
 
-    async fn rest_after_page(&self, peer: NodeId, began: Instant) {
+    pub(super) async fn rest_after_page(&self, peer: NodeId, began: Instant) {
         let began = began.after(self.discount_round_trips(peer));
         yield_to_requests(self.cx, WorkKind::Recovery, began, 1).await;
     }
@@ -221,7 +231,7 @@ impl SyncRun<'_> {
             let mut open = self.compare_pieces(peer, table, window).await?;
             // Depth first, which bounds `open`: a range has at most PIECES parts, and 64³ rows are more than a window.
             while let Some((range, rows)) = open.pop() {
-                let rows = LEAF_ROWS.max(rows.div_ceil(PIECES_PER_SPLIT as u64));
+                let rows = self.limits().leaf_rows.max(rows.div_ceil(PIECES_PER_SPLIT as u64));
                 let pieces = self.split_rows(table, range, rows, PIECES_PER_SPLIT).await?;
                 open.extend(self.compare_pieces(peer, table, pieces).await?);
             }
@@ -263,7 +273,7 @@ impl SyncRun<'_> {
         let mut differing = Vec::new();
         while !pieces.is_empty() {
             let theirs = match &pieces[..] {
-                [(_, ours)] if ours.rows <= LEAF_ROWS => Vec::new(),
+                [(_, ours)] if ours.rows <= self.limits().leaf_rows => Vec::new(),
                 _ => self.read_fingerprints(peer, table, &pieces).await?,
             };
             if theirs.is_empty() {
@@ -277,7 +287,8 @@ impl SyncRun<'_> {
                 if theirs.rows == 0 || theirs == ours {
                     continue;
                 }
-                if ours.rows <= LEAF_ROWS {
+                // If an eighth is missing, nearly every leaf would differ.
+                if ours.rows <= self.limits().leaf_rows || theirs.rows > ours.rows + ours.rows / 8 {
                     self.pull_range(peer, table, range).await?;
                 } else {
                     differing.push((range, ours.rows));
@@ -307,7 +318,7 @@ impl SyncRun<'_> {
             if took <= FAST_RESPONSE {
                 self.window_rows = (self.window_rows * 2).min(WINDOW_MAX);
             } else if took > FAST_RESPONSE * 4 {
-                self.window_rows = (self.window_rows / 2).max(LEAF_ROWS);
+                self.window_rows = (self.window_rows / 2).max(self.limits().leaf_rows);
             }
         }
         let each = findings.into_fingerprints().filter(|each| each.len() <= pieces.len());
@@ -331,6 +342,10 @@ impl SyncRun<'_> {
                 self.rest_after_page(peer, began).await;
             }
             let Some(next) = next else { return Ok(()) };
+            let lacks_most = rows > self.limits().page_rows as u64 / 2;
+            if lacks_most && self.can_sort_payloads(table) {
+                return Box::pin(self.pull_objects(peer, (next, until))).await;
+            }
             from = next;
         }
     }
@@ -343,11 +358,39 @@ impl SyncRun<'_> {
         range: KeyRange,
         concurrent: usize,
     ) -> Result<PulledPage, SyncError> {
-        let question = CompareQuery::Hashes { table, range, limit: HASHES_PER_READ };
+        let limit = self.limits().page_rows;
+        let question = CompareQuery::Hashes { table, range, limit };
         let hashes = self.send_question(peer, question).await?.into_hashes();
         let hashes = hashes.ok_or_else(|| SyncError::Peer(unexpected_response()))?;
-        let next = hashes.last().filter(|_| hashes.len() >= HASHES_PER_READ);
+        let next = hashes.last().filter(|_| hashes.len() >= limit);
         let next = next.map(|(last, _)| RowKey::from(key::successor(last)));
+        let (rows, is_damaged) = self.fetch_missing(peer, table, hashes, concurrent).await?;
+        Ok(PulledPage { rows, is_damaged, next })
+    }
+
+    /// Fetches those of a peer's rows that this node lacks or has differently.
+    pub(super) async fn pull_listed(
+        &mut self,
+        peer: NodeId,
+        table: Table,
+        hashes: &[(RowKey, RowHash)],
+    ) -> Result<(), SyncError> {
+        for page in hashes.chunks(self.limits().page_rows) {
+            let (rows, is_damaged) = self.fetch_missing(peer, table, page.to_vec(), 1).await?;
+            self.pulled += rows;
+            self.damaged_peers.extend(is_damaged.then_some(peer));
+        }
+        Ok(())
+    }
+
+    /// Returns the number of fetched rows, and whether the peer has damaged ones among the missing.
+    async fn fetch_missing(
+        &self,
+        peer: NodeId,
+        table: Table,
+        hashes: Vec<(RowKey, RowHash)>,
+        concurrent: usize,
+    ) -> Result<(u64, bool), SyncError> {
         let lacking = self.find_missing(table, hashes.clone()).await?;
         let (rows, withheld) = self.fetch_rows(peer, table, lacking, concurrent).await?;
         let is_damaged = !withheld.is_empty() && {
@@ -357,12 +400,12 @@ impl SyncRun<'_> {
             // A withheld row that the peer still has is damaged. Otherwise, it was deleted meanwhile.
             still.ok_or_else(|| SyncError::Peer(unexpected_response()))?.contains(&true)
         };
-        Ok(PulledPage { rows, is_damaged, next })
+        Ok((rows, is_damaged))
     }
 
     /// The keys of rows that this node lacks or has differently, except those damaged here. A damaged row may have been
     /// newer than a single peer's, so a read quorum replaces it.
-    async fn find_missing(
+    pub(super) async fn find_missing(
         &self,
         table: Table,
         rows: Vec<(RowKey, RowHash)>,
@@ -429,7 +472,11 @@ impl SyncRun<'_> {
 
     /// Fetches the missing manifests of these objects. One that was completed after the manifests were compared would be
     /// unreadable here, and reads would spread its row alone.
-    async fn fetch_manifests(&self, peer: NodeId, objects: &[Op]) -> Result<(), SyncError> {
+    pub(super) async fn fetch_manifests(
+        &self,
+        peer: NodeId,
+        objects: &[Op],
+    ) -> Result<(), SyncError> {
         let list_pages = |op: &Op| {
             let Op::Merge { key, value, .. } = op else { return None };
             let row: ObjectRow = table::decode(Table::Object, value).ok()?;
@@ -438,7 +485,7 @@ impl SyncRun<'_> {
             Some(parts.page_keys(position).map(|key| (Table::Manifest, key)).collect::<Vec<_>>())
         };
         let pages: Vec<_> = objects.iter().filter_map(list_pages).flatten().collect();
-        for chunk in pages.chunks(HASHES_PER_READ) {
+        for chunk in pages.chunks(self.limits().page_rows) {
             let own = quorum::get_local(self.cx, chunk.to_vec()).await?;
             let absent = chunk.iter().zip(own).filter(|(_, value)| value.is_none());
             let keys = absent.map(|((_, key), _)| key.clone().into()).collect();
@@ -450,14 +497,14 @@ impl SyncRun<'_> {
     /// The guard for rows that are requested from now on: this node has collected no tombstones since. A peer may send
     /// an old row until it learns of the tombstone. Then every holder has the tombstone, and once this node has
     /// collected it, nothing rejects the old row.
-    async fn collection_guard(&self) -> Result<Guard, PeerError> {
+    pub(super) async fn collection_guard(&self) -> Result<Guard, PeerError> {
         let count = meta::COLLECTED_COUNT.read_encoded(self.cx).await?;
         Ok(meta::COLLECTED_COUNT.guard_encoded(count))
     }
 
     /// Merges rows into this node's tables. A row that does not decode does not block the others. Returns false if the
     /// rows have to be requested again.
-    async fn merge_rows(
+    pub(super) async fn merge_rows(
         &self,
         peer: NodeId,
         ops: Vec<Op>,
@@ -513,7 +560,7 @@ pub(super) fn key_range(table: Table, position: Position) -> KeyRange {
     (from.into(), until.map(RowKey::from))
 }
 
-fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
+pub(super) fn merge_op(table: Table, key: RowKey, (value, inline): FullRow) -> Op {
     let key = key.into_vec();
     let value = value.into_vec();
     Op::Merge { table, key, value, inline: to_inline_bytes(inline) }
@@ -528,7 +575,7 @@ fn expect_fingerprints(
 }
 
 /// An answer that does not fit the question. From this node, it would be a bug. A peer may run another release.
-fn unexpected_response() -> PeerError {
+pub(super) fn unexpected_response() -> PeerError {
     log::error!("sync: unexpected answer");
     PeerError::Malformed
 }

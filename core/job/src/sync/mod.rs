@@ -12,10 +12,12 @@
 //! A recovering node may have rows that were deleted long ago. Only other recovering nodes pull from it, until it has
 //! removed those (see `deleted`).
 
+mod changes;
 mod compare;
 mod deleted;
 pub mod held_rows;
 pub(super) mod judge;
+mod objects;
 mod origin;
 mod witness;
 

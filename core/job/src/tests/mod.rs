@@ -28,6 +28,7 @@ mod scrub;
 mod shared_variables;
 mod snapshot;
 mod sync;
+mod sync_cost;
 mod tombstones;
 mod unchanged_days;
 mod unlink;

@@ -4,12 +4,13 @@ use mews_base::id::BucketId;
 use mews_cluster::{
     placement::layout::{Layout, Role},
     rpc::RPC_TIMEOUT,
-    view::Consistency,
+    view::{Consistency, SyncLimits},
 };
 use mews_golden::search;
 use mews_store::{
     digest::CompareQuery,
     read::read_synced_layout,
+    recent::RecentChanges,
     table::{
         access::{AliasRow, Lww},
         block::BlockListRow,
@@ -31,7 +32,7 @@ fn bucket_id(number: u8) -> BucketId {
 }
 
 /// A small object, or its deletion.
-fn object_op(shard: u16, name: &[u8], at: u64, live: bool) -> Op {
+pub(super) fn object_op(shard: u16, name: &[u8], at: u64, live: bool) -> Op {
     let meta = Meta { size: 3, ..Meta::default() };
     let content = if live { Content::Inline(meta) } else { Content::Deleted };
     let key = key::object(bucket_id(1), shard, name);
@@ -39,6 +40,13 @@ fn object_op(shard: u16, name: &[u8], at: u64, live: bool) -> Op {
     let version = VersionId::new(Stamp(at), random);
     let value = table::encode(&ObjectRow::new(version, content));
     Op::Merge { table: Table::Object, key, value, inline: live.then(|| "abc".into()) }
+}
+
+/// As after a restart of all nodes: only the full comparison finds the differences.
+pub(super) fn forget_changes(cluster: &mut Cluster) {
+    for host in &mut cluster.hosts {
+        host.store.set_recent_changes(RecentChanges::default());
+    }
 }
 
 fn part_row(data: u64) -> PartRow {
@@ -87,8 +95,13 @@ proptest! {
     #[test]
     fn sync_makes_random_replicas_equal(
         ops in proptest::collection::vec((any_op(), 1..8_u8), 1..200),
+        has_small_limits: bool,
     ) {
         let mut cluster = three_replicas();
+        for host in cluster.hosts.iter_mut().filter(|_| has_small_limits) {
+            host.view_mut().config.sync = SyncLimits { leaf_rows: 2, page_rows: 4, waiting_bytes: 1000 };
+            host.store.set_recent_changes(RecentChanges::with_limit(4000));
+        }
         for (op, nodes) in ops {
             for at in (0..3).filter(|at| nodes & (1 << at) != 0) {
                 cluster.hosts[at].apply_ops(vec![op.clone()]);
@@ -122,6 +135,7 @@ fn sync_transfers_only_differing_rows() {
             cluster.hosts[at].apply_ops(vec![object_op(0, &n.to_be_bytes(), 2, n != 3000)]);
         }
     }
+    forget_changes(&mut cluster);
     assert_eq!(cluster.run(0, Job::Sync), JobOutcome::Synced { version: 1 });
     assert_eq!(cluster.traffic.rows, 3, "only what differs travels");
     assert!(cluster.traffic.hashes <= 3 * 64, "{} hashes", cluster.traffic.hashes);
@@ -157,6 +171,7 @@ fn large_slow_cluster() -> Cluster {
     for at in [0, 1] {
         cluster.hosts[at].apply_ops(objects(|rest| rest == 0));
     }
+    forget_changes(&mut cluster);
     hash_slowly(&mut cluster, RPC_TIMEOUT / 2000);
     cluster
 }

@@ -2,20 +2,24 @@
 
 use std::{
     cell::OnceCell,
+    collections::BTreeSet,
     ops::Bound,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError},
 };
 
 use ::redb::{
     AccessGuard, ReadOnlyTable, ReadTransaction, ReadableTable, ReadableTableMetadata,
     WriteTransaction,
 };
-use mews_base::metrics::Metrics;
+use mews_base::{id::Position, metrics::Metrics};
 
 use super::{
     Db, Format, RawBytes, changes::ChangeLog, damage::Damage, engine_error, table_definition,
 };
-use crate::{Cursor, FORMAT_KEY, ReplacedVersions, Snapshot, StoreError, Table, Writer};
+use crate::{
+    Cursor, FORMAT_KEY, ReplacedVersions, Snapshot, StoreError, Table, Writer,
+    recent::RecentChanges,
+};
 
 type TableCells<T> = [T; Table::ALL.len()];
 
@@ -31,6 +35,7 @@ pub struct DbSnapshot {
     tables: TableCells<OnceLock<ReadOnlyTable<RawBytes, RawBytes>>>,
     format: Format,
     metrics: Arc<Metrics>,
+    recent: Arc<Mutex<RecentChanges>>,
     pub(crate) damage: Arc<Damage>,
 }
 
@@ -38,7 +43,8 @@ impl DbSnapshot {
     pub(super) fn new(transaction: ReadTransaction, db: &Db) -> Self {
         let metrics = Arc::clone(&db.metrics);
         let damage = Arc::clone(&db.damage);
-        Self { transaction, tables: Default::default(), format: db.format, metrics, damage }
+        let recent = Arc::clone(&db.recent);
+        Self { transaction, tables: Default::default(), format: db.format, metrics, recent, damage }
     }
 
     fn verifier(&self, table: Table) -> ValueVerifier<'_> {
@@ -90,6 +96,15 @@ impl Snapshot for DbSnapshot {
     fn count(&self, table: Table) -> Result<u64, StoreError> {
         let rows = self.table(table)?;
         self.damage.guard_read(|| rows.len())
+    }
+
+    fn list_recent_keys(
+        &self,
+        table: Table,
+        position: Position,
+        limit: usize,
+    ) -> BTreeSet<Vec<u8>> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner).list_keys(table, position, limit)
     }
 }
 
@@ -177,6 +192,7 @@ pub(super) struct WriteTables<'t> {
     transaction: &'t WriteTransaction,
     tables: TableCells<OnceCell<::redb::Table<'t, RawBytes, RawBytes>>>,
     replaced: &'t mut ReplacedVersions,
+    recent: &'t Mutex<RecentChanges>,
     pub(super) change_log: Option<&'t mut ChangeLog>,
     format: Format,
     metrics: &'t Metrics,
@@ -195,6 +211,7 @@ impl<'t> WriteTables<'t> {
             transaction,
             tables: Default::default(),
             replaced,
+            recent: &db.recent,
             change_log: None,
             damage: &db.damage,
             format,
@@ -225,6 +242,7 @@ impl<'t> WriteTables<'t> {
         if let Some(log) = &mut self.change_log {
             log.record(table, key);
         }
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner).record(table, key);
         self.table(table)?;
         Ok(self.tables[table_index(table)].get_mut().expect("it was just opened"))
     }
