@@ -84,6 +84,8 @@ codes! {
     InvalidLocationConstraint = 400,
     /// A part named in a completion does not exist, or has another ETag.
     InvalidPart = 400,
+    /// A read names a part beyond the object's last one.
+    InvalidPartNumber = 416,
     InvalidPartOrder = 400,
     /// The range does not overlap the object.
     InvalidRange = 416,

@@ -66,7 +66,9 @@ pub async fn find(
         }
     };
     found.ok_or_else(|| {
-        S3Error::new(Code::InvalidPart, "The requested partnumber is not satisfiable")
+        let count = if let Content::Parts(_, parts) = content { parts.count } else { 1 };
+        S3Error::new(Code::InvalidPartNumber, "The requested partnumber is not satisfiable")
             .detail("PartNumberRequested", number.to_string())
+            .detail("ActualPartCount", count.to_string())
     })
 }

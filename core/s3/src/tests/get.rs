@@ -380,7 +380,10 @@ fn a_part_is_read_by_its_number() {
     assert_eq!(reply.header("etag"), Some("\"e-3\""));
     let head = host.send(req("HEAD", 3));
     assert_eq!((head.status, head.len), (206, 700));
-    assert_eq!(host.send(req("GET", 4)).outcome(), "400 InvalidPart");
+    let beyond = host.send(req("GET", 4));
+    assert_eq!(beyond.outcome(), "416 InvalidPartNumber");
+    assert_eq!(beyond.element("ActualPartCount"), Some("3"));
+    assert_eq!(host.send(req("HEAD", 4)).status, 416);
     assert_eq!(host.send(req("GET", 0)).outcome(), "400 InvalidArgument");
     assert_eq!(host.send(req("GET", 10_001)).outcome(), "400 InvalidArgument");
     let both = req("GET", 2).header("range", "bytes=0-1");
@@ -413,7 +416,7 @@ fn part_1_of_a_non_multipart_object_is_the_whole_object() {
     assert_eq!(reply.header("content-range"), Some("bytes 0-4/5"));
     assert_eq!(reply.header("x-amz-mp-parts-count"), None);
     let second = host.send(Req::get("/bucket/k?partNumber=2"));
-    assert_eq!(second.outcome(), "400 InvalidPart");
+    assert_eq!(second.outcome(), "416 InvalidPartNumber");
 }
 
 #[test]
