@@ -218,13 +218,20 @@ impl SignatureClaim {
                 let mut bytes = [0; 32];
                 let is_hex = hex::decode_to_slice(signature, &mut bytes).is_ok();
                 let is_signed = |text: &str| hmac::verify(&key, text.as_bytes(), &bytes).is_ok();
-                let was_rewritten = || match signed {
-                    SignedContent::Request(canonical) => proxy::restore_requests(canonical)
-                        .iter()
-                        .any(|sent| is_signed(&canonical::string_to_sign(date, scope, sent))),
-                    SignedContent::Policy(_) => false,
+                let is_request_signed =
+                    |sent: &str| is_signed(&canonical::string_to_sign(date, scope, sent));
+                let was_rewritten = |received: &str| {
+                    proxy::restore_requests(received).iter().any(|sent| is_request_signed(sent))
                 };
-                if !(is_hex && (is_signed(&text) || was_rewritten())) {
+                let received = match signed {
+                    SignedContent::Request(canonical) => Some(canonical.as_str()),
+                    SignedContent::Policy(_) => None,
+                };
+                if !(is_hex && (is_signed(&text) || received.is_some_and(was_rewritten))) {
+                    let head = received.and_then(proxy::restore_head_method);
+                    if head.is_some_and(|head| is_request_signed(&head) || was_rewritten(&head)) {
+                        return Err(head_as_get_error());
+                    }
                     return Err(self.mismatch_error(&text, signature, request));
                 }
                 let is_read = matches!(&request.head.method[..], "GET" | "HEAD");
@@ -236,6 +243,11 @@ impl SignatureClaim {
                 let bytes = STANDARD.decode(signature).unwrap_or_default();
                 let is_signed = |text: &str| hmac::verify(&key, text.as_bytes(), &bytes).is_ok();
                 if !is_signed(text) && !variant.as_deref().is_some_and(is_signed) {
+                    let texts = [text].into_iter().chain(variant);
+                    let mut heads = texts.filter_map(|text| proxy::restore_head_method(text));
+                    if heads.any(|head| is_signed(&head)) {
+                        return Err(head_as_get_error());
+                    }
                     return Err(self.mismatch_error(text, signature, request));
                 }
                 None
@@ -270,6 +282,11 @@ impl SignatureClaim {
             None => error,
         }
     }
+}
+
+/// Such a request is not served: the signature of a HEAD does not permit reading the object's data.
+fn head_as_get_error() -> S3Error {
+    S3Error::new(Code::SignatureDoesNotMatch, proxy::HEAD_AS_GET_MESSAGE)
 }
 
 /// Removes SSE-C keys from the signed text, because clients write errors to their logs.

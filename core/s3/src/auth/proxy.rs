@@ -1,4 +1,4 @@
-//! Signed headers that a proxy has changed or removed on the way.
+//! Signed parts of a request that a proxy has changed or removed on the way.
 
 use crate::request::Request;
 
@@ -23,6 +23,16 @@ pub(super) fn restore_requests(canonical: &str) -> Vec<String> {
         requests.extend(restored);
     }
     requests.split_off(1)
+}
+
+/// The whole message for a request that is signed as HEAD and has arrived as GET. Its key is right.
+pub(super) const HEAD_AS_GET_MESSAGE: &str = "The request is signed as HEAD, but has arrived as \
+    GET. The cache of a proxy does that: switch it off, or set `proxy_cache_convert_head off` in \
+    nginx.";
+
+/// The signed text of a GET, as it would be for a HEAD. `None` for other methods.
+pub(super) fn restore_head_method(signed: &str) -> Option<String> {
+    signed.strip_prefix("GET\n").map(|rest| format!("HEAD\n{rest}"))
 }
 
 /// A sentence about a proxy that has left a trace, if no header shows a change.

@@ -168,8 +168,9 @@ fn authenticate_request(
     // Not earlier: an unknown ID may be a secret in the wrong place.
     cx.set_actor(ActorKind::Client, claim.key_id(), &key.name.value);
     let verified = claim.verify(key.current_secret(), request).or_else(|error| {
-        let (previous, _) = key.previous_secret(cx.now().wall).ok_or(error)?;
-        claim.verify(previous, request)
+        let Some((previous, _)) = key.previous_secret(cx.now().wall) else { return Err(error) };
+        // Only the right secret can reveal what a proxy has changed.
+        claim.verify(previous, request).or(Err(error))
     })?;
     if let Some(form) = &request.form {
         form.check_policy()?;

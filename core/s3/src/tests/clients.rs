@@ -96,3 +96,21 @@ fn sigv2_cannot_sign_chunks() {
     assert_eq!(reply.outcome(), "403 SignatureDoesNotMatch");
     assert!(reply.text().contains("Signed chunks need"), "{}", reply.text());
 }
+
+#[test]
+fn head_that_a_proxy_has_turned_into_get_is_refused_with_its_cause() {
+    let mut host = Host::new();
+    super::put_ok(&mut host, "/bucket/k", "content");
+    let mut send_as_get = |secret: &str| {
+        let signed = Req::new("HEAD", "/bucket/k").key(mews_core::testing::KEY_ID, secret);
+        let (head, ..) = signed.into_head(host.now.wall);
+        let fields = head.headers.iter().filter(|(name, _)| name != "host");
+        let get = Req::get("/bucket/k").anonymous();
+        let reply = host.send(fields.fold(get, |get, (name, value)| get.header(name, value)));
+        assert_eq!(reply.outcome(), "403 SignatureDoesNotMatch");
+        let message = reply.element("Message").expect("a message");
+        (message.contains("signed as HEAD"), message.contains("Check your key"))
+    };
+    assert_eq!(send_as_get(mews_core::testing::SECRET), (true, false));
+    assert_eq!(send_as_get("a wrong secret"), (false, true));
+}
