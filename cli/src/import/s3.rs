@@ -156,7 +156,7 @@ pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
     let mut queries = vec![String::new()];
     while let Some(query) = queries.last() {
         let answer = send_get(&store.bucket(""), query).and_then(HttpResponse::require_success);
-        let page = answer.and_then(|it| Element::parse(&it.text(), "ListAllMyBucketsResult"));
+        let page = answer.and_then(|it| parse_bucket_list(&it.text()));
         let page = page.map_err(failed)?;
         let buckets = page.find_all("Buckets").flat_map(|list| list.find_all("Bucket"));
         names.extend(buckets.filter_map(|bucket| bucket.find_text("Name").map(str::to_owned)));
@@ -168,6 +168,12 @@ pub fn list_buckets(store: &S3Store) -> Result<Vec<String>, Failure> {
         queries.push(next);
     }
     Ok(names)
+}
+
+/// SDKs ignore the name of the root, so stores may have another one. No other document may pass for an empty list.
+fn parse_bucket_list(document: &str) -> Result<Element, String> {
+    let list = Element::parse_any(document).ok().filter(|root| root.find("Buckets").is_some());
+    list.map_or_else(|| Element::parse(document, "ListAllMyBucketsResult"), Ok)
 }
 
 impl Inventory {
@@ -204,6 +210,13 @@ impl Inventory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bucket_list_is_recognised_by_its_root_or_its_content() {
+        assert!(parse_bucket_list("<ListAllMyBucketsResult/>").is_ok());
+        assert!(parse_bucket_list("<Response><Buckets/></Response>").is_ok());
+        assert!(parse_bucket_list("<html><body>Sign in</body></html>").is_err());
+    }
 
     #[test]
     fn only_aws_has_another_endpoint_for_another_region() {

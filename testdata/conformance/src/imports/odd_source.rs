@@ -245,6 +245,20 @@ fn unreadable_bucket_stops_no_other() {
 }
 
 #[test]
+fn bucket_in_an_unreachable_region_stops_no_other() {
+    let import = MockImport::start();
+    let list = format_bucket_list(&["abroad", BUCKET]).replace("ListAllMyBucketsResult", "List");
+    import.put_answer("GET / ", "", &list);
+    let fields = "x-amz-bucket-region: far-away\r\n".to_owned();
+    let redirect = (301, fields, "<Error><Code>PermanentRedirect</Code></Error>".to_owned());
+    import.bucket.lock().expect("no panic").answers.insert("GET /abroad?", redirect);
+    import.put_object("photo", MockObject::with_parts(&["copied"]));
+    let summary = parse_incomplete(&import.import_from("s3", &["--yes"]));
+    assert_omitted(&summary, &["bucket abroad: cannot list it: 301 PermanentRedirect"]);
+    assert_eq!(signed::get(&import.target, "photo").body, b"copied");
+}
+
+#[test]
 fn abandoned_bucket_keeps_versioning_enabled() {
     let import = MockImport::start();
     let suspended = "<VersioningConfiguration><Status>Suspended</Status></VersioningConfiguration>";
