@@ -4,10 +4,13 @@
 //!
 //! Tenants share the places of proven connections. A connection beyond its tenant's share is served, but stays unproven.
 //! So one tenant may use nearly the whole port, and yet a newcomer finds room.
+//!
+//! Connections that have been idle for long keep their places only while the port has room.
 
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
+    time::Duration,
 };
 
 use mews_base::id::Tenant;
@@ -74,6 +77,22 @@ impl<C> UnprovenConnections<C> {
         let crowded =
             self.open.len() > self.max || self.open.len() + self.proven.len() > self.total_max;
         (id, crowded.then(|| self.choose_victim()).and_then(|oldest| self.remove(oldest)))
+    }
+
+    /// Call it before [`Self::add`], for a port with so many `places`. Once three quarters are taken, removes the connection
+    /// to close: the one that has been idle for the longest time, if that is at least `idle_min`.
+    pub fn evict_idle(
+        &mut self,
+        places: usize,
+        idle_min: Duration,
+        idle_time: impl Fn(&C) -> Duration,
+    ) -> Option<C> {
+        if (self.open.len() + self.proven.len() + 1) * 4 <= places * 3 {
+            return None;
+        }
+        let all = self.open.iter().chain(self.shares.values().flatten());
+        let (time, id) = all.map(|(id, (_, connection))| (idle_time(connection), *id)).max()?;
+        if time < idle_min { None } else { self.remove(id) }
     }
 
     /// Protects a connection from being closed. If all places are taken, it gets one of the tenant with the most.
@@ -181,6 +200,20 @@ mod tests {
         assert_eq!(connect("tablet", 80), ["tablet"; 80]);
         assert_eq!((0..184).filter_map(|id| open.remove(id)).count(), 56);
         assert!(open.shares.is_empty() && open.networks.is_empty());
+    }
+
+    #[test]
+    fn idle_connections_yield_to_new_ones_only_on_a_crowded_port() {
+        let mut open = UnprovenConnections::new(4);
+        // A connection is the number of seconds for which it has been idle.
+        let mut connect = |idle: u64| {
+            let closed = open.evict_idle(8, Duration::from_secs(30), |it| Duration::from_secs(*it));
+            let (id, _) = open.add(parse_ip("10.0.0.1"), idle);
+            open.prove(id, Tenant::default());
+            closed
+        };
+        assert_eq!([40, 120, 0, 29, 30, 0].map(&mut connect), [None; 6]);
+        assert_eq!([0; 4].map(&mut connect), [Some(120), Some(40), Some(30), None]);
     }
 
     #[test]

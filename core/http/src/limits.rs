@@ -19,11 +19,11 @@ pub struct Limits {
     pub trailer_bytes: usize,
     /// Fields in a trailer section.
     pub trailer_count: usize,
-    /// How long a connection may stay open without a request.
+    /// How long any connection may stay open without a request.
     pub idle_timeout: Duration,
-    /// The same after a request through a proxy. The proxy must close first, or it answers 502 to an upload that it has
-    /// sent at that moment. Caddy keeps idle connections for 120 s, Traefik for 90 s.
-    pub proxy_idle_timeout: Duration,
+    /// The same after a successful or a proxied request, while the port has room. A proxy must close first, or it answers
+    /// 502 to an upload that it has sent at that moment. Caddy keeps idle connections for 120 s, Traefik for 90 s.
+    pub keep_alive_timeout: Duration,
     /// How long a head may take, from its first byte to its last. Longer is a 408.
     pub head_timeout: Duration,
     /// While the server waits for a body, `min_progress_bytes` of it must arrive in this time, or its end.
@@ -53,7 +53,7 @@ impl Default for Limits {
             trailer_bytes: 8 << 10,
             trailer_count: 32,
             idle_timeout: Duration::from_secs(30),
-            proxy_idle_timeout: Duration::from_secs(130),
+            keep_alive_timeout: Duration::from_secs(130),
             head_timeout: Duration::from_secs(15),
             body_timeout: Duration::from_secs(30),
             write_timeout: Duration::from_secs(60),

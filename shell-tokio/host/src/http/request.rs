@@ -92,7 +92,9 @@ impl<R: Runtime> Service<Request<Incoming>> for RequestService<R> {
                 };
             }
         };
-        self.idle.set_proxied(head.is_proxied());
+        if head.is_proxied() {
+            self.idle.keep_alive();
+        }
         if meta.expects_continue && meta.framing == Framing::None {
             self.idle.queue_continue();
         }
@@ -271,6 +273,10 @@ impl<R: Runtime> Future for ResponseFuture<R> {
         busy.idle.set_heartbeat_due(false);
         // A task that ends without a response has panicked.
         let answer = answer.unwrap_or_else(|| reject_response(messages::INTERNAL_ERROR));
+        // Not every proxy leaves a trace in its requests.
+        if answer.head.status < 400 {
+            busy.idle.keep_alive();
+        }
         let fields = std::mem::take(&mut self.spare_headers);
         Poll::Ready(Ok(to_hyper_response(answer, self.drains, busy, fields)))
     }

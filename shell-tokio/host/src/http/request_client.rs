@@ -16,6 +16,7 @@ use crate::{
     http::{
         body_reader::BodyReader,
         outbox::{Piece, SHORT_RESPONSE_MAX},
+        timed_stream::IdleTracker,
         unproven::UnprovenEntry,
     },
     runtime::Runtime,
@@ -38,11 +39,18 @@ pub enum TaskResponseBody {
     Stream(mpsc::Receiver<Piece>),
 }
 
+/// Lets the listener choose a connection to close.
+#[derive(Clone)]
+pub struct ConnectionHandle {
+    pub close: Arc<Notify>,
+    pub(super) idle: IdleTracker,
+}
+
 /// The connection's resources, held until it is closed and its last request has ended.
 pub struct ConnectionSlot {
     /// Its entry among unproven connections, until a request was served.
-    pub unproven: UnprovenEntry<Arc<Notify>>,
-    pub close: Arc<Notify>,
+    pub unproven: UnprovenEntry<ConnectionHandle>,
+    pub handle: ConnectionHandle,
     /// Counts towards the limit of connections.
     pub _permit: OwnedSemaphorePermit,
     /// The receiver learns when all connections have ended.

@@ -27,7 +27,10 @@ use super::{
 };
 use crate::{
     host::Host,
-    http::{request_client::ConnectionSlot, unproven::UnprovenLimiter},
+    http::{
+        request_client::{ConnectionHandle, ConnectionSlot},
+        unproven::UnprovenLimiter,
+    },
     runtime::{Runtime, accept_next, race, timeout},
     start::machine,
     tls::{MaybeTlsStream, TlsAcceptError, TlsAcceptor},
@@ -57,7 +60,7 @@ pub struct Server<R: Runtime> {
 struct ConnectionLimits {
     open: Arc<Semaphore>,
     refusals: Arc<Semaphore>,
-    unproven: UnprovenLimiter<Arc<Notify>>,
+    unproven: UnprovenLimiter<ConnectionHandle>,
 }
 
 impl<R: Runtime> Server<R> {
@@ -132,6 +135,14 @@ impl<R: Runtime> Server<R> {
     ) {
         loop {
             let (stream, peer) = accept_next::<R>(listener, "a connection").await;
+            let now = self.host.clock.mono();
+            let idle_time = |connection: &ConnectionHandle| connection.idle.idle_time(now);
+            let idle_min = self.limits.idle_timeout;
+            if let Some(idle) =
+                limits.unproven.evict_idle(self.max_connections, idle_min, idle_time)
+            {
+                idle.close.notify_one();
+            }
             let Ok(permit) = Arc::clone(&limits.open).try_acquire_owned() else {
                 self.host.with_node(|node| node.record_api_overload(self.api));
                 if let Ok(permit) = Arc::clone(&limits.refusals).try_acquire_owned() {
@@ -139,13 +150,13 @@ impl<R: Runtime> Server<R> {
                 }
                 continue;
             };
-            let close = Arc::new(Notify::new());
-            let (unproven, oldest) = limits.unproven.admit(peer.ip(), Arc::clone(&close));
+            let handle = ConnectionHandle { close: Arc::default(), idle: IdleTracker::new(now) };
+            let (unproven, oldest) = limits.unproven.admit(peer.ip(), handle.clone());
             if let Some(oldest) = oldest {
                 self.host.with_node(|node| node.record_api_overload(self.api));
-                oldest.notify_one();
+                oldest.close.notify_one();
             }
-            let slot = ConnectionSlot { unproven, close, _permit: permit, _open: open.clone() };
+            let slot = ConnectionSlot { unproven, handle, _permit: permit, _open: open.clone() };
             let connection = Arc::clone(self).serve_connection(stream, peer, slot, stop.clone());
             self.host.runtime.spawn_connection(connection);
         }
@@ -192,7 +203,7 @@ impl<R: Runtime> Server<R> {
             log::debug!("{peer}: {error}");
             return;
         }
-        let close = Arc::clone(&slot.close);
+        let ConnectionHandle { close, idle } = slot.handle.clone();
         // Rare steps are boxed, because a future is as large as its largest step for its whole life.
         let stream = match &self.tls {
             None => MaybeTlsStream::Plain(stream),
@@ -204,7 +215,7 @@ impl<R: Runtime> Server<R> {
             }
         };
         let clock = self.host.clock;
-        let idle = IdleTracker::new(clock.mono());
+        idle.mark_idle(clock.mono());
         // A connection opened after the stop gets one response.
         let is_late = *stop.borrow();
         let memory = self.host.blocks.new_connection_memory();

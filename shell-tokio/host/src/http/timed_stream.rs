@@ -10,6 +10,7 @@ use std::{
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use hyper::rt::{Read, ReadBuf, ReadBufCursor, Write};
@@ -45,7 +46,7 @@ struct IdleState {
     /// The unsent bytes of [`CONTINUE_RESPONSE`].
     continue_left: AtomicUsize,
     is_heartbeat_due: AtomicBool,
-    is_proxied: AtomicBool,
+    is_kept_alive: AtomicBool,
     outbox: Mutex<Outbox>,
 }
 
@@ -57,13 +58,19 @@ impl IdleTracker {
         Self(Arc::new(IdleState { since: AtomicU64::new(now.0), ..IdleState::default() }))
     }
 
-    pub fn set_proxied(&self, is_proxied: bool) {
-        self.0.is_proxied.store(is_proxied, Ordering::Relaxed);
+    /// From now on, the connection may be idle for [`Limits::keep_alive_timeout`].
+    pub fn keep_alive(&self) {
+        self.0.is_kept_alive.store(true, Ordering::Relaxed);
     }
 
-    fn select_timeout(&self, limits: &Limits) -> std::time::Duration {
-        let is_proxied = self.0.is_proxied.load(Ordering::Relaxed);
-        if is_proxied { limits.proxy_idle_timeout } else { limits.idle_timeout }
+    fn select_timeout(&self, limits: &Limits) -> Duration {
+        let is_kept_alive = self.0.is_kept_alive.load(Ordering::Relaxed);
+        if is_kept_alive { limits.keep_alive_timeout } else { limits.idle_timeout }
+    }
+
+    /// Zero while the connection serves a request.
+    pub fn idle_time(&self, now: Instant) -> Duration {
+        self.idle_since().map_or(Duration::ZERO, |since| now.since(since))
     }
 
     pub fn lock_outbox(&self) -> MutexGuard<'_, Outbox> {
@@ -412,11 +419,19 @@ mod tests {
     }
 
     #[test]
-    fn only_proxied_connections_outlast_the_idle_pool_of_caddy() {
+    fn only_connections_that_are_kept_alive_outlast_the_idle_pool_of_caddy() {
         let idle = IdleTracker::new(Instant(0));
-        for is_proxied in [false, true] {
-            idle.set_proxied(is_proxied);
-            assert_eq!(idle.select_timeout(&Limits::default()).as_secs() > 120, is_proxied);
-        }
+        assert!(idle.select_timeout(&Limits::default()).as_secs() <= 30);
+        idle.keep_alive();
+        assert!(idle.select_timeout(&Limits::default()).as_secs() > 120);
+    }
+
+    #[test]
+    fn busy_connection_has_no_idle_time() {
+        let idle = IdleTracker::new(Instant(0));
+        let later = Instant(0).after(Duration::from_secs(40));
+        assert_eq!(idle.idle_time(later), Duration::from_secs(40));
+        idle.mark_busy();
+        assert_eq!(idle.idle_time(later), Duration::ZERO);
     }
 }

@@ -1,6 +1,6 @@
 //! [`UnprovenConnections`] connections, shared by the tasks that accept and serve them.
 
-use std::{net::IpAddr, sync::Arc};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use mews_core::{daemon::unproven::UnprovenConnections, id::Tenant};
 
@@ -18,6 +18,16 @@ impl<C> UnprovenLimiter<C> {
     /// The same for a port with so many connections, which tenants share.
     pub fn with_shares(max: usize, connections: usize) -> Self {
         Self(Arc::new(Mutex::new(UnprovenConnections::new(max).with_shares(connections))))
+    }
+
+    /// See [`UnprovenConnections::evict_idle`].
+    pub fn evict_idle(
+        &self,
+        places: usize,
+        idle_min: Duration,
+        idle_time: impl Fn(&C) -> Duration,
+    ) -> Option<C> {
+        self.0.lock().evict_idle(places, idle_min, idle_time)
     }
 
     /// Admits a connection. Drop its entry once the connection has proven itself, or has ended. Also returns a
