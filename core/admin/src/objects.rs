@@ -18,6 +18,7 @@ use mews_http::{RequestHead, ResponseHead};
 use mews_s3::{
     auth::canonical,
     call::Response,
+    early_answer::{Handled, run_with_keep_alive, send_document},
     error::{Code, S3Error},
     operator::{self, OperatorGrant},
     request::{self, Operation, Request, Requirement},
@@ -76,7 +77,9 @@ const STRIPPED_HEADERS: [&str; 5] =
 pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: Arc<Tokens>) {
     let mut visit = RequestLog::begin(cx, &head);
     visit.path = mews_base::secret::hide_secrets(&visit.path, |_| false);
-    let response = match Box::pin(handle_request(cx, path, head, &tokens)).await {
+    let request = Box::pin(handle_request(cx, path, head, &tokens));
+    let Handled { result, is_head_sent } = run_with_keep_alive(cx, request, sandbox_response).await;
+    let response = match result {
         Ok(response) => response,
         Err(error) => {
             log::debug!("{} {}: {}", visit.method, visit.path, error.code.name());
@@ -88,7 +91,10 @@ pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: 
     let head = if is_head { response.head } else { sandbox_response(response.head) };
     let response = Response { head, ..response };
     let status = response.head.status;
-    let is_aborted = send_response(cx, &visit, response).await;
+    let is_aborted = match is_head_sent {
+        true => send_document(cx, response).await,
+        false => send_response(cx, &visit, response).await,
+    };
     visit.end(cx, Api::Admin, path.operation(), status, is_aborted);
 }
 

@@ -235,6 +235,9 @@ pub enum ResponseBody {
     /// As many bytes as the head's `content-length` declares, by [`ClientEffect::Send`]. If the task ends before that, the
     /// host breaks off the connection, so that the client notices.
     Stream,
+    /// Short pieces by [`ClientEffect::Send`], without a declared length. The host returns no rest of them. An empty one
+    /// ends the body; without it, the host breaks off the connection.
+    Unsized,
 }
 
 /// The answer to an [`Effect`].

@@ -26,6 +26,7 @@ use mews_base::{
     seed::Seed,
     time::{Instant, Now},
 };
+use mews_http::ResponseHead;
 
 use crate::{
     effect::{Completion, Effect, EffectId},
@@ -45,12 +46,15 @@ pub use mews_base::time::Reason;
 
 struct TaskContext {
     now: Now,
+    started_at: Instant,
     seed: Seed,
     next_id: u64,
     outbox: VecDeque<(EffectId, Effect)>,
     pending: BTreeMap<EffectId, PendingEffect>,
     timers: BTreeMap<(Instant, EffectId), Reason>,
     is_client_gone: bool,
+    /// Offered by a handler, until the server of its port takes it.
+    early_head: Option<Box<ResponseHead>>,
     tenant: Option<Tenant>,
     request: Option<RequestId>,
     /// Goes with the task's calls to other nodes.
@@ -150,12 +154,14 @@ impl Task {
             future: Some(Box::pin(flow(Cx { view }))),
             context: Some(Box::new(TaskContext {
                 now: Now::default(),
+                started_at: Instant::default(),
                 seed,
                 next_id: 0,
                 outbox: VecDeque::new(),
                 pending: BTreeMap::new(),
                 timers: BTreeMap::new(),
                 is_client_gone: false,
+                early_head: None,
                 tenant: None,
                 request: None,
                 origin: Origin::default(),
@@ -216,6 +222,7 @@ impl Task {
 
     /// Runs the flow to its first wait. Call once, then drain [`Task::poll_effect`].
     pub fn start(&mut self, now: Now) {
+        self.context_mut().started_at = now.mono;
         self.step(now);
     }
 

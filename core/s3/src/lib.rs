@@ -16,6 +16,7 @@ mod compatibility;
 pub mod copy;
 pub mod cors;
 mod dispatch;
+pub mod early_answer;
 pub mod error;
 pub mod event;
 mod health;

@@ -43,7 +43,7 @@ enum PayloadKind {
 /// A recorded HTTP response.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
-    /// The status; 0 without a response.
+    /// The status; 0 without a response. As in SDKs, an error at the end of an early answer replaces it.
     pub status: u16,
     pub headers: Vec<(String, Vec<u8>)>,
     /// The body's length as declared.

@@ -11,6 +11,7 @@ use crate::{
     },
     history::{Record, search::Search},
     http::ResponseHead,
+    s3::early_answer::find_late_status,
     store::{Batch, Outcome, read},
     task::Task,
 };
@@ -79,6 +80,12 @@ impl RunningTask {
 
     pub fn is_done(&self) -> bool {
         self.task.is_done()
+    }
+
+    /// Tells the task that its client has gone.
+    pub fn disconnect(&mut self, host: &Host) {
+        self.task.handle_disconnect(host.now);
+        self.collect_effects();
     }
 
     /// The trace line of the next effect.
@@ -269,6 +276,10 @@ impl RunningTask {
                 Completion::Reserved(!spare || !host.faults.no_spare_memory)
             }
             Effect::Client(ClientEffect::Send(bytes)) => {
+                if bytes.is_empty() && self.reply.len == 0 {
+                    self.reply.status =
+                        find_late_status(&self.reply.body).unwrap_or(self.reply.status);
+                }
                 let taken = host.faults.pause_after.unwrap_or(usize::MAX).min(bytes.len());
                 self.reply.body.extend_from_slice(&bytes[..taken]);
                 Completion::Sent(Ok(bytes.slice(taken..)))
@@ -304,7 +315,7 @@ impl RunningTask {
             head.headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
         self.reply.response_count += 1;
         match body {
-            ResponseBody::Empty | ResponseBody::Stream => {}
+            ResponseBody::Empty | ResponseBody::Stream | ResponseBody::Unsized => {}
             ResponseBody::Full(bytes) => self.reply.body = bytes.to_vec(),
         }
     }

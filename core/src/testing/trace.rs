@@ -28,6 +28,7 @@ pub(super) fn describe(effect: &Effect) -> String {
                 ResponseBody::Empty => "empty",
                 ResponseBody::Full(_) => "full",
                 ResponseBody::Stream => "stream",
+                ResponseBody::Unsized => "unsized",
             };
             format!("Respond {} {body}", head.status)
         }

@@ -1,6 +1,6 @@
 //! Objects through the Admin API: what a token permits, tickets, and links to share.
 
-use mews_core::testing::cluster::Cluster;
+use mews_core::testing::cluster::{Cluster, Delivery};
 use serde_json::{Value, json};
 
 /// A bucket, an admin token with this scope, and three nodes.
@@ -94,6 +94,27 @@ fn write_only_token_cannot_copy_or_share_objects() {
         "bucketId": id, "key": "a", "accessKeyId": "GK1", "endpoint": "https://a", "expiresInSecs": 60,
     });
     assert_eq!(cluster.admin_as(&writer, "CreateShareLink", &body).error(), "403 AccessDenied");
+}
+
+#[test]
+fn early_answer_to_a_long_copy_is_sandboxed() {
+    let (mut cluster, id, token) = cluster_with_token(json!(["*"]));
+    let data: Vec<u8> = (0..20_000_u32).map(|at| (at % 251) as u8).collect();
+    assert_eq!(cluster.object_request(0, &format!("PUT {id}?key=a"), &token, &data).status, 200);
+    let key = mews_cluster::view::EncryptionKey::new([9; 32]);
+    for host in &mut cluster.hosts {
+        host.view_mut().config.encryption_keys = vec![key];
+    }
+    cluster.set_network(|_| Delivery::Slow(std::time::Duration::from_secs(1)));
+    let headers = [
+        ("x-amz-copy-source", format!("/{id}/a")),
+        ("x-amz-server-side-encryption", "AES256".to_owned()),
+    ];
+    let reply = cluster.object_request_with(0, &format!("PUT {id}?key=b"), &token, b"", &headers);
+    assert!(reply.status == 200 && reply.text().contains(" <CopyObjectResult"), "{}", reply.text());
+    assert_eq!(reply.header("content-security-policy"), Some("sandbox; default-src 'none'"));
+    assert_eq!(reply.header("content-type"), Some("application/xml"));
+    assert!(reply.header("x-amz-request-id").is_some());
 }
 
 #[test]

@@ -93,6 +93,11 @@ impl Cx {
         with_context(|a| a.now)
     }
 
+    /// The time since the task has started.
+    pub fn age(&self) -> Duration {
+        with_context(|a| a.now.mono.since(a.started_at))
+    }
+
     /// Random bytes, derived from the task's seed.
     pub fn random<const N: usize>(&self) -> [u8; N] {
         with_context(|a| a.seed.bytes())
@@ -250,6 +255,16 @@ impl Cx {
         self.emit(Effect::Client(ClientEffect::Respond { head, body }));
     }
 
+    /// Passes the head of a response whose result is still open to [`Cx::wait_for_early_head`].
+    pub fn offer_early_head(&self, head: ResponseHead) {
+        with_context(|a| a.early_head = Some(Box::new(head)));
+    }
+
+    /// Resolves when a head was offered; otherwise never. Poll it after the future that offers the head.
+    pub async fn wait_for_early_head(&self) -> ResponseHead {
+        *poll_fn(|_| with_context(|a| a.early_head.take()).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
     /// See [`ClientEffect::Reserve`].
     pub fn reserve_memory(&self, bytes: u32, spare: bool, public: bool) -> Wait<bool> {
         self.issue(Effect::Client(ClientEffect::Reserve { bytes, spare, public }))
@@ -269,11 +284,12 @@ impl Cx {
         Timer::start(wait, reason).await;
     }
 
+    pub fn is_client_gone(&self) -> bool {
+        with_context(|a| a.is_client_gone)
+    }
+
     /// Resolves when the client has disconnected; otherwise never.
     pub async fn wait_for_disconnect(&self) {
-        poll_fn(
-            |_| if with_context(|a| a.is_client_gone) { Poll::Ready(()) } else { Poll::Pending },
-        )
-        .await;
+        poll_fn(|_| if self.is_client_gone() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }

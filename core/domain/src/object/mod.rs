@@ -8,6 +8,7 @@ mod error;
 pub mod in_flight;
 pub mod lock;
 pub mod manifest;
+mod promised;
 pub mod reencrypt;
 pub mod references;
 pub mod register;

@@ -29,6 +29,7 @@ use crate::{
     object::{
         ObjectError,
         block_writer::{self, StoredBody},
+        promised::write_promised,
     },
     version::object_row_ops,
 };
@@ -136,6 +137,9 @@ pub struct ObjectWrite {
     pub manifest: Vec<ManifestRow>,
     /// Identifies the client's request, if it has a condition.
     pub invocation_id: Option<u64>,
+    /// The ID that the client has got already. Only for a plain write of a version with an ID, and later than the
+    /// version that was current at some time during the request.
+    pub promised: Option<WriteAttempt>,
 }
 
 impl ObjectWrite {
@@ -143,7 +147,16 @@ impl ObjectWrite {
     pub fn new(content: Content, marks: MarkValues, guards: Vec<Guard>) -> Self {
         let ops = Vec::new();
         let manifest = Vec::new();
-        Self { content, marks, inline: None, guards, ops, manifest, invocation_id: None }
+        Self {
+            content,
+            marks,
+            inline: None,
+            guards,
+            ops,
+            manifest,
+            invocation_id: None,
+            promised: None,
+        }
     }
 }
 
@@ -203,6 +216,9 @@ pub async fn write_after(
     body: Option<&StoredBody>,
     seen: Option<Stamp>,
 ) -> Result<WriteOutcome, ObjectError> {
+    if let Some(attempt) = write.promised {
+        return Box::pin(write_promised(cx, target, attempt, write, body)).await;
+    }
     if quorum::has_single_replica(cx.view(), target.position) {
         return write_single_replica(cx, target, write, body).await;
     }
@@ -333,7 +349,18 @@ async fn write_replicated_once(
         None => read_stamp(cx, target).await?,
     };
     let attempt = WriteAttempt::next(cx, None, seen);
-    let mut guards = write.guards.clone();
+    commit_once(cx, target, attempt, write.guards.clone(), &write, body).await
+}
+
+/// Commits a row whether or not it is the latest, unless its data may be dropped.
+pub(super) async fn commit_once(
+    cx: &Cx,
+    target: &Target,
+    attempt: WriteAttempt,
+    mut guards: Vec<Guard>,
+    write: &ObjectWrite,
+    body: Option<&StoredBody>,
+) -> Result<WriteOutcome, ObjectError> {
     match &write.content {
         Content::Blocks(_, data) => {
             guards.extend(block_writer::not_dropped_guards(cx.view(), target.position, data.data));
@@ -348,7 +375,7 @@ async fn write_replicated_once(
         }
         Content::Deleted | Content::Marker | Content::Inline(_) => {}
     }
-    match commit_attempt(cx, target, attempt, guards, &write, body).await? {
+    match commit_attempt(cx, target, attempt, guards, write, body).await? {
         Ok(_) => Ok(attempt.outcome()),
         Err(guard) => refusal_outcome(&write.guards, guard),
     }
@@ -385,7 +412,7 @@ async fn write_replicated_until_latest(
 }
 
 /// One try to write a row.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct WriteAttempt {
     pub version: VersionId,
     /// See [`ObjectRow::date`].

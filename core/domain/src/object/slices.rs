@@ -77,6 +77,7 @@ pub struct BlockSlices {
     parts: Option<ManifestCursor>,
     /// Rows of block lists per read.
     page_size: usize,
+    ends_at_disconnect: bool,
 }
 
 impl BlockSlices {
@@ -126,7 +127,21 @@ impl BlockSlices {
         };
         let runs = current.into_iter().collect();
         let page_size = BLOCK_LIST_PAGE;
-        Self { position, from: range.start, until: range.end, runs, parts, page_size }
+        Self {
+            position,
+            from: range.start,
+            until: range.end,
+            runs,
+            parts,
+            page_size,
+            ends_at_disconnect: false,
+        }
+    }
+
+    /// Makes [`Self::next`] fail with `Unreachable` once the task's client has gone. So its retry does not run beside it.
+    #[must_use]
+    pub fn until_disconnect(self) -> Self {
+        Self { ends_at_disconnect: true, ..self }
     }
 
     /// Sets the rows per read, for callers that need fewer round trips because they load no blocks.
@@ -138,6 +153,9 @@ impl BlockSlices {
     /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
     /// was overwritten and its data dropped, or the database is damaged.
     pub async fn next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
+        if self.ends_at_disconnect && cx.is_client_gone() {
+            return Err(PeerError::Unreachable);
+        }
         while self.from < self.until {
             match self.runs.front_mut() {
                 None => self.read_parts(cx).await?,

@@ -21,7 +21,7 @@ use mews_domain::{
         ObjectError, block_writer,
         copy::{self, CopiedData, DigestOptions, DigestValues, Reencryption},
         manifest::Manifest,
-        row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteOutcome},
+        row::{self, ObjectWrite, SelfCopyBase, StoredObject, WriteAttempt, WriteOutcome},
         slices::BlockSlices,
     },
 };
@@ -37,6 +37,7 @@ use serde_bytes::ByteBuf;
 use super::{check_source_len, conditions, copy_response, source, source_overwritten_error};
 use crate::{
     call::{Response, S3Call},
+    early_answer::{EarlyAnswer, EarlyHead},
     error::{S3Error, no_such_bucket},
     event,
     multipart::{create::parse_algorithm, parts},
@@ -60,6 +61,7 @@ pub(crate) async fn copy_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Er
     let options = CopyOptions::from_request(call)?;
     let from = source::resolve_and_authorize(cx, call).await?;
     let mut failed_version = None;
+    let mut early = EarlyAnswer::default();
     for _ in 0..ATTEMPTS_MAX {
         let read_at = cx.now().wall;
         let stored = source::read_object(cx, call, &from).await?;
@@ -70,9 +72,9 @@ pub(crate) async fn copy_object(cx: &Cx, call: &S3Call) -> Result<Response, S3Er
         // With versioning, the copy is another version, with references of its own.
         let is_self_copy = target.row_key == from.target.row_key && target.slot.is_none();
         let base = is_self_copy.then(|| SelfCopyBase { row: stored.row.clone(), read_at });
-        let result =
-            Box::pin(try_copy(cx, call, &target, &from.target, stored, base.as_ref(), &options))
-                .await;
+        let ends = (&from.target, &target);
+        let attempt = try_copy(cx, call, ends, stored, base.as_ref(), &options, &mut early);
+        let result = Box::pin(attempt).await;
         if !get::needs_reread(&result, version, &mut failed_version) {
             return result;
         }
@@ -186,11 +188,11 @@ async fn derive_checksum(
 async fn try_copy(
     cx: &Cx,
     call: &S3Call,
-    target: &Target,
-    from: &Target,
+    (from, target): (&Target, &Target),
     stored: StoredObject,
     base: Option<&SelfCopyBase>,
     options: &CopyOptions,
+    early: &mut EarlyAnswer,
 ) -> Result<Response, S3Error> {
     let meta = stored.row.content.meta().expect("not a tombstone").clone();
     let modified = stored.row.last_modified();
@@ -237,7 +239,20 @@ async fn try_copy(
     let tags = options.tags.as_ref().unwrap_or(&stored.row.marks.tags.value);
     let marks = MarkValues { tags: tags.clone(), acl: options.acl };
     let condition = condition.as_ref();
-    let copy = ObjectCopy { cx, call, target, base, condition, marks, guards, recode };
+    let copy =
+        ObjectCopy { cx, call, target, base, condition, marks, guards, recode, promised: None };
+    let add_known_headers = |response: Response| {
+        // Unlike an upload, a copy announces a null version.
+        let response = match target.slot {
+            Some(VersionSlot::Null) => response.header("x-amz-version-id", "null"),
+            Some(VersionSlot::Id) | None => response,
+        };
+        source::add_version_header(
+            sse::add_headers(response, call, sse.as_ref()),
+            from,
+            &stored.row,
+        )
+    };
     let digests = DigestOptions { md5: recode.is_needed(), checksum: compute };
     let (written, new) = match (&stored.row.content, base) {
         // Among several replicas, one may drop the source's data before the copy reaches another. There, the copy needs
@@ -248,10 +263,13 @@ async fn try_copy(
                 && condition.is_none()
                 && quorum::has_single_replica(cx.view(), target.position) =>
         {
-            copy.replace_metadata(content, new, base, stored.encoded).await?
+            copy.replace_metadata(content, new, base, stored.encoded.clone()).await?
         }
         _ => match BlockSlices::of_object(from.position, &stored, 0..new.size) {
-            Some(slices) => copy.copy_blocks(slices, new, digests).await?,
+            Some(slices) => {
+                let known = add_known_headers(Response::empty(200));
+                copy.copy_blocks(slices, new, digests, early, known).await?
+            }
             None => copy.copy_inline(&stored, new, digests).await?,
         },
     };
@@ -259,14 +277,8 @@ async fn try_copy(
         WriteOutcome::Done(version, modified) => {
             let checksum = ChecksumXml::of_object(new.checksum.as_ref(), None);
             let response = copy_response("CopyObjectResult", &new.etag, checksum, modified)?;
-            // Unlike an upload, a copy announces a null version.
-            let response = match target.slot {
-                Some(VersionSlot::Null) => response.header("x-amz-version-id", "null"),
-                Some(VersionSlot::Id) | None => version::add_new_id(response, target, version),
-            };
-            let response = sse::add_headers(response, call, new.sse.as_ref());
-            let response = expiration::add_header(response, call, new.size, tags, modified);
-            Ok(source::add_version_header(response, from, &stored.row))
+            let response = add_known_headers(version::add_new_id(response, target, version));
+            Ok(expiration::add_header(response, call, new.size, tags, modified))
         }
         WriteOutcome::Refused(_) => Err(no_such_bucket(&call.bucket().name)),
     }
@@ -283,12 +295,15 @@ struct ObjectCopy<'a> {
     marks: MarkValues,
     guards: Vec<Guard>,
     recode: &'a Reencryption,
+    /// The version that an early answer has announced.
+    promised: Option<WriteAttempt>,
 }
 
 impl ObjectCopy<'_> {
     async fn write(self, content: Content, inline: Option<Bytes>, ops: Vec<Op>) -> WriteReport {
-        let Self { cx, call, target, base, condition, marks, guards, .. } = self;
-        let write = ObjectWrite { inline, ops, ..ObjectWrite::new(content, marks, guards) };
+        let Self { cx, call, target, base, condition, marks, guards, promised, .. } = self;
+        let write =
+            ObjectWrite { inline, ops, promised, ..ObjectWrite::new(content, marks, guards) };
         let result = match (condition, base) {
             (Some(condition), _) => {
                 let name = &call.bucket().name;
@@ -355,16 +370,24 @@ impl ObjectCopy<'_> {
 
     /// Adds references to the source's blocks, in one new block list.
     async fn copy_blocks(
-        self,
+        mut self,
         slices: BlockSlices,
         new: Meta,
         options: DigestOptions,
+        early: &mut EarlyAnswer,
+        known: Response,
     ) -> Result<(WriteOutcome, Meta), S3Error> {
-        let cx = self.cx;
+        let Self { cx, call, recode, .. } = self;
         let position = self.target.position;
         let dest = (position, self.target.row_ref());
-        let CopiedData { list, digests, intent, .. } =
-            copy::copy_data(cx, dest, slices, options, Stamp(0), self.recode).await?;
+        let slices = slices.until_disconnect();
+        let work = Box::pin(async move {
+            Ok(copy::copy_data(cx, dest, slices, options, Stamp(0), recode).await?)
+        });
+        let head =
+            EarlyHead { call, known, target: self.condition.is_none().then_some(self.target) };
+        let CopiedData { list, digests, intent, .. } = early.run_long_work(cx, head, work).await?;
+        self.promised = early.take_version();
         let new = with_digests(new, digests);
         let content = Content::Blocks(self.encrypt_checksum(&new), list);
         let ops = vec![copy::close_intent_op(position, list.data)];

@@ -24,6 +24,7 @@ use super::{check_source_len, conditions, copy_response, source, source_overwrit
 use crate::{
     body::BodySummary,
     call::{Response, S3Call},
+    early_answer::{EarlyAnswer, EarlyHead},
     error::S3Error,
     multipart::{
         requested_upload,
@@ -46,10 +47,12 @@ pub(crate) async fn upload_part_copy(cx: &Cx, call: &S3Call) -> Result<Response,
     let context = upload_part::prepare_part(&upload, cx, number).await?;
     let from = source::resolve_and_authorize(cx, call).await?;
     let mut failed_version = None;
+    let mut early = EarlyAnswer::default();
     for _ in 0..ATTEMPTS_MAX {
         let stored = source::read_object(cx, call, &from).await?;
         let version = stored.row.version;
-        let result = try_copy(cx, call, &upload, number, &from.target, &stored, context).await;
+        let part = (&upload, number);
+        let result = try_copy(cx, call, part, &from.target, &stored, context, &mut early).await;
         if !needs_reread(&result, version, &mut failed_version) {
             return result;
         }
@@ -60,11 +63,11 @@ pub(crate) async fn upload_part_copy(cx: &Cx, call: &S3Call) -> Result<Response,
 async fn try_copy(
     cx: &Cx,
     call: &S3Call,
-    upload: &Upload,
-    number: u16,
+    (upload, number): (&Upload, u16),
     from: &Target,
     stored: &StoredObject,
     context: PartContext,
+    early: &mut EarlyAnswer,
 ) -> Result<Response, S3Error> {
     let meta = stored.row.content.meta().expect("not a tombstone");
     let modified = stored.row.last_modified();
@@ -91,16 +94,26 @@ async fn try_copy(
     let options = DigestOptions { md5: true, checksum: requested.or(default) };
     let position = upload.target.position;
     let seen = context.replaced_stamp;
+    let encryptor = recode.encryptor.as_ref();
+    let add_headers = |response| {
+        let response = source::add_version_header(response, from, &stored.row);
+        sse::add_headers(response, call, encryptor.map(|encryptor| &encryptor.stored))
+    };
     let body = match BlockSlices::of_object(from.position, stored, range.clone()) {
         Some(slices) if len > 0 => {
             let dest = (position, upload.part_ref(number));
+            let slices = slices.until_disconnect();
+            let work = Box::pin(async {
+                Ok(copy::copy_data(cx, dest, slices, options, seen, &recode).await?)
+            });
+            let head = EarlyHead { call, known: add_headers(Response::empty(200)), target: None };
             let CopiedData {
                 list: BlockListRef { data, block_max },
                 len,
                 new_len,
                 digests,
                 intent,
-            } = copy::copy_data(cx, dest, slices, options, seen, &recode).await?;
+            } = early.run_long_work(cx, head, work).await?;
             quotas.charge_stored(cx, new_len.saturating_sub(charged)).await;
             let summary = build_summary(len, digests);
             StoredBody { data, summary, block_max, intent: Some(intent), pending_block: None }
@@ -113,12 +126,10 @@ async fn try_copy(
             block_writer::store_body(cx, position, upload.part_ref(number), all, seen).await?
         }
     };
-    let encryptor = recode.encryptor.as_ref();
     let row = upload_part::commit_part(cx, upload, number, &body, encryptor).await?;
     let checksum = ChecksumXml::of_part(requested.and(body.summary.checksum.as_ref()));
     let response = copy_response("CopyPartResult", &row.etag, checksum, row.data.stamp().wall())?;
-    let response = source::add_version_header(response, from, &stored.row);
-    Ok(sse::add_headers(response, call, encryptor.map(|encryptor| &encryptor.stored)))
+    Ok(add_headers(response))
 }
 
 fn build_summary(len: u64, DigestValues { md5, checksum }: DigestValues) -> BodySummary {

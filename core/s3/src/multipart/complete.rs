@@ -44,6 +44,7 @@ use super::{
 use crate::{
     body,
     call::{Response, S3Call},
+    early_answer::{EarlyAnswer, EarlyHead},
     error::{Code, S3Error, no_such_bucket},
     event,
     object::{
@@ -80,6 +81,7 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
     }
     let mut listed = read_part_list(cx, call).await?;
     let condition = WriteCondition::from_headers(call);
+    let mut early = EarlyAnswer::default();
     for _ in 0..ATTEMPTS_MAX {
         let (headers, marks, kind, sse) = match row {
             UploadRow::Open(UploadOptions { headers, tags, acl, checksum, lock, sse, .. }) => {
@@ -117,9 +119,15 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
                 continue;
             }
         };
-        let chosen = match expected.find_full_crc().filter(|_| kind.is_none() && !lacks_key) {
+        let crc = expected.find_full_crc().filter(|_| kind.is_none() && !lacks_key);
+        let chosen = match crc.filter(|crc| !chosen.iter().all(|it| has_checksum(&it.part, *crc))) {
             Some(crc) => {
-                Box::pin(compute_missing_crcs(cx, call, &upload, sse.as_ref(), crc, chosen)).await?
+                expected.check_size(&chosen)?;
+                Box::pin(precheck(cx, call, &upload, condition.as_ref())).await?;
+                let known = sse::add_headers(Response::empty(200), call, sse.as_ref());
+                let target = condition.is_none().then_some(&upload.target);
+                let work = compute_missing_crcs(cx, call, &upload, sse.as_ref(), crc, chosen);
+                early.run_long_work(cx, EarlyHead { call, known, target }, Box::pin(work)).await?
             }
             None => chosen,
         };
@@ -135,16 +143,14 @@ pub(crate) async fn complete_multipart_upload(cx: &Cx, call: &S3Call) -> Result<
             },
             sse,
         };
-        quota::QuotaCheck::load(cx, call)
-            .await?
-            .check(cx, &upload.target, quota::Addition::Completion)
-            .await?;
+        check_quota(cx, call, &upload).await?;
         let response = Response::xml(200, result_xml(call, &meta, chosen.len())?);
         let response =
             expiration::add_header(response, call, meta.size, &marks.tags, cx.now().wall);
         let encryptor = decryptor.zip(sse).map(|(decryptor, sse)| decryptor.to_encryptor(sse));
         meta.checksum = encrypt_checksum(cx.view(), encryptor.as_ref(), &meta.etag, meta.checksum);
-        let write = build_write(cx, call, &upload, (meta, marks), chosen, &stored);
+        let mut write = build_write(cx, call, &upload, (meta, marks), chosen, &stored);
+        write.promised = early.take_version();
         let name = &call.bucket().name;
         let target = &upload.target;
         let written = match &condition {
@@ -181,6 +187,30 @@ async fn read_part_list(cx: &Cx, call: &S3Call) -> Result<Vec<ListedPart>, S3Err
     list.finish()
 }
 
+async fn check_quota(cx: &Cx, call: &S3Call, upload: &Upload) -> Result<(), S3Error> {
+    let quotas = quota::QuotaCheck::load(cx, call).await?;
+    quotas.check(cx, &upload.target, quota::Addition::Completion).await?;
+    Ok(())
+}
+
+/// Refuses a completion before its parts are read, while the refusal can still have its status.
+async fn precheck(
+    cx: &Cx,
+    call: &S3Call,
+    upload: &Upload,
+    condition: Option<&WriteCondition>,
+) -> Result<(), S3Error> {
+    check_quota(cx, call, upload).await?;
+    match condition {
+        Some(condition) => condition.precheck(cx, &upload.target).await,
+        None => Ok(()),
+    }
+}
+
+fn has_checksum(part: &PartRow, algorithm: Algorithm) -> bool {
+    part.checksum.as_ref().is_some_and(|checksum| checksum.algorithm == algorithm)
+}
+
 /// Reads the parts that were uploaded with another algorithm than the completion names.
 async fn compute_missing_crcs(
     cx: &Cx,
@@ -191,7 +221,7 @@ async fn compute_missing_crcs(
     mut parts: Vec<ManifestPart>,
 ) -> Result<Vec<ManifestPart>, S3Error> {
     for ManifestPart { part, .. } in &mut parts {
-        if part.checksum.as_ref().is_some_and(|checksum| checksum.algorithm == crc) {
+        if has_checksum(part, crc) {
             continue;
         }
         let decryptor = sse::decryptor_if_encrypted(cx, call, sse, CUSTOMER_PREFIX)?;
@@ -376,12 +406,7 @@ impl ExpectedObject {
         Self { size: self.size, ..Self::default() }.check(parts, None)
     }
 
-    /// Checks the parts, and returns the object's checksum.
-    fn check(
-        &self,
-        parts: &[ManifestPart],
-        kind: Option<ChecksumKind>,
-    ) -> Result<Option<Checksum>, S3Error> {
+    fn check_size(&self, parts: &[ManifestPart]) -> Result<(), S3Error> {
         let size = parts::total_len(parts);
         if self.size.is_some_and(|wanted| wanted != size) {
             return Err(S3Error::invalid_request(format!(
@@ -389,6 +414,16 @@ impl ExpectedObject {
                  parts have {size} bytes."
             )));
         }
+        Ok(())
+    }
+
+    /// Checks the parts, and returns the object's checksum.
+    fn check(
+        &self,
+        parts: &[ManifestPart],
+        kind: Option<ChecksumKind>,
+    ) -> Result<Option<Checksum>, S3Error> {
+        self.check_size(parts)?;
         // An upload created without a checksum may still be verified here, if its parts have the necessary checksums.
         let Some(kind) = kind.or_else(|| self.infer_kind()) else {
             return match (self.scope, parts::derive_full_checksum(parts)) {

@@ -4,7 +4,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use mews_base::api::Api;
 use mews_cluster::{effect::ResponseBody, task::Cx, view::View};
 use mews_domain::request_log::{self, RequestLog};
-use mews_http::RequestHead;
+use mews_http::{RequestHead, ResponseHead};
 
 use crate::{
     body_stream::BodyStream,
@@ -38,12 +38,15 @@ pub(super) fn host_id(view: &View) -> String {
     STANDARD.encode(view.node.0)
 }
 
+pub(crate) fn add_common_headers(cx: &Cx, id: &str, head: ResponseHead) -> ResponseHead {
+    head.header("x-amz-request-id", id)
+        .header("x-amz-id-2", host_id(cx.view()))
+        .header("server", "Mews")
+}
+
 /// Sends the head and the body, except a streamed body, which it returns.
 fn start_response(cx: &Cx, id: &str, Response { head, body }: Response) -> Option<Box<BodyStream>> {
-    let head = head
-        .header("x-amz-request-id", id)
-        .header("x-amz-id-2", host_id(cx.view()))
-        .header("server", "Mews");
+    let head = add_common_headers(cx, id, head);
     match body {
         Body::Empty => cx.respond(head, ResponseBody::Empty),
         Body::Full(bytes) => cx.respond(head, ResponseBody::Full(bytes)),

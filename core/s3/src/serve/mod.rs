@@ -3,7 +3,7 @@
 pub mod answer;
 mod resolve;
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, convert::identity, sync::Arc};
 
 use mews_base::api::Api;
 use mews_cluster::{
@@ -21,6 +21,7 @@ use crate::{
     call::{CheckedObject, Response, S3Call},
     cors::{self, CorsRequest},
     dispatch::run_operation,
+    early_answer::{Handled, run_with_keep_alive, send_document},
     error::{Code, S3Error},
     event, health, history,
     object::{attributes, get},
@@ -44,7 +45,9 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
     let cx = &cx;
     let visit = RequestLog::begin(cx, &head);
     let mut context = RequestContext::new(&head);
-    let response = match Box::pin(handle_request(cx, head, &mut context)).await {
+    let request = Box::pin(handle_request(cx, head, &mut context));
+    let Handled { result, is_head_sent } = run_with_keep_alive(cx, request, identity).await;
+    let response = match result {
         Ok(response) => response,
         Err(error) => {
             log_error(cx, &error, &visit);
@@ -58,7 +61,10 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
         None => response,
     };
     let status = response.head.status;
-    let is_aborted = send_response(cx, &visit, response).await;
+    let is_aborted = match is_head_sent {
+        true => Box::pin(send_document(cx, response)).await,
+        false => send_response(cx, &visit, response).await,
+    };
     visit.end(cx, Api::S3, context.operation, status, is_aborted);
 }
 

@@ -10,6 +10,7 @@ mod cors;
 mod cost;
 mod default_checksum;
 mod delete;
+mod early_answer;
 mod future_size;
 mod get;
 mod isolation;

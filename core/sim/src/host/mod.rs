@@ -155,11 +155,22 @@ pub struct HttpResponse {
     pub head: ResponseHead,
     /// The received bytes.
     pub body: Vec<u8>,
-    /// Whether the body has the length that the head declares.
+    /// Whether the body has the length that the head declares, or has ended without one.
     pub complete: bool,
 }
 
 impl HttpResponse {
+    /// As in SDKs, an error at the end of an early answer replaces the status.
+    fn receive_piece(&mut self, bytes: &[u8]) {
+        self.body.extend_from_slice(bytes);
+        if self.head.len == 0 && bytes.is_empty() {
+            self.head.len = self.body.len() as u64;
+            let late_status = mews_core::s3::early_answer::find_late_status(&self.body);
+            self.head.status = late_status.unwrap_or(self.head.status);
+        }
+        self.complete = self.body.len() as u64 == self.head.len;
+    }
+
     pub fn header(&self, name: &str) -> Option<String> {
         let found = self.head.headers.iter().find(|(field, _)| field == name);
         found.map(|(_, value)| String::from_utf8_lossy(value).into_owned())

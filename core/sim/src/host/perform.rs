@@ -137,8 +137,7 @@ impl Host {
             Effect::Client(ClientEffect::Send(bytes)) => {
                 let Some(running) = self.find_task(task) else { return };
                 let response = running.response.as_mut().expect("a head comes before its body");
-                response.body.extend_from_slice(&bytes);
-                response.complete = response.body.len() as u64 == response.head.len;
+                response.receive_piece(&bytes);
                 let sent = Completion::Sent(if running.is_client_gone {
                     Err(ClientGone)
                 } else {

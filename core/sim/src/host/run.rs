@@ -312,6 +312,7 @@ impl Host {
                     ResponseBody::Empty => (Vec::new(), true),
                     ResponseBody::Full(bytes) => (bytes.to_vec(), true),
                     ResponseBody::Stream => (Vec::new(), head.len == 0),
+                    ResponseBody::Unsized => (Vec::new(), false),
                 };
                 running.response = Some(HttpResponse { head, body, complete });
             }

@@ -309,7 +309,7 @@ fn to_hyper_response<R: Runtime>(
         fields.append(name.expect(invariant), value.expect(invariant));
     }
     // hyper would derive the length from the body, which the response to a HEAD does not have.
-    if !matches!(status, 100..=199 | 204 | 304) {
+    if !matches!(status, 100..=199 | 204 | 304) && response.body().has_length() {
         fields.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
     }
     // The connection can be reused only after the request's body was read.
@@ -331,6 +331,15 @@ pub struct OutgoingBody<R: Runtime> {
 /// The task ended before its body did, or sent more than it had declared. The connection is closed.
 const WRONG_LENGTH: &str = "the response's body was not as long as declared";
 
+/// The same for a body without a length. Otherwise, the client would take the white space for a success.
+const MISSING_END: &str = "the response's body has no end";
+
+impl<R: Runtime> OutgoingBody<R> {
+    fn has_length(&self) -> bool {
+        !matches!(self.body, TaskResponseBody::Unsized(_))
+    }
+}
+
 impl<R: Runtime> Body for OutgoingBody<R> {
     type Data = Bytes;
     type Error = io::Error;
@@ -339,7 +348,7 @@ impl<R: Runtime> Body for OutgoingBody<R> {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
-        if self.remaining == 0 {
+        if self.is_end_stream() {
             return Poll::Ready(None);
         }
         let Self { body, remaining, busy } = &mut *self;
@@ -347,6 +356,13 @@ impl<R: Runtime> Body for OutgoingBody<R> {
             TaskResponseBody::Full(bytes) => Some(std::mem::take(bytes)),
             TaskResponseBody::Stream(pieces) => {
                 ready!(busy.idle.lock_outbox().poll_bytes(cx, pieces, *remaining))
+            }
+            TaskResponseBody::Unsized(pieces) => {
+                return pieces.poll_recv(cx).map(|piece| match piece {
+                    Some(piece) if piece.bytes.is_empty() => None,
+                    Some(piece) => Some(Ok(Frame::data(piece.bytes))),
+                    None => Some(Err(io::Error::other(MISSING_END))),
+                });
             }
         };
         Poll::Ready(Some(match piece {
@@ -359,10 +375,10 @@ impl<R: Runtime> Body for OutgoingBody<R> {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.remaining == 0
+        self.remaining == 0 && self.has_length()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.remaining)
+        if self.has_length() { SizeHint::with_exact(self.remaining) } else { SizeHint::new() }
     }
 }

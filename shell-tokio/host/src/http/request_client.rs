@@ -37,6 +37,8 @@ pub enum TaskResponseBody {
     Full(Bytes),
     /// Piece by piece, up to the length in the head.
     Stream(mpsc::Receiver<Piece>),
+    /// Piece by piece, up to an empty one.
+    Unsized(mpsc::Receiver<Piece>),
 }
 
 /// Lets the listener choose a connection to close.
@@ -125,17 +127,23 @@ impl<R: Runtime> RequestClient<R> {
             ResponseBody::Empty => TaskResponseBody::Full(Bytes::new()),
             ResponseBody::Full(bytes) => TaskResponseBody::Full(bytes),
             ResponseBody::Stream => {
-                let (pieces, stream) = mpsc::channel(STREAM_QUEUE_LEN);
-                self.stream = Some(pieces);
-                self.is_response_short = head.len <= SHORT_RESPONSE_MAX;
-                TaskResponseBody::Stream(stream)
+                TaskResponseBody::Stream(self.open_stream(head.len <= SHORT_RESPONSE_MAX))
             }
+            // Only hyper can write chunks.
+            ResponseBody::Unsized => TaskResponseBody::Unsized(self.open_stream(true)),
         };
         let is_request_read =
             self.body_reader.as_ref().is_some_and(|body_reader| body_reader.is_at_end());
         let reply = self.response_sender.take().expect("a task answers once");
         // If the client has disconnected, [`RequestClient::wait_for_disconnect`] tells the task.
         drop(reply.send(TaskResponse { head, body, is_request_read }));
+    }
+
+    fn open_stream(&mut self, is_short: bool) -> mpsc::Receiver<Piece> {
+        let (pieces, stream) = mpsc::channel(STREAM_QUEUE_LEN);
+        self.stream = Some(pieces);
+        self.is_response_short = is_short;
+        stream
     }
 
     /// Sends a piece of a streamed body, and returns its unsent rest.
