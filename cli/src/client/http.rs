@@ -9,6 +9,7 @@ use mews_http::{
     check::Framing,
     limits::Limits,
 };
+use mews_s3::early_answer::find_late_status;
 use smol::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Endpoint, HttpResponse, endpoint::Stream};
@@ -93,7 +94,12 @@ impl HttpClient {
             self.write_body(rest).await
         };
         let sent = sent.await;
-        self.read_response(sent, head.method == "HEAD", keep).await
+        let mut response = self.read_response(sent, head.method == "HEAD", keep).await?;
+        // A long copy or completion reports its failure after a 200. The body of a GET may be any object.
+        if response.status == 200 && matches!(head.method.as_str(), "PUT" | "POST") {
+            response.status = find_late_status(&response.body).unwrap_or(response.status);
+        }
+        Ok(response)
     }
 
     /// Begins a request whose body follows with [`Self::write_body`], and ends with [`Self::finish_request`].

@@ -95,6 +95,18 @@ fn client_reads_every_body_framing_on_one_connection() {
 }
 
 #[test]
+fn error_document_after_200_fails_a_write_but_not_a_download() {
+    let late =
+        response_with_body("<?xml version=\"1.0\"?>\n  <Error><Code>SlowDown</Code></Error>");
+    let (addr, thread) = start_server(vec![vec![late; 3]]);
+    let mut client = client_at(addr);
+    let statuses =
+        ["PUT", "POST", "GET"].map(|method| send(&mut client, method, true).unwrap().status);
+    assert_eq!(statuses, [503, 503, 200]);
+    thread.join().unwrap();
+}
+
+#[test]
 fn client_reconnects_after_connection_close() {
     let close = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1\r\n\r\na";
     let (addr, thread) = start_server(vec![vec![close], vec![close]]);

@@ -154,7 +154,10 @@ function sendRequest(method, bucket, parameters, { body, headers = {}, type = "d
     for (const [name, value] of Object.entries(authorized)) request.setRequestHeader(name, value);
     if (onprogress) request.upload.onprogress = (event) => onprogress(event.loaded);
     request.onloadend = () => signal?.removeEventListener("abort", stop);
-    request.onload = () => (request.status < 300 ? resolve(request) : reject(s3Error(request)));
+    request.onload = () => {
+      const status = findLateStatus(method, request) ?? request.status;
+      return status < 300 ? resolve(request) : reject(s3Error(request, status));
+    };
     request.onerror = () => reject(new ApiError(0, "Unreachable", "The connection to the node failed."));
     request.onabort = () => reject(new DOMException("aborted", "AbortError"));
     signal?.addEventListener("abort", stop);
@@ -163,12 +166,21 @@ function sendRequest(method, bucket, parameters, { body, headers = {}, type = "d
   });
 }
 
-function s3Error(request) {
+/** The statuses of errors on which the console decides. */
+const LATE_STATUSES = { PreconditionFailed: 412, InternalError: 500, ServiceUnavailable: 503, SlowDown: 503 };
+
+/** A long copy or completion reports its failure after a 200. The body of a GET may be any object. */
+function findLateStatus(method, request) {
+  if (request.status !== 200 || !["PUT", "POST"].includes(method) || request.responseXML?.documentElement.localName !== "Error") return undefined;
+  return LATE_STATUSES[text(request.responseXML, "Code")] ?? 400;
+}
+
+function s3Error(request, status) {
   // Responses to HEAD, and those of proxies, are no XML.
   const isXml = request.responseType !== "blob" && request.getResponseHeader("content-type") === "application/xml";
   const document = isXml ? request.responseXML : null;
   const message = text(document, "Message") ?? (request.status === 403 ? "Access is denied." : `The node answered with status ${request.status}.`);
-  const error = new ApiError(request.status, text(document, "Code") ?? "", message);
+  const error = new ApiError(status, text(document, "Code") ?? "", message);
   return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime") });
 }
 
