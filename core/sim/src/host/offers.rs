@@ -22,8 +22,8 @@ const EXPORTED_TABLES: [Table; 5] =
 
 /// A daily snapshot on the disk. The status offers it a moment after it was made, and withdraws it before its removal.
 pub(super) struct Offer {
-    /// By true time.
-    made_at: Instant,
+    /// The true times at which the database had its rows: when it was made, and at each renewal.
+    current_at: Vec<Instant>,
     rows: MapStore,
     /// The blocks that it refers to, and that the host had. Those that a fault has destroyed since are not among them.
     blocks: BTreeSet<Hash>,
@@ -40,9 +40,21 @@ impl Host {
         match copy.read_copy(self.deletion_delays(), read_snapshot) {
             Ok((rows, mut blocks)) => {
                 blocks.retain(|block| self.has_sound_file(*block));
-                self.offers.insert(id, Offer { made_at: world.now, rows, blocks, deleted: None });
+                self.offers
+                    .insert(id, Offer { current_at: vec![world.now], rows, blocks, deleted: None });
             }
             Err(error) => world.errors.push(self.describe_breach(id, &error)),
+        }
+    }
+
+    /// Call when a snapshot is verified. It stands for the present only if the database has exactly its rows.
+    pub(super) fn record_renewal(&mut self, world: &World, id: SnapshotId) {
+        let Some(offer) = self.offers.get(&id) else { return };
+        let is_same = |(rows, _): (MapStore, BTreeSet<Hash>)| {
+            EXPORTED_TABLES.into_iter().all(|table| rows.rows(table).eq(offer.rows.rows(table)))
+        };
+        if self.inspect(read_snapshot).is_ok_and(is_same) {
+            self.offers.entry(id).and_modify(|offer| offer.current_at.push(world.now));
         }
     }
 
@@ -115,10 +127,11 @@ impl Host {
         }
     }
 
-    /// The rows of the last offered snapshot that was made in this span of true time.
+    /// The rows of the last offered snapshot that was made or renewed in this span of true time.
     pub(crate) fn find_offer(&self, world: &World, span: &Range<Instant>) -> Option<Replica> {
         let offered = self.list_offered(world).into_iter().filter_map(|id| self.offers.get(&id));
-        let last = offered.filter(|it| span.contains(&it.made_at)).max_by_key(|it| it.made_at)?;
+        let dated = offered.flat_map(|it| it.current_at.iter().map(move |at| (*at, it)));
+        let (_, last) = dated.filter(|(at, _)| span.contains(at)).max_by_key(|(at, _)| *at)?;
         Some(Replica::new(last.rows.clone()))
     }
 

@@ -81,6 +81,7 @@ impl Host {
                 if !is_sound || !self.snapshots.contains_key(&id) {
                     return Err(PeerError::Disk("damaged or gone".to_owned()));
                 }
+                self.record_renewal(world, id);
             }
             SnapshotCommand::Remove { id } => {
                 self.forget_offer(world, id);
