@@ -42,7 +42,7 @@ fn read_first_info(net: &Net, host: usize) -> NodeInfo {
 
 #[test]
 fn idle_gossip_beside_busy_disks_stays_within_its_budget() {
-    // With the 0.25 GB of pings for each peer, and headers, a month stays below 1 and 5 GB.
+    // Only gossip: pings, anti-entropy and the headers of TCP/IP come on top.
     for (count, megabytes_max) in [(3, 200), (12, 1000)] {
         let mut net = start_idle_cluster(count);
         let before = net.sent.1;
