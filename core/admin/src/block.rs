@@ -7,7 +7,7 @@ use mews_base::id::Hash;
 use mews_cluster::{effect::PeerError, flow, task::Cx};
 use mews_job::block::{
     inspect,
-    purge::{self, Survival},
+    purge::{self, Purge, Survival},
 };
 use mews_store::table::block::BlockErrorRow;
 
@@ -104,20 +104,14 @@ pub(super) async fn retry_fetches(
 /// Bounds the response of a preview: a key has up to 1 KiB.
 const PREVIEW_NAMES_MAX: usize = 500;
 
-/// Lost blocks that are examined at a time. Each may load a whole block, or pages of rows.
-const CONCURRENT_BLOCKS: usize = 8;
-
-/// The share of a request's concurrent calls that one of these blocks takes.
-const BLOCK_WEIGHT: usize = flow::CONCURRENT_CALLS / CONCURRENT_BLOCKS;
-
 /// The blocks of the request. Fails unless all of them are lost for certain.
 async fn check_lost(cx: &Cx, PurgeRequest(hashes): PurgeRequest) -> Result<Vec<Hash>, AdminError> {
     if hashes.is_empty() || hashes.len() > PURGE_MAX {
         return Err(AdminError::invalid(format!("expected 1 to {PURGE_MAX} block hashes")));
     }
     let blocks: Vec<Hash> = hashes.iter().map(|text| parse_hash(text)).collect::<Result<_, _>>()?;
-    let checks = blocks.iter().map(|block| (BLOCK_WEIGHT, check_block_lost(cx, *block))).collect();
-    flow::try_join_weighted(checks).await?;
+    let checks = blocks.iter().map(|block| check_block_lost(cx, *block)).collect();
+    flow::try_join_bounded(checks).await?;
     Ok(blocks)
 }
 
@@ -147,20 +141,13 @@ pub(super) async fn preview_purge(
     cx: &Cx,
     request: PurgeRequest,
 ) -> Result<api::LocalPreviewPurgeBlocksResponse, AdminError> {
-    let mut names = BTreeSet::new();
-    let mut more = false;
-    for blocks in check_lost(cx, request).await?.chunks(CONCURRENT_BLOCKS) {
-        let previews = blocks.iter().map(|block| purge::preview_purge(cx, *block)).collect();
-        for (counts, found) in flow::try_join_bounded(previews).await? {
-            more |= counts.more || counts.objects + counts.uploads > found.len() as u64;
-            names.extend(found.iter().map(ToString::to_string));
-        }
-        if names.len() > PREVIEW_NAMES_MAX {
-            more = true;
-            names = names.into_iter().take(PREVIEW_NAMES_MAX).collect();
-        }
-    }
-    Ok(api::LocalPreviewPurgeBlocksResponse { names: names.into_iter().collect(), more })
+    let found = purge::preview_purge(cx, &check_lost(cx, request).await?).await?;
+    let names: BTreeSet<String> = found.names.iter().map(ToString::to_string).collect();
+    let more = found.more
+        || found.objects + found.uploads > found.names.len() as u64
+        || names.len() > PREVIEW_NAMES_MAX;
+    let names = names.into_iter().take(PREVIEW_NAMES_MAX).collect();
+    Ok(api::LocalPreviewPurgeBlocksResponse { names, more })
 }
 
 pub(super) async fn purge_blocks(
@@ -168,19 +155,8 @@ pub(super) async fn purge_blocks(
     request: PurgeRequest,
 ) -> Result<api::LocalPurgeBlocksResponse, AdminError> {
     let blocks = check_lost(cx, request).await?;
-    let mut objects = 0;
-    let mut uploads = 0;
-    let mut unknown = 0;
-    let mut more = false;
-    let mut unneeded = Vec::new();
-    for block in &blocks {
-        let purged = purge::purge_block(cx, *block).await?;
-        objects += purged.objects;
-        uploads += purged.uploads;
-        unknown += purged.unknown;
-        more |= purged.more;
-        unneeded.extend(purged.is_complete().then_some(*block));
-    }
+    let Purge { objects, uploads, unknown, more, unneeded, .. } =
+        purge::purge_blocks(cx, &blocks).await?;
     inspect::give_up(cx, &unneeded).await?;
     Ok(api::LocalPurgeBlocksResponse {
         blocks_purged: blocks.len(),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     date,
-    job::block::purge::purge_block,
+    job::block::purge::purge_blocks,
     testing::{Req, cluster::Cluster},
 };
 
@@ -331,7 +331,7 @@ fn purge_keeps_locked_versions() {
         reply.header("x-amz-version-id").expect("an id").to_owned()
     });
     let lost = *cluster.hosts[0].blocks().first().expect("a block");
-    let purged = cluster.run_flow(0, move |cx| async move { purge_block(&cx, lost).await });
+    let purged = cluster.run_flow(0, move |cx| async move { purge_blocks(&cx, &[lost]).await });
     assert!(purged.is_ok(), "{purged:?}");
     let reply = cluster.send(0, Req::get("/bucket?versions"));
     assert_eq!(reply.elements("VersionId"), [&ids[0]]);

@@ -6,6 +6,7 @@ use mews_admin_api::{
 };
 use mews_base::id::{Hash, NodeId};
 use mews_cluster::{
+    flow,
     node::status::Status,
     problem::{code, format_id},
     task::Cx,
@@ -20,7 +21,7 @@ use crate::{error::AdminError, lost, per_node};
 /// The objects that a plan lists. It names a command for the rest.
 const NAMES_MAX: usize = 100;
 
-/// A block takes some ten round trips, and a call to another node times out after 10 s.
+/// Each block may need the scan of another shard, and a call to another node times out after 10 s.
 const BLOCKS_PER_CALL: usize = 4;
 
 /// The pages of all objects that a plan searches for lost ones.
@@ -243,12 +244,13 @@ async fn describe_lost(cx: &Cx) -> Vec<String> {
 async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
     let errors: Vec<api::BlockErrorResp> =
         NodeRequest::new(node, Call::ListBlockErrors, ()).send(cx).await?;
-    let mut lost = Vec::new();
-    for block in errors.iter().take(PURGE_MAX).filter_map(|it| Hash::from_hex(&it.block_hash)) {
-        if purge::find_survival(cx, block).await.is_none() {
-            lost.push(block.to_string());
-        }
-    }
+    let blocks = errors.iter().take(PURGE_MAX).filter_map(|it| Hash::from_hex(&it.block_hash));
+    let checks = blocks.map(|block| async move {
+        let is_lost = purge::find_survival(cx, block).await.is_none();
+        Ok::<_, AdminError>(is_lost.then(|| block.to_string()))
+    });
+    let lost = flow::try_join_bounded(checks.collect()).await?;
+    let lost: Vec<String> = lost.into_iter().flatten().collect();
     let retry = api::RetryRequest { all: true, block_hashes: Vec::new() };
     let retry = Operation::Call(NodeRequest::new(node, Call::RetryBlockResync, retry));
     let mut plan = if lost.is_empty() {

@@ -1,9 +1,9 @@
-//! Purges a block that is lost for good, with every object and open upload that contains it.
+//! Purges blocks that are lost for good, with every object and open upload that contains them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{Hash, NodeId, Position, VersionId};
-use mews_cluster::{effect::PeerError, quorum, task::Cx};
+use mews_cluster::{effect::PeerError, flow, quorum, task::Cx};
 use mews_domain::{
     data::{Target, Version},
     object::lock,
@@ -27,11 +27,21 @@ use crate::{
     repair::encryption_keys::{VersionName, name_version},
 };
 
-/// References per purge, of 16 bytes each. More references take another purge.
+/// References per block and purge. More references take another purge.
 pub const REFS_MAX: usize = 10_000;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PurgeCounts {
+/// References per read. The pages of all blocks of a purge are in memory at once.
+const REFS_PER_READ: usize = 1000;
+
+/// The least share of a request's concurrent calls that a shard takes, because its scans have large pages.
+const SHARD_WEIGHT_MIN: usize = flow::CONCURRENT_CALLS / 16;
+
+/// The objects and uploads that a preview names. It counts all.
+const NAMES_MAX: usize = 1000;
+
+/// What a purge has done, or what its preview has found.
+#[derive(Clone, Debug, Default)]
+pub struct Purge {
     /// Deleted objects.
     pub objects: u64,
     /// Aborted uploads.
@@ -40,26 +50,52 @@ pub struct PurgeCounts {
     pub unknown: u64,
     /// Whether references are left for another purge.
     pub more: bool,
-    /// Whether an object with the block has stayed, because it is locked or has just changed.
-    pub has_left_object: bool,
+    /// The blocks that no object contains any more.
+    pub unneeded: Vec<Hash>,
+    /// In a preview, some of the objects and uploads.
+    pub names: Vec<VersionName>,
 }
 
-impl PurgeCounts {
-    /// Whether no object contains the block any more.
-    pub fn is_complete(self) -> bool {
-        !self.more && self.unknown == 0 && !self.has_left_object
+#[derive(Clone, Copy)]
+enum Mode {
+    /// Changes nothing, and names at most this many rows of each shard.
+    Preview(usize),
+    Delete,
+}
+
+/// The live references to one block.
+#[derive(Default)]
+struct References {
+    /// The data that contains the block, with its position.
+    owned: Vec<(Position, VersionId)>,
+    unknown: u64,
+    more: bool,
+}
+
+/// The row of an object or open upload that contains lost blocks.
+struct AffectedRow {
+    key: Vec<u8>,
+    value: Vec<u8>,
+    /// `None` for an upload.
+    object: Option<ObjectRow>,
+    /// Its data with these blocks.
+    data: Vec<VersionId>,
+}
+
+impl AffectedRow {
+    fn table(&self) -> Table {
+        if self.object.is_some() { Table::Object } else { Table::Upload }
     }
 }
 
-/// The objects and uploads that a preview names. It counts all.
-const NAMES_MAX: usize = 1000;
-
-/// A purge, or its preview.
+/// The part of a purge in one shard.
 #[derive(Default)]
-struct Purge {
-    counts: PurgeCounts,
-    /// `Some` in a preview, which changes nothing.
-    names: Option<Vec<VersionName>>,
+struct ShardPurge {
+    objects: u64,
+    uploads: u64,
+    names: Vec<VersionName>,
+    /// The data of objects that stay, because they are locked or have just changed.
+    left: Vec<VersionId>,
 }
 
 /// Why a block does not count as lost.
@@ -88,109 +124,160 @@ pub async fn find_survival(cx: &Cx, block: Hash) -> Option<Survival> {
     unknown
 }
 
-/// What [`purge_block`] would delete, with the names of the first objects and uploads.
-pub async fn preview_purge(
-    cx: &Cx,
-    block: Hash,
-) -> Result<(PurgeCounts, Vec<VersionName>), PeerError> {
-    let preview = Purge { names: Some(Vec::new()), ..Purge::default() };
-    let Purge { counts, names } = run_purge(cx, block, preview).await?;
-    Ok((counts, names.unwrap_or_default()))
+/// What [`purge_blocks`] would delete, with the names of some objects and uploads.
+pub async fn preview_purge(cx: &Cx, blocks: &[Hash]) -> Result<Purge, PeerError> {
+    run_purge(cx, blocks, Mode::Preview(NAMES_MAX)).await
 }
 
-/// Deletes every object that contains this block, and aborts every open upload that does. Reads all index rows of the
-/// shards that these are in. After an error, what was purged stays purged, and the purge may be repeated.
-pub async fn purge_block(cx: &Cx, block: Hash) -> Result<PurgeCounts, PeerError> {
-    Ok(run_purge(cx, block, Purge::default()).await?.counts)
+/// Deletes every object that contains one of these blocks, and aborts every open upload that does. Reads all index rows of
+/// the shards that these are in, once. After an error, what was purged stays purged, and the purge may be repeated.
+pub async fn purge_blocks(cx: &Cx, blocks: &[Hash]) -> Result<Purge, PeerError> {
+    run_purge(cx, blocks, Mode::Delete).await
 }
 
-async fn run_purge(cx: &Cx, block: Hash, mut purge: Purge) -> Result<Purge, PeerError> {
+async fn run_purge(cx: &Cx, blocks: &[Hash], mut mode: Mode) -> Result<Purge, PeerError> {
     let cx = &cx.for_deletion();
-    let references = key::prefix_range(key::block_count(block));
-    let pager = Pager::quorum(cx, Position::of_block(block), Table::BlockRef, references);
-    let rows = pager.limit(REFS_MAX).first_page().await?.rows;
-    purge.counts.more = rows.len() >= REFS_MAX;
+    let reads = blocks.iter().map(|block| read_references(cx, *block)).collect();
+    let references = flow::try_join_bounded(reads).await?;
     let mut by_owner: BTreeMap<Position, BTreeSet<VersionId>> = BTreeMap::new();
-    for (row_key, value) in rows {
-        let (_, data) = parse_block_ref(&row_key)?;
-        match table::decode(Table::BlockRef, &value)? {
-            BlockRefRow::Live { owner: Some(owner) } => {
-                by_owner.entry(owner).or_default().insert(data);
-            }
-            BlockRefRow::Live { owner: None } => purge.counts.unknown += 1,
-            BlockRefRow::Dropped => {}
+    for (owner, data) in references.iter().flat_map(|it| &it.owned) {
+        by_owner.entry(*owner).or_default().insert(*data);
+    }
+    let mut shards = Vec::new();
+    for (position, data) in &by_owner {
+        shards.push((data.len().max(SHARD_WEIGHT_MIN), purge_shard(cx, *position, data, mode)));
+        if let Mode::Preview(names_left) = &mut mode {
+            *names_left = names_left.saturating_sub(data.len());
         }
     }
-    for (position, data) in by_owner {
-        purge_position(cx, position, &data, &mut purge).await?;
+    let mut purge = Purge::default();
+    let mut left = BTreeSet::new();
+    for shard in flow::try_join_weighted(shards).await? {
+        purge.objects += shard.objects;
+        purge.uploads += shard.uploads;
+        purge.names.extend(shard.names);
+        left.extend(shard.left);
+    }
+    for (block, References { owned, unknown, more }) in blocks.iter().zip(references) {
+        purge.unknown += unknown;
+        purge.more |= more;
+        if !more && unknown == 0 && owned.iter().all(|(_, data)| !left.contains(data)) {
+            purge.unneeded.push(*block);
+        }
     }
     Ok(purge)
 }
 
-async fn purge_position(
+async fn read_references(cx: &Cx, block: Hash) -> Result<References, PeerError> {
+    let range = key::prefix_range(key::block_count(block));
+    let pager = Pager::quorum(cx, Position::of_block(block), Table::BlockRef, range);
+    let mut pager = pager.limit(REFS_PER_READ);
+    let mut references = References::default();
+    for _ in 0..REFS_MAX {
+        let Some((row_key, value)) = pager.next_row().await? else { return Ok(references) };
+        let (_, data) = parse_block_ref(&row_key)?;
+        match table::decode(Table::BlockRef, &value)? {
+            BlockRefRow::Live { owner: Some(owner) } => references.owned.push((owner, data)),
+            BlockRefRow::Live { owner: None } => references.unknown += 1,
+            BlockRefRow::Dropped => {}
+        }
+    }
+    Ok(References { more: true, ..references })
+}
+
+async fn purge_shard(
     cx: &Cx,
     position: Position,
     data: &BTreeSet<VersionId>,
-    Purge { counts: purged, names }: &mut Purge,
-) -> Result<(), PeerError> {
+    mode: Mode,
+) -> Result<ShardPurge, PeerError> {
+    let mut purge = ShardPurge::default();
+    let mut rows = Vec::new();
+    for row in find_affected_rows(cx, position, data).await? {
+        match &row.object {
+            Some(object) if !may_delete(cx, &row.key, object) => {
+                purge.left.extend(row.data.iter().filter(|_| object.lock.is_some()));
+            }
+            Some(_) | None => rows.push(row),
+        }
+    }
+    let are_purged = match mode {
+        Mode::Preview(names_max) => {
+            let named = &rows[..rows.len().min(names_max)];
+            let names = named.iter().map(|row| name_version(cx, row.table(), &row.key)).collect();
+            purge.names = flow::try_join_bounded(names).await?.into_iter().flatten().collect();
+            vec![true; rows.len()]
+        }
+        Mode::Delete => {
+            let deletions = rows.iter().map(|row| delete_row(cx, position, row)).collect();
+            flow::try_join_bounded(deletions).await?
+        }
+    };
+    for (row, is_purged) in rows.into_iter().zip(are_purged) {
+        match row.object {
+            Some(_) if is_purged => purge.objects += 1,
+            Some(_) => purge.left.extend(row.data),
+            None => purge.uploads += u64::from(is_purged),
+        }
+    }
+    Ok(purge)
+}
+
+async fn find_affected_rows(
+    cx: &Cx,
+    position: Position,
+    data: &BTreeSet<VersionId>,
+) -> Result<Vec<AffectedRow>, PeerError> {
     let scan = |table| {
         Pager::quorum(cx, position, table, key::position_range(position)).limit(page_limit(table))
     };
-    let mut uploads = BTreeSet::new();
+    let mut data_by_upload: BTreeMap<VersionId, Vec<VersionId>> = BTreeMap::new();
     for table in [Table::Manifest, Table::Part] {
         let mut pager = scan(table);
         while let Some((row_key, value)) = pager.next_row().await? {
             let named =
                 reference_check::list_referenced_ids(table, &row_key, &value, IdKind::Data)?;
-            if named.iter().any(|id| data.contains(id)) {
+            for id in named.iter().filter(|id| data.contains(id)) {
                 let upload = key::data_of(&row_key);
-                uploads.insert(upload.ok_or_else(|| malformed_key(table, &row_key))?);
+                let upload = upload.ok_or_else(|| malformed_key(table, &row_key))?;
+                data_by_upload.entry(upload).or_default().push(*id);
             }
         }
     }
+    let mut rows = Vec::new();
     let mut pager = scan(Table::Object);
-    while let Some((row_key, value)) = pager.next_row().await? {
+    while let Some((key, value)) = pager.next_row().await? {
         let row: ObjectRow = table::decode(Table::Object, &value)?;
-        let is_affected = match &row.content {
-            Content::Blocks(_, listed) => data.contains(&listed.data),
-            Content::Parts(_, parts) => uploads.contains(&parts.upload),
-            Content::Deleted | Content::Marker | Content::Inline(_) => false,
+        let affected = match &row.content {
+            Content::Blocks(_, listed) => data.get(&listed.data).map(|id| vec![*id]),
+            Content::Parts(_, parts) => data_by_upload.get(&parts.upload).cloned(),
+            Content::Deleted | Content::Marker | Content::Inline(_) => None,
         };
-        if !is_affected || !may_delete(cx, &row_key, &row) {
-            purged.has_left_object |= is_affected && row.lock.is_some();
-            continue;
-        }
-        if let Some(names) = names {
-            purged.objects += 1;
-            if names.len() < NAMES_MAX {
-                names.extend(name_version(cx, Table::Object, &row_key).await?);
-            }
-        } else {
-            let deleted = delete_version(cx, position, row_key, value, &row).await?;
-            purged.objects += u64::from(deleted);
-            purged.has_left_object |= !deleted;
-        }
+        rows.extend(affected.map(|data| AffectedRow { key, value, object: Some(row), data }));
     }
     let mut pager = scan(Table::Upload);
     while let Some((row_key, value)) = pager.next_row().await? {
         let row: UploadRow = table::decode(Table::Upload, &value)?;
         let parts = key::parse_key_and_id(&row_key);
         let (_, upload) = parts.ok_or_else(|| malformed_key(Table::Upload, &row_key))?;
-        if !row.is_open() || !uploads.contains(&upload) {
-            continue;
-        }
-        if let Some(names) = names {
-            purged.uploads += 1;
-            if names.len() < NAMES_MAX {
-                names.extend(name_version(cx, Table::Upload, &row_key).await?);
-            }
-        } else {
-            let closed = table::encode(&UploadRow::Closed { etag: None });
-            let changed = replace_if_unchanged(cx, position, Table::Upload, row_key, value, closed);
-            purged.uploads += u64::from(changed.await?);
+        if let Some(data) = data_by_upload.remove(&upload).filter(|_| row.is_open()) {
+            rows.push(AffectedRow { key: row_key, value, object: None, data });
         }
     }
-    Ok(())
+    Ok(rows)
+}
+
+/// Deletes the version or closes the upload in this row. Returns whether it did.
+async fn delete_row(cx: &Cx, position: Position, row: &AffectedRow) -> Result<bool, PeerError> {
+    let key = row.key.clone();
+    let value = row.value.clone();
+    match &row.object {
+        Some(object) => delete_version(cx, position, key, value, object).await,
+        None => {
+            let closed = table::encode(&UploadRow::Closed { etag: None });
+            replace_if_unchanged(cx, position, Table::Upload, key, value, closed).await
+        }
+    }
 }
 
 fn may_delete(cx: &Cx, row_key: &[u8], row: &ObjectRow) -> bool {

@@ -416,10 +416,12 @@ fn purge_deletes_only_objects_that_contain_the_block() {
         host.apply_ops(vec![object(b"a", 11, 21), object(b"b", 12, 22), object(b"c", 13, 23)]);
     }
     let lost = blocks[1].hash();
-    let purged = cluster
-        .run_flow(0, move |cx| async move { crate::block::purge::purge_block(&cx, lost).await });
+    let purged = cluster.run_flow(0, move |cx| async move {
+        crate::block::purge::purge_blocks(&cx, &[lost]).await
+    });
     let purged = purged.unwrap();
     assert_eq!((purged.objects, purged.uploads, purged.unknown, purged.more), (2, 0, 0, false));
+    assert_eq!(purged.unneeded, [lost]);
     for host in &cluster.hosts {
         let live = host.store.rows(Table::Object).filter(|(_, value)| {
             let row: ObjectRow = table::decode(Table::Object, value).unwrap();

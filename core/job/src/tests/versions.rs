@@ -182,7 +182,24 @@ fn a_purge_deletes_an_object_from_before_versioning() {
     host.send(enable_versioning());
     host.elapse(Duration::from_secs(60));
     let block = host.blocks().pop_first().expect("a block");
-    host.run_flow(move |cx| async move { crate::block::purge::purge_block(&cx, block).await })
+    host.run_flow(move |cx| async move { crate::block::purge::purge_blocks(&cx, &[block]).await })
         .unwrap();
     assert_eq!(host.send(Req::get("/bucket?versions")).elements("Key"), [""; 0]);
+}
+
+#[test]
+fn a_purge_of_many_versions_of_one_key_leaves_the_sound_one_current() {
+    let mut host = Host::new();
+    host.send(enable_versioning());
+    host.send(Req::put("/bucket/k", "sound"));
+    for byte in 0..20 {
+        host.send(Req::put("/bucket/k", vec![byte; 9000]));
+    }
+    let blocks = Vec::from_iter(host.blocks());
+    let purged = host
+        .run_flow(move |cx| async move { crate::block::purge::purge_blocks(&cx, &blocks).await })
+        .unwrap();
+    assert_eq!((purged.objects, purged.unneeded.len()), (20, 20));
+    assert_eq!(host.send(Req::get("/bucket?versions")).elements("Key"), ["k"]);
+    assert_eq!(host.send(Req::get("/bucket/k")).text(), "sound");
 }
