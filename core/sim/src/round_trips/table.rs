@@ -13,7 +13,7 @@ const REST: [&str; 4] = [
 ];
 
 /// The beginnings of the reasons for an exception.
-const EXCEPTION_KINDS: [&str; 4] = ["data must move: ", "pages: ", "timer: ", "known loop: "];
+const EXCEPTION_KINDS: [&str; 3] = ["data must move: ", "pages: ", "timer: "];
 
 pub(super) struct Table {
     pub small: Vec<Block>,
