@@ -72,7 +72,17 @@ pub async fn get_confirmed(
     }
     let mut values = Vec::with_capacity(keys.len());
     for page in keys.chunks(FULL_COPY_PAGE) {
-        values.extend(get_confirmed_page(cx, page.to_vec()).await?);
+        match get_confirmed_page(cx, page.to_vec()).await {
+            // One damaged row fails a node's whole answer, yet each row may be sound on a quorum.
+            Err(PeerError::Store(error)) if is_damage(&error) && page.len() > 1 => {}
+            answer => {
+                values.extend(answer?);
+                continue;
+            }
+        }
+        for key in page {
+            values.extend(get_confirmed_page(cx, vec![key.clone()]).await?);
+        }
     }
     Ok(values)
 }

@@ -130,6 +130,29 @@ fn a_read_repairs_the_damaged_row_that_it_meets() {
 }
 
 #[test]
+fn rows_that_are_read_together_need_a_sound_quorum_only_each() {
+    let mut cluster = fully_replicated(3);
+    let buckets = [BucketId([5; 16]), BucketId([6; 16])];
+    for host in &mut cluster.hosts {
+        host.apply_ops(buckets.into_iter().flat_map(bucket_rows).collect());
+    }
+    let read = |cluster: &mut Cluster| {
+        let keys = buckets.map(|bucket| (Table::Bucket, bucket.0.to_vec())).to_vec();
+        cluster.run_flow(0, move |cx| async move { quorum::get_local(&cx, keys).await })
+    };
+    let right = read(&mut cluster).unwrap();
+    assert!(right.iter().all(Option::is_some));
+    for (host, bucket) in cluster.hosts.iter_mut().zip(buckets) {
+        host.store.put(Table::Bucket, &bucket.0, b"").unwrap();
+    }
+    assert_eq!(read(&mut cluster).unwrap(), right);
+    for host in &mut cluster.hosts[..2] {
+        host.store.put(Table::Bucket, &buckets[0].0, b"").unwrap();
+    }
+    assert!(read(&mut cluster).is_err(), "one sound copy is no quorum");
+}
+
+#[test]
 fn without_replicas_a_damaged_object_is_an_error_until_it_is_written_again() {
     let (mut cluster, bucket) = cluster_with_rows(1);
     let key = key::object(bucket, 0, b"small");
