@@ -8,7 +8,7 @@ use mews_base::{
 };
 use mews_cluster::effect::PeerError;
 use mews_store::{
-    COPY_MARKER_KEY, DATABASE_ID_KEY, Snapshot, StoreError, Table,
+    COPY_MARKER_KEY, DAMAGED_COUNT_KEY, DATABASE_ID_KEY, Snapshot, StoreError, Table,
     block::{Payload, files::BlockStore},
     journal::{self, JournalError},
     read,
@@ -171,6 +171,8 @@ pub struct RowFacts {
     pub is_copy: bool,
     /// Set if that copy is from a salvage: what it has lost, and the row that records it.
     pub salvage: Option<(SalvageLoss, SalvageRow)>,
+    /// Whether damaged rows are on record.
+    pub has_damage_count: bool,
     pub has_block_counts: bool,
     /// See [`SavedState`](mews_cluster::node::SavedState).
     pub synced_version: u64,
@@ -200,6 +202,7 @@ impl RowFacts {
             id: id.transpose()?,
             is_copy: rows.get(Table::Meta, COPY_MARKER_KEY)?.is_some(),
             salvage,
+            has_damage_count: rows.get(Table::Meta, DAMAGED_COUNT_KEY)?.is_some(),
             has_block_counts: read::has_block_counts(rows)?,
             synced_version: read::read_synced_layout(rows)?,
             has_lost_rows: read::has_lost_rows(rows)?,

@@ -350,7 +350,7 @@ impl Planner<'_> {
             self.log(Level::Warn, cause);
         }
         if let Some((loss, row)) = &db.rows.salvage {
-            self.record_salvage(*loss, row);
+            self.record_salvage(*loss, row, &db.rows);
         }
         // With other members, the recovery finds out whether something is lost.
         if is_alone && db.rows.salvage.is_some() {

@@ -4,12 +4,13 @@ use log::Level;
 use mews_cluster::node::layouts;
 use mews_domain::loss::WITNESS_KEY;
 use mews_store::{
+    DAMAGED_COUNT_KEY, TABLE_REPAIR_KEY,
     redb::salvage::{SalvageLoss, SalvageReport},
     snapshots::{SALVAGED_KEY, SalvageRow},
     table,
 };
 
-use super::{Facts, Planner, Purpose, Step, Stop};
+use super::{Facts, Planner, Purpose, RowFacts, Step, Stop};
 use crate::startup::StartupError;
 
 impl Facts {
@@ -50,9 +51,15 @@ impl Planner<'_> {
     }
 
     /// Call it after the replay of the journal, which may change the same rows.
-    pub(super) fn record_salvage(&mut self, loss: SalvageLoss, row: &SalvageRow) {
+    pub(super) fn record_salvage(&mut self, loss: SalvageLoss, row: &SalvageRow, rows: &RowFacts) {
         self.steps.push(Step::WriteRow { key: SALVAGED_KEY, value: table::encode(row) });
         self.steps.push(Step::RemoveRow { key: WITNESS_KEY });
+        if rows.has_damage_count {
+            // The journal may have brought back a count of the old file's damaged rows. Zero launches a new repair of tables.
+            self.steps.push(Step::RemoveRow { key: TABLE_REPAIR_KEY });
+            let value = table::encode(&0_u64);
+            self.steps.push(Step::WriteRow { key: DAMAGED_COUNT_KEY, value });
+        }
         if loss == SalvageLoss::HeldRows {
             self.record_loss(
                 "the unreadable part of the database may have had objects that this node held \
