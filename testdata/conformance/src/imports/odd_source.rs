@@ -61,7 +61,7 @@ impl MockBucket {
         let key = path.strip_prefix(&format!("/{BUCKET}/"));
         if !head.contains("x-amz-security-token: a-token") {
             (403, String::new(), String::new())
-        } else if !head.contains("/far-away/s3/") {
+        } else if path != "/" && !head.contains("/far-away/s3/") {
             (301, "x-amz-bucket-region: far-away\r\n".to_owned(), String::new())
         } else if let Some((_, answer)) = self.answers.iter().find(|it| head.starts_with(*it.0)) {
             answer.clone()
