@@ -438,9 +438,11 @@ impl<'a> BatchApplier<'a> {
         }
         let value = table::encode(job);
         let hash = blake3::hash(&value);
+        // It is not running yet. And the end of a snapshot's hold finds its blocks by their exact due time.
+        let is_waiting_reap = matches!(job, QueueItem::Reap { .. }) && due > self.at;
         loop {
             let key = key::queue(due, &hash);
-            if self.writer.get(Table::Queue, &key)?.is_none() {
+            if is_waiting_reap || self.writer.get(Table::Queue, &key)?.is_none() {
                 return self.writer.put(Table::Queue, &key, &value);
             }
             due.0 = due.0.saturating_add(1);
