@@ -567,3 +567,14 @@ fn job_queued_twice_for_the_same_time_gets_two_rows() {
     let rows: Vec<_> = store.rows(Table::Queue).map(|(_, value)| value.to_vec()).collect();
     assert_eq!(rows, [table::encode(&job), table::encode(&job)]);
 }
+
+#[test]
+fn block_queued_twice_for_a_later_time_keeps_that_time() {
+    let mut store = MapStore::default();
+    let job = QueueItem::Reap { block: Hash([1; 32]) };
+    let due = Timestamp(NOW.0 + 1000);
+    for _ in 0..2 {
+        apply_ops(&mut store, vec![Op::Enqueue { due, job: job.clone() }]);
+    }
+    assert_eq!(queued_jobs(&store), [(due, job)]);
+}
