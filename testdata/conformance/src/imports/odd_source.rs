@@ -61,7 +61,7 @@ impl MockBucket {
         let key = path.strip_prefix(&format!("/{BUCKET}/"));
         if !head.contains("x-amz-security-token: a-token") {
             (403, String::new(), String::new())
-        } else if path != "/" && !head.contains("/far-away/s3/") {
+        } else if !head.contains("/far-away/s3/") {
             (301, "x-amz-bucket-region: far-away\r\n".to_owned(), String::new())
         } else if let Some((_, answer)) = self.answers.iter().find(|it| head.starts_with(*it.0)) {
             answer.clone()
@@ -253,7 +253,8 @@ fn bucket_in_an_unreachable_region_stops_no_other() {
     let redirect = (301, fields, "<Error><Code>PermanentRedirect</Code></Error>".to_owned());
     import.bucket.lock().expect("no panic").answers.insert("GET /abroad?", redirect);
     import.put_object("photo", MockObject::with_parts(&["copied"]));
-    let summary = parse_incomplete(&import.import_from("s3", &["--yes"]));
+    let args = ["--yes", "--region", "far-away"];
+    let summary = parse_incomplete(&import.import_from("s3", &args));
     assert_omitted(&summary, &["bucket abroad: cannot list it: 301 PermanentRedirect"]);
     assert_eq!(signed::get(&import.target, "photo").body, b"copied");
 }
