@@ -171,14 +171,18 @@ const LATE_STATUSES = { PreconditionFailed: 412, InternalError: 500, ServiceUnav
 
 /** A long copy or completion reports its failure after a 200. The body of a GET may be any object. */
 function findLateStatus(method, request) {
-  if (request.status !== 200 || !["PUT", "POST"].includes(method) || request.responseXML?.documentElement.localName !== "Error") return undefined;
-  return LATE_STATUSES[text(request.responseXML, "Code")] ?? 400;
+  const document = request.status === 200 && ["PUT", "POST"].includes(method) ? readXml(request) : null;
+  return document?.documentElement.localName === "Error" ? (LATE_STATUSES[text(document, "Code")] ?? 400) : undefined;
+}
+
+/** Empty responses, and those of proxies, are no XML. The browser would log an error while it parses them. */
+function readXml(request) {
+  const isXml = request.responseType !== "blob" && request.getResponseHeader("content-type") === "application/xml";
+  return isXml ? request.responseXML : null;
 }
 
 function s3Error(request, status) {
-  // Responses to HEAD, and those of proxies, are no XML.
-  const isXml = request.responseType !== "blob" && request.getResponseHeader("content-type") === "application/xml";
-  const document = isXml ? request.responseXML : null;
+  const document = readXml(request);
   const message = text(document, "Message") ?? (request.status === 403 ? "Access is denied." : `The node answered with status ${request.status}.`);
   const error = new ApiError(status, text(document, "Code") ?? "", message);
   return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime") });
