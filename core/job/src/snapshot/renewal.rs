@@ -1,6 +1,6 @@
 //! A day without a changed replicated row renews the newest daily snapshot, instead of copying the database again.
 //!
-//! **Invariant:** a renewed snapshot is as good as a new one. It has the same replicated rows and layout, its file is
+//! **Invariant:** a renewed snapshot is equivalent to a new one. It has the same replicated rows and layout, its file is
 //! sound, and its hold begins again. The database's rows are verified too, as a copy would. Any doubt makes a new one.
 
 use std::time::Duration;
