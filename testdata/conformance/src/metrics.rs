@@ -105,15 +105,37 @@ fn wait_for_metrics(daemon: &Daemon) -> String {
         );
         let page = String::from_utf8(response.body).expect("text");
         // The page itself is counted after its creation, so the second one includes it.
-        let done = ["garage_local_disk_avail", "api_endpoint=\"Metrics\"", "\"ListObjectsV2\""];
+        let counted = ["api_endpoint=\"Metrics\"", "\"ListObjectsV2\""];
+        let are_requests_counted = counted.iter().all(|sign| page.contains(sign));
         // Waiting times are only evaluated every second.
         let no_wait_yet = "mews_pace_wait_usual_seconds{operation=\"StoreBlock\"} 0\n";
-        if done.iter().all(|sign| page.contains(sign)) && !page.contains(no_wait_yet) {
+        // A gauge has no sample before its first measurement.
+        let absent = list_absent_families(&page);
+        if are_requests_counted && absent.is_empty() && !page.contains(no_wait_yet) {
             return page;
         }
-        assert!(began.elapsed() < WAIT_TIMEOUT, "not all is there:\n{page}");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "not all is there; absent: {absent:?}\n{page}");
         thread::sleep(Duration::from_millis(50));
     }
+}
+
+/// The documented metrics that the page lacks, except those of a backup, a certificate, a webhook or a second zone.
+fn list_absent_families(page: &str) -> Vec<&'static str> {
+    let exported = parse_samples(page).filter_map(|(series, _)| find_family(series));
+    let mut present: BTreeSet<_> = exported.map(|family| family.name).collect();
+    present.extend([
+        family::BACKUP_LAST_SUCCESS.name,
+        family::CERTIFICATE_EXPIRY.name,
+        family::LINE_ROUND_TRIP.name,
+        family::LINE_RATE.name,
+    ]);
+    let expected = family::ALL.iter().filter(|family| !family.labels.contains(&"webhook"));
+    expected.map(|family| family.name).filter(|name| !present.contains(name)).collect()
+}
+
+/// `series` includes the labels.
+fn find_family(series: &str) -> Option<&'static Family> {
+    family::find_by_series(series.split('{').next().unwrap_or(series))
 }
 
 fn parse_samples(page: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -137,22 +159,10 @@ fn metric_value(page: &str, series: &str) -> f64 {
 
 fn every_documented_metric_is_exported(binary: &Path) {
     let page = &metrics_after_workload(binary);
-    let mut exported = BTreeSet::new();
+    assert_eq!(list_absent_families(page), [""; 0]);
     for (series, value) in parse_samples(page) {
-        let name = series.split('{').next().unwrap_or(series);
-        let family = family::find_by_series(name);
-        exported.insert(family.unwrap_or_else(|| panic!("{name} is not documented")).name);
+        assert!(find_family(series).is_some(), "{series} is not documented");
         assert!(value.parse::<f64>().is_ok_and(f64::is_finite), "{series} {value}");
-    }
-    // This daemon has no backup, certificate, webhook or second zone.
-    exported.extend([
-        family::BACKUP_LAST_SUCCESS.name,
-        family::CERTIFICATE_EXPIRY.name,
-        family::LINE_ROUND_TRIP.name,
-        family::LINE_RATE.name,
-    ]);
-    for Family { name, .. } in family::ALL.iter().filter(|all| !all.labels.contains(&"webhook")) {
-        assert!(exported.contains(name), "{name} is documented, and not in\n{page}");
     }
 }
 
