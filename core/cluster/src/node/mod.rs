@@ -516,8 +516,10 @@ impl Node {
 
     fn publish_view(&mut self, now: Now) {
         let version = self.view().ring.version();
+        let was_recovering = self.view().recovering;
         self.cluster.publish_view(now);
-        if self.view().ring.version() != version {
+        let has_recovered = was_recovering && !self.view().recovering;
+        if self.view().ring.version() != version || has_recovered {
             self.jobs.schedule.make_due(now.mono, Job::Keep);
         }
     }

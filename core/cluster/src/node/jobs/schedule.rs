@@ -83,7 +83,8 @@ const JOB_TIMINGS: [JobTiming; 18] = [
     timing(Job::Reshard, MINUTE, MINUTE, SECOND..MINUTE),
     // A run costs some reads of single rows.
     timing(Job::Watch, Duration::ZERO, seconds(5), SECOND..MINUTE),
-    // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once.
+    // An empty run costs a read. While data is kept, every other run starts a sync. A new layout starts it at once, and so
+    // does the end of a recovery.
     timing(Job::Keep, SECOND, seconds(30), seconds(2)..MINUTE),
     // Without a target, a run costs a read. A longer pause would miss the node's turn to send.
     timing(Job::Alerts, seconds(10), seconds(10), seconds(5)..seconds(10)),

@@ -177,3 +177,21 @@ fn recovery_begins_only_after_the_acknowledgements_of_the_last_process_have_expi
         assert_eq!(net.now.since(started_at) >= ACK_LIFETIME, has_lost_rows);
     }
 }
+
+/// After the loss of a zone, overwritten objects are unreadable until this job has run.
+#[test]
+fn end_of_recovery_starts_the_job_that_restores_kept_objects() {
+    let mut net = Net::running(3);
+    net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
+    apply_layout(&mut net, 0, &[0, 1, 2], 3);
+    net.run_for(SECOND * 10);
+    net.stop(1);
+    net.machines[1].saved = SavedState::default();
+    net.start(1);
+    net.run_until(SECOND * 10, |net| net.node(1).view().ring.version() > 0);
+    assert!(net.node(1).view().recovering);
+    net.run_until(SECOND * 20, |net| !net.node(1).view().recovering);
+    let now = net.clock(1);
+    let keep = net.node(1).status(now).jobs.into_iter().find(|it| it.job == Job::Keep).unwrap();
+    assert!(keep.due.is_none_or(|due| due <= now.mono), "{keep:?} at {now:?}");
+}
