@@ -65,7 +65,7 @@ pub struct LayoutAssign {
     /// failure domain, for example a site or a rack (default: unchanged)
     #[argh(option, short = 'z')]
     pub zone: Option<String>,
-    /// storage capacity: 500G, 2T, 1TiB
+    /// share of the data, not a limit: 500G, 2T, 1TiB
     #[argh(option, short = 'c')]
     pub capacity: Option<String>,
     /// gateway: serve requests, but store no objects

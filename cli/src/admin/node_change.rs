@@ -76,7 +76,7 @@ pub struct NodeSet {
     /// the place whose nodes may fail together, such as a home
     #[argh(option, short = 'z')]
     zone: Option<String>,
-    /// storage capacity: 500G, 2T, 1TiB
+    /// share of the data, not a limit: 500G, 2T, 1TiB
     #[argh(option, short = 'c')]
     capacity: Option<String>,
     /// do not ask for confirmation

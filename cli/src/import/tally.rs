@@ -89,6 +89,9 @@ impl Tally {
             |what: &str, keys: &KeySample| (keys.count > 0).then(|| format!("{what}: {keys}"));
         notes.omissions.extend(self.omitted.iter().filter_map(|(what, keys)| format(what, keys)));
         notes.omissions.extend(format("newer in the cluster, not replaced", &self.newer));
+        if self.newer.count > 0 {
+            notes.hint("--overwrite replaces the newer objects");
+        }
         let orphaned = "deleted at the source, only in the cluster, not deleted";
         notes.omissions.extend(format(orphaned, &self.orphaned));
         notes.hints.extend(format("only in the cluster, not deleted", &self.added));

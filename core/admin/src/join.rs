@@ -59,8 +59,8 @@ pub(super) async fn assign_role(
     cluster::wait_for_save(cx).await?;
     if is_guessed {
         let hint = format!(
-            "Zones without --zone are guessed from the names. Machines at one place belong in one \
-             zone: `mews node set {} --zone ZONE`.",
+            "Zones without --zone are guessed from the names. If machines share a place, give them \
+             one zone: `mews node set {} --zone ZONE`.",
             shell::quote(&name)
         );
         lines.extend([String::new(), hint]);

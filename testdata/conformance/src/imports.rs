@@ -215,6 +215,7 @@ fn a_repeated_import_keeps_newer_objects(binary: &Path) {
     let found = parse_incomplete(&stores.import_s3(&["--bucket", BUCKET, "--yes", "--json"]));
     assert_eq!(found["objects"], 0, "{found}");
     assert_omitted(&found, &["newer in the cluster, not replaced: 1 object (new)"]);
+    assert!(found.to_string().contains("--overwrite replaces"), "{found}");
     assert_eq!(signed::get(&stores.target, "new").body, b"newer");
     let found =
         parse_summary(&stores.import_s3(&["--bucket", BUCKET, "--yes", "--json", "--overwrite"]));

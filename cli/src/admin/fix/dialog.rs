@@ -151,6 +151,7 @@ impl Dialog<'_> {
             _ => "Mews does the rest once you run one of these lines on each new machine:",
         };
         let page = page.line(heading).lines(self.tokens.iter().map(|it| format_join_line(it)));
+        let page = page.line("Each token is the same as above.");
         // The copies are still missing, but nothing has failed.
         let output = finish_output(status, Value::Null, page);
         if left.is_empty() { output.without_reason() } else { output }

@@ -158,7 +158,7 @@ impl Findings<'_> {
             [(name, None)] => Some(format!("{name} is down")),
             [(name, Some(seen))] => {
                 let seconds = status.now.wall.0.saturating_sub(seen.0) / 1000;
-                Some(format!("{name} is down for {}", format_duration(seconds)))
+                Some(format!("{name} has been down for {}", format_duration(seconds)))
             }
             [(one, _), (other, _)] => Some(format!("{one} and {other} are down")),
             many => Some(format!("{} nodes are down", many.len())),

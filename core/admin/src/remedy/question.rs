@@ -277,6 +277,13 @@ pub(super) fn is_away(status: &Status, node: NodeId) -> bool {
     status.is_locked_out(node) || !removal::is_running(status, node)
 }
 
+/// Whether there are several other members, and none is connected.
+fn reaches_no_member(status: &Status) -> bool {
+    let mut others = status.history.members();
+    others.retain(|node| *node != status.node);
+    others.len() > 1 && others.iter().all(|node| !removal::is_running(status, *node))
+}
+
 pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     let name = format_id(node);
     let last_seen = status.find_node(node).and_then(|it| it.last_seen);
@@ -294,6 +301,10 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
             format!("{summary} Its metadata disk {} was {}.", disk.path, disk.state.name())
         }
         None => summary,
+    };
+    let summary = match reaches_no_member(status) && !is_locked_out {
+        true => format!("{summary} This node reaches no other, so its own line may be down."),
+        false => summary,
     };
     if !status.history.supports_gone_nodes() {
         let step = format!("Start or reconnect it. {}", removal::name_old_commands(status, node));

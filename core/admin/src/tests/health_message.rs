@@ -77,8 +77,8 @@ fn one_of_two_nodes_is_called_read_only_and_keeps_its_status() {
     let health = get_health(&status);
     assert_eq!(
         health.message,
-        "Objects can be read, but not written: that needs 2 of 2 nodes, but cellar is down \
-         for 49 s."
+        "Objects can be read, but not written: that needs 2 of 2 nodes, but cellar has been \
+         down for 49 s."
     );
     assert_eq!(health.status.as_str(), "unavailable");
     assert!(!health_line(&status).0);

@@ -38,7 +38,7 @@ pub fn choose_snapshot<T>(snapshots: Vec<(Timestamp, T)>, time: Timestamp) -> Re
     }
     let advice = match later.iter().map(|it| it.0).min().map(date::to_iso8601) {
         Some(first) => format!("for the oldest one, use --at {first}"),
-        None => "check that you may read its directories, or try another node".to_owned(),
+        None => "the node has none yet, or you may not read them. Try another node".to_owned(),
     };
     Err(format!("no snapshot is from before {}; {advice}", date::to_iso8601(time)))
 }

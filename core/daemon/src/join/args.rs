@@ -33,7 +33,7 @@ pub struct JoinArgs {
     /// place of the machine (default: MEWS_ZONE, or the name of the node)
     #[argh(option)]
     zone: Option<String>,
-    /// size to store, such as 500G (default: MEWS_CAPACITY, or the size of the disk)
+    /// share of the data, not a limit: 500G, 2T (default: MEWS_CAPACITY, or the size of the disk)
     #[argh(option)]
     capacity: Option<String>,
     /// configuration file, instead of --dir and the addresses
