@@ -93,13 +93,13 @@ pub const FITS_WITH_HOLDS: &str = "holds fill the disk";
 /// After the last hold, no block is left over.
 pub const FREES_HELD_BLOCKS: &str = "a held block is left over";
 
-/// The maximum number of seeds to try for each fault. The rarest shows in about one of 40.
+/// The maximum number of seeds to try for each fault. The rarest show in about one of 100.
 const SEEDS_MAX: u64 = 200;
 
 /// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its fault, the others follow.
 const FIRST_SEEDS: [(PlantedFault, u64); 3] = [
-    (PlantedFault::IgnoredPromises, 39),
-    (PlantedFault::NoReadRepair, 81),
+    (PlantedFault::EarlyTombstoneGc, 142),
+    (PlantedFault::IgnoredPromises, 157),
     (PlantedFault::RepeatedWrite, 136),
 ];
 
@@ -234,22 +234,7 @@ pub const ALL: [FaultCase; 70] = [
         ],
     ),
     in_cluster(PlantedFault::LostClaims, CONDITIONAL_RACE),
-    in_cluster(
-        PlantedFault::NoReadRepair,
-        &[
-            ("faults", "cut, kill, one-way"),
-            ("ops", "400"),
-            ("keys", "1"),
-            ("small_only", "yes"),
-            ("clients", "10"),
-            ("pause_ms", "5"),
-            ("all_operations", "no"),
-            ("late_every", "2"),
-            ("far_us", "10000"),
-            ("zones", "3"),
-            ("night", "no"),
-        ],
-    ),
+    in_script(PlantedFault::NoReadRepair, scripts::reads::READS_OF_UNFINISHED_WRITE),
     in_script(PlantedFault::ForgedLayout, scripts::MISSED_LAYOUT_CHANGE),
     in_script(PlantedFault::BlindOffload, scripts::SLOW_BLOCK_FETCH),
     // Recoveries are short, so this needs a slow network and many clients.

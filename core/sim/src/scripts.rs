@@ -10,6 +10,7 @@ pub(crate) mod holds;
 mod homes;
 pub(crate) mod lines;
 pub(crate) mod proofs;
+pub(crate) mod reads;
 pub(crate) mod seams;
 pub(crate) mod sites;
 pub(crate) mod theft;

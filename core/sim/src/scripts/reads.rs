@@ -1,0 +1,50 @@
+//! Reads beside a write that has not reached a quorum.
+
+use mews_core::{effect::Effect, id::NodeId};
+
+use super::{
+    KEY, SECOND, Script, partition_hosts, release_effects, send_put, send_request, sites::wait,
+    wait_for_response, writes_object_row,
+};
+use crate::{
+    client::{ClientRequest, TestContent},
+    stress::Stress,
+};
+
+/// A write has reached only host 0. One read sees it there, and the next one asks the other two hosts.
+pub(crate) const READS_OF_UNFINISHED_WRITE: Script = Script {
+    lines: &[
+        ("replication", "3"),
+        ("hosts", "3"),
+        ("zones", "1"),
+        ("gateways", "0"),
+        ("spare", "0"),
+    ],
+    run: read_unfinished_write_twice,
+};
+
+fn read_unfinished_write_twice(stress: &mut Stress) -> Result<(), String> {
+    let first = send_put(stress, 0, TestContent { number: 1_001, len: 21 });
+    wait_for_response(stress, first)?;
+    wait(stress, SECOND)?;
+    stress.cluster.hosts[0].hold_effects(Some(writes_row_to_peer));
+    let second = send_put(stress, 0, TestContent { number: 1_002, len: 22 });
+    wait(stress, SECOND)?;
+    read_without_host(stress, 2, [0, 1])?;
+    read_without_host(stress, 0, [1, 2])?;
+    release_effects(stress);
+    wait_for_response(stress, second)
+}
+
+/// Reads at host 1, which must be one of the `others`.
+fn read_without_host(stress: &mut Stress, away: usize, others: [usize; 2]) -> Result<(), String> {
+    partition_hosts(stress, &[away], &others);
+    let read = send_request(stress, 1, ClientRequest::Get(KEY.to_owned()));
+    wait_for_response(stress, read)?;
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    Ok(())
+}
+
+fn writes_row_to_peer(effect: &Effect, me: NodeId) -> bool {
+    matches!(effect, Effect::At(at, _) if *at != me) && writes_object_row(effect)
+}
