@@ -93,7 +93,7 @@ pub const FITS_WITH_HOLDS: &str = "holds fill the disk";
 /// After the last hold, no block is left over.
 pub const FREES_HELD_BLOCKS: &str = "a held block is left over";
 
-/// The maximum number of seeds to try for each fault. The rarest show in about one of 100.
+/// The maximum number of seeds to try for each fault. Some need more than 100.
 const SEEDS_MAX: u64 = 200;
 
 /// The seeds at which the searches for rare faults begin, to save time. If one no longer shows its fault, the others follow.

@@ -67,6 +67,9 @@ pub(crate) struct Script {
 
 pub(crate) type ScriptFn = fn(&mut Stress) -> Result<(), String>;
 
+const THREE_HOSTS: &[(&str, &str)] =
+    &[("replication", "3"), ("hosts", "3"), ("zones", "1"), ("gateways", "0"), ("spare", "0")];
+
 /// Three storage hosts, a gateway (3), and a host that will replace host 2 (4).
 const REPLACEMENT_CLUSTER: &[(&str, &str)] =
     &[("replication", "3"), ("hosts", "4"), ("zones", "1"), ("gateways", "1"), ("spare", "1")];
@@ -159,16 +162,8 @@ fn fetch_blocks_slowly(stress: &mut Stress) -> Result<(), String> {
 
 /// A write quorum is partitioned from the others and acknowledges a write. The others permanently continue without it.
 /// Then the quorum is connected again, and the operator makes it yield.
-pub(crate) const REMOVED_QUORUM_RETURNS: Script = Script {
-    lines: &[
-        ("replication", "3"),
-        ("hosts", "3"),
-        ("zones", "1"),
-        ("gateways", "0"),
-        ("spare", "0"),
-    ],
-    run: reconnect_removed_quorum,
-};
+pub(crate) const REMOVED_QUORUM_RETURNS: Script =
+    Script { lines: THREE_HOSTS, run: reconnect_removed_quorum };
 
 fn reconnect_removed_quorum(stress: &mut Stress) -> Result<(), String> {
     partition_hosts(stress, &[0, 1], &[2]);

@@ -10,7 +10,9 @@ use mews_core::{
     task::Task,
 };
 
-use super::{SCRIPT_TIMEOUT, SECOND, Script, ScriptFn, content_of_blocks, partition_hosts};
+use super::{
+    SCRIPT_TIMEOUT, SECOND, Script, ScriptFn, THREE_HOSTS, content_of_blocks, partition_hosts,
+};
 use crate::{
     client::{ClientRequest, TestContent},
     host::Crash,
@@ -31,16 +33,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
 }
 
 /// One of three hosts is cut off, and calls the others lost.
-pub(crate) const RECOVERY_DURING_A_CUT: Script = Script {
-    lines: &[
-        ("replication", "3"),
-        ("hosts", "3"),
-        ("zones", "1"),
-        ("gateways", "0"),
-        ("spare", "0"),
-    ],
-    run: recover_during_a_cut,
-};
+pub(crate) const RECOVERY_DURING_A_CUT: Script =
+    Script { lines: THREE_HOSTS, run: recover_during_a_cut };
 
 fn recover_during_a_cut(stress: &mut Stress) -> Result<(), String> {
     put_object(stress, 0, 0)?;

@@ -13,14 +13,11 @@ use mews_core::{
 };
 
 use super::{
-    MILLISECOND, SCRIPT_TIMEOUT, SECOND, SHORT_TOMBSTONE_LIFE, Script, commit_on_host,
+    MILLISECOND, SCRIPT_TIMEOUT, SECOND, SHORT_TOMBSTONE_LIFE, Script, THREE_HOSTS, commit_on_host,
     content_of_blocks, find_object_row, release_effects, send_put, wait_for_response,
     writes_object_row,
 };
 use crate::{client::TestContent, host::Crash, stress::Stress};
-
-const THREE_HOSTS: &[(&str, &str)] =
-    &[("replication", "3"), ("hosts", "3"), ("zones", "1"), ("gateways", "0"), ("spare", "0")];
 
 /// A writer dies when the batch that refers to an object's data has arrived at the replicas. The batch is committed
 /// after the data was dropped.

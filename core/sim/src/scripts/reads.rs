@@ -3,8 +3,8 @@
 use mews_core::{effect::Effect, id::NodeId};
 
 use super::{
-    KEY, SECOND, Script, partition_hosts, release_effects, send_put, send_request, sites::wait,
-    wait_for_response, writes_object_row,
+    KEY, SECOND, Script, THREE_HOSTS, partition_hosts, release_effects, send_put, send_request,
+    sites::wait, wait_for_response, writes_object_row,
 };
 use crate::{
     client::{ClientRequest, TestContent},
@@ -12,16 +12,8 @@ use crate::{
 };
 
 /// A write has reached only host 0. One read sees it there, and the next one asks the other two hosts.
-pub(crate) const READS_OF_UNFINISHED_WRITE: Script = Script {
-    lines: &[
-        ("replication", "3"),
-        ("hosts", "3"),
-        ("zones", "1"),
-        ("gateways", "0"),
-        ("spare", "0"),
-    ],
-    run: read_unfinished_write_twice,
-};
+pub(crate) const READS_OF_UNFINISHED_WRITE: Script =
+    Script { lines: THREE_HOSTS, run: read_unfinished_write_twice };
 
 fn read_unfinished_write_twice(stress: &mut Stress) -> Result<(), String> {
     let first = send_put(stress, 0, TestContent { number: 1_001, len: 21 });

@@ -70,6 +70,15 @@ fn member_that_regains_a_role_recovers_before_it_serves_reads() {
     }
 }
 
+fn lose_disk_and_recover(net: &mut Net, host: usize) {
+    net.stop(host);
+    net.machines[host].saved = SavedState::default();
+    net.start(host);
+    net.run_until(SECOND * 10, |net| net.node(host).view().ring.version() > 0);
+    assert!(net.node(host).view().recovering);
+    net.run_until(SECOND * 20, |net| !net.node(host).view().recovering);
+}
+
 /// The node has never claimed a sync: the first layout had no data to fetch, so reads used the node at once.
 #[test]
 fn disk_loss_before_the_first_sync_starts_recovery() {
@@ -79,12 +88,7 @@ fn disk_loss_before_the_first_sync_starts_recovery() {
     let acked = |net: &Net| net.node(0).history().trackers().get(Step::Ack, host_id(1)) == 1;
     net.run_until(SECOND, |net| use_only_version(net, &[0, 1, 2], 1) && acked(net));
     assert_eq!(net.node(0).history().trackers().get(Step::Sync, host_id(1)), 0);
-    net.stop(1);
-    net.machines[1].saved = SavedState::default();
-    net.start(1);
-    net.run_until(SECOND * 10, |net| net.node(1).view().ring.version() > 0);
-    assert!(net.node(1).view().recovering);
-    net.run_until(SECOND * 20, |net| !net.node(1).view().recovering);
+    lose_disk_and_recover(&mut net, 1);
     assert_eq!(net.node(1).history().trackers().get(Step::Sync, host_id(1)), 1);
 }
 
@@ -185,12 +189,7 @@ fn end_of_recovery_starts_the_job_that_restores_kept_objects() {
     net.run_until(SECOND * 10, |net| net.is_mesh(&[0, 1, 2]));
     apply_layout(&mut net, 0, &[0, 1, 2], 3);
     net.run_for(SECOND * 10);
-    net.stop(1);
-    net.machines[1].saved = SavedState::default();
-    net.start(1);
-    net.run_until(SECOND * 10, |net| net.node(1).view().ring.version() > 0);
-    assert!(net.node(1).view().recovering);
-    net.run_until(SECOND * 20, |net| !net.node(1).view().recovering);
+    lose_disk_and_recover(&mut net, 1);
     let now = net.clock(1);
     let keep = net.node(1).status(now).jobs.into_iter().find(|it| it.job == Job::Keep).unwrap();
     assert!(keep.due.is_none_or(|due| due <= now.mono), "{keep:?} at {now:?}");
