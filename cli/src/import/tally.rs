@@ -90,7 +90,7 @@ impl Tally {
         notes.omissions.extend(self.omitted.iter().filter_map(|(what, keys)| format(what, keys)));
         notes.omissions.extend(format("newer in the cluster, not replaced", &self.newer));
         if self.newer.count > 0 {
-            notes.hint("--overwrite replaces the newer objects");
+            notes.hint("if you no longer need the newer objects, --overwrite replaces them");
         }
         let orphaned = "deleted at the source, only in the cluster, not deleted";
         notes.omissions.extend(format(orphaned, &self.orphaned));
