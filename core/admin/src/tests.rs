@@ -166,7 +166,7 @@ fn single_node_status_has_the_expected_json() {
         "waitingFor": [],
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
-        "level": { "current": 5, "supported": 5, "release": "0.5.0", "waitingFor": [] },
+        "level": { "current": 6, "supported": 6, "release": "0.6.0", "waitingFor": [] },
         "copies": 1, "completeCopies": 0, "copiesBeingChecked": 1, "staged": null, "lines": [], "relayed": [],
         "zones": [zone],
         "nodes": [only_node],

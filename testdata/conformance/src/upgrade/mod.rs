@@ -33,13 +33,17 @@ pub const SECOND_RELEASE: Release =
 pub const THIRD_RELEASE: Release =
     Release { level: Level(3), format: Format(3), commit: "c517953" };
 
+/// The first release with the present storage format.
+pub const FOURTH_RELEASE: Release =
+    Release { level: Level(4), format: Format(4), commit: "2669bbd" };
+
 /// The release before this one.
 pub const PREVIOUS_RELEASE: Release =
-    Release { level: Level(4), format: Format(4), commit: "2669bbd" };
+    Release { level: Level(5), format: Format(4), commit: "02bf9ef" };
 
 /// All earlier releases, oldest first.
 pub const RELEASES: [Release; Level::CURRENT.0 as usize - 1] =
-    [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, PREVIOUS_RELEASE];
+    [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, PREVIOUS_RELEASE];
 
 fn find_repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
