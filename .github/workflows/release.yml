@@ -1,4 +1,4 @@
-# For a tag such as v0.3.0: builds the packages and images, and attaches them to a draft release.
+# For a tag such as v0.3.0: runs all checks, builds the packages and images, and attaches them to a draft release.
 name: Release
 
 on:
@@ -13,6 +13,14 @@ env:
   RUSTUP_TOOLCHAIN: "1.95"
 
 jobs:
+  checks:
+    strategy:
+      matrix:
+        script: [run, release]
+    uses: ./.github/workflows/checks.yml
+    with:
+      script: ${{ matrix.script }}
+
   packages:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -87,7 +95,7 @@ jobs:
         run: cargo deny --locked check advisories
 
   release:
-    needs: [packages, install, cluster, advisories]
+    needs: [checks, packages, install, cluster, advisories]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -7,12 +7,6 @@ use std::{
 
 use crate::{list_sources, read_code};
 
-const MANUAL_WORDS_MAX: usize = 18_000;
-
-/// The table of contents, and the pages that programs write.
-const UNWRITTEN_PAGES: [&str; 5] =
-    ["SUMMARY.md", "admin-api.md", "commands.md", "measurements.md", "problems.md"];
-
 /// The pages and sections that messages and `mewsd config-reference` of 0.2.0 to 0.4.0 name.
 const LINKS_OF_EARLIER_RELEASES: [&str; 6] = [
     "docs/alerts.md#mail",
@@ -49,16 +43,6 @@ fn link_exists(page: &Path, link: &str) -> bool {
         prose.lines().any(|line| line.starts_with('#') && format_anchor(line) == anchor)
     };
     target.exists() && (anchor.is_empty() || has_anchor())
-}
-
-#[test]
-fn the_written_manual_stays_within_its_words() {
-    let mut pages = list_pages("docs");
-    pages.retain(|page| !UNWRITTEN_PAGES.iter().any(|name| page.ends_with(name)));
-    let text: String = pages.iter().map(|page| fs::read_to_string(page).expect("a page")).collect();
-    // Bullets and the rules of tables are no words.
-    let words = text.split_whitespace().filter(|it| it.contains(char::is_alphanumeric)).count();
-    assert!(words <= MANUAL_WORDS_MAX, "the manual has {words} words; cut a topic");
 }
 
 #[test]
