@@ -9,6 +9,7 @@ use mews_admin_api::{
     call,
     node_names::NodeNames,
 };
+use mews_base::level::Feature;
 
 use super::{
     Client, Failure, Json, Output, confirm, find,
@@ -154,6 +155,12 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
     if node.role.is_some() {
         return WaitStatus::Failed(format!("{name} was put to use again; keep it running"));
     }
+    if node.is_needed_as_relay {
+        return WaitStatus::Failed(format!(
+            "{name} has handed over its data, but other nodes reach each other only through it. Keep \
+             it running; `mews status` says how to end that"
+        ));
+    }
     // The field is null for a node that has stored nothing, such as a gateway.
     if node.may_be_switched_off.unwrap_or(!node.draining) {
         return WaitStatus::Complete(advise_switching_off(name));
@@ -196,10 +203,14 @@ pub(super) fn set_node(client: &Client, args: NodeSet) -> Result<Output, Failure
     let tags = role.tags.clone();
     let json =
         apply_role(client, RoleChange { id, remove: false, zone: Some(zone), capacity, tags })?;
-    // Only a store that was never changed grows to three copies by itself.
-    let hint = (status.layout_version == 1 && status.copies == Some(1))
-        .then_some("For three copies once two more nodes have joined, run: mews settings copies 3");
-    Ok(Output::with_page(json, Page::new().line(format!("Set {name} to {result}.")).lines(hint)))
+    let mut page = Page::new().line(format!("Set {name} to {result}."));
+    // Earlier releases grow a store to three copies by itself only if it was never changed.
+    let forgets_growth = status.level.current < Feature::LastingWish.level().0.into();
+    if forgets_growth && status.layout_version == 1 && status.copies == Some(1) {
+        page = page
+            .line("For three copies once two more nodes have joined, run: mews settings copies 3");
+    }
+    Ok(Output::with_page(json, page))
 }
 
 /// Applies one role, and never a change that somebody else has staged.
@@ -242,6 +253,7 @@ mod tests {
             (json!({ "id": "aa", "draining": true }), "running"),
             (json!({ "id": "aa", "mayBeSwitchedOff": false }), "running"),
             (json!({ "id": "aa", "mayBeSwitchedOff": true }), "complete"),
+            (json!({ "id": "aa", "mayBeSwitchedOff": false, "isNeededAsRelay": true }), "failed"),
             (json!({ "id": "aa", "role": { "zone": "home" } }), "failed"),
             (json!({ "id": "bb" }), "complete"),
         ] {

@@ -8,7 +8,7 @@ use mews_admin_api::{
 use mews_base::release::Build;
 use mews_cluster::{
     placement::explain::{BinarySize, RoundSize},
-    problem::code,
+    problem::{AlertDelay, code},
 };
 
 use super::{
@@ -30,7 +30,7 @@ pub(super) fn has_remedies(status: &Json<GetClusterStatusResponse>) -> bool {
 }
 
 pub(super) fn is_deliberate(problem: &ProblemResp) -> bool {
-    code::DELIBERATE.iter().any(|code| code.name == problem.code)
+    code::find(&problem.code).is_some_and(|code| code.alert_delay == AlertDelay::Never)
 }
 
 /// The worst comes first.
@@ -54,10 +54,16 @@ pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
         .append(show_last_backup(&status.backups))
         .lines(super::undo::describe_reach(status))
         .lines(removed.map(|node| advise_switching_off(&label_node(&names, node))))
-        .lines(describe_upgrade(status, &names));
+        .lines(describe_upgrade(status, &names))
+        .lines(describe_accepted(status));
     list_causes(status).fold(page, |page, Cause { remedy, .. }| {
         page.blank_line().warning(&remedy.summary).line(format!("  {}", remedy.step))
     })
+}
+
+pub(super) fn describe_accepted(status: &GetClusterStatusResponse) -> impl Iterator<Item = String> {
+    let remedies = status.accepted_problems.iter().filter_map(|problem| problem.remedy.as_ref());
+    remedies.map(|remedy| format!("By your choice: {}", remedy.summary))
 }
 
 /// Its name, with its ID and address if another machine has that name, too.

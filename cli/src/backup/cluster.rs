@@ -10,7 +10,7 @@ use mews_admin_api::{
     call::{self, NoBody, TypedCall},
 };
 use mews_backup::{KeyListing, KeyRecord, ObjectReader, ReadError, Source};
-use mews_cluster::problem::code;
+use mews_cluster::problem::{DataState, code};
 use serde::de::DeserializeOwned;
 
 use crate::{
@@ -79,7 +79,8 @@ pub fn find_doubt(client: &Client, store: &api::ListBucketRecordsResponse) -> Op
     // A node of 0.4.0 tells that only to a token that may read the status. The checks of the backup itself remain.
     let read_status = || {
         let problems = client.fetch(call::GetClusterStatus, &[]).ok()?.problems;
-        let names = code::DOUBTS.iter().map(|code| code.name.to_owned());
+        let doubts = code::ALL.iter().filter(|code| code.data != DataState::Sound);
+        let names = doubts.map(|code| code.name.to_owned());
         Some(names.filter(|name| problems.iter().any(|it| it.code == *name)).collect())
     };
     let codes: Vec<String> = store.doubts.clone().or_else(read_status)?;

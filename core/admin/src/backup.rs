@@ -209,7 +209,7 @@ pub(super) async fn read_status_with_backups(
     });
     let mut status = cluster::read_status(cx).await;
     add_problems(&mut status, &reports);
-    Box::pin(crate::differences::add_accepted(cx, &mut status)).await;
+    Box::pin(crate::accepted::add_accepted(cx, &mut status)).await;
     Ok((status, reports))
 }
 
@@ -238,12 +238,7 @@ fn find_overdue(name: &str, report: &BackupReport, now: Timestamp) -> Option<Pro
         format!(" Its last run failed {} ago: {}.", age(report.last_run), shorten_failure(failure))
     });
     let seen = format!("The backup {name} is overdue: {success}.{}", failure.unwrap_or_default());
-    let advice = format!(
-        "Check its schedule and its target, and run it again. If it is no longer wanted, run `mews \
-         backup forget {}`.",
-        quote_argument(name)
-    );
-    Some(code::BACKUP_OVERDUE.report(Subject::Backup(name.to_owned()), seen, advice).since(since))
+    Some(code::BACKUP_OVERDUE.report(Subject::Backup(name.to_owned()), seen).since(since))
 }
 
 /// The beginning of a failure, on one line and without its period.

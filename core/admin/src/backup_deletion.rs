@@ -79,7 +79,7 @@ pub(crate) fn report_deletion(name: &str, deletion: &KeptDeletion) -> Problem {
     );
     let subject = Subject::Backup(format!("{bucket}{SUBJECT_SEPARATOR}{name}"));
     code::BACKUP_DELETION
-        .report(subject, seen, "If it was meant, run `mews fix`.")
+        .report(subject, seen)
         .since(date::parse_iso8601(deletion.noticed.as_bytes()))
 }
 

@@ -92,6 +92,8 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
     };
     let staged = status.history.staged();
     let availability = status.history.current().map(|_| status.assess());
+    let (accepted, open) =
+        status.list_all_problems().into_iter().partition(|it| status.is_accepted(it));
     let mut answer = api::GetClusterStatusResponse {
         layout_version: status.history.version(),
         cluster_id: status.history.cluster().map(|id| id.to_string()),
@@ -122,15 +124,15 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         backups: Vec::new(),
         undo: Some(crate::undo::describe_reach(status)),
         advice: Vec::new(),
-        problems: describe_problems(status),
+        problems: describe_problems(status, open),
+        accepted_problems: describe_problems(status, accepted),
     };
     answer.advice = advice::describe_status(&answer);
     answer
 }
 
-fn describe_problems(status: &Status) -> Vec<api::ProblemResp> {
+fn describe_problems(status: &Status, all: Vec<Problem>) -> Vec<api::ProblemResp> {
     let names = NodeNames::from_status(status);
-    let all = status.list_problems();
     all.iter().map(|it| describe_problem(status, &names, it, &all)).collect()
 }
 
@@ -141,6 +143,7 @@ pub(super) fn describe_problem(
     all: &[Problem],
 ) -> api::ProblemResp {
     let (kind, name) = problem.subject.describe();
+    let remedy = remedy::describe_remedy(status, names, problem, all);
     api::ProblemResp {
         severity: problem.severity.into(),
         subject: api::ProblemSubject {
@@ -150,9 +153,9 @@ pub(super) fn describe_problem(
         },
         since: date::to_iso8601(problem.since.unwrap_or(status.now.wall)),
         seen: names.replace_ids(&problem.seen),
-        advice: names.replace_ids(&problem.advice),
+        advice: remedy.step.clone(),
         code: problem.code.clone(),
-        remedy: Some(remedy::describe_remedy(status, names, problem, all)),
+        remedy: Some(remedy),
     }
 }
 
@@ -161,8 +164,9 @@ fn describe_gone_node(node: &NodeStatus) -> api::GoneNodeResp {
 }
 
 fn describe_node(status: &Status, node: &NodeStatus) -> api::NodeResp {
-    let is_drained = status.may_be_switched_off(node);
-    let last_keys = is_drained.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
+    let may_be_switched_off = status.may_be_switched_off(node);
+    let last_keys =
+        may_be_switched_off.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
     let history = &status.history;
     let role = history.role(node.id);
     let space =
@@ -210,7 +214,9 @@ fn describe_node(status: &Status, node: &NodeStatus) -> api::NodeResp {
             missing: format_key_ids(&status.list_missing_keys(node)),
         },
         may_lack_writes: node.notices.may_lack_writes,
-        may_be_switched_off: is_drained,
+        may_be_switched_off,
+        is_needed_as_relay: may_be_switched_off == Some(false)
+            && status.has_finished_leaving(node) == Some(true),
         lag_bytes: status.count_lag_bytes(node),
         catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
         problems: problems.collect(),

@@ -3,17 +3,18 @@
 mod message;
 
 use mews_admin_api::api;
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{
         copies::Availability,
-        status::{NodeStatus, Status},
+        status::{
+            NodeStatus, Status,
+            survival::{Survival, WeakPoints},
+        },
     },
-    problem::{Code, Problem, Severity, code},
+    problem::{DataState, Problem, Severity, code},
     view::Consistency,
 };
-
-/// The problems with which a node cannot read some objects.
-const UNREADABLE: [Code; 3] = [code::UNREADABLE_OBJECTS, code::DAMAGED_ROWS, code::MISSING_KEY];
 
 /// Whether the status claims that every object has all its copies, and can be read at every node.
 pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
@@ -21,7 +22,7 @@ pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
         == api::HealthStatus::Healthy
 }
 
-/// Without the `message`.
+/// Without `message` and `survival`.
 pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     judge_health(status, status.assess(), &status.list_problems())
 }
@@ -37,8 +38,10 @@ fn judge_health(
     let storage_up = || up().filter(|node| storage.contains(&node.id));
     // Other replicas answer in place of a damaged database, if there are any.
     let has_one_copy = status.parameters.replication == 1;
-    let is_unreadable =
-        |it: &Problem| it.is_any(&UNREADABLE) || (has_one_copy && it.is(code::DATABASE_DAMAGED));
+    let is_unreadable = |it: &Problem| {
+        it.kind().is_some_and(|code| code.data == DataState::Unreadable)
+            || (has_one_copy && it.is(code::DATABASE_DAMAGED))
+    };
     let cannot_read = |node: &&NodeStatus| {
         problems.iter().any(|it| it.node == Some(node.id) && is_unreadable(it))
     };
@@ -82,16 +85,50 @@ fn judge_health(
         blocks_missing: copying.blocks,
         blocks_failed: copying.failed,
         bytes_missing: lag.fold(0, u64::saturating_add),
+        survival: None,
     }
 }
 
 pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
     let availability = status.assess();
-    let problems = status.list_problems();
-    let health = judge_health(status, availability, &problems);
-    let findings = message::Findings { status, availability, problems: &problems, health: &health };
+    let mut problems = status.list_all_problems();
+    let has_problems = !problems.is_empty();
+    problems.retain(|problem| !status.is_accepted(problem));
+    let mut health = judge_health(status, availability, &problems);
+    let mut survival = None;
+    if health.status == api::HealthStatus::Healthy {
+        survival = Some(status.assess_survival());
+    }
+    health.survival = survival.as_ref().map(|it| describe_survival(status, it, has_problems));
+    let findings = message::Findings {
+        status,
+        availability,
+        problems: &problems,
+        health: &health,
+        survival: survival.as_ref(),
+    };
     let message = findings.describe();
     api::GetClusterHealthResponse { message, ..health }
+}
+
+fn describe_survival(
+    status: &Status,
+    survival: &Survival,
+    has_problems: bool,
+) -> api::SurvivalResp {
+    let format_nodes = |nodes: &[NodeId]| nodes.iter().map(ToString::to_string).collect();
+    let describe = |points: &WeakPoints| api::WeakPointsResp {
+        nodes: format_nodes(&points.nodes),
+        zones: points.zones.clone(),
+    };
+    let survives_each = survival.needed_for_objects.is_empty() && survival.cut_off_nodes.is_empty();
+    api::SurvivalResp {
+        is_safe: survives_each && !has_problems,
+        zones: status.history.current().map_or(0, |layout| layout.count_zones_of_copies()),
+        cut_off_nodes: format_nodes(&survival.cut_off_nodes),
+        needed_for_objects: describe(&survival.needed_for_objects),
+        needed_for_buckets: describe(&survival.needed_for_buckets),
+    }
 }
 
 /// For load balancers: whether requests can be served, and a line that explains it.

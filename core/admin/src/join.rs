@@ -6,7 +6,10 @@ use mews_cluster::{
     node::{
         TrustCommand,
         control::{self, CommandError},
-        layouts::growth::{self, Growth, Newcomer},
+        layouts::{
+            growth::{self, Growth, Newcomer},
+            spare,
+        },
         status::Status,
     },
     placement::{explain::RoundSize, history::ApplyError, layout::Role},
@@ -32,20 +35,29 @@ pub(super) async fn assign_role(
     request: JoinedNodeRequest,
 ) -> Result<Vec<String>, AdminError> {
     let id = cluster::parse_node_id(&request.id)?;
-    // A node measures its disks just after its start.
-    wait_until(cx, |status, _| status.find_node(id).is_none_or(|it| it.disk.is_some())).await?;
+    // A node measures its disks and looks for the other nodes just after its start.
+    let is_ready = |status: &Status| {
+        status.find_node(id).is_none_or(|it| it.disk.is_some() && status.reaches_all_members(id))
+    };
+    wait_until(cx, |status, _| is_ready(status)).await?;
     let status = cluster::read_status(cx).await;
     if status.history.role(id).is_some() {
         return Ok(vec!["It keeps its zone and capacity; see `mews node set`.".to_owned()]);
     }
     let stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
-    let proposed = status.find_node(id).filter(|it| it.up).and_then(growth::propose_role);
-    let proposed = proposed.ok_or_else(|| {
-        AdminError::invalid("the new node is not connected, or has not reported its disks")
-    })?;
+    let node = status.find_node(id).filter(|it| it.up);
+    let Some((node, proposed)) = node.zip(node.and_then(spare::propose_role)) else {
+        return Err(AdminError::invalid(
+            "the new node is not connected, or has not reported its disks",
+        ));
+    };
     let name = proposed.zone.clone();
-    let predecessor = find_predecessor(cx, id).await?;
+    let mut predecessor = find_predecessor(cx, id).await?;
     let is_guessed = request.zone.is_none() && predecessor.is_none();
+    if is_guessed {
+        let vacancy = spare::find_vacancy(&status, node);
+        predecessor = vacancy.map(|(node, role)| Predecessor { node, name: None, role });
+    }
     let role = choose_role(proposed, predecessor.as_ref(), &request);
     let capacity = role.capacity.map_or("none".to_owned(), |bytes| RoundSize(bytes).to_string());
     let mut lines =
@@ -59,8 +71,8 @@ pub(super) async fn assign_role(
     cluster::wait_for_save(cx).await?;
     if is_guessed {
         let hint = format!(
-            "Zones without --zone are guessed from the names. If machines share a place, give them \
-             one zone: `mews node set {} --zone ZONE`.",
+            "Without --zone, the zone is a guess. Machines that share a place need one zone, and \
+             others must not share it. To correct it, run `mews node set {} --zone ZONE`.",
             shell::quote(&name)
         );
         lines.extend([String::new(), hint]);
@@ -116,6 +128,11 @@ async fn apply_join(
             Ok(Growth::MayNotFit) => {
                 return Ok(ask_operator("It stores nothing yet, because the data may not fit."));
             }
+            Ok(Growth::WouldInterrupt) => {
+                return Ok(ask_operator(
+                    "It stores nothing yet, because requests would fail meanwhile.",
+                ));
+            }
             Err(error) => return Ok(ask_operator(&format!("It stores nothing yet: {error}."))),
         };
         if kept::check_offers_stay(&status, &draft.layout).is_err() {
@@ -132,12 +149,9 @@ async fn apply_join(
             3 if status.history.copies() < 3 => "The store now makes three copies of each object.",
             _ => "It now fetches its copies.",
         };
-        // The new node has not tried to reach the others yet.
-        let caveat = "If only one zone accepts connections, the others also depend on it as their \
-                      relay. `mews status --verbose` shows what works without each zone.";
         let names = NodeNames::from_status(&status);
-        let outcome = describe_outcome(&plan, &status);
-        let lines = [heading].into_iter().chain(outcome.iter().map(String::as_str)).chain([caveat]);
+        let outcome = describe_outcome(&plan);
+        let lines = [heading].into_iter().chain(outcome.iter().map(String::as_str));
         return Ok(lines.map(|line| names.replace_ids(line)).collect());
     }
     Ok(ask_operator("It stores nothing yet, because other nodes are joining."))

@@ -27,7 +27,6 @@ use crate::{
     cluster::{self, describe_role, parse_node_id},
     error::AdminError,
     kept, usage,
-    zones::limit_tolerance,
 };
 
 pub(super) fn parse_role_change(change: RoleChange) -> Result<(NodeId, Option<Role>), AdminError> {
@@ -164,7 +163,9 @@ pub(super) async fn preview(
     // Computed here and not under the node's lock, because it takes a while with a hundred nodes.
     let status = cluster::read_status(cx).await;
     match status.history.draft() {
-        Ok(Draft { layout, mut plan, .. }) => {
+        Ok(mut draft) => {
+            status.review_draft(&mut draft);
+            let Draft { layout, mut plan, .. } = draft;
             plan.stored_bytes = usage::estimate_cluster_bytes(cx, &status).await?;
             let mut message = describe_plan(&plan, &status);
             message.extend(
@@ -174,7 +175,7 @@ pub(super) async fn preview(
                 message,
                 new_layout: describe_layout(&History::default(), &layout.parameters, Some(&layout))
                     .into(),
-                plan: summarize_plan(plan, &status).into(),
+                plan: summarize_plan(&plan).into(),
             })
         }
         Err(error @ (ApplyError::NothingStaged | ApplyError::Unsolvable(_))) => {
@@ -206,9 +207,7 @@ fn describe_proposal(layout: &Layout) -> Option<String> {
 /// Describes a plan, and the nodes that it will wait for.
 pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
     let names = NodeNames::from_status(status);
-    let mut limited = plan.clone();
-    let relayed = limit_tolerance(&mut limited, status);
-    let mut lines = format_plan(&limited, &names);
+    let mut lines = format_plan(plan, &names);
     let missing = plan.nodes.iter().map(|node| node.node).filter(|node| !status.is_up(*node));
     let missing = missing.map(|id| {
         let has_connected = status.nodes.iter().any(|node| node.id == id && node.version.is_some());
@@ -227,7 +226,7 @@ pub(super) fn describe_plan(plan: &LayoutPlan, status: &Status) -> Vec<String> {
             .to_owned()
     });
     let notes: Vec<String> =
-        relayed.into_iter().chain(pending).chain(idle).chain(missing).collect();
+        plan.cautions.iter().cloned().chain(pending).chain(idle).chain(missing).collect();
     if !notes.is_empty() {
         lines.push(String::new());
         lines.extend(notes.iter().map(|note| names.replace_ids(note)));
@@ -278,8 +277,7 @@ fn format_plan(plan: &LayoutPlan, names: &NodeNames) -> Vec<String> {
     summary.lines().chain([""]).map(str::to_owned).chain(rows).collect()
 }
 
-pub(super) fn summarize_plan(mut plan: LayoutPlan, status: &Status) -> api::LayoutPlanResp {
-    limit_tolerance(&mut plan, status);
+fn summarize_plan(plan: &LayoutPlan) -> api::LayoutPlanResp {
     let failures = |failures: ToleratedFailures| api::LayoutFailures {
         zones: failures.zones,
         nodes: failures.nodes,
@@ -322,7 +320,9 @@ pub(super) async fn apply(
     let stored = usage::estimate_cluster_bytes(cx, &status).await?;
     let history = &status.history;
     let draft = history.check_can_apply(request.version).and_then(|()| history.draft());
-    let draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
+    let mut draft = draft.map_err(|error| AdminError::invalid(error.to_string()))?;
+    // Scripts rely on this call to apply whatever is staged, so an interruption is only a warning of the plan.
+    status.review_draft(&mut draft);
     kept::check_offers_stay(&status, &draft.layout)?;
     let mut plan = apply_draft(cx, draft).await?;
     plan.stored_bytes = stored;
@@ -330,7 +330,7 @@ pub(super) async fn apply(
     Ok(api::ApplyClusterLayoutResponse {
         message: describe_plan(&plan, &status),
         layout,
-        plan: summarize_plan(*plan, &status),
+        plan: summarize_plan(&plan),
     })
 }
 

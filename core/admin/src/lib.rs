@@ -8,6 +8,7 @@
 // Tests that match one variant mean all others, including future ones.
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
+mod accepted;
 mod alert;
 mod alias;
 pub mod auth;
@@ -22,7 +23,6 @@ mod certificate;
 mod check_domain;
 mod cluster;
 mod console;
-mod differences;
 mod disk;
 mod dispatch;
 mod encryption;

@@ -7,7 +7,12 @@ use mews_base::{
     date,
     id::{BucketId, VersionId},
 };
-use mews_cluster::{node::status::Status, problem::code, quorum, task::Cx};
+use mews_cluster::{
+    node::status::Status,
+    problem::{Code, DataState, code},
+    quorum,
+    task::Cx,
+};
 use mews_domain::{
     self as domain,
     data::{Target, Version},
@@ -105,7 +110,9 @@ fn list_doubts(cx: &Cx, status: &Status) -> Vec<String> {
     // A skew of seconds is harmless.
     let lacks_time = cx.view().agreed_time(cx.now()).is_none();
     let mut problems = status.list_problems();
-    problems.retain(|it| it.is_any(code::DOUBTS) || (lacks_time && it.is(code::CLOCK_SKEW)));
+    let casts_doubt = |code: &Code| code.data != DataState::Sound;
+    problems
+        .retain(|it| it.kind().is_some_and(casts_doubt) || (lacks_time && it.is(code::CLOCK_SKEW)));
     let codes: BTreeSet<String> = problems.into_iter().map(|problem| problem.code).collect();
     codes.into_iter().collect()
 }

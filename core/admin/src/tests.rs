@@ -20,6 +20,7 @@ mod public;
 mod records;
 mod remedies;
 mod revocation;
+mod safety;
 mod sessions;
 mod uploads;
 mod websites;
@@ -151,7 +152,7 @@ fn single_node_status_has_the_expected_json() {
         "draining": false, "dataPartition": null, "metadataPartition": null, "disks": [], "rttMillis": null,
         "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
         "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
-        "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null,
+        "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null, "isNeededAsRelay": false,
         "encryptionKeys": { "configured": [], "inUse": [], "isCounted": false, "missing": [], "onlyHere": [] },
         "mayLackWrites": false, "lagBytes": 0, "catchUpSecs": null, "problems": [],
     });
@@ -174,7 +175,7 @@ fn single_node_status_has_the_expected_json() {
         "backups": [],
         "undo": { "since": null, "nodes": [], "nearlyFullNodes": [] },
         "wantedCopies": 1, "goneNodes": [],
-        "problems": [],
+        "problems": [], "acceptedProblems": [],
         "advice": [
             { "isWarning": false, "text": "Layout version 1." },
             { "isWarning": false, "text": "The missing blocks of 1111111111111111 are not known \
@@ -196,6 +197,11 @@ fn single_node_health_and_history_have_the_expected_json() {
         "failedRequests": 0, "partitions": 256, "partitionsWritable": 256,
         "partitionsQuorum": 256, "partitionsAllOk": 256, "blocksMissing": 0, "blocksFailed": 0, "bytesMissing": 0,
         "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0, "partitionsLackingBlocks": 0,
+        "survival": {
+            "isSafe": false, "zones": 1, "cutOffNodes": [],
+            "neededForObjects": { "nodes": [ME.to_string()], "zones": [] },
+            "neededForBuckets": { "nodes": [], "zones": [] },
+        },
     });
     assert_eq!(json!(crate::health::get_health(&status)), health);
     let history = json!(layout::get_history(&status));

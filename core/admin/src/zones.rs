@@ -4,11 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mews_admin_api::api;
 use mews_base::id::NodeId;
-use mews_cluster::{
-    node::{copies::Availability, status::Status},
-    placement::explain::LayoutPlan,
-    problem::{format_id, format_ids},
-};
+use mews_cluster::node::status::Status;
 
 /// The measurements from the nodes of one zone to those of another.
 #[derive(Clone, Copy, Default)]
@@ -55,40 +51,6 @@ pub(super) fn describe_lines(status: &Status) -> Vec<api::ZoneLineResp> {
     list_lines(status).into_iter().map(describe).collect()
 }
 
-/// Lowers the failures that a plan survives to those that leave a relay for each relayed pair. Returns the reason.
-pub(super) fn limit_tolerance(plan: &mut LayoutPlan, status: &Status) -> Option<String> {
-    let LayoutPlan { nodes, tolerance, .. } = plan;
-    let find_zone = |id| Some(&nodes.iter().find(|it| it.node == id)?.after.as_ref()?.zone);
-    let mut reason = None;
-    for (pair, relay) in status.list_relayed_pairs() {
-        let ends = pair.map(find_zone);
-        if ends.contains(&None) {
-            continue;
-        }
-        let relays = Vec::from_iter(status.list_possible_relays(pair, relay));
-        let zones: BTreeSet<_> = relays.iter().copied().map(find_zone).collect();
-        let before = *tolerance;
-        for failures in [&mut tolerance.reads, &mut tolerance.writes] {
-            failures.nodes = failures.nodes.min(relays.len() - 1);
-            failures.zones = failures.zones.min(failures.nodes);
-            // A zone that fails with one end leaves no pair to connect.
-            if !ends.iter().any(|zone| zones.contains(zone)) {
-                failures.zones = failures.zones.min(zones.len() - 1);
-            }
-        }
-        if *tolerance != before {
-            let [one, other] = pair.map(format_id);
-            let relays = format_ids(&relays);
-            reason = Some(format!(
-                "{one} and {other} reach each other only through {relays}, so the cluster survives \
-                 fewer failures than its copies allow. Forward the port for other nodes, usually \
-                 3901, in one more zone."
-            ));
-        }
-    }
-    reason
-}
-
 pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
     let describe = |(nodes, relay): ([NodeId; 2], NodeId)| api::RelayedPair {
         nodes: nodes.map(|node| node.to_string()).into(),
@@ -97,39 +59,12 @@ pub(super) fn describe_relayed(status: &Status) -> Vec<api::RelayedPair> {
     status.list_relayed_pairs().into_iter().map(describe).collect()
 }
 
-/// The availability at the best-connected node if this zone failed now.
-fn availability_without(status: &Status, zone: &str) -> Availability {
-    let is_left = |node: &NodeId| find_zone(status, *node).is_some_and(|of| of != zone);
-    let left: BTreeSet<NodeId> =
-        status.nodes.iter().filter(|node| node.up).map(|node| node.id).filter(is_left).collect();
-    let relayed = status.list_relayed_pairs().into_iter();
-    let disconnected: BTreeSet<[NodeId; 2]> = relayed
-        .filter(|(pair, relay)| {
-            let relays = status.list_possible_relays(*pair, *relay);
-            relays.into_iter().all(|relay| find_zone(status, relay) == Some(zone))
-        })
-        .map(|(pair, _)| pair)
-        .collect();
-    let list_reached = |from: &NodeId| {
-        left.iter()
-            .copied()
-            .filter(|to| !disconnected.contains(&[*from.min(to), *from.max(to)]))
-            .collect()
-    };
-    let reaches: BTreeSet<BTreeSet<NodeId>> = left.iter().map(list_reached).collect();
-    reaches
-        .iter()
-        .map(|reached| status.assess_with(|node| reached.contains(&node)))
-        .max_by_key(|it| (it.writable, it.readable, it.lacking_blocks, it.can_change_buckets))
-        .unwrap_or_default()
-}
-
 pub(super) fn describe_zones(status: &Status) -> Vec<api::ZoneResp> {
     let Some(layout) = status.history.current() else { return Vec::new() };
     let zones: BTreeSet<&str> = layout.roles.values().map(|role| role.zone.as_str()).collect();
     let copies = usize::from(layout.parameters.replication);
     let describe = |zone: &str| {
-        let availability = availability_without(status, zone);
+        let availability = status.assess_without(&status.list_nodes_in_zone(zone)).find_best();
         api::ZoneResp {
             name: zone.to_owned(),
             is_primary: layout.parameters.primary_zone.as_deref() == Some(zone),
@@ -210,11 +145,12 @@ mod tests {
         let parameters =
             Parameters { primary_zone: primary.map(str::to_owned), ..Parameters::default() };
         history.stage_parameters(parameters, Timestamp(1)).unwrap();
-        let plan = history.draft().unwrap().plan;
-        history.apply(history.draft().unwrap(), ClusterId([1; 16]), Timestamp(2)).unwrap();
+        let mut draft = history.draft().unwrap();
+        history.apply(draft.clone(), ClusterId([1; 16]), Timestamp(2)).unwrap();
         status.history = Arc::new(history);
         change(&mut status.nodes);
-        let plan = crate::layout::describe_plan(&plan, &status);
+        status.review_draft(&mut draft);
+        let plan = crate::layout::describe_plan(&draft.plan, &status);
         (status, format!("{plan:?}"))
     }
 
@@ -248,8 +184,9 @@ mod tests {
     fn no_zone_may_fail_if_it_has_the_only_relay() {
         let advise = |zones, second_relay| {
             advise_on(zones, None, |nodes| {
-                nodes[1].network.lines = vec![line_to(2, Some(0), 0)];
-                nodes[3].network.lines = vec![line_to(1, None, 0), line_to(2, second_relay, 0)];
+                nodes[1].network.lines = vec![line_to(0, None, 0), line_to(2, Some(0), 0)];
+                nodes[3].network.lines =
+                    vec![line_to(0, None, 0), line_to(1, None, 0), line_to(2, second_relay, 0)];
             })
         };
         for (text, survives) in [

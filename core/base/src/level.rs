@@ -80,6 +80,10 @@ pub enum Feature {
     GoneNodes,
     /// Gossip about the options of the store.
     StoreOptions,
+    /// The row with the problems that the operator has accepted.
+    AcceptedProblems,
+    /// Layouts with the wanted zones, and with the mark of a single copy that nobody has chosen.
+    LastingWish,
 }
 
 impl Feature {
@@ -106,6 +110,8 @@ impl Feature {
             | Self::KeyQuotas
             | Self::Yielding
             | Self::SharedVariables
+            // Nodes of that level replicate each setting of the cluster, whether they know it or not.
+            | Self::AcceptedProblems
             | Self::TypedProblems
             | Self::MachineIdentity
             | Self::DiskStates => Level(4),
@@ -118,6 +124,7 @@ impl Feature {
             | Self::BackupDeletions
             | Self::GoneNodes
             | Self::StoreOptions => Level(5),
+            Self::LastingWish => Level(6),
         }
     }
 }

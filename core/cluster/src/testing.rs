@@ -107,6 +107,8 @@ pub fn build_layout(version: u64, count: usize, holders: impl Fn(usize) -> Vec<u
             primary_zone: None,
             wanted: None,
         },
+        wanted_zones: None,
+        is_one_copy_unchosen: false,
         assignment: (0..1 << 8).flat_map(indices).collect(),
         roles: (0..count)
             .map(|index| {

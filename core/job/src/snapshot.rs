@@ -18,7 +18,7 @@ use mews_cluster::{
     node::control,
     problem::{self, Problem, Subject, code},
     task::Cx,
-    view::{Pace, Tuning, View},
+    view::{Pace, Tuning},
 };
 use mews_domain::meta;
 use mews_store::snapshots::OwnSnapshot;
@@ -68,23 +68,12 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         failure = failure
             .or(error.filter(|error| *error != PeerError::Busy).map(|error| (is_daily, error)));
     }
-    let problem =
-        failure.as_ref().map(|(is_daily, error)| describe_failure(view, *is_daily, error));
+    let problem = failure.as_ref().map(|(is_daily, error)| describe_failure(*is_daily, error));
     problem::report(cx, code::SNAPSHOT_FAILING, problem).await;
     failure.map_or(Ok(JobOutcome::Done), |(_, error)| Err(error))
 }
 
-fn describe_failure(view: &View, is_daily: bool, error: &PeerError) -> Problem {
-    let mut advice = "Check the disk and its free space, or set metadata_snapshots_dir to another \
-         disk. The node retries within ten minutes."
-        .to_owned();
-    if is_daily {
-        let node = problem::format_id(view.node);
-        advice += &format!(
-            " To do without it, and remove the last ones: `mews worker set metadata-daily-snapshot \
-             off --node {node}`."
-        );
-    }
+fn describe_failure(is_daily: bool, error: &PeerError) -> Problem {
     let kind = if is_daily { "daily" } else { "configured" };
     let cause = if *error == PeerError::Full {
         "not enough space, which must be twice the size of the database".to_owned()
@@ -92,7 +81,7 @@ fn describe_failure(view: &View, is_daily: bool, error: &PeerError) -> Problem {
         error.to_string()
     };
     let seen = format!("The {kind} snapshot of the metadata has failed: {cause}.");
-    code::SNAPSHOT_FAILING.report(Subject::Job(Job::Snapshot.name().to_owned()), seen, advice)
+    code::SNAPSHOT_FAILING.report(Subject::Job(Job::Snapshot.name().to_owned()), seen)
 }
 
 /// Makes a snapshot, and removes the oldest ones of its kind beyond the limit. Fails with [`PeerError::Busy`] while

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use super::{
     Client, Failure, Json, Output, confirm,
     plan::{Action, Plan, require_destroyed, show_result},
-    status::{Cause, has_remedies, is_deliberate, list_causes},
+    status::{Cause, describe_accepted, has_remedies, is_deliberate, list_causes},
     trust,
     value::{as_list, format_count},
 };
@@ -112,7 +112,10 @@ fn report_problems(json: &Json<GetClusterStatusResponse>) -> Result<Output, Fail
 fn finish_output(status: &GetClusterStatusResponse, document: Value, page: Page) -> Output {
     if status.problems.iter().all(is_deliberate) {
         let chosen = list_causes(status).map(|it| format!("By your choice: {}", it.remedy.summary));
-        return Output::with_page(document, page.line("No problem is left.").lines(chosen));
+        return Output::with_page(
+            document,
+            page.line("No problem is left.").lines(chosen).lines(describe_accepted(status)),
+        );
     }
     let count = list_open_causes(status).count().max(1) as u64;
     let failure = format!("{} left", format_count(count, "problem is", "problems are"));
@@ -120,15 +123,11 @@ fn finish_output(status: &GetClusterStatusResponse, document: Value, page: Page)
 }
 
 /// The problem, then its question or its next step.
-fn explain_cause(Cause { problem, remedy }: Cause<'_>) -> Page {
+fn explain_cause(Cause { remedy, .. }: Cause<'_>) -> Page {
     let page = Page::new().warning(&remedy.summary);
     match remedy.kind {
         RemedyKind::Question => page.lines(&remedy.question),
-        RemedyKind::Wait => page.line(&remedy.step),
-        RemedyKind::Outside | RemedyKind::Other(_) => {
-            let advice = Some(&problem.advice).filter(|advice| !remedy.step.contains(*advice));
-            page.line(&remedy.step).lines(advice)
-        }
+        RemedyKind::Wait | RemedyKind::Outside | RemedyKind::Other(_) => page.line(&remedy.step),
     }
 }
 

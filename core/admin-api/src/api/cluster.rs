@@ -39,6 +39,8 @@ pub struct GetClusterStatusResponse {
     pub advice: Vec<Advice>,
     /// Everything that needs attention, the most severe first. `advice` has each as a warning.
     pub problems: Vec<ProblemResp>,
+    /// The weaknesses that the operator has accepted. They cause no alert.
+    pub accepted_problems: Vec<ProblemResp>,
 }
 
 /// How far back `mewsd export --at` can undo a deletion.
@@ -67,7 +69,7 @@ pub struct ProblemResp {
     pub since: String,
     /// What was seen.
     pub seen: String,
-    /// What to do.
+    /// What to do: the step of the remedy.
     pub advice: String,
     /// Absent before 0.5.0.
     pub remedy: Option<RemedyResp>,
@@ -232,6 +234,8 @@ pub struct NodeResp {
     pub certificate: Option<CertificateResp>,
     pub missing_blocks: Option<MissingBlocksResp>,
     pub may_be_switched_off: Option<bool>,
+    /// It has left and handed over its data, but other nodes reach each other only through it.
+    pub is_needed_as_relay: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -320,6 +324,34 @@ pub struct GetClusterHealthResponse {
     pub blocks_missing: u64,
     pub blocks_failed: u64,
     pub bytes_missing: u64,
+    /// Null unless the cluster is healthy, and before 0.6.0.
+    pub survival: Option<SurvivalResp>,
+}
+
+/// The failures that the cluster survives now.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Survival"))]
+#[serde(rename_all = "camelCase")]
+pub struct SurvivalResp {
+    /// There is no problem, not even an accepted one, and any one node or zone may fail.
+    pub is_safe: bool,
+    /// The least number of zones that the copies of an object are in.
+    pub zones: usize,
+    /// The IDs of running nodes that reach too few others, and so cannot serve all objects.
+    pub cut_off_nodes: Vec<String>,
+    /// Without any one of these, some objects cannot be read or written.
+    pub needed_for_objects: WeakPointsResp,
+    /// Without any one of these, objects work, but buckets and keys cannot be changed.
+    pub needed_for_buckets: WeakPointsResp,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WeakPoints"))]
+pub struct WeakPointsResp {
+    /// The IDs of nodes. Their zones are needed, too.
+    pub nodes: Vec<String>,
+    /// The names of further zones.
+    pub zones: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

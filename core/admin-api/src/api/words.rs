@@ -109,6 +109,10 @@ words! {
         Invite = "invite",
         /// Store data on the nodes that are waiting for it.
         Grow = "grow",
+        /// Store data again on running nodes that the operator has removed.
+        TakeBack = "takeBack",
+        /// Stop warning about a weakness, until it gets worse.
+        Accept = "accept",
         /// Want no more copies than there are.
         KeepCopies = "keepCopies",
         Apply = "apply",

@@ -87,9 +87,7 @@ async fn send_due_alerts(cx: &Cx) -> Result<(), AdminError> {
     let failing = (!failures.is_empty()).then(|| {
         let seen =
             format!("An alert or heartbeat has not reached {}.", problem::join_some(&failures));
-        let advice =
-            format!("Check it with `mews alert test --node {}`.", problem::format_id(view.node));
-        code::ALERT_FAILING.report(Subject::Node, seen, advice)
+        code::ALERT_FAILING.report(Subject::Node, seen)
     });
     problem::report(cx, code::ALERT_FAILING, failing).await;
     Ok(read.map(drop)?)

@@ -5,14 +5,14 @@ use std::time::Duration;
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{
     node::status::Status,
-    problem::{Code, Problem, Subject, code, format_id},
+    problem::{AlertDelay, Problem, Subject, code, format_id},
 };
 use mews_domain::alert::SentAlert;
 
 use super::memory::{Sighting, Sightings};
 
 use super::message::{Message, clip_text};
-use crate::remedy::{LAG, SYMPTOMS, follows_from};
+use crate::remedy::follows_from;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -41,22 +41,23 @@ const SAME_CODE_MAX: usize = 8;
 /// The stored bytes of a problem's text.
 const SEEN_MAX: usize = 400;
 
-/// Normal for some hours.
-const WORK: &[Code] = &[code::KEPT_DATA, code::STAGED_LAYOUT, code::NODE_DRAINING];
+/// A code of a later release has the usual delay.
+fn find_alert_delay(problem: &Problem) -> AlertDelay {
+    problem.kind().map_or(AlertDelay::Soon, |code| code.alert_delay)
+}
 
 /// How long a problem must last for a message.
 fn choose_delay(problem: &Problem) -> Duration {
     if problem.is(code::SLOW_REQUESTS) {
         // It stays for five minutes after a short stall. A household line holds up each large upload.
-        if problem.subject == Subject::Node { DAY / 4 } else { BEGIN_DELAY + 5 * MINUTE }
-    } else if problem.is_any(LAG) || problem.is_any(WORK) {
-        DAY / 4
-    } else if problem.is_any(SYMPTOMS)
-        || problem.is_any(&[code::FAILED_BLOCKS, code::SNAPSHOT_FAILING])
-    {
-        15 * MINUTE
-    } else {
-        BEGIN_DELAY
+        return if problem.subject == Subject::Node { DAY / 4 } else { BEGIN_DELAY + 5 * MINUTE };
+    }
+    match find_alert_delay(problem) {
+        AlertDelay::Soon => BEGIN_DELAY,
+        AlertDelay::Later => 15 * MINUTE,
+        AlertDelay::Hours | AlertDelay::LargeLag => DAY / 4,
+        // A survey leaves such problems out.
+        AlertDelay::Never => Duration::from_secs(u32::MAX.into()),
     }
 }
 
@@ -87,7 +88,7 @@ impl Survey {
         }
         let is_lagging = status.nodes.iter().any(|it| status.count_lag_bytes(it) >= LAG_BYTES_MIN);
         let mut problems = status.list_problems();
-        problems.retain(|it| !it.is_any(code::DELIBERATE));
+        problems.retain(|it| find_alert_delay(it) != AlertDelay::Never);
         for problem in &mut problems {
             if problem.is_local || problem.is(code::ALERT_FAILING) {
                 problem.node = None;
@@ -129,8 +130,10 @@ impl Survey {
         for problem in &self.problems {
             let sighting = sightings.problems.entry(problem.key()).or_default();
             *sighting = Sighting { present: sighting.present + step, absent: Duration::ZERO };
-            let is_small = problem.is_any(LAG) && !self.is_lagging;
-            if is_small || self.problems.iter().any(|cause| follows_from(problem, cause)) {
+            let is_small = find_alert_delay(problem) == AlertDelay::LargeLag && !self.is_lagging;
+            if is_small
+                || self.problems.iter().any(|cause| follows_from(&self.status, problem, cause))
+            {
                 sighting.present = sighting.present.min(JOIN_DELAY);
             }
         }

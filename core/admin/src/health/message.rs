@@ -1,16 +1,17 @@
 //! The health in a sentence: what works, with how many copies, and a short cause. The problems have the details.
 
 use mews_admin_api::{
-    api::{GetClusterHealthResponse, HealthStatus},
+    api::{GetClusterHealthResponse, SurvivalResp},
     node_names::NodeNames,
     value::format_duration,
 };
 use mews_cluster::{
     node::{
         copies::Availability,
-        status::{NodeStatus, Status},
+        status::{NodeStatus, Status, survival::Survival},
     },
-    problem::{Problem, Severity, Subject, code, disk::format_disk, join_some},
+    placement::layout::Layout,
+    problem::{Problem, Severity, Subject, code, disk::format_disk, format_ids, join_some},
 };
 use mews_store::block::status::DiskState;
 
@@ -20,6 +21,8 @@ pub(super) struct Findings<'a> {
     pub availability: Availability,
     pub problems: &'a [Problem],
     pub health: &'a GetClusterHealthResponse,
+    /// Only of a healthy cluster.
+    pub survival: Option<&'a Survival>,
 }
 
 impl Findings<'_> {
@@ -40,12 +43,11 @@ impl Findings<'_> {
         let Some(layout) = self.status.history.current() else {
             return "The cluster cannot store data yet".to_owned();
         };
-        let copies = usize::from(layout.parameters.replication);
-        let wanted = usize::from(self.status.history.wanted_copies());
-        let is_healthy = self.health.status == HealthStatus::Healthy;
-        if is_healthy && copies >= wanted {
-            return self.describe_healthy(copies, layout.storage.len());
+        if let (Some(survival), Some(verdict)) = (self.survival, &self.health.survival) {
+            let text = describe_healthy(layout, survival, verdict);
+            return NodeNames::from_status(self.status).replace_ids(&text);
         }
+        let wanted = usize::from(self.status.history.wanted_copies());
         let state = self.describe_outage().unwrap_or_else(|| {
             format!("{}, {}", self.describe_service(), self.describe_copies(wanted))
         });
@@ -56,15 +58,6 @@ impl Findings<'_> {
             (Some(need), true) => format!("{state}: {need}"),
             (Some(need), false) => format!("{state}: {need}, but {causes}"),
         }
-    }
-
-    fn describe_healthy(&self, copies: usize, nodes: usize) -> String {
-        let is_safe = copies > 1 && self.list_overdue_backups().is_empty();
-        let state = if is_safe { "Everything is safe" } else { "Everything works" };
-        let some = if copies < nodes { format!("{copies} of ") } else { String::new() };
-        let copies = format_count(copies as u64, "copy", "copies");
-        let nodes = format_count(nodes as u64, "node", "nodes");
-        format!("{state}. Each object has {copies}, on {some}{nodes}")
     }
 
     /// `None` if all objects can be read and written.
@@ -194,6 +187,48 @@ impl Findings<'_> {
         });
         overdue.collect()
     }
+}
+
+/// Says which failures a healthy cluster survives, and which it does not.
+fn describe_healthy(layout: &Layout, survival: &Survival, verdict: &SurvivalResp) -> String {
+    let copies = layout.parameters.replication;
+    if copies == 1 {
+        let place = match layout.storage.len() {
+            1 => "1 node".to_owned(),
+            nodes => format!("1 of {nodes} nodes"),
+        };
+        return format!("Everything works. Each object has 1 copy, on {place}");
+    }
+    let mut needed = survival.needed_for_objects.clone();
+    let mut place = format!("in {}", format_count(verdict.zones as u64, "zone", "zones"));
+    if let [only] = Vec::from_iter(layout.list_storage_zones())[..] {
+        place = format!("all in the zone {only}");
+        needed.zones.retain(|zone| zone != only);
+    }
+    let state = if verdict.is_safe {
+        "Everything is safe".to_owned()
+    } else if needed.is_empty() {
+        "Everything works".to_owned()
+    } else {
+        format!("Everything works, but not without {}", needed.format_alternatives())
+    };
+    let promise = if survival.needed_for_objects.is_empty() {
+        ", and any one of them may fail"
+    } else if needed.nodes.is_empty() {
+        ", and any one node may fail"
+    } else {
+        ""
+    };
+    let mut text = format!("{state}. Each object has {copies} copies, {place}{promise}");
+    if !survival.needed_for_buckets.is_empty() {
+        let names = survival.needed_for_buckets.format_alternatives();
+        text += &format!(". Without {names}, buckets and keys cannot be changed");
+    }
+    if !survival.cut_off_nodes.is_empty() {
+        let names = format_ids(&survival.cut_off_nodes);
+        text += &format!(". Requests to {names} fail, for lack of connections to other nodes");
+    }
+    text
 }
 
 fn format_count(count: u64, one: &str, many: &str) -> String {

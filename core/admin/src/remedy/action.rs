@@ -7,9 +7,9 @@ use mews_admin_api::{
     call::Call,
     node_names::NodeNames,
 };
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, level::Feature};
 use mews_cluster::{
-    node::{control, layouts::growth, status::Status},
+    node::{control, layouts::spare, status::Status},
     options::{Differences, describe_differences},
     placement::history::{Change, Draft},
     problem::format_ids,
@@ -24,7 +24,10 @@ use super::{
     removal::{self, Removal},
 };
 use crate::{
-    authorize::AdminPrincipal, backup, backup_deletion, cluster, differences, error::AdminError,
+    accepted::{self, Acceptance},
+    authorize::AdminPrincipal,
+    backup, backup_deletion, cluster,
+    error::AdminError,
     fork, invitation, keyring, layout, recovery,
 };
 
@@ -36,6 +39,10 @@ pub(super) enum Action {
     SetCopies(u16),
     /// An invitation for this number of nodes.
     Invite(u16),
+    /// An invitation for the successor of a node that keeps its place meanwhile.
+    InviteSuccessor(NodeId),
+    /// Gives roles to spare or leaving nodes, to come closer to the wish.
+    UseNodes(Change),
     /// The first layout, of all connected nodes.
     Found,
     ApplyStaged,
@@ -46,6 +53,7 @@ pub(super) enum Action {
     /// An answer that one node needs.
     Decide(NodeId, Decision),
     AcceptDifferences(Differences),
+    Accept(Acceptance),
     ForgetBackup(String),
     /// Lets a backup expire the deletion that is the subject of a problem.
     AnswerDeletion {
@@ -56,7 +64,7 @@ pub(super) enum Action {
 
 /// One effect of a step.
 #[derive(Debug)]
-pub(super) enum Operation {
+pub(crate) enum Operation {
     Ban {
         banned: BTreeSet<NodeId>,
         members: BTreeSet<NodeId>,
@@ -76,15 +84,18 @@ pub(super) enum Operation {
     Continue(api::ContinueRequest),
     Call(NodeRequest),
     AcceptDifferences(Differences),
+    Accept(Acceptance),
     /// With the name of the backup.
     AnswerDeletion(String, DeletionAnswer),
     ForgetBackup(String),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     pub lines: Vec<String>,
     pub loses_data: bool,
+    /// The change may fill the disks of the nodes that get data.
+    pub may_not_fit: bool,
     /// Identifies the data that it gives up.
     pub given_up: Vec<String>,
     pub operations: Vec<Operation>,
@@ -113,21 +124,21 @@ impl Action {
                 [ban, Some(Call::RemoveNode), invitation].into_iter().flatten().collect()
             }
             Self::RepeatBan => vec![Call::BanNodes],
-            Self::SetCopies(_) => vec![Call::SetCopies],
-            Self::Invite(_) => vec![Call::CreateInvitation],
+            Self::SetCopies(_) | Self::UseNodes(_) => vec![Call::SetCopies],
+            Self::Invite(_) | Self::InviteSuccessor(_) => vec![Call::CreateInvitation],
             Self::Found => vec![Call::UpdateClusterLayout, Call::ApplyClusterLayout],
             Self::ApplyStaged | Self::EndConflict => vec![Call::ApplyClusterLayout],
             Self::Revert => vec![Call::RevertClusterLayout],
             Self::Continue(_) => vec![Call::ContinueClusterLayout],
             Self::Decide(_, decision) => decision.list_calls(),
-            Self::AcceptDifferences(_) => vec![Call::ConfirmNodeWarning],
+            Self::AcceptDifferences(_) | Self::Accept(_) => vec![Call::ConfirmNodeWarning],
             Self::ForgetBackup(_) | Self::AnswerDeletion { .. } => vec![Call::ForgetBackup],
         }
     }
 
     /// Whether its problem ends only after the call.
     pub fn works_in_background(&self) -> bool {
-        matches!(self, Self::Decide(..) | Self::AcceptDifferences(_))
+        matches!(self, Self::Decide(..) | Self::AcceptDifferences(_) | Self::Accept(_))
     }
 
     async fn plan(&self, cx: &Cx, status: &Status) -> Result<Plan, AdminError> {
@@ -142,8 +153,13 @@ impl Action {
                 let operation = Operation::Invite { nodes: *nodes, predecessor: None };
                 Plan::new(vec![line], operation, "The copies are made once they have joined.")
             }
+            Self::InviteSuccessor(node) => removal::plan_awaited_successor(status, *node)?,
+            Self::UseNodes(change) => {
+                copies::check_can_change(status, "Until then, use `mews layout`")?;
+                copies::plan_layout(cx, status, history.draft_change(change)).await?
+            }
             Self::Found => {
-                let nodes = Vec::from_iter(growth::list_spare_nodes(status).into_keys());
+                let nodes = Vec::from_iter(spare::list_spare_nodes(status).into_keys());
                 let line = format!(
                     "Each object gets {}, on {}. Each node is a zone of its own, and offers its \
                      whole disk.",
@@ -180,6 +196,14 @@ impl Action {
                 lines.push(line.to_owned());
                 let operation = Operation::AcceptDifferences(found.clone());
                 Plan::new(lines, operation, "The difference is accepted.")
+            }
+            Self::Accept(acceptance) => {
+                let level = cx.view().check_level(Feature::AcceptedProblems.level());
+                level.map_err(|error| AdminError::invalid(error.to_string()))?;
+                let line = "Mews sends no alert about this, until it gets worse. The status still \
+                            names it, and does not say \"safe\".";
+                let operation = Operation::Accept(acceptance.clone());
+                Plan::new(vec![line.to_owned()], operation, "It is accepted.")
             }
             Self::AnswerDeletion { subject, turns_over } => {
                 Box::pin(plan_deletion_answer(cx, subject, *turns_over)).await?
@@ -302,7 +326,7 @@ async fn perform_operation(
             cluster::forget_node(cx, api::NodeRequest { node: node.to_string() }).await?;
         }
         Operation::Found => {
-            let spare = growth::list_spare_nodes(&cluster::read_status(cx).await);
+            let spare = spare::list_spare_nodes(&cluster::read_status(cx).await);
             let roles = spare.into_iter().collect();
             cx.ask(control::Stage { roles, parameters: None, force: false }).await?;
             layout::apply(cx, api::ApplyLayoutRequest { version: 1 }).await?;
@@ -310,7 +334,8 @@ async fn perform_operation(
         Operation::Revert => drop(layout::revert(cx).await?),
         Operation::Continue(request) => drop(fork::continue_layout(cx, request).await?),
         Operation::Call(request) => drop(request.send::<serde_json::Value>(cx).await?),
-        Operation::AcceptDifferences(found) => differences::accept(cx, &found).await?,
+        Operation::AcceptDifferences(found) => accepted::accept_differences(cx, &found).await?,
+        Operation::Accept(acceptance) => accepted::accept_problem(cx, &acceptance).await?,
         Operation::AnswerDeletion(name, answer) => {
             backup_deletion::record_answer(cx, &name, answer).await?;
         }

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
+use mews_admin_api::node_names::NodeNames;
 use mews_base::id::NodeId;
 use mews_cluster::{
     flow::{Either, either},
-    node::{layouts::growth, status::Status},
+    node::{
+        layouts::{growth, spare},
+        status::Status,
+    },
     placement::{
         explain::{BinarySize, LayoutPlan, NodePlan, RoundSize},
         history::{ApplyError, Draft},
@@ -16,7 +20,7 @@ use mews_cluster::{
 };
 
 use super::action::{Operation, Plan};
-use crate::{error::AdminError, kept, usage, zones::limit_tolerance};
+use crate::{error::AdminError, kept, usage};
 
 /// A plan is needed most when a disk hangs.
 const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,7 +57,7 @@ pub(super) async fn plan_copies(cx: &Cx, status: &Status, wanted: u16) -> Result
     );
     check_can_change(status, &old_way)?;
     let history = &status.history;
-    let change = growth::choose_copies(status, wanted, growth::list_spare_nodes(status));
+    let change = growth::choose_copies(status, wanted, spare::list_spare_nodes(status));
     let is_same = change.copies == Some(history.copies())
         && wanted == history.wanted_copies()
         && wanted == growth::find_goal(history);
@@ -68,14 +72,22 @@ pub(super) async fn plan_copies(cx: &Cx, status: &Status, wanted: u16) -> Result
 }
 
 /// The plan that applies a draft.
-pub(super) async fn plan_layout(
+pub(crate) async fn plan_layout(
     cx: &Cx,
     status: &Status,
     draft: Result<Draft, ApplyError>,
 ) -> Result<Plan, AdminError> {
     let refuse = |error: ApplyError| AdminError::invalid(error.to_string());
     let mut draft = draft.map_err(refuse)?;
+    let interruption = status.review_draft(&mut draft);
+    // A loss is a fact, so its plan only names an interruption.
     if draft.lost.is_empty() {
+        if let Some(interruption) = interruption {
+            let interruption = NodeNames::from_status(status).replace_ids(&interruption);
+            return Err(AdminError::invalid(format!(
+                "nothing was changed. {interruption} See to that first, with `mews fix`"
+            )));
+        }
         status.history.check_can_apply(draft.layout.version).map_err(refuse)?;
         kept::check_offers_stay(status, &draft.layout)?;
     }
@@ -88,13 +100,24 @@ pub(super) async fn plan_layout(
     let mut down = status.list_down_members();
     down.retain(|node| !draft.lost.contains(node));
     match down[..] {
-        [] => lines.extend(describe_outcome(&draft.plan, status)),
-        _ => lines.push(format!(
-            "The change waits for {}. Start these nodes, or decide about them next.",
-            format_ids(&down)
-        )),
+        [] => lines.extend(describe_outcome(&draft.plan)),
+        _ => {
+            lines.push(format!(
+                "The change waits for {}. Start these nodes, or decide about them next.",
+                format_ids(&down)
+            ));
+            lines.extend(draft.plan.cautions.iter().cloned());
+        }
     }
-    if draft.plan.stored_bytes.is_some() && !growth::has_room(status, &draft.plan, None) {
+    if let Some(gap) = draft.layout.find_zone_gap() {
+        if gap.zones < gap.wanted_zones {
+            lines.push(format!("Zones will be missing: {} are wanted.", gap.wanted_zones));
+        }
+        lines.extend(gap.primary_zone.map(|zone| format!("The zone {zone} will not work alone.")));
+    }
+    let may_not_fit =
+        draft.plan.stored_bytes.is_some() && !growth::has_room(status, &draft.plan, None);
+    if may_not_fit {
         lines.push(
             "The data may not fit, and writes fail on full disks. It is safer to add space or a \
              node first."
@@ -106,7 +129,7 @@ pub(super) async fn plan_layout(
         [] if copies < wanted => format!("For now, objects have {copies} of {wanted} copies."),
         [] => format!("Each object gets {}.", format_copies(copies)),
     };
-    Ok(Plan::new(lines, Operation::Apply(Box::new(draft)), result))
+    Ok(Plan { may_not_fit, ..Plan::new(lines, Operation::Apply(Box::new(draft)), result) })
 }
 
 /// `None` if it is unknown.
@@ -123,9 +146,7 @@ async fn estimate_stored_bytes(cx: &Cx, status: &Status) -> Option<u64> {
 }
 
 /// Where the copies are after a change, what moves, and which failure the cluster then survives.
-pub(crate) fn describe_outcome(plan: &LayoutPlan, status: &Status) -> Vec<String> {
-    let mut plan = plan.clone();
-    let relayed = limit_tolerance(&mut plan, status);
+pub(crate) fn describe_outcome(plan: &LayoutPlan) -> Vec<String> {
     let stores = plan.nodes.iter().filter(|node| node.partitions() > 0);
     let nodes: Vec<NodeId> = stores.map(|node| node.node).collect();
     let zones = if plan.zones == 1 { "1 zone".to_owned() } else { format!("{} zones", plan.zones) };
@@ -140,8 +161,14 @@ pub(crate) fn describe_outcome(plan: &LayoutPlan, status: &Status) -> Vec<String
     lines.extend(moved.map(|bytes| {
         format!("About {} will be copied. Keep all nodes running until then.", BinarySize(bytes))
     }));
+    lines.push(describe_tolerance(plan).to_owned());
+    lines.extend(plan.cautions.iter().cloned());
+    lines
+}
+
+fn describe_tolerance(plan: &LayoutPlan) -> &'static str {
     let tolerance = plan.tolerance;
-    let survival = if tolerance.writes.zones > 0 {
+    if tolerance.writes.zones > 0 {
         "With all copies made, everything works while any one zone is down."
     } else if tolerance.writes.nodes > 0 {
         "With all copies made, everything works while any one node is down, but not every zone."
@@ -149,10 +176,7 @@ pub(crate) fn describe_outcome(plan: &LayoutPlan, status: &Status) -> Vec<String
         "Writes may fail while any node is down."
     } else {
         "One failed disk loses data."
-    };
-    lines.push(survival.to_owned());
-    lines.extend(relayed);
-    lines
+    }
 }
 
 fn describe_node_change(node: &NodePlan) -> Option<String> {

@@ -3,11 +3,14 @@
 mod action;
 mod backups;
 mod cause;
-mod copies;
+pub(crate) mod copies;
+mod machine;
+#[cfg(test)]
+mod manual_tests;
 mod objects;
 mod question;
 pub(crate) mod removal;
-mod rules;
+mod wish;
 
 use std::time::Duration;
 
@@ -18,14 +21,13 @@ use mews_admin_api::{
 use mews_base::id::NodeId;
 use mews_cluster::{
     node::status::Status,
-    problem::{Problem, code, format_id},
+    problem::{Problem, Way, code, format_id, format_ids},
     task::{Cx, Reason},
 };
 
 use self::{
     action::{Action, Step},
     removal::Removal,
-    rules::Way,
 };
 use crate::{
     authorize::AdminPrincipal,
@@ -34,7 +36,7 @@ use crate::{
     error::AdminError,
 };
 pub(crate) use backups::offer_backups;
-pub(crate) use cause::{LAG, SYMPTOMS, follows_from};
+pub(crate) use cause::follows_from;
 pub(crate) use copies::describe_outcome;
 
 /// How long a call waits for the end of the problem, which its node must notice and report.
@@ -47,6 +49,12 @@ struct Remedy {
     step: String,
     question: Option<String>,
     choices: Vec<Choice>,
+}
+
+/// The texts of a problem, from its row of the table.
+struct Texts {
+    summary: String,
+    step: String,
 }
 
 struct Choice {
@@ -71,35 +79,39 @@ impl Remedy {
     }
 }
 
-/// Inserts the node and the name of a problem's subject.
-fn fill_text(text: &str, problem: &Problem) -> String {
-    let node = problem.node.map_or("this node".to_owned(), format_id);
-    text.replace("{node}", &node)
-        .replace("{name}", problem.subject.describe().1.unwrap_or_default())
-}
-
 fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
-    let Some(rule) = rules::find_rule(problem) else {
+    let Some(code) = problem.kind() else {
         // A node of a later release has reported it.
         return Remedy::outside(problem.seen.clone(), problem.advice.clone());
     };
     // The report of a node that is down may be out of date, and no call would reach it.
-    if let Some(node) = problem.node.filter(|node| question::is_away(status, *node)) {
-        return question::ask_about_machine(status, node);
+    if let Some(node) = problem.node.filter(|node| machine::is_away(status, *node)) {
+        return machine::ask_about_machine(status, node);
     }
-    let summary = rule.summary.map_or(problem.seen.clone(), |text| fill_text(text, problem));
-    match rule.way {
-        Way::Wait(step) => Remedy::wait(summary, fill_text(step, problem)),
-        Way::Outside(step) => Remedy::outside(summary, fill_text(step, problem)),
-        Way::Ask(question) => question.ask(status, problem, summary),
+    let summary = code.summary.map_or(problem.seen.clone(), |text| problem.fill_text(text));
+    let step = problem.fill_text(code.way.step());
+    match code.way {
+        Way::Wait(_) => Remedy::wait(summary, step),
+        Way::Outside(_) => Remedy::outside(summary, step),
+        Way::Restart(_) => {
+            let node = problem.node.unwrap_or(status.node);
+            Remedy::outside(summary, check_restart(status, node, step))
+        }
+        Way::ByFinder(_) => Remedy::outside(summary, problem.advice.clone()),
+        Way::Ask(question, _) => question::ask(question, status, problem, Texts { summary, step }),
     }
 }
 
-/// Its name in `ApplyRemedy`.
-fn name_problem(problem: &Problem) -> String {
-    let node = problem.node.map(format_id);
-    let parts = [Some(problem.code.as_str()), node.as_deref(), problem.subject.describe().1];
-    parts.into_iter().flatten().collect::<Vec<_>>().join(":")
+/// A step that stops a node, with its effect on requests. It is withheld while the stop of a second node would do harm.
+fn check_restart(status: &Status, node: NodeId, step: String) -> String {
+    let Some(outage) = status.assess_without(&[node]).find_outage() else { return step };
+    let name = format_id(node);
+    let down: Vec<NodeId> =
+        status.list_storage_nodes().into_iter().filter(|id| !status.is_up(*id)).collect();
+    if down.is_empty() {
+        return format!("{step} While {name} is off, {outage}.");
+    }
+    format!("Keep {name} running, and first start {}: without both, {outage}.", format_ids(&down))
 }
 
 /// The remedy of a problem, among `all` problems of the status.
@@ -110,7 +122,7 @@ pub(crate) fn describe_remedy(
     all: &[Problem],
 ) -> api::RemedyResp {
     let Remedy { kind, summary, step, question, choices } = build_remedy(status, problem);
-    let name = name_problem(problem);
+    let name = problem.name();
     let describe_choice = |choice: Choice| {
         let calls = choice.action.iter().flat_map(Action::list_calls);
         let by_fix = || format!("mews fix {} {}", mews_base::shell::quote(&name), choice.id);
@@ -126,7 +138,7 @@ pub(crate) fn describe_remedy(
         }
     };
     api::RemedyResp {
-        caused_by: cause::find_cause(status, problem, all).map(name_problem),
+        caused_by: cause::find_cause(status, problem, all).map(Problem::name),
         kind,
         summary: names.replace_ids(&summary),
         step: names.replace_ids(&step),
@@ -138,7 +150,7 @@ pub(crate) fn describe_remedy(
 
 async fn find_problem(cx: &Cx, name: &str) -> Result<(Status, Option<Problem>), AdminError> {
     let (status, _) = backup::read_status_with_backups(cx).await?;
-    let problem = status.list_problems().into_iter().find(|it| name_problem(it) == name);
+    let problem = status.list_problems().into_iter().find(|it| it.name() == name);
     Ok((status, problem))
 }
 

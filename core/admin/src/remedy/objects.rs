@@ -63,7 +63,7 @@ impl Decision {
 
 /// A call about one node.
 #[derive(Debug)]
-pub(super) struct NodeRequest {
+pub(crate) struct NodeRequest {
     node: NodeId,
     call: Call,
     body: Value,
@@ -279,6 +279,7 @@ async fn plan_purge(cx: &Cx, node: NodeId) -> Result<Plan, AdminError> {
         Plan {
             lines: listing.describe(heading.to_owned(), "There are more; `mews lost` lists all."),
             loses_data: true,
+            may_not_fit: false,
             given_up: [listing.names, lost].concat(),
             operations,
             result: result.to_owned(),

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mews_admin_api::api::{self, ErrorCode};
+use mews_admin_api::{
+    api::{self, ErrorCode},
+    node_names::NodeNames,
+};
 use mews_base::id::NodeId;
 use mews_cluster::{
     node::{
-        layouts::growth,
+        layouts::spare,
         status::{NodeStatus, Status},
     },
     placement::history::Change,
@@ -25,7 +28,7 @@ use crate::{error::AdminError, kept, keyring, recovery};
 const DECLARATIONS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Removal {
+pub(crate) struct Removal {
     pub node: NodeId,
     pub is_destroyed: bool,
     pub is_replaced: bool,
@@ -58,20 +61,30 @@ pub(super) fn name_old_commands(status: &Status, node: NodeId) -> String {
     format!("If it is destroyed, and not all nodes have run 0.5.0 yet: {commands}.")
 }
 
-/// Nodes that are waiting for data take the place of this one, if copies would be missing otherwise.
-fn choose_change(status: &Status, node: NodeId, is_destroyed: bool) -> Change {
+/// Spare nodes take the place of the leaving one if copies would be missing otherwise. If the operator has asked for a
+/// replacement, one in its zone does so in any case.
+pub(crate) fn choose_change(status: &Status, removal: Removal) -> Change {
+    let Removal { node, is_destroyed, is_replaced, .. } = removal;
+    let history = &status.history;
     let mut change = match is_destroyed {
         true => Change { lost: vec![node], ..Change::default() },
         false => Change { roles: BTreeMap::from([(node, None)]), ..Change::default() },
     };
-    if status.history.count_storage_after(&change) < status.history.copies() {
-        change.roles.extend(growth::list_spare_nodes(status));
+    let zone = history.role(node).filter(|role| role.capacity.is_some()).map(|role| &role.zone);
+    let (neighbours, others): (Vec<_>, Vec<_>) = spare::list_successors(status, node)
+        .into_iter()
+        .partition(|(_, role)| role.as_ref().map(|role| &role.zone) == zone);
+    let is_short = history.count_storage_after(&change) < history.copies();
+    if is_short || (is_replaced && !neighbours.is_empty()) {
+        // Further nodes would add no copy, and would spread a single one over more disks.
+        change.roles.extend(neighbours.into_iter().chain(others).take(1));
     }
     change
 }
 
 pub(super) fn leaves_no_storage(status: &Status, node: NodeId) -> bool {
-    status.history.count_storage_after(&choose_change(status, node, true)) == 0
+    let removal = Removal { node, is_destroyed: true, is_replaced: false, is_stolen: false };
+    status.history.count_storage_after(&choose_change(status, removal)) == 0
 }
 
 pub(super) async fn plan_removal(
@@ -93,10 +106,16 @@ pub(super) async fn plan_removal(
         && !has_writes_to_hand_over(status, node)
         && !(is_destroyed && has_problem)
     {
+        if !status.can_spare(node) {
+            let name = NodeNames::from_status(status).replace_ids(&name);
+            return Err(AdminError::invalid(format!(
+                "other nodes reach each other only through {name}; `mews status` says how to end that"
+            )));
+        }
         let line = format!("{name} stores nothing, and is forgotten. Switch it off.");
         Plan::new(vec![line.clone()], Operation::Forget(node), line)
     } else if is_destroyed {
-        plan_loss(cx, status, node).await?
+        plan_loss(cx, status, removal).await?
     } else if history.role(node).is_none() {
         done(format!("{name} is leaving already."))
     } else if is_replaced {
@@ -105,15 +124,15 @@ pub(super) async fn plan_removal(
              it off."
         ))
     } else {
-        let draft = history.draft_change(&choose_change(status, node, false));
+        let draft = history.draft_change(&choose_change(status, removal));
         let result = format!("{name} serves on until the others have its data.");
         Plan { result, ..copies::plan_layout(cx, status, draft).await? }
     };
     if is_stolen {
-        add_ban(status, node, &mut plan);
+        add_ban(status, removal, &mut plan);
     }
     // A spare node that takes its place needs no invitation.
-    let has_successor = is_destroyed && !choose_change(status, node, true).roles.is_empty();
+    let has_successor = is_destroyed && !choose_change(status, removal).roles.is_empty();
     if is_replaced && !has_successor {
         add_invitation(status, node, &mut plan)?;
     }
@@ -128,7 +147,7 @@ fn has_writes_to_hand_over(status: &Status, id: NodeId) -> bool {
 
 fn check_removal(status: &Status, removal: Removal, is_gone: bool) -> Result<(), AdminError> {
     let Removal { node, is_destroyed, is_replaced, .. } = removal;
-    let names = mews_admin_api::node_names::NodeNames::from_status(status);
+    let names = NodeNames::from_status(status);
     let refuse = |text: String| AdminError::invalid(names.replace_ids(&text));
     let name = format_id(node);
     let is_known =
@@ -235,12 +254,45 @@ pub(crate) fn assess_loss(status: &Status, node: NodeId) -> Loss {
     }
 }
 
+/// Whether the loss of a node would move its share to the survivors, which waiting for its successor avoids.
+pub(super) fn can_await_successor(status: &Status, node: NodeId) -> bool {
+    let removal = Removal { node, is_destroyed: true, is_replaced: true, is_stolen: false };
+    let history = &status.history;
+    let has_share = history.role(node).is_some_and(|role| role.capacity.is_some());
+    let change = choose_change(status, removal);
+    has_share
+        && !status.is_locked_out(node)
+        && change.roles.is_empty()
+        && history.count_storage_after(&change) >= history.copies()
+}
+
+/// Only an invitation. The node keeps its place, so that no data moves before its successor has joined.
+pub(super) fn plan_awaited_successor(status: &Status, node: NodeId) -> Result<Plan, AdminError> {
+    let name = format_id(node);
+    let line = format!(
+        "Until the new machine has joined, the objects of {name} lack a copy, and it still counts \
+         as down."
+    );
+    let result = format!("Once the new machine has joined, run `mews fix`, and replace {name}.");
+    let mut plan = Plan { lines: vec![line], result, ..Plan::default() };
+    add_invitation(status, node, &mut plan)?;
+    Ok(plan)
+}
+
 /// The plan without a node that is gone for good. It begins with what that loses.
-async fn plan_loss(cx: &Cx, status: &Status, node: NodeId) -> Result<Plan, AdminError> {
+async fn plan_loss(cx: &Cx, status: &Status, removal: Removal) -> Result<Plan, AdminError> {
+    let node = removal.node;
     let Loss { lines: mut losses, is_forced, record } = assess_loss(status, node);
-    let mut draft = status.history.draft_change(&choose_change(status, node, true));
+    let mut draft = status.history.draft_change(&choose_change(status, removal));
     draft.iter_mut().for_each(|draft| draft.is_forced = is_forced);
     let mut plan = copies::plan_layout(cx, status, draft).await?;
+    if plan.may_not_fit && can_await_successor(status, node) {
+        plan.lines.push(format!(
+            "To let a new machine take the share of {0} directly, decline this plan, and answer `mews \
+             fix` with \"invite its successor, and wait for it\".",
+            format_id(node),
+        ));
+    }
     plan.operations.extend(record);
     plan.loses_data = !losses.is_empty();
     plan.given_up.clone_from(&losses);
@@ -257,11 +309,12 @@ async fn plan_loss(cx: &Cx, status: &Status, node: NodeId) -> Result<Plan, Admin
     Ok(plan)
 }
 
-fn add_ban(status: &Status, node: NodeId, plan: &mut Plan) {
+fn add_ban(status: &Status, removal: Removal, plan: &mut Plan) {
+    let node = removal.node;
     let banned = BTreeSet::from([node]);
     let mut members = keyring::propose_members(status, &banned);
     // Those that get a role by this plan, or may still have the only copies of some objects.
-    let successors = choose_change(status, node, true).roles.into_keys();
+    let successors = choose_change(status, removal).roles.into_keys();
     let up = status.nodes.iter().filter(|it| it.up).map(|it| it.id);
     let holders =
         up.filter(|id| has_writes_to_hand_over(status, *id)).chain(status.former_holders());

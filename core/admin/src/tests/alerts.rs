@@ -86,7 +86,7 @@ fn only_a_large_and_long_lag_is_sent() {
 fn a_slow_disk_is_sent_sooner_than_a_busy_line() {
     for (subject, minutes) in [(Subject::Disk("data".to_owned()), 7), (Subject::Node, 359)] {
         let mut watcher = Watcher::new();
-        watcher.status.nodes[1].problems.push(code::SLOW_REQUESTS.report(subject, "", ""));
+        watcher.status.nodes[1].problems.push(code::SLOW_REQUESTS.report(subject, ""));
         assert_eq!(watcher.watch(minutes), "");
         assert_eq!(watcher.watch(2), "Mews problem: slow-requests on cellar");
     }
@@ -115,7 +115,7 @@ fn a_problem_that_is_out_of_sight_is_not_resolved() {
 fn texts_of_users_stay_text_and_fit_each_service() {
     let mut watcher = Watcher::new();
     let name = format!("```<!channel> @everyone\r\n~!id {}", "é".repeat(3000));
-    let problem = code::BACKUP_OVERDUE.report(Subject::Backup(name.clone()), name, "");
+    let problem = code::BACKUP_OVERDUE.report(Subject::Backup(name.clone()), name);
     watcher.status.nodes[1].problems.push(problem);
     assert_eq!(watcher.watch(5), "Mews problem: backup-overdue on cellar");
     let (message, _) =
@@ -138,7 +138,7 @@ fn texts_of_users_stay_text_and_fit_each_service() {
 fn no_alert_is_larger_than_the_test_message() {
     let status = three_nodes();
     let name = "&\"".repeat(500);
-    let problem = code::BACKUP_OVERDUE.report(Subject::Backup(name.clone()), name, "");
+    let problem = code::BACKUP_OVERDUE.report(Subject::Backup(name.clone()), name);
     let alert = Message::new(&status, [vec![problem; 100], Vec::new(), Vec::new()]);
     for format in AlertFormat::ALL {
         let target =

@@ -132,7 +132,7 @@ fn an_overdue_backup_is_a_warning_in_status_health_and_metrics() {
         "The backup usb is overdue: its last success was 3 d ago. Its last run failed 2 d ago: the \
          disk is full."
     );
-    assert!(problem["advice"].as_str().unwrap().ends_with("run `mews backup forget usb`."));
+    assert!(problem["advice"].as_str().unwrap().starts_with("Check its schedule"));
     let health = host.admin("GetClusterHealth", &Value::Null).ok();
     assert_eq!(health["status"], "healthy");
     assert!(health["message"].as_str().unwrap().ends_with(" The backup usb is overdue."));
@@ -155,7 +155,8 @@ fn a_backup_without_a_success_is_overdue_from_its_first_report() {
     }
     let [problem] = &list_problems(&mut host)[..] else { panic!("one problem") };
     assert!(problem["seen"].as_str().unwrap().contains("no success since its first run, 3 d ago"));
-    assert!(problem["advice"].as_str().unwrap().ends_with(r"forget 'Jo'\''s disk'`."));
+    let command = problem["remedy"]["choices"][1]["command"].as_str().unwrap();
+    assert!(command.ends_with(r"Jo'\''s disk' forgetBackup"), "{command}");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use mews_cluster::{node::status::Status, options::StoreOptions};
 use mews_core::testing::cluster::Cluster;
 
 use super::problems::three_nodes;
-use crate::differences;
+use crate::accepted;
 
 /// Three nodes with these values of `max_retention_days`.
 fn build_status(limits: [Option<&str>; 3]) -> Status {
@@ -36,14 +36,16 @@ fn an_acceptance_holds_on_all_nodes_but_not_for_a_later_difference() {
     let is_problem = |cluster: &mut Cluster, at, limits| {
         let mut status = build_status(limits);
         cluster.run_flow(at, move |cx| async move {
-            differences::add_accepted(&cx, &mut status).await;
+            accepted::add_accepted(&cx, &mut status).await;
             !status.find_differences().is_empty()
         })
     };
     let limits = [Some("30"), Some("30"), None];
     assert!(is_problem(&mut cluster, 1, limits));
     let found = build_status(limits).find_differences();
-    cluster.run_flow(0, move |cx| async move { differences::accept(&cx, &found).await }).unwrap();
+    cluster
+        .run_flow(0, move |cx| async move { accepted::accept_differences(&cx, &found).await })
+        .unwrap();
     assert!(!is_problem(&mut cluster, 0, limits) && !is_problem(&mut cluster, 1, limits));
     assert!(is_problem(&mut cluster, 1, [Some("30"), None, None]));
     assert!(is_problem(&mut cluster, 1, [Some("30"), Some("30"), Some("9000")]));

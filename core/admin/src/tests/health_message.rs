@@ -28,7 +28,10 @@ fn start_check(node: &mut NodeStatus) {
 fn health_message_says_what_works_with_how_many_copies_and_why() {
     type Change = fn(&mut [NodeStatus]);
     let cases: [(Change, &str); 9] = [
-        (|_| (), "Everything is safe. Each object has 3 copies, on 3 nodes."),
+        (
+            |_| (),
+            "Everything is safe. Each object has 3 copies, in 3 zones, and any one of them may fail.",
+        ),
         (|nodes| nodes[2].up = false, "Everything works, with 2 of 3 copies: shed is down."),
         (
             |nodes| nodes[2].missing = lacking(9),
@@ -43,7 +46,7 @@ fn health_message_says_what_works_with_how_many_copies_and_why() {
             "Objects can be read and written, with 3 copies: 1 recent request failed.",
         ),
         (
-            |nodes| nodes[1].problems.push(code::PANIC.report(Subject::Node, "Seen.", "Do.")),
+            |nodes| nodes[1].problems.push(code::PANIC.report(Subject::Node, "Seen.")),
             "Everything works, with 3 copies: cellar has a problem.",
         ),
         (|nodes| nodes[1].damaged_rows = 2, "Some objects cannot be read: cellar has a problem."),

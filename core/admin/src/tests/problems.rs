@@ -102,7 +102,7 @@ fn a_node_with_restorable_objects_keeps_its_role() {
     let roles = [(IDS[0], default_role(1 << 30))].into();
     let parameters = single_node().1.parameters;
     let alone = compute_layout(None, 2, roles, parameters).expect("a layout");
-    let offer = code::RESTORABLE_OBJECTS.report(Subject::Node, "Seen.", "Do.");
+    let offer = code::RESTORABLE_OBJECTS.report(Subject::Node, "Seen.");
     status.nodes[0].problems.push(offer.clone());
     assert!(kept::check_offers_stay(&status, &alone).is_ok());
     status.nodes[1].problems.push(offer);
@@ -118,7 +118,7 @@ fn each_finding_is_one_problem_whose_severity_decides_the_health() {
     type Change = fn(&mut NodeStatus);
     let cases: [(Change, _, &str); 10] = [
         (|node| node.up = false, code::NODE_DOWN, "cellar is down"),
-        (|node| node.unconfirmed_rows = 9, code::HELD_ROWS, "hand-over --node cellar` publishes"),
+        (|node| node.unconfirmed_rows = 9, code::HELD_ROWS, "cellar has 9 rows"),
         (|node| node.damaged_rows = 2, code::DAMAGED_ROWS, "cellar has 2 damaged rows"),
         (
             |node| node.missing = lacking(7),
@@ -141,9 +141,9 @@ fn each_finding_is_one_problem_whose_severity_decides_the_health() {
             "2 directories of cellar are not writable",
         ),
         (
-            |node| node.problems = vec![code::NO_FSYNC.report(Subject::Node, "Seen.", "Do.")],
+            |node| node.problems = vec![code::NO_FSYNC.report(Subject::Node, "Seen.")],
             code::NO_FSYNC,
-            "cellar: Seen. Do.",
+            "cellar: Seen. Remove the setting",
         ),
     ];
     assert_eq!(list_codes(&three_nodes()), [""; 0]);
@@ -213,7 +213,7 @@ fn errors_of_a_healed_disk_leave_the_cluster_healthy() {
     let mut disk = create_disk("/a");
     disk.errors.checksum = 40;
     status.nodes[1].disks.push(disk);
-    assert!(join_advice(&status).contains("`mews disk clear /a --node cellar`"));
+    assert!(join_advice(&status).contains("40 checksum errors"));
     assert!(health::is_healthy(&status, Consistency::Consistent));
 }
 
@@ -221,8 +221,9 @@ fn errors_of_a_healed_disk_leave_the_cluster_healthy() {
 fn a_problem_of_a_later_release_reaches_status_health_and_metrics() {
     let (node, _) = single_node();
     let mut status = three_nodes();
-    let mut problem = code::NO_INODES.report(Subject::Disk("/a".to_owned()), "Seen.", "Do.");
+    let mut problem = code::NO_INODES.report(Subject::Disk("/a".to_owned()), "Seen.");
     problem.code = "new".to_owned();
+    problem.advice = "Do.".to_owned();
     status.nodes[1].problems.push(problem.since(Timestamp(1000)));
     let expected = json!([{
         "code": "new", "severity": "error", "since": "1970-01-01T00:00:01.000Z",
@@ -246,12 +247,11 @@ fn a_cut_off_node_advises_neither_recovery_nor_replacement() {
     let last_seen = Some(status.now.wall.before(std::time::Duration::from_secs(49 * 3600)));
     status.nodes[1].up = false;
     status.nodes[1].last_seen = last_seen;
-    assert!(join_advice(&status).contains("`mews node replace cellar`"));
+    Arc::make_mut(&mut status.history).raise_level(mews_base::level::Level::CURRENT);
     assert_eq!(status.list_problems()[0].since, last_seen);
     status.nodes[2].up = false;
     let advice = join_advice(&status);
-    assert!(advice.contains("First look at cellar, shed"), "{advice}");
-    assert!(advice.contains("For machines that you know to be destroyed"), "{advice}");
+    assert!(advice.contains("Start or reconnect cellar. If it is gone for good"), "{advice}");
     assert!(!advice.contains("node replace"), "{advice}");
 }
 

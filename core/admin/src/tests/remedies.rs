@@ -18,11 +18,11 @@ const CELLAR: NodeId = NodeId([8; 32]);
 const SHED: NodeId = NodeId([9; 32]);
 const NEW: [NodeId; 2] = [NodeId([20; 32]), NodeId([21; 32])];
 
-fn change_history(status: &mut Status, change: impl FnOnce(&mut History)) {
+pub(super) fn change_history(status: &mut Status, change: impl FnOnce(&mut History)) {
     change(Arc::make_mut(&mut status.history));
 }
 
-fn finish_change(history: &mut History) {
+pub(super) fn finish_change(history: &mut History) {
     for node in history.members() {
         for step in [Step::Ack, Step::Sync, Step::Read] {
             history.record_step(step, node, history.version());
@@ -60,12 +60,12 @@ fn add_newcomer(status: &mut Status, id: NodeId, available: u64) -> Newcomer {
     Newcomer { id, predecessor: None, has_blocks: false }
 }
 
-fn list_causes(status: &Status) -> Vec<RemedyResp> {
+pub(super) fn list_causes(status: &Status) -> Vec<RemedyResp> {
     let remedies = cluster::get_status(status).problems.into_iter().filter_map(|it| it.remedy);
     remedies.filter(|remedy| remedy.caused_by.is_none()).collect()
 }
 
-fn list_choices(remedy: &RemedyResp) -> Vec<&str> {
+pub(super) fn list_choices(remedy: &RemedyResp) -> Vec<&str> {
     remedy.choices.iter().map(|choice| choice.id.as_str()).collect()
 }
 
@@ -113,7 +113,7 @@ fn a_cluster_with_older_nodes_gets_the_old_commands() {
 #[test]
 fn a_gossiped_problem_of_a_later_release_gets_no_choice() {
     let mut status = build_cluster(&[]);
-    let known = code::PANIC.report(Subject::Node, "Seen.", "Run `mews layout recover`.");
+    let known = code::PANIC.report(Subject::Node, "Seen.");
     status.nodes[1].problems.push(Problem { code: "later".to_owned(), ..known });
     let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
     assert_eq!((&cause.kind, cause.choices.len()), (&RemedyKind::Outside, 0));

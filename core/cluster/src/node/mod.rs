@@ -18,7 +18,10 @@ pub mod status;
 mod tests;
 mod trust;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use mews_base::{
     id::NodeId,
@@ -204,6 +207,7 @@ impl Node {
             peer_requests: self.flow.peer_requests(),
             consistency: cluster.view.config.consistency,
             accepted_differences: Differences::new(),
+            accepted_problems: BTreeMap::new(),
             first_seen: self.health.problems.list_first_seen(now),
             now,
         };
@@ -456,7 +460,7 @@ impl Node {
     fn record_drained_nodes(&mut self, status: &Status) {
         let history = &status.history;
         let is_due = |node: &&NodeStatus| {
-            !history.is_gone(node.id) && status.may_be_switched_off(node) == Some(true)
+            !history.is_gone(node.id) && status.has_finished_leaving(node) == Some(true)
         };
         for node in status.nodes.iter().filter(|_| history.supports_gone_nodes()).filter(is_due) {
             let mut changed = self.history().clone();

@@ -124,8 +124,6 @@ pub(crate) fn find_problem(status: &Status) -> Option<Problem> {
         code::DIFFERENT_OPTIONS.report(
             Subject::Cluster,
             format!("The nodes have different options: {}", sentences.join(" ")),
-            "Set the same values in each node's configuration file, or in mews.toml in its \
-             directory, and restart it. If the difference is intended, run `mews fix`.",
         )
     })
 }

@@ -30,6 +30,8 @@ pub struct LayoutPlan {
     pub tolerance: FaultTolerance,
     /// Bytes of stored objects, each counted once; `None` if unknown.
     pub stored_bytes: Option<u64>,
+    /// Sentences from [`Status::review_draft`](crate::node::status::Status::review_draft).
+    pub cautions: Vec<String>,
 }
 
 /// The change for one node.
@@ -274,20 +276,19 @@ pub fn compare_layouts(old: Option<&Layout>, new: &Layout) -> LayoutPlan {
             }
         }
     }
-    let storage = new.storage.iter().filter_map(|node| new.roles.get(node));
-    let zones: BTreeSet<&str> = storage.map(|role| role.zone.as_str()).collect();
     LayoutPlan {
         version: new.version,
         replication: new.parameters.replication,
         has_fewer_copies: old
             .is_some_and(|old| old.parameters.replication > new.parameters.replication),
-        zones: solve::zone_redundancy(&new.parameters, zones.len()),
+        zones: solve::zone_redundancy(&new.parameters, new.list_storage_zones().len()),
         primary_zone: new.parameters.primary_zone.clone(),
         partitions: new.partitions() as u64,
         partition_size: (old.map(Layout::partition_size), new.partition_size()),
         nodes: nodes.into_values().collect(),
         tolerance: compute_fault_tolerance(new),
         stored_bytes: None,
+        cautions: Vec::new(),
     }
 }
 

@@ -1,6 +1,6 @@
 //! A version of the cluster's layout: its nodes, their roles, and the assignment of partitions to them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mews_base::id::{NodeId, Position};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,18 @@ pub enum Redundancy {
     /// As many zones as exist, up to the replication factor.
     #[serde(rename = "m")]
     Maximum,
+}
+
+impl Redundancy {
+    /// The same, but no more than `limit` zones.
+    #[must_use]
+    pub(super) fn limit(self, limit: usize) -> Self {
+        let limit = u16::try_from(limit).unwrap_or(u16::MAX).max(1);
+        match self {
+            Self::Maximum => self,
+            Self::AtLeast(zones) => Self::AtLeast(zones.min(limit)),
+        }
+    }
 }
 
 /// The parameters of the layout computation.
@@ -61,6 +73,9 @@ pub struct Wish {
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub primary_zone: Option<String>,
 }
+
+/// The zone of a node without a configured one.
+pub const DEFAULT_ZONE: &str = "default";
 
 /// The maximum length of a zone name or of a tag, in bytes.
 pub const NAME_MAX: usize = 128;
@@ -173,11 +188,13 @@ pub struct ParametersChange {
 }
 
 impl ParametersChange {
-    /// `old` with these changes. They change the wish too, and a replication factor ends it.
+    /// `old` with these changes. They change the wish too, whose other values stay.
     pub fn apply_to(self, old: Parameters) -> Parameters {
-        let wanted = self.replace_values(old.to_wanted());
-        let new = self.replace_values(old);
-        if self.replication.is_some() { new } else { new.with_wish(wanted) }
+        let mut wanted = self.replace_values(old.to_wanted());
+        if old.wanted.is_some() {
+            wanted.redundancy = wanted.redundancy.limit(wanted.replication.into());
+        }
+        self.replace_values(old).with_wish(wanted)
     }
 
     fn replace_values(&self, old: Parameters) -> Parameters {
@@ -220,6 +237,12 @@ pub struct Layout {
     /// For each partition, as many indices into [`Layout::storage`] as there are copies.
     #[serde(rename = "a")]
     pub assignment: Vec<u16>,
+    /// The zones that stored data before a loss, while [`Redundancy::Maximum`] gets fewer of them.
+    #[serde(rename = "z", default, skip_serializing_if = "Option::is_none")]
+    pub wanted_zones: Option<u16>,
+    /// The store still has the one copy that it began with, and nobody has chosen that.
+    #[serde(rename = "u", default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_one_copy_unchosen: bool,
 }
 
 impl Layout {
@@ -233,6 +256,8 @@ impl Layout {
             parameters,
             roles: BTreeMap::from([(node, role)]),
             storage: vec![node],
+            wanted_zones: None,
+            is_one_copy_unchosen: false,
         }
     }
 
@@ -290,14 +315,33 @@ impl Layout {
         usize::from(position.0 >> (16 - self.parameters.bits))
     }
 
+    /// The nodes that hold a partition, as indices into [`Layout::storage`].
+    pub fn replica_indices(&self, partition: usize) -> &[u16] {
+        let copies = usize::from(self.parameters.replication);
+        self.assignment.get(partition * copies..(partition + 1) * copies).unwrap_or_default()
+    }
+
     /// The nodes that hold a partition, in order of id.
     pub fn replicas(&self, partition: usize) -> Vec<NodeId> {
-        let copies = usize::from(self.parameters.replication);
-        let indices = self.assignment.get(partition * copies..(partition + 1) * copies);
-        let indices = indices.unwrap_or_default().iter();
+        let indices = self.replica_indices(partition).iter();
         let mut nodes: Vec<NodeId> =
             indices.filter_map(|index| self.storage.get(usize::from(*index)).copied()).collect();
         nodes.sort_unstable();
         nodes
+    }
+
+    /// The zones with storage nodes.
+    pub fn list_storage_zones(&self) -> BTreeSet<&str> {
+        let roles = self.storage.iter().filter_map(|node| self.roles.get(node));
+        roles.map(|role| role.zone.as_str()).collect()
+    }
+
+    /// The least number of zones that the copies of an object are in.
+    pub fn count_zones_of_copies(&self) -> usize {
+        let count = |partition| {
+            let roles = self.replicas(partition).into_iter().filter_map(|id| self.roles.get(&id));
+            roles.map(|role| &role.zone).collect::<BTreeSet<_>>().len()
+        };
+        (0..self.partitions()).map(count).min().unwrap_or(0)
     }
 }

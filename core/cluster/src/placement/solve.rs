@@ -102,7 +102,15 @@ pub fn compute_layout(
     };
     let assignment = assignment.iter().flatten();
     let assignment = assignment.map(|n| u16::try_from(*n).expect("fewer nodes than 65536"));
-    Ok(Layout { version, parameters, roles, storage, assignment: assignment.collect() })
+    Ok(Layout {
+        version,
+        parameters,
+        roles,
+        storage,
+        assignment: assignment.collect(),
+        wanted_zones: None,
+        is_one_copy_unchosen: false,
+    })
 }
 
 /// The number of zones over which each partition is spread, if `zones` have storage.

@@ -18,8 +18,7 @@ fn describe_banned_role(status: &Status, node: NodeId) -> Problem {
         Some(_) => format!("{name} is locked out by a ban, and still has a role."),
         None => format!("{name} is locked out by a ban, and its removal is not complete."),
     };
-    let advice = "Replace or remove it with `mews fix`.";
-    code::NODE_BANNED.report(Subject::Node, seen, advice).on(node)
+    code::NODE_BANNED.report(Subject::Node, seen).on(node)
 }
 
 fn find_pending_ban(status: &Status, ban: &Ban) -> Option<Problem> {
@@ -27,36 +26,27 @@ fn find_pending_ban(status: &Status, ban: &Ban) -> Option<Problem> {
     let lacking = Vec::from_iter(&(&ban.members - &ban.saved_by) & &with_role);
     let state = if ban.holds(&with_role) { "holds, but" } else { "does not hold yet: it" };
     let nodes = format_ids(&lacking);
-    (!lacking.is_empty()).then(|| {
-        code::BAN_PENDING.report(
-        Subject::Cluster,
-        format!("The ban {state} is not stored on {nodes}, where a banned node can still \
- connect."),
-        "Each node gets the ban as soon as it reaches another member. If one is running and stays \
-         away, see `mews status` there. It needs the old rpc_secret from before the ban, or else \
-         `mews node invite`. If no node has the ban any more, repeat your `mews node ban`.",
-    )
-    })
+    if lacking.is_empty() {
+        return None;
+    }
+    let seen =
+        format!("The ban {state} is not stored on {nodes}, where a banned node can still connect.");
+    Some(code::BAN_PENDING.report(Subject::Cluster, seen))
 }
 
 fn find_rival_ban(status: &Status) -> Option<Problem> {
     if !status.undecided_rivals.is_empty() {
         let nodes = format_ids(&Vec::from_iter(status.undecided_rivals.iter().copied()));
         let seen = format!("Rival bans are in force on {nodes}, so this node obeys nobody.");
-        let advice = "Repeat your `mews node ban` at this node, so that the same nodes stay.";
-        return Some(code::RIVAL_BAN.report(Subject::Cluster, seen, advice));
+        return Some(code::RIVAL_BAN.report(Subject::Cluster, seen));
     }
     let rivals = status.nodes.iter().filter(|node| node.has_rival_ban);
     let rivals: Vec<NodeId> = rivals.map(|node| node.id).collect();
     let nodes = format_ids(&rivals);
-    (!rivals.is_empty()).then(|| {
-        code::RIVAL_BAN.report(
-        Subject::Cluster,
-        format!("Another ban is in force on {nodes}, so no data passes between there and \
- here."),
-        "Run `mews node ban` at a node of each side, so that the same nodes stay on both. `--keep` \
-         takes back a node that was banned wrongly. Or let the nodes of the wrong side join again, \
-         with `mews node invite` on the right one.",
-    )
-    })
+    if rivals.is_empty() {
+        return None;
+    }
+    let seen =
+        format!("Another ban is in force on {nodes}, so no data passes between there and here.");
+    Some(code::RIVAL_BAN.report(Subject::Cluster, seen))
 }

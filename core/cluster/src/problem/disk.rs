@@ -11,28 +11,12 @@ pub fn format_disk(node: &str, disk: &DiskStatus) -> String {
 
 pub(crate) fn describe_state(node: &str, disk: &DiskStatus) -> Option<Problem> {
     let path = &disk.path;
-    let (code, advice) = match disk.state {
+    let code = match disk.state {
         DiskState::Ok => return None,
-        DiskState::Full => (code::DISK_FULL, "Free space or add capacity.".to_owned()),
-        DiskState::Failing => (
-            code::DISK_UNWRITABLE,
-            format!(
-                "Check `findmnt -T {path}` for a read-only mount, and `dmesg` for disk errors. If \
-                 you replace the disk, keep the old one until `mews lost` lists nothing."
-            ),
-        ),
-        DiskState::Hung => (
-            code::DISK_HUNG,
-            "Check its cable and power, `dmesg` for disk errors, and its load with `iostat -x 1`. \
-             The node uses it again once it answers."
-                .to_owned(),
-        ),
-        DiskState::Missing => (
-            code::DISK_MISSING,
-            "Mount it, or follow the advice in the node's log. Prepare a new disk with `mewsd \
-             init-disk`, and keep the old one until `mews lost` lists nothing."
-                .to_owned(),
-        ),
+        DiskState::Full => code::DISK_FULL,
+        DiskState::Failing => code::DISK_UNWRITABLE,
+        DiskState::Hung => code::DISK_HUNG,
+        DiskState::Missing => code::DISK_MISSING,
     };
     let detail = match &disk.seen {
         _ if disk.state == DiskState::Full => "is full and rejects writes".to_owned(),
@@ -40,7 +24,7 @@ pub(crate) fn describe_state(node: &str, disk: &DiskStatus) -> Option<Problem> {
         None => format!("is {}", disk.state.name()),
     };
     let seen = format!("The {} {detail}.", format_disk(node, disk));
-    Some(code.report(Subject::Disk(path.clone()), seen, advice))
+    Some(code.report(Subject::Disk(path.clone()), seen))
 }
 
 pub(crate) fn describe_errors(node: &str, disk: &DiskStatus) -> Option<Problem> {
@@ -53,11 +37,6 @@ pub(crate) fn describe_errors(node: &str, disk: &DiskStatus) -> Option<Problem> 
              errors.{}",
             format_disk(node, disk),
             last.map(|error| format!(" Last error: {error}.")).unwrap_or_default()
-        ),
-        format!(
-            "Check it with `smartctl`, and plan its replacement if the counts grow. `mews disk \
-             clear {} --node {node}` resets them.",
-            disk.path
         ),
     ))
 }

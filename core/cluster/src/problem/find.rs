@@ -2,6 +2,7 @@
 
 mod cluster;
 mod node;
+mod relays;
 
 use std::cmp::Reverse;
 
@@ -11,8 +12,21 @@ use super::{Problem, Severity};
 use crate::node::status::Status;
 
 impl Status {
-    /// All problems of the cluster that the queried node knows of, the most severe first.
+    /// The problems that need attention, the most severe first.
     pub fn list_problems(&self) -> Vec<Problem> {
+        let mut problems = self.list_all_problems();
+        problems.retain(|problem| !self.is_accepted(problem));
+        problems
+    }
+
+    /// Whether the operator has accepted a problem, at its present extent.
+    pub fn is_accepted(&self, problem: &Problem) -> bool {
+        let Some(extent) = &problem.extent else { return false };
+        self.accepted_problems.get(&problem.name()) == Some(extent)
+    }
+
+    /// All problems of the cluster that the queried node knows of, accepted ones included.
+    pub fn list_all_problems(&self) -> Vec<Problem> {
         let availability = self.assess();
         let storage = self.list_storage_nodes();
         let former = self.former_holders();
@@ -25,7 +39,6 @@ impl Status {
                 name: super::format_id(node.id),
                 is_storage: storage.contains(&node.id),
                 is_former_holder: former.contains(&node.id),
-                has_all_data: availability.readable == availability.partitions,
             };
             // The last report of a node that has left must not degrade the cluster for ever.
             let is_needed = node.up || checked.is_storage;
@@ -34,7 +47,7 @@ impl Status {
                 ..problem.on(node.id)
             }));
         }
-        problems.extend(self.find_relayed_neighbours());
+        problems.extend(relays::find_problems(self));
         problems.extend(crate::options::find_problem(self));
         problems.extend(super::ban::find_problems(self));
         problems.extend(super::fork::find_problems(self));

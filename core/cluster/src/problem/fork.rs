@@ -22,23 +22,12 @@ fn find_fork(status: &Status) -> Option<Problem> {
         format!("{} with replication factor {copies}", nodes.join(" and "))
     };
     let described: Vec<String> = fork.sides.iter().map(describe).collect();
-    let wait = match fork.find_lone_return().is_some() {
-        true => {
-            "A lost node that is back alone usually rejoins within two minutes. Otherwise, start \
-             all nodes"
-        }
-        false => "Start all nodes",
-    };
     Some(code::FORK.report(
         Subject::Cluster,
         format!(
             "`mews layout recover` has removed nodes that are running. The sides of this fork \
              exchange no data: {}.",
             described.join("; ")
-        ),
-        format!(
-            "{wait} that still exist, and run `mews layout continue NODE` with a node of the side \
-             that continues, usually the larger one. The other side then hands over its writes."
         ),
     ))
 }
@@ -49,16 +38,16 @@ fn find_duplicate(node: &NodeStatus) -> Option<Problem> {
         None => format!("{} behind a relay", machine.hostname),
     };
     let machines: Vec<String> = node.duplicates.iter().map(describe).collect();
-    (!machines.is_empty()).then(|| {
-        code::DUPLICATE_NODE.report(
-        Subject::Node,
-        // In parentheses, the ID is not replaced by a host name.
-        format!("These machines run with the same node ID ({}), so all are \
- refused: {}.", format_id(node.id), machines.join(", ")),
-        "Stop the copy, such as a cloned machine or a restored backup. The original then rejoins \
-         by itself.",
-    )
-    })
+    if machines.is_empty() {
+        return None;
+    }
+    // In parentheses, the ID is not replaced by a host name.
+    let seen = format!(
+        "These machines run with the same node ID ({}), so all are refused: {}.",
+        format_id(node.id),
+        machines.join(", ")
+    );
+    Some(code::DUPLICATE_NODE.report(Subject::Node, seen))
 }
 
 fn find_spare_copies(status: &Status, node: &NodeStatus) -> Option<Problem> {
@@ -70,7 +59,6 @@ fn find_spare_copies(status: &Status, node: &NodeStatus) -> Option<Problem> {
                 "{name} was removed as lost, and has handed over its writes. It erases nothing, \
                  because objects have fewer copies than before."
             ),
-            "Run `mews fix` to store copies on it again.",
         )
     })
 }

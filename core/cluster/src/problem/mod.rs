@@ -3,7 +3,8 @@
 //!
 //! # Add a problem
 //!
-//! Add a line to the table in [`code`]. Then make the problem with [`Code::report`], where it is detected:
+//! Add a row to the table in [`code`], which also has its remedy. Then make the problem with [`Code::report`], where it is
+//! detected:
 //!
 //! | detected | hand it over |
 //! |---|---|
@@ -15,47 +16,29 @@
 //! The last three are gossiped, so that any node shows them, after the name of the reporting node. Nodes below level 4
 //! get only four codes, as a [`NoticeKind`](crate::node::gossip::NoticeKind). A new code needs no level.
 //!
-//! Give it a rule in `remedy::rules` of `mews-admin`. It causes an alert after three minutes, unless `alert::plan`
-//! there has another delay for it.
-//!
 //! The node remembers when it first saw each problem. If a row has the true time, pass it to [`Problem::since`].
 //!
-//! Name nodes by [`format_id`]; the status shows their host names instead. The advice must be safe at any moment, also
-//! on the cut-off side of a network partition.
+//! Name nodes by [`format_id`]; the status shows their host names instead. The step must be safe at any moment, also on the
+//! cut-off side of a network partition. A step that stops a node is a [`Way::Restart`].
 
 pub mod ban;
 pub mod code;
 pub mod disk;
 mod find;
 mod fork;
+mod kind;
 
 use mews_base::{id::NodeId, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{node::control, task::Cx};
+pub use kind::{AlertDelay, Cause, Code, DataState, Question, Severity, Way};
 
 /// The maximum number of problems in one report, which bounds the size of gossip.
 pub const REPORTED_MAX: usize = 20;
 
 /// The items that a sentence names.
 const LISTED_MAX: usize = 4;
-
-mews_base::named_enum! {
-    /// The effect of a problem on the health of the cluster.
-    /// The names appear in the Admin API and in metrics.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-    pub enum Severity {
-        /// The cluster stays healthy.
-        #[serde(rename = "w")]
-        Warning = "warning",
-        /// The cluster is degraded.
-        #[serde(rename = "e")]
-        Error = "error",
-        /// Data is lost, or cannot be read or written. The cluster is degraded or unavailable.
-        #[serde(rename = "c")]
-        Critical = "critical",
-    }
-}
 
 /// The thing that has a problem. Nodes, disks and jobs are those of [`Problem::node`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -90,34 +73,22 @@ impl Subject {
     }
 }
 
-/// A kind of problem: a line of the table in [`code`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Code {
-    /// Stable, because alerts and scripts match it.
-    pub name: &'static str,
-    pub severity: Severity,
-    /// A sentence for the manual.
-    pub meaning: &'static str,
-}
-
 impl Code {
-    /// A problem of this kind. `seen` and `advice` are whole sentences.
-    pub fn report(
-        self,
-        subject: Subject,
-        seen: impl Into<String>,
-        advice: impl Into<String>,
-    ) -> Problem {
-        Problem {
+    /// A problem of this kind. `seen` is whole sentences, and gives no advice.
+    pub fn report(self, subject: Subject, seen: impl Into<String>) -> Problem {
+        let mut problem = Problem {
             code: self.name.to_owned(),
             severity: self.severity,
             node: None,
             subject,
             since: None,
             seen: seen.into(),
-            advice: advice.into(),
+            advice: String::new(),
             is_local: false,
-        }
+            extent: None,
+        };
+        problem.advice = problem.fill_text(self.way.step());
+        problem
     }
 }
 
@@ -140,12 +111,15 @@ pub struct Problem {
     /// What was seen.
     #[serde(rename = "s")]
     pub seen: String,
-    /// What to do.
+    /// The step from the table. It is gossiped for nodes of other releases, whose tables may lack the code.
     #[serde(rename = "a")]
     pub advice: String,
     /// Every node finds it by itself, so it is not gossiped.
     #[serde(skip)]
     pub is_local: bool,
+    /// Set if the operator can accept the problem; see [`Problem::acceptable`].
+    #[serde(skip)]
+    pub extent: Option<String>,
 }
 
 /// The identity of a problem, which lasts while its texts change.
@@ -161,7 +135,43 @@ impl Problem {
     /// Sets the node that has it. A node's own reports do not need this.
     #[must_use]
     pub fn on(self, node: NodeId) -> Self {
-        Self { node: Some(node), ..self }
+        let problem = Self { node: Some(node), ..self };
+        match problem.kind().map(|code| code.way) {
+            Some(Way::ByFinder(_)) | None => problem,
+            Some(way) => Self { advice: problem.fill_text(way.step()), ..problem },
+        }
+    }
+
+    /// Sets the step of a problem whose way is [`Way::ByFinder`].
+    #[must_use]
+    pub fn with_step(self, step: String) -> Self {
+        Self { advice: step, ..self }
+    }
+
+    /// Lets the operator accept the problem. The acceptance lasts while `extent` stays the same, so that text must change
+    /// when the problem gets worse.
+    #[must_use]
+    pub fn acceptable(self, extent: String) -> Self {
+        Self { extent: Some(extent), ..self }
+    }
+
+    /// Its row of the table; `None` if a node of a later release has reported it.
+    pub fn kind(&self) -> Option<&'static Code> {
+        code::find(&self.code)
+    }
+
+    /// Its name in `mews fix`, which stays the same while it lasts.
+    pub fn name(&self) -> String {
+        let node = self.node.map(format_id);
+        let parts = [Some(self.code.as_str()), node.as_deref(), self.subject.describe().1];
+        parts.into_iter().flatten().collect::<Vec<_>>().join(":")
+    }
+
+    /// Inserts its node and the name of its subject into a text of the table.
+    pub fn fill_text(&self, text: &str) -> String {
+        let node = self.node.map_or("this node".to_owned(), format_id);
+        let name = self.subject.describe().1.unwrap_or_default();
+        text.replace("{node}", &node).replace("{name}", name)
     }
 
     pub fn is(&self, code: Code) -> bool {

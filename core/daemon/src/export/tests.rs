@@ -251,7 +251,15 @@ fn make_cluster(count: u8) -> Vec<SourceFacts> {
     let parameters = Parameters { replication: 3, ..Parameters::default() };
     let assignment = (0..3 << parameters.bits).map(|at: u16| at % u16::from(count)).collect();
     let roles = storage.iter().map(|node| (*node, default_role(1 << 40))).collect();
-    let layout = Layout { version: 1, parameters, roles, storage: storage.clone(), assignment };
+    let layout = Layout {
+        version: 1,
+        parameters,
+        roles,
+        storage: storage.clone(),
+        assignment,
+        wanted_zones: None,
+        is_one_copy_unchosen: false,
+    };
     let history = Some(History::new(ClusterId([1; 16]), layout));
     let facts = SourceFacts { history, synced_version: 1, ..SourceFacts::default() };
     storage.into_iter().map(|node| SourceFacts { node: Some(node), ..facts.clone() }).collect()

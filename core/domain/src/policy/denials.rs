@@ -76,7 +76,7 @@ pub async fn report_policy_problems(cx: &Cx) {
     // The status is needed most when the database fails.
     let problems = list_policy_problems(cx).await.unwrap_or_else(|error| {
         let seen = format!("Cannot check bucket policies: {error}.");
-        vec![BUCKET_POLICY.report(Subject::Node, seen, "See the log of this node.")]
+        vec![BUCKET_POLICY.report(Subject::Node, seen)]
     });
     let problems = problems.into_iter().map(|problem| Problem { is_local: true, ..problem });
     problem::report(cx, BUCKET_POLICY, problems).await;
@@ -102,17 +102,13 @@ async fn list_policy_problems(cx: &Cx) -> Result<Vec<Problem>, PeerError> {
             }
             let name = row.global_aliases().next().map_or_else(|| hex::encode(id), str::to_owned);
             let seen = format!("Check the policy of bucket {name}: {fault}.");
-            let problem = BUCKET_POLICY.report(
-                Subject::Bucket(name),
-                seen,
-                "Replace it with PutBucketPolicy.",
-            );
+            let problem = BUCKET_POLICY.report(Subject::Bucket(name), seen);
             problems.push(problem.since(row.policy.at.wall()));
         }
     }
     if more > 0 {
         let seen = format!("Further buckets with such a policy: {more}.");
-        problems.push(BUCKET_POLICY.report(Subject::Cluster, seen, "Correct the others first."));
+        problems.push(BUCKET_POLICY.report(Subject::Cluster, seen));
     }
     Ok(problems)
 }

@@ -92,11 +92,7 @@ pub(super) async fn report_failures(cx: &Cx, inventory: &Inventory<'_>) {
         let names = problem::join_some(&names);
         let error = error.replace('`', "'");
         let seen = format!("The renewal of the TLS certificate {names} keeps failing: {error}.");
-        let advice = "See `mews tls list`, correct the cause, then run `mews tls renew DOMAIN`.";
-        Problem {
-            is_local: true,
-            ..code::CERTIFICATE_RENEWAL.report(Subject::Cluster, seen, advice)
-        }
+        Problem { is_local: true, ..code::CERTIFICATE_RENEWAL.report(Subject::Cluster, seen) }
     });
     problem::report(cx, code::CERTIFICATE_RENEWAL, problem).await;
 }

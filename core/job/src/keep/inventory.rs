@@ -163,35 +163,28 @@ impl Inventory {
             code::UNRESTORABLE_OBJECTS.report(
                 Subject::Node,
                 format!("Deleted objects that it keeps, and could not restore: {offered}."),
-                "`mews kept list` names them, and `mews kept discard` frees their space. If a lost \
-                 node returns, try `mews kept restore` again.",
             )
         });
         problem::report(cx, code::UNRESTORABLE_OBJECTS, left).await;
-        let offer =
-            (offered > 0 && !has_tried_offers).then(|| {
-                code::RESTORABLE_OBJECTS.report(
-            Subject::Node,
-            format!("Objects that were deleted shortly before nodes were lost are still kept: \
-                     {offered}, with up to {}. A backup program may need them, if the data that \
-                     replaced them is lost.", BinarySize(offered_bytes)),
-            "`mews kept list` names them, `mews kept restore` undeletes them, and `mews kept \
-             discard` frees their space.",
-        )
-            });
+        let offer = (offered > 0 && !has_tried_offers).then(|| {
+            let seen = format!(
+                "Objects that were deleted shortly before nodes were lost are still kept: \
+                 {offered}, with up to {}. A backup program may need them, if the data that \
+                 replaced them is lost.",
+                BinarySize(offered_bytes)
+            );
+            code::RESTORABLE_OBJECTS.report(Subject::Node, seen)
+        });
         problem::report(cx, code::RESTORABLE_OBJECTS, offer).await;
         let overwritten = self.overwritten;
         let deleted = self.deleted - offered;
         let size = BinarySize(self.bytes.saturating_sub(offered_bytes));
         let kept = (is_waiting && overwritten + deleted > 0).then(|| {
-            code::KEPT_DATA.report(
-            Subject::Node,
-            format!("Its site is behind, so it keeps the earlier contents of {overwritten} \
-                     overwritten and {deleted} deleted objects, up to {size}."),
-            "The space is freed once all nodes of the site are up and have all blocks; an object \
-             that `mews lost` lists delays that until you delete it. If a disk is too small for \
-             that, see `mews kept discard --help`.",
-        )
+            let seen = format!(
+                "Its site is behind, so it keeps the earlier contents of {overwritten} overwritten \
+                 and {deleted} deleted objects, up to {size}."
+            );
+            code::KEPT_DATA.report(Subject::Node, seen)
         });
         problem::report(cx, code::KEPT_DATA, kept).await;
     }

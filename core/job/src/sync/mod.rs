@@ -112,9 +112,9 @@ fn describe_blocked_recovery(peer: NodeId) -> Problem {
     let peer = problem::format_id(peer);
     code::JOB_STALLED.report(
         Subject::Job(Job::Sync.name().to_owned()),
-        format!("Its recovery needs records that are unreadable on {peer}."),
         format!(
-            "It continues once {peer} has salvaged its database, which needs release 0.5.0 there."
+            "Its recovery needs records that are unreadable on {peer}. It continues once {peer} \
+             has salvaged its database, which needs release 0.5.0 there."
         ),
     )
 }

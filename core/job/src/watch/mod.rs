@@ -67,41 +67,28 @@ pub async fn confirm_loss(cx: &Cx) -> Result<bool, PeerError> {
 
 /// Reads the rows, and reports the problems to the node.
 pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
-    let node = format!("--node {:.16}", cx.view().node.to_string());
     let mut notices = Notices::default();
     let mut problems = Vec::new();
     let loss = meta::LOSS.read(cx).await?;
     let keeps_blocks = salvage::follow_salvage(cx, loss.is_some()).await?;
     if let Some(loss) = loss {
         let unreadable = || Loss { at: None, text: "Data loss; see the log.".to_owned() };
-        let Loss { at, text } = loss.unwrap_or_else(unreadable);
-        let mut advice = format!(
-            "`mews lost` lists the objects that lack data; others may be gone altogether. Upload \
-             what is missing again, then run `mews node confirm loss {node}`."
-        );
+        let Loss { at, text: mut seen } = loss.unwrap_or_else(unreadable);
         if keeps_blocks {
-            advice += " Until then, the node keeps its earlier snapshots, and deletions free no \
-                       space on it.";
+            seen += " Until you accept the loss, the node keeps its earlier snapshots, and \
+                     deletions free no space on it.";
         }
-        problems.push(code::DATA_LOSS.report(Subject::Node, text, advice).since(at));
+        problems.push(code::DATA_LOSS.report(Subject::Node, seen).since(at));
     }
     if let Some(since) = GIVEN_UP_ROW.read(cx).await? {
         let seen = "The nodes that `mews layout recover` gave up may have had the only copies of \
                     recent writes.";
-        let advice = format!(
-            "`mews lost` lists the objects that lack data; recent ones may be gone altogether. \
-             Upload what is missing again, then run `mews node confirm loss {node}`."
-        );
-        problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen, advice).since(since));
+        problems.push(code::RECENT_WRITES_LOST.report(Subject::Node, seen).since(since));
     }
     if let Some(repair::Unrepaired { count, names }) = find_unreadable(cx).await? {
         let shown = names[..names.len().min(NAMES_SHOWN)].join(", ");
         let seen = format!("Objects or versions that cannot be read: {count}, such as {shown}.");
-        let advice = format!(
-            "`mews lost` lists all. Upload them again or delete them, then run `mews repair \
-             objects {node}`. To accept the loss, run `mews node confirm loss {node}`."
-        );
-        problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen, advice));
+        problems.push(code::UNREADABLE_OBJECTS.report(Subject::Node, seen));
     }
     let (trusted_clock, jump) = clock::check_clock(cx).await?;
     let suspension = meta::CLAIM_SUSPENSION.read_encoded(cx).await?;
@@ -109,8 +96,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         commit_local(cx, vec![shorter]).await?;
     }
     if let Some(jump) = jump.filter(|_| cx.view().ring.full_copy().nodes.len() == 1) {
-        let advice = format!("If the clock is right, run `mews node confirm clock {node}`.");
-        problems.push(code::CLOCK_JUMP.report(Subject::Node, jump, advice));
+        problems.push(code::CLOCK_JUMP.report(Subject::Node, jump));
     }
     // Read the end of the repair first: it is written after all the key records that it covers.
     notices.are_keys_counted = repair::has_ended(cx, repair::Repair::Objects).await?;

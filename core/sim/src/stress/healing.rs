@@ -9,7 +9,7 @@ use mews_core::{
     id::{ClusterId, Hash, Position},
     node::status::Status,
     placement::layout::{Parameters, Redundancy},
-    problem::{Problem, Severity, code},
+    problem::{Code, Problem, Severity, code},
     store::{DAMAGED_COUNT_KEY, Table},
 };
 use serde_json::json;
@@ -235,8 +235,9 @@ impl Stress {
             };
             let mut problems = status.list_problems();
             problems.retain(|problem| problem.node == Some(status.node));
-            let names = |command: &str| problems.iter().any(|it| it.advice.contains(command));
-            if names("`mewsd salvage") {
+            let has = |codes: &[Code]| problems.iter().any(|problem| problem.is_any(codes));
+            let has_one_copy = status.history.active().any(|it| it.parameters.replication == 1);
+            if has(&[code::DAMAGED_ROWS]) || (has_one_copy && has(&[code::DATABASE_DAMAGED])) {
                 self.add_trace_line(&format!("the operator salvages host {host}"));
                 self.stop_host(host, Crash::Kill);
                 self.cluster.hosts[host].salvage_by_command(&mut self.cluster.world)?;
@@ -244,9 +245,9 @@ impl Stress {
             } else if self.cluster.hosts[host].asks_for_restart() {
                 self.add_trace_line(&format!("the operator restarts host {host}"));
                 self.restart_host(host)?;
-            } else if names("`mews node confirm loss") {
+            } else if has(&[code::DATA_LOSS, code::RECENT_WRITES_LOST, code::UNREADABLE_OBJECTS]) {
                 self.confirm_warning(host, "loss");
-            } else if names("`mews node confirm deletion") {
+            } else if has(&[code::HELD_ROWS]) {
                 // No fault has destroyed a last copy. So the history shows it if this loses an acknowledged write.
                 self.confirm_warning(host, "deletion");
             }

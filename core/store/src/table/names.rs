@@ -177,6 +177,8 @@ key_table! {
         Backup = "backup/",
         /// The accepted differences between the options of nodes: a single row with an empty name.
         AcceptedDifferences = "options/accepted",
+        /// The problems that the operator has accepted: a single row with an empty name.
+        AcceptedProblems = "problems/accepted",
         /// A value that was set for all nodes, by the name of the variable.
         Variable = "variable/",
     }

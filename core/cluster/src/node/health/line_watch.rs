@@ -13,7 +13,7 @@ use mews_wire::Rate;
 use super::slowness::SLOW_RATE;
 use crate::{
     node::state::ClusterState,
-    problem::{Problem, Subject, code, format_id, format_ids},
+    problem::{Problem, Subject, code, format_ids},
     view::LOCAL_RTT,
 };
 
@@ -104,11 +104,6 @@ impl LineWatch {
                     "It has lost its direct connection to {}, and depends on a relay.",
                     format_ids(&peers)
                 ),
-                format!(
-                    "Check port forwarding, firewalls and dynamic DNS at both ends. If the change \
-                     is intended, restart {}.",
-                    format_id(own)
-                ),
             )
         })
     }
@@ -128,7 +123,6 @@ impl LineWatch {
                     LOCAL_RTT.as_millis(),
                     SLOW_LOCAL_RTT.as_millis()
                 ),
-                "Check cables, Wi-Fi and the load of the machines. `ping` shows delay and loss.",
             )
         })
     }

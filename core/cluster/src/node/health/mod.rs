@@ -110,7 +110,6 @@ impl Health {
             code::NO_INODES.report(
                 Subject::Disk(String::new()),
                 "A disk has no free inodes, so it takes no more blocks; see `df -i`.",
-                "Delete objects or other files, or add a disk.",
             )
         });
         self.problems.set(now, code::NO_INODES, no_inodes, cluster);

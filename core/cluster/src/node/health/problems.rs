@@ -46,14 +46,10 @@ impl Problems {
 
     /// Reports the risky settings that other nodes cannot see.
     pub(in crate::node) fn report_settings(&mut self, now: Now, cluster: &mut ClusterState) {
-        let unsynced = (!cluster.view.config.metadata_fsync).then(|| {
-            code::NO_FSYNC.report(
-            Subject::Node,
-            "With metadata_fsync = false, a power failure loses its newest metadata, which it then \
-             fetches from replicas.",
-            "Remove the setting unless you accept that.",
-        )
-        });
+        let seen = "With metadata_fsync = false, a power failure loses its newest metadata, which it \
+                    then fetches from replicas.";
+        let is_unsynced = !cluster.view.config.metadata_fsync;
+        let unsynced = is_unsynced.then(|| code::NO_FSYNC.report(Subject::Node, seen));
         self.set(now, code::NO_FSYNC, unsynced, cluster);
     }
 
@@ -90,7 +86,7 @@ impl Problems {
     /// Records the beginning of new problems, and forgets those that have ended.
     pub(in crate::node) fn track(&mut self, status: &Status) {
         let now = status.now;
-        let keys = status.list_problems().into_iter().map(|problem| problem.key());
+        let keys = status.list_all_problems().into_iter().map(|problem| problem.key());
         let Problems { first_seen, tracked_at, .. } = self;
         let date = |key| {
             let at = first_seen.get(&key).copied().unwrap_or(now.mono);
@@ -124,7 +120,7 @@ mod tests {
     fn a_reported_problem_keeps_its_beginning_until_it_ends() {
         let mut node = crate::testing::create_single_node(at(0));
         let mut report = |now: Now, seen: Option<&str>| {
-            let problem = seen.map(|seen| code::NO_INODES.report(Subject::Node, seen, ""));
+            let problem = seen.map(|seen| code::NO_INODES.report(Subject::Node, seen));
             node.control(now, ReportProblems(code::NO_INODES, Vec::from_iter(problem)));
             read_since(&node, now, code::NO_INODES)
         };
@@ -138,15 +134,13 @@ mod tests {
     fn level_3_gets_only_the_problems_that_it_knows() {
         let mut node = crate::testing::create_single_node(at(0));
         for code in [code::NO_INODES, code::NO_FSYNC] {
-            node.control(
-                at(0),
-                ReportProblems(code, vec![code.report(Subject::Node, "Seen.", "Do.")]),
-            );
+            node.control(at(0), ReportProblems(code, vec![code.report(Subject::Node, "Seen.")]));
         }
         let mut info = node.cluster.membership.info.clone();
         info.downgrade_problems();
         assert_eq!(info.problems, []);
-        assert_eq!(info.list_problems(), [code::NO_INODES.report(Subject::Node, "Seen. Do.", "")]);
+        let [notice] = &info.list_problems()[..] else { panic!("one problem") };
+        assert!(notice.is(code::NO_INODES) && notice.seen.starts_with("Seen. Delete objects"));
     }
 
     #[test]

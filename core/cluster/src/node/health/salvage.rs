@@ -15,7 +15,6 @@ use crate::{
         status::{NodeStatus, Status},
     },
     problem::{Code, Subject, code, format_id},
-    view::Consistency,
 };
 
 /// Longer than a silent connection lasts, so that two damaged nodes learn of each other first.
@@ -56,13 +55,11 @@ impl Health {
         self.report_panics(now, report, cluster);
         let dir = &report.dir;
         let rebuilt = report.kept_file.as_ref().map(|file| {
-            code::DATABASE_REBUILT.report(
-            Subject::Disk(dir.clone()),
-            format!("Its metadata database was damaged, and was replaced. The damaged file is \
-                     {dir}/{file}."),
-            "Check that disk. Delete the file once the node has recovered and `mews lost` lists \
-             nothing.",
-        )
+            let seen = format!(
+                "Its metadata database was damaged, and was replaced. The damaged file is \
+                 {dir}/{file}."
+            );
+            code::DATABASE_REBUILT.report(Subject::Disk(dir.clone()), seen)
         });
         self.problems.set(now, code::DATABASE_REBUILT, rebuilt, cluster);
         if !report.is_damaged {
@@ -85,8 +82,8 @@ impl Health {
             None => self.may_salvage_since.or(Some(now.mono)),
         };
         let seen = format!("A part of the metadata database in {dir} is unreadable.");
-        let advice = describe_remedy(obstacle, report);
-        let damaged = code::DATABASE_DAMAGED.report(Subject::Disk(dir.clone()), seen, advice);
+        let damaged = code::DATABASE_DAMAGED.report(Subject::Disk(dir.clone()), seen);
+        let damaged = damaged.with_step(describe_remedy(obstacle, report));
         self.problems.set(now, code::DATABASE_DAMAGED, [damaged], cluster);
         let delay = choose_delay(status, report);
         self.may_salvage_since.is_some_and(|since| now.mono >= since.after(delay))
@@ -99,9 +96,7 @@ impl Health {
             0 => report.has_aborted.then(|| "A panic has ended its previous run.".to_owned()),
             count => Some(format!("Panics (internal errors) since its start: {count}.")),
         };
-        let advice = "Please report the lines with \"panic\" in its log. A restart of the node \
-             clears this problem.";
-        let problem = seen.map(|seen| code::PANIC.report(Subject::Node, seen, advice));
+        let problem = seen.map(|seen| code::PANIC.report(Subject::Node, seen));
         self.problems.set(now, code::PANIC, problem, cluster);
     }
 }
@@ -129,27 +124,12 @@ fn find_obstacle(status: &Status, report: &DatabaseReport) -> Option<Obstacle> {
     } else if !report.has_room {
         Some(Obstacle::NoRoom)
     } else {
-        let id = find_needed_node(status)?;
+        let id = status.find_node_awaited_by_recovery()?;
         let is_damaged =
             |node: &NodeStatus| node.id == id && has_problem(node, code::DATABASE_DAMAGED);
         let is_salvaging = status.nodes.iter().any(is_damaged);
         Some(if is_salvaging { Obstacle::NodeSalvaging(id) } else { Obstacle::NodeDown(id) })
     }
-}
-
-/// A node that is down, and that the recovery would wait for. Only the newest layout counts, so the removal of a dead node
-/// ends the wait.
-fn find_needed_node(status: &Status) -> Option<NodeId> {
-    let layout = status.history.current()?;
-    let is_up = |id: &NodeId| status.nodes.iter().any(|node| node.id == *id && node.up);
-    (0..layout.partitions()).find_map(|partition| {
-        let set = status.history.replicas(layout, partition);
-        let quorums =
-            Consistency::Consistent.quorums(set.len(), layout.parameters.replication.into());
-        let mut others = set.iter().copied().filter(|id| *id != status.node);
-        let is_short = others.clone().filter(is_up).count() < quorums.read;
-        others.find(|id| !is_up(id)).filter(|_| is_short && set.contains(&status.node))
-    })
 }
 
 fn choose_delay(status: &Status, report: &DatabaseReport) -> Duration {
@@ -212,7 +192,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        placement::history::History,
+        placement::history::{Change, History},
         testing::{build_layout, create_single_node, node_id},
     };
 
@@ -241,16 +221,31 @@ mod tests {
     }
 
     #[test]
+    fn a_salvage_waits_for_a_node_that_only_an_earlier_layout_in_force_needs() {
+        let mut status = describe_cluster();
+        let leaving = node_id(2);
+        let role = status.history.role(leaving).cloned();
+        let roles = [(leaving, None), (node_id(3), role)].into();
+        let history = std::sync::Arc::make_mut(&mut status.history);
+        let draft = history.draft_change(&Change { roles, ..Change::default() }).expect("a layout");
+        history.apply(draft, ClusterId::default(), status.now.wall).expect("the next version");
+        status.nodes.push(NodeStatus { id: node_id(3), up: true, ..NodeStatus::default() });
+        assert_eq!(find_obstacle(&status, &report_damage()), None);
+        status.nodes[2].up = false;
+        assert_eq!(find_obstacle(&status, &report_damage()), Some(Obstacle::NodeDown(leaving)));
+    }
+
+    #[test]
     fn another_remedy_only_delays_a_salvage() {
         fn damage(node: &mut NodeStatus) {
-            node.problems = vec![code::DATABASE_DAMAGED.report(Subject::Node, "", "")];
+            node.problems = vec![code::DATABASE_DAMAGED.report(Subject::Node, "")];
         }
         fn block_recovery(node: &mut NodeStatus) {
             node.recovering = true;
-            node.problems = vec![code::JOB_STALLED.report(Subject::Node, "", "")];
+            node.problems = vec![code::JOB_STALLED.report(Subject::Node, "")];
         }
-        type Change = fn(&mut Status);
-        let cases: [(Change, Duration); _] = [
+        type Event = fn(&mut Status);
+        let cases: [(Event, Duration); _] = [
             (|it| it.nodes[2].recovering = true, TURN_WAIT_MAX),
             (|it| block_recovery(&mut it.nodes[2]), SALVAGE_DELAY),
             (|it| damage(&mut it.nodes[0]), TURN_WAIT_MAX),

@@ -99,7 +99,6 @@ impl Slowness {
                     "A disk is slow: most writes to {} take about a second or more.",
                     join_some(&dirs)
                 ),
-                "Check its load with `iostat -x 1`, and its health with `smartctl` and `dmesg`.",
             )
         })
     }
@@ -113,30 +112,18 @@ impl Slowness {
         let all = self.past.iter().map(|period| period.all).sum::<u64>().max(slow);
         let needed = HELD_UP_MIN.max(slow / 2 + 1).max(all / SHARE_DIVISOR);
         let (cause, count) = held_up.into_iter().find(|(_, count)| *count >= needed)?;
-        let disk = |kind: &str| {
-            (
-                Subject::Disk(kind.to_owned()),
-                format!("its {kind} disk"),
-                "Check the disk's load and health.",
-            )
-        };
-        let (subject, culprit, advice) = match cause {
+        let disk = |kind: &str| (Subject::Disk(kind.to_owned()), format!("its {kind} disk"));
+        let (subject, culprit) = match cause {
             WaitCause::Client | WaitCause::Queue => return None,
             WaitCause::MetadataDisk => disk("metadata"),
             WaitCause::DataDisk => disk("data"),
             // A node that is down has a problem of its own.
             WaitCause::Peer(id) => {
                 match describe_slow_line(view.peers.get(&id).filter(|peer| peer.up)?) {
-                    Some(line) => (
-                        Subject::Node,
-                        format!("the line to {} ({line})", format_id(id)),
-                        "Check the line for other traffic.",
-                    ),
-                    None => (
-                        Subject::Node,
-                        format_id(id),
-                        "Check that node's disks and load, then the traffic on its line.",
-                    ),
+                    Some(line) => {
+                        (Subject::Node, format!("the line to {} ({line})", format_id(id)))
+                    }
+                    None => (Subject::Node, format_id(id)),
                 }
             }
         };
@@ -146,7 +133,6 @@ impl Slowness {
                 "{count} of {all} requests in the last 5 min were slow, and mostly waited for \
                  {culprit}."
             ),
-            format!("{advice} `mews history --kind slow` lists the requests."),
         ))
     }
 }
@@ -198,11 +184,10 @@ mod tests {
         };
         let disk = WaitCause::DataDisk;
         let peer = |id| WaitCause::Peer(node_id(id));
-        for (cause, part) in [
-            (disk, "its data disk"),
-            (peer(2), "round trip 900 ms"),
-            (peer(3), "that node's disks"),
-        ] {
+        let other = format!("waited for {}.", format_id(node_id(3)));
+        for (cause, part) in
+            [(disk, "its data disk"), (peer(2), "round trip 900 ms"), (peer(3), &other)]
+        {
             assert!(conclude(100, &[(cause, 10)]).unwrap().contains(part), "{part}");
         }
         assert_eq!(conclude(9, &[(disk, 9)]), None);

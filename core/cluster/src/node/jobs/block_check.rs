@@ -73,7 +73,6 @@ impl Jobs {
             BlockCheck::Full { percent } => Some(code::UNCHECKED_BLOCKS.report(
                 Subject::Node,
                 format!("It checks that its data disks have all blocks; {percent} % are done."),
-                "Keep the other nodes running, and keep the old disk if you have copied one.",
             )),
         };
         problems.set(now, code::UNCHECKED_BLOCKS, problem, cluster);

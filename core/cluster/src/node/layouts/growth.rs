@@ -1,19 +1,19 @@
-//! Decides which layout a join applies by itself, and which nodes could take further copies.
+//! Decides which layout a join applies by itself, and how many copies further nodes make.
 
 use std::collections::BTreeMap;
 
 use mews_base::id::NodeId;
 
-use super::DEFAULT_ZONE;
-use crate::node::status::{NodeStatus, Status};
+use super::spare::list_staged_newcomers;
+use crate::node::status::Status;
 use crate::placement::{
     explain::LayoutPlan,
     history::{ApplyError, Change, Draft, History},
-    layout::{CAPACITY_MIN, Role},
+    layout::{DEFAULT_ZONE, Layout, Role},
 };
 
-/// The copies that a store of one node gets, unless the operator has changed it.
-const DEFAULT_COPIES: u16 = 3;
+/// The copies that a store of one node gets, unless the operator has chosen a number.
+pub const DEFAULT_COPIES: u16 = 3;
 
 /// A node that has just joined. Its role is staged.
 #[derive(Clone, Copy, Debug)]
@@ -35,26 +35,18 @@ pub enum Growth {
     NeedsThirdNode,
     NodeDown,
     MayNotFit,
+    /// Requests that work now would fail during the change.
+    WouldInterrupt,
 }
 
-/// The only node of a store that was never changed.
+/// The only storage node of a store whose one copy nobody has chosen.
 fn find_founder(history: &History) -> Option<(NodeId, &Role)> {
-    let first = history.current().filter(|it| it.version == 1 && it.roles.len() == 1)?;
-    let (node, role) = first.roles.first_key_value()?;
-    (role.zone == DEFAULT_ZONE).then_some((*node, role))
+    history.current()?.find_unchosen_holder()
 }
 
-/// The copies towards which joins work. Unlike the wanted ones, they are three for a store that was never changed.
+/// The copies towards which joins work: the wanted ones, or three if nobody has chosen any.
 pub fn find_goal(history: &History) -> u16 {
     if find_founder(history).is_some() { DEFAULT_COPIES } else { history.wanted_copies() }
-}
-
-/// The staged roles of new storage nodes.
-fn list_staged_newcomers(history: &History) -> BTreeMap<NodeId, Option<Role>> {
-    let is_new = |(node, role): &(NodeId, Option<&Role>)| {
-        history.role(*node).is_none() && role.is_some_and(|role| role.capacity.is_some())
-    };
-    history.staged().roles().filter(is_new).map(|(node, role)| (node, role.cloned())).collect()
 }
 
 /// Whether nothing is staged but the roles of new storage nodes.
@@ -63,40 +55,15 @@ pub fn has_only_newcomers_staged(history: &History) -> bool {
     staged.parameters().is_none() && staged.roles().count() == list_staged_newcomers(history).len()
 }
 
-/// Whether the staged changes would spread one copy over several nodes, although more are wanted.
+/// Whether the staged changes would spread the only copy of each object over more nodes.
 pub fn spreads_only_copy(history: &History) -> bool {
     let (roles, proposed) = history.proposed();
-    let is_unchosen = history.version() == 1 || proposed.to_wanted().replication > 1;
-    is_unchosen
-        && proposed.replication == 1
-        && roles.values().filter(|role| role.capacity.is_some()).count() > 1
+    let stores = roles.values().filter(|role| role.capacity.is_some()).count();
+    is_spreading(history.current().map(AsRef::as_ref), proposed.replication, stores)
 }
 
-/// The role that a join gives a node by default. `None` until it has reported its disks.
-pub fn propose_role(node: &NodeStatus) -> Option<Role> {
-    let zone = node.hostname.clone().filter(|name| !name.is_empty())?;
-    Some(Role { zone, capacity: Some(node.disk?.total.max(CAPACITY_MIN)), tags: Vec::new() })
-}
-
-/// The running nodes that could store data, with their roles: new ones, and lost ones that have handed over their writes.
-/// Not those that the operator has removed.
-pub fn list_spare_nodes(status: &Status) -> BTreeMap<NodeId, Option<Role>> {
-    let history = &status.history;
-    let mut spare = list_staged_newcomers(history);
-    spare.retain(|node, _| status.is_up(*node));
-    let is_free = |node: &&NodeStatus| {
-        node.up && history.role(node.id).is_none() && !history.staged().has_change_for(node.id)
-    };
-    for node in status.nodes.iter().filter(is_free) {
-        let last = history.find_last_role(node.id).map(|(_, role)| role.clone());
-        let is_ready = match history.is_left_out(node.id) {
-            true => node.handed_over >= history.lost_since(node.id) && node.unconfirmed_rows == 0,
-            false => last.is_none(),
-        };
-        let role = last.or_else(|| propose_role(node)).filter(|role| role.capacity.is_some());
-        spare.extend(role.filter(|_| is_ready).map(|role| (node.id, Some(role))));
-    }
-    spare
+fn is_spreading(before: Option<&Layout>, copies: u16, stores: usize) -> bool {
+    copies == 1 && before.is_some_and(|before| stores > before.storage.len())
 }
 
 /// The change that wants `wanted` copies, and makes as many as it can. It uses the `new` nodes only if they add copies.
@@ -110,7 +77,9 @@ pub fn choose_copies(status: &Status, wanted: u16, new: BTreeMap<NodeId, Option<
     change.copies = Some(copies);
     if copies <= history.copies() {
         change.roles.clear();
-    } else if let Some((founder, role)) = find_founder(history) {
+    } else if let Some((founder, role)) = find_founder(history)
+        && role.zone == DEFAULT_ZONE
+    {
         let name = status.find_node(founder).and_then(|it| it.hostname.clone());
         let named = name.filter(|name| !name.is_empty()).map(|zone| Role { zone, ..role.clone() });
         change.roles.extend(named.map(|role| (founder, Some(role))));
@@ -164,6 +133,16 @@ pub fn plan_join(
     draft.plan.stored_bytes = stored_bytes;
     if !has_room(status, &draft.plan, newcomer.has_blocks.then_some(newcomer.id)) {
         return Ok(Growth::MayNotFit);
+    }
+    if is_spreading(
+        history.current().map(AsRef::as_ref),
+        draft.plan.replication,
+        draft.layout.storage.len(),
+    ) {
+        return Ok(Growth::NotAutomatic);
+    }
+    if status.review_draft(&mut draft).is_some() {
+        return Ok(Growth::WouldInterrupt);
     }
     Ok(Growth::Planned(Box::new(draft)))
 }

@@ -11,6 +11,7 @@
 pub mod commands;
 mod fork;
 pub mod growth;
+pub mod spare;
 pub(super) mod upgrade;
 
 use std::{
@@ -34,15 +35,12 @@ use crate::{
     effect::EffectId,
     placement::{
         history::{ClusterMismatch, History},
-        layout::{CAPACITY_MIN, Layout, Role},
+        layout::{CAPACITY_MIN, DEFAULT_ZONE, Layout, Role},
         trackers::Step,
     },
     rpc::Origin,
     view::{Consistency, Ring},
 };
-
-/// The zone of a node without a configured one.
-pub(super) const DEFAULT_ZONE: &str = "default";
 
 /// The wait after a failed save.
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(2);

@@ -144,6 +144,9 @@ pub struct NodeInfo {
     pub options: StoreOptions,
 }
 
+/// The number of lines in a node's description.
+pub(in crate::node) const LINES_MAX: usize = 8;
+
 /// A node's place in the network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
@@ -275,7 +278,7 @@ impl NodeInfo {
     /// Its problems, whichever level it has.
     pub(in crate::node) fn list_problems(&self) -> Vec<Problem> {
         let notices = self.notices.problems.iter();
-        let notices = notices.map(|(kind, text)| kind.code().report(Subject::Node, text, ""));
+        let notices = notices.map(|(kind, text)| kind.code().report(Subject::Node, text));
         self.problems.iter().cloned().chain(notices).collect()
     }
 

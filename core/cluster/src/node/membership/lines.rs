@@ -6,7 +6,12 @@ use mews_base::{id::NodeId, sort, time::Instant};
 use mews_wire::{Rate, Rates};
 
 use crate::{
-    node::{gossip::Line, links::LinkId, membership::Membership, peers::PeerState},
+    node::{
+        gossip::{LINES_MAX, Line},
+        links::LinkId,
+        membership::Membership,
+        peers::PeerState,
+    },
     view::{FAST_RATE, LOCAL_RTT, SlowRates},
 };
 
@@ -21,9 +26,6 @@ const SLOW_RATE_TTL: Duration = Duration::from_secs(60);
 
 /// How long the status says that a node yields. An ordinary upload leaves short gaps.
 const YIELDING_TTL: Duration = Duration::from_secs(10);
-
-/// The number of lines in a node's description.
-pub(super) const LINES_MAX: usize = 8;
 
 /// One for IPv4, one for IPv6.
 const LOCAL_ADDRESSES_MAX: usize = 2;

@@ -126,7 +126,6 @@ impl Membership {
                 "The path to {} drops large packets, so it uses TCP segments of {size} bytes.",
                 format_ids(&peers)
             ),
-            "Correct the MTU or turn on MSS clamping in the router or VPN, then restart the node.",
         ))
     }
 }

@@ -15,12 +15,15 @@ use mews_wire::{Message, Rates};
 
 use super::{
     HistorySummary, Membership,
-    lines::LINES_MAX,
     probe::{PROBE_BYTES_MAX, send_probe},
 };
 use crate::{
     effect::{EffectId, PeerError},
-    node::{effects::Effects, gossip::Line, links::LinkId},
+    node::{
+        effects::Effects,
+        gossip::{LINES_MAX, Line},
+        links::LinkId,
+    },
 };
 
 /// Probes double from this size, until one takes [`PROBE_TIME`] beyond TCP's slow start. A relay sends 2 MiB at most.

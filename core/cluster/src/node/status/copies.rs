@@ -198,6 +198,12 @@ impl Reach<'_> {
     }
 }
 
+/// Partitions that have the same replicas in each kept layout, and so are available together.
+struct PartitionGroup {
+    first: usize,
+    count: usize,
+}
+
 impl Status {
     /// The availability at the queried node.
     pub fn assess(&self) -> Availability {
@@ -206,20 +212,51 @@ impl Status {
 
     /// The availability at a node that reaches only some of the nodes that are up.
     pub fn assess_with(&self, is_reached: impl Fn(NodeId) -> bool) -> Availability {
-        self.assess_partitions(
-            0..self.history.current().map_or(0, |it| it.partitions()),
-            is_reached,
-        )
+        self.assess_partitions(self.list_partitions(), is_reached)
+    }
+
+    /// The availability of the partitions that a node holds in any layout in force.
+    pub(super) fn assess_holdings(&self, node: NodeId) -> Availability {
+        let is_held = |partition: &usize| {
+            self.history.active().any(|layout| layout.replicas(*partition).contains(&node))
+        };
+        self.assess_partitions(self.list_partitions().filter(is_held), |_| true)
+    }
+
+    fn list_partitions(&self) -> Range<usize> {
+        0..self.history.current().map_or(0, |layout| layout.partitions())
+    }
+
+    /// A small cluster has few groups, which makes it cheap to assess many failures.
+    fn group_partitions(&self, partitions: impl Iterator<Item = usize>) -> Vec<PartitionGroup> {
+        let layouts = Vec::from_iter(self.history.active().chain(self.history.retired()));
+        let mut groups: BTreeMap<Vec<u16>, PartitionGroup> = BTreeMap::new();
+        let mut replicas = Vec::new();
+        for partition in partitions {
+            replicas.clear();
+            for layout in &layouts {
+                replicas.extend_from_slice(layout.replica_indices(partition));
+            }
+            match groups.get_mut(&replicas) {
+                Some(group) => group.count += 1,
+                None => {
+                    _ = groups
+                        .insert(replicas.clone(), PartitionGroup { first: partition, count: 1 })
+                }
+            }
+        }
+        groups.into_values().collect()
     }
 
     /// The same for some partitions.
     pub fn assess_partitions(
         &self,
-        partitions: Range<usize>,
+        partitions: impl Iterator<Item = usize>,
         is_reached: impl Fn(NodeId) -> bool,
     ) -> Availability {
         let history = &self.history;
-        if partitions.is_empty() {
+        let groups = self.group_partitions(partitions);
+        if groups.is_empty() {
             return Availability::default();
         }
         let reach = self.reach(is_reached);
@@ -228,25 +265,25 @@ impl Status {
             reach.judge_set(&storage, layout.storage.len()).can_commit
         });
         let mut total = Availability {
-            partitions: partitions.len(),
+            partitions: groups.iter().map(|group| group.count).sum(),
             can_change_buckets,
             complete_copies: (usize::MAX, 0),
             expected_copies: usize::MAX,
             ..Availability::default()
         };
-        for partition in partitions {
+        for PartitionGroup { first: partition, count } in groups {
             let sets = self.list_replica_sets(partition);
             let able = sets.iter().fold(Abilities::ALL, |all, (layout, set)| {
                 all.and(reach.judge_set(set, layout.parameters.replication.into()))
             });
             let is_readable = able.can_read && reach.has_blocks(partition, &sets);
-            total.with_read_quorum += usize::from(able.can_read);
-            total.readable += usize::from(is_readable && able.can_repair);
-            total.stalled += usize::from(able.can_read && !able.can_repair);
-            total.lacking_blocks += usize::from(able.can_read && !is_readable);
-            total.with_quorum += usize::from(able.has_quorum);
-            total.writable += usize::from(able.can_write);
-            total.fully_reached += usize::from(able.has_all);
+            total.with_read_quorum += count * usize::from(able.can_read);
+            total.readable += count * usize::from(is_readable && able.can_repair);
+            total.stalled += count * usize::from(able.can_read && !able.can_repair);
+            total.lacking_blocks += count * usize::from(able.can_read && !is_readable);
+            total.with_quorum += count * usize::from(able.has_quorum);
+            total.writable += count * usize::from(able.can_write);
+            total.fully_reached += count * usize::from(able.has_all);
             // Without a read quorum, an unreached node may have writes that all reached ones lack.
             let complete = if able.can_read { reach.count_complete(&sets) } else { 0 };
             let (least, most) = total.complete_copies;
@@ -265,7 +302,7 @@ impl Status {
             let mut replicas = sets.iter().flat_map(|(_, set)| set);
             replicas.any(|id| reach.nodes.contains_key(id)) && !reach.has_blocks(*partition, &sets)
         };
-        (0..self.history.current().map_or(0, |layout| layout.partitions())).filter(lacks).count()
+        self.list_partitions().filter(lacks).count()
     }
 
     fn reach(&self, is_reached: impl Fn(NodeId) -> bool) -> Reach<'_> {

@@ -2,7 +2,8 @@
 
 pub mod copies;
 mod list;
-mod relayed;
+mod paths;
+pub mod survival;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -76,6 +77,8 @@ pub struct Status {
     pub consistency: Consistency,
     /// They are in a row, so the Admin API adds them.
     pub accepted_differences: Differences,
+    /// Likewise: the accepted [extent](Problem::acceptable) of problems, by their [names](Problem::name).
+    pub accepted_problems: BTreeMap<String, String>,
     /// When the queried node first saw each problem; see [`Status::list_problems`].
     pub first_seen: BTreeMap<ProblemKey, Timestamp>,
     /// The time of this status.
@@ -189,8 +192,14 @@ impl Status {
             .collect()
     }
 
-    /// Whether the others can do without a former holder or a removed gateway. `None` for any other node.
+    /// Whether the others can do without a former holder or a removed gateway, also as their relay. `None` for any other
+    /// node.
     pub fn may_be_switched_off(&self, node: &NodeStatus) -> Option<bool> {
+        Some(self.has_finished_leaving(node)? && self.can_spare(node.id))
+    }
+
+    /// Whether a former holder or a removed gateway has nothing left to do in a layout. `None` for any other node.
+    pub fn has_finished_leaving(&self, node: &NodeStatus) -> Option<bool> {
         let history = &self.history;
         if history.role(node.id).is_some_and(|role| role.capacity.is_some()) {
             return None;

@@ -108,5 +108,5 @@ fn a_node_says_why_it_stops() {
     net.run_for(20 * SECOND);
     let problems = net.node(0).status(net.clock(0)).list_problems();
     let seen = &problems.iter().find(|it| it.code == "node-down").unwrap().seen;
-    assert!(seen.contains("metadata disk /meta") && seen.ends_with("IO error."), "{seen}");
+    assert!(seen.contains("metadata disk /meta") && seen.contains("IO error."), "{seen}");
 }

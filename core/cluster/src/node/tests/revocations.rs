@@ -100,7 +100,7 @@ fn node_distrusts_its_rows_while_its_metadata_disk_takes_no_writes() {
 #[test]
 fn node_distrusts_a_damaged_database_unless_no_quorum_is_left() {
     let net = &mut start_three_nodes();
-    let damage = code::DATABASE_DAMAGED.report(Subject::Node, "", "");
+    let damage = code::DATABASE_DAMAGED.report(Subject::Node, "");
     net.with_node(0, |node, now| {
         node.control(now, control::ReportProblems(code::DATABASE_DAMAGED, vec![damage]))
     });

@@ -176,7 +176,7 @@ fn ban_at_another_node_revokes_invitations() {
 
 #[test]
 fn store_grows_only_with_three_running_nodes_and_enough_space() {
-    use layouts::growth::{Growth, Newcomer, plan_join};
+    use layouts::growth::{self, Growth, Newcomer, plan_join};
 
     let mut net = Net::new(4);
     net.machines[0].saved.layout = Some(layouts::encode_first_layout(
@@ -195,8 +195,7 @@ fn store_grows_only_with_three_running_nodes_and_enough_space() {
         })
     };
     assert_eq!(add_node(&mut net, 1, Some(0)), Growth::NeedsThirdNode);
-    let problems = net.node(0).status(net.clock(0)).list_problems();
-    assert!(problems.iter().any(|it| it.advice.contains("only copy")), "{problems:?}");
+    assert!(growth::spreads_only_copy(&net.node(0).status(net.clock(0)).history));
     assert_eq!(add_node(&mut net, 2, Some(1 << 40)), Growth::MayNotFit);
     assert_eq!(add_node(&mut net, 2, None), Growth::MayNotFit);
     net.set_cut(0, 1, true);

@@ -1,14 +1,13 @@
 //! Versions that follow from a fact about machines, such as a loss or a join, instead of from staged changes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mews_base::{id::NodeId, level::Feature};
 
-use super::{ApplyError, Draft, History};
+use super::{ApplyError, Draft, History, wish::Occasion};
 use crate::placement::{
     explain,
-    layout::{Layout, Parameters, Redundancy, Role},
-    solve,
+    layout::{Layout, Role},
 };
 
 /// The difference between the newest layout and the next one.
@@ -99,21 +98,16 @@ impl History {
         let roles = self.list_roles_after(change);
         let mut wanted = base.parameters.to_wanted();
         wanted.replication = change.wanted_copies.unwrap_or(wanted.replication);
-        wanted.redundancy = limit_zones(wanted.redundancy, wanted.replication.into());
+        wanted.redundancy = wanted.redundancy.limit(wanted.replication.into());
         let copies = change.copies.unwrap_or(base.parameters.replication);
         let replication = copies.min(self.count_storage_after(change)).max(1);
-        let stores = roles.values().filter(|role| role.capacity.is_some());
-        let zones: BTreeSet<&str> = stores.map(|role| role.zone.as_str()).collect();
-        let redundancy = limit_zones(wanted.redundancy, zones.len().min(replication.into()));
         let previous = self.find_layout_before_loss(change).unwrap_or(&base);
-        let solve_with = |primary_zone| {
-            let actual = Parameters { replication, redundancy, primary_zone, ..wanted.clone() };
-            let parameters =
-                if self.supports_gone_nodes() { actual.with_wish(wanted.clone()) } else { actual };
-            solve::compute_layout(Some(previous), base.version + 1, roles.clone(), parameters)
+        let mut layout = self.solve_towards_wish(Some(previous), &roles, &wanted, replication)?;
+        let occasion = Occasion {
+            is_loss: !change.lost.is_empty(),
+            has_chosen_copies: change.wanted_copies.is_some(),
         };
-        // Too little may be left of the primary zone, or of the others.
-        let layout = solve_with(wanted.primary_zone.clone()).or_else(|_| solve_with(None))?;
+        self.pass_on_wish(&mut layout, occasion);
         let plan = explain::compare_layouts(Some(&base), &layout);
         let lost = change.lost.clone();
         Ok(Draft { base: Some(base), staged: None, lost, is_forced: false, layout, plan })
@@ -132,14 +126,6 @@ impl History {
     }
 }
 
-fn limit_zones(redundancy: Redundancy, limit: usize) -> Redundancy {
-    let limit = u16::try_from(limit).unwrap_or(u16::MAX).max(1);
-    match redundancy {
-        Redundancy::Maximum => redundancy,
-        Redundancy::AtLeast(zones) => Redundancy::AtLeast(zones.min(limit)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use mews_base::{id::ClusterId, level::Level, time::Timestamp};
@@ -147,8 +133,9 @@ mod tests {
     use super::*;
     use crate::{
         placement::{
-            history::{RETIRED_MAX, Relation},
-            layout::ParametersChange,
+            history::{RETIRED_MAX, Relation, ZoneGap},
+            layout::{DEFAULT_ZONE, Parameters, ParametersChange, Redundancy},
+            solve,
             trackers::Step,
         },
         testing::node_id,
@@ -210,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replication_factor_ends_the_wish() {
+    fn only_a_replication_factor_ends_the_wish_for_copies() {
         let mut history = build_history("abc", Parameters::default());
         apply_change(&mut history, &lose_node(2));
         let lowered = history.proposed().1;
@@ -220,6 +207,69 @@ mod tests {
         assert_eq!((wanted.replication, wanted.redundancy), (3, Redundancy::AtLeast(1)));
         let copies = ParametersChange { replication: Some(2), ..Default::default() };
         assert_eq!(copies.apply_to(lowered).wanted, None);
+    }
+
+    fn remove_node(index: usize) -> Change {
+        Change { roles: BTreeMap::from([(node_id(index), None)]), ..Change::default() }
+    }
+
+    fn find_gap(history: &History) -> Option<(usize, usize)> {
+        let ZoneGap { zones, wanted_zones, .. } = history.current()?.find_zone_gap()?;
+        Some((zones, wanted_zones))
+    }
+
+    #[test]
+    fn a_lost_zone_stays_wanted_until_a_node_is_in_a_third_zone_again() {
+        let mut history = build_history("aabc", Parameters::default());
+        apply_change(&mut history, &lose_node(3));
+        assert_eq!(find_gap(&history), Some((2, 3)));
+        assert_eq!(history.list_vacancies(), [(node_id(3), build_role('c'))]);
+        apply_change(&mut history, &add_node(4, 'a'));
+        assert_eq!(find_gap(&history), Some((2, 3)));
+        apply_change(&mut history, &add_node(5, 'd'));
+        assert_eq!((find_gap(&history), history.list_vacancies()), (None, vec![]));
+    }
+
+    #[test]
+    fn a_zone_that_the_operator_removes_is_no_longer_wanted() {
+        let mut history = build_history("aabc", Parameters::default());
+        apply_change(&mut history, &remove_node(3));
+        assert_eq!(find_gap(&history), None);
+    }
+
+    #[test]
+    fn missing_copies_alone_are_no_gap_of_zones() {
+        let mut history = build_history("abc", Parameters::default());
+        apply_change(&mut history, &lose_node(2));
+        assert_eq!(find_gap(&history), None);
+        apply_change(&mut history, &add_node(3, 'a'));
+        assert_eq!(find_gap(&history), Some((2, 3)));
+    }
+
+    #[test]
+    fn staged_changes_start_from_the_wish() {
+        let chosen = Parameters { redundancy: Redundancy::AtLeast(2), ..Parameters::default() };
+        let mut history = build_history("aaab", chosen.clone());
+        apply_change(&mut history, &lose_node(3));
+        assert_eq!(find_gap(&history), Some((1, 2)));
+        let copies = ParametersChange { replication: Some(3), ..Default::default() };
+        history.stage_parameters(copies.apply_to(history.proposed().1), NOW).expect("valid");
+        history.stage_role(node_id(4), Some(build_role('b')), NOW).expect("a valid role");
+        assert_eq!(history.draft().expect("a layout").layout.parameters, chosen);
+    }
+
+    #[test]
+    fn one_copy_stays_unchosen_when_the_store_moves() {
+        let role = Role { zone: DEFAULT_ZONE.to_owned(), ..build_role('a') };
+        let mut history =
+            History::new(ClusterId([1; 16]), Layout::single(node_id(0), role.clone()));
+        history.raise_level(Level::CURRENT);
+        let find_holder = |history: &History| Some(history.current()?.find_unchosen_holder()?.0);
+        let roles = BTreeMap::from([(node_id(0), None), (node_id(1), Some(role))]);
+        apply_change(&mut history, &Change { roles, ..Change::default() });
+        assert_eq!(find_holder(&history), Some(node_id(1)));
+        apply_change(&mut history, &Change { wanted_copies: Some(1), ..Change::default() });
+        assert_eq!(find_holder(&history), None);
     }
 
     #[test]

@@ -12,6 +12,7 @@ mod change;
 mod fork;
 mod stage;
 mod stored;
+mod wish;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,6 +22,7 @@ use std::{
 pub use change::Change;
 pub use fork::{Fork, ForkError, Relation, Resolution, Side};
 pub use stage::{ApplyError, Draft, StageError};
+pub use wish::ZoneGap;
 
 use super::{
     layout::{Layout, Role},

@@ -7,7 +7,7 @@ use mews_base::{
     time::Timestamp,
 };
 
-use super::{ACTIVE_MAX, History, stored::LAYOUTS_MAX};
+use super::{ACTIVE_MAX, History, stored::LAYOUTS_MAX, wish::Occasion};
 use crate::placement::{
     explain::{self, LayoutPlan},
     layout::{Layout, LayoutError, NODES_MAX, Parameters, Role},
@@ -170,7 +170,15 @@ impl History {
         let (roles, parameters) = self.proposed();
         let base = self.current().cloned();
         let version = self.version() + 1;
-        let layout = solve::compute_layout(base.as_deref(), version, roles, parameters)?;
+        // Staged parameters are a demand, so the draft fails if its nodes cannot meet them.
+        let mut layout = solve::compute_layout(base.as_deref(), version, roles, parameters)?;
+        if layout.parameters.wanted.is_some() {
+            let wanted = layout.parameters.to_wanted();
+            let copies = layout.parameters.replication;
+            layout = self.solve_towards_wish(base.as_deref(), &layout.roles, &wanted, copies)?;
+        }
+        let has_chosen_copies = self.staged.parameters().is_some();
+        self.pass_on_wish(&mut layout, Occasion { is_loss: false, has_chosen_copies });
         let plan = explain::compare_layouts(base.as_deref(), &layout);
         let staged = Some(self.staged.clone());
         Ok(Draft { base, staged, lost: Vec::new(), is_forced: false, layout, plan })

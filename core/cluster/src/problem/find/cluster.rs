@@ -7,11 +7,10 @@ use mews_base::id::NodeId;
 use crate::{
     node::{
         copies::Availability,
-        layouts::growth,
         status::{ContactStatus, Status},
     },
     placement::explain::BinarySize,
-    problem::{Problem, Subject, code, format_ids},
+    problem::{Code, Problem, Subject, code, format_ids},
     view::Consistency,
 };
 
@@ -21,6 +20,7 @@ pub(super) fn find_problems(status: &Status, availability: Availability) -> Vec<
         find_no_quorum(status, availability),
         find_unreachable_blocks(status, availability),
         find_missing_copies(status),
+        find_missing_zones(status),
         find_unreplicated_writes(status),
         find_staged_layout(status),
         find_blocked_layout(status),
@@ -35,77 +35,76 @@ fn list_down(status: &Status, nodes: BTreeSet<NodeId>) -> Vec<NodeId> {
 }
 
 fn find_no_layout(status: &Status) -> Option<Problem> {
-    let advice = "Assign roles with `mews layout assign`, then run `mews layout apply`.";
-    (status.history.version() == 0).then(|| {
-        let errors = status.contacts.iter().filter_map(ContactStatus::failure);
-        let advice = advice.to_owned() + &super::describe_attempts(&errors.collect::<Vec<_>>());
-        code::NO_LAYOUT.report(Subject::Cluster, "No layout exists.", advice)
-    })
+    if status.history.version() > 0 {
+        return None;
+    }
+    let errors: Vec<String> = status.contacts.iter().filter_map(ContactStatus::failure).collect();
+    let seen = format!("No layout exists.{}", super::describe_attempts(&errors));
+    Some(code::NO_LAYOUT.report(Subject::Cluster, seen))
 }
 
 fn find_no_quorum(status: &Status, availability: Availability) -> Option<Problem> {
     let lacking = availability.partitions - availability.with_quorum;
-    (lacking > 0).then(|| {
-        let percent = availability.to_percent(lacking);
-        let down = list_down(status, status.list_storage_nodes());
-        if down.is_empty() {
-            let seen = format!("Too many nodes are catching up to serve {percent} % of the data.");
-            let advice = "See `mews worker info sync --node '*'` for the progress.";
-            return code::NO_QUORUM.report(Subject::Cluster, seen, advice);
-        }
-        if status.fork.is_some() {
-            let seen = format!(
-                "This side of the fork has too few nodes to serve {percent} % of the data."
-            );
-            return code::NO_QUORUM.report(
-                Subject::Cluster,
-                seen,
-                "Start its other nodes, or end the fork.",
-            );
-        }
-        let down = format_ids(&down);
-        code::NO_QUORUM.report(
-            Subject::Cluster,
-            format!("This node reaches too few nodes to serve {percent} % of the data."),
-            format!(
-                "First look at {down}: start nodes that are off. If they are running, only the \
-                 network is cut, so repair that. For machines that you know to be destroyed, run \
-                 `mews fix`."
-            ),
-        )
-    })
+    if lacking == 0 {
+        return None;
+    }
+    let subject = if list_down(status, status.list_storage_nodes()).is_empty() {
+        "Too many nodes are catching up"
+    } else if status.fork.is_some() {
+        "This side of the fork has too few nodes"
+    } else {
+        "This node reaches too few nodes"
+    };
+    let seen = format!("{subject} to serve {} % of the data.", availability.to_percent(lacking));
+    Some(code::NO_QUORUM.report(Subject::Cluster, seen))
 }
 
 fn find_unreachable_blocks(status: &Status, availability: Availability) -> Option<Problem> {
-    (availability.lacking_blocks > 0).then(|| {
-        let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
-        let down = list_down(status, holders.collect());
-        let names = format_ids(&down);
-        let percent = availability.to_percent(availability.lacking_blocks);
-        let start = (!down.is_empty()).then(|| {
-            format!(
-                "Start or reconnect {names}, and keep the disks: they may have the only copies. "
-            )
-        });
-        let start = start.unwrap_or_default();
-        code::UNREACHABLE_BLOCKS.report(
-            Subject::Cluster,
-            format!("For {percent} % of the data, no reachable node is known to have all blocks."),
-            format!("{start}`mews lost` lists the objects that cannot be read."),
-        )
-    })
+    if availability.lacking_blocks == 0 {
+        return None;
+    }
+    let percent = availability.to_percent(availability.lacking_blocks);
+    let mut seen =
+        format!("For {percent} % of the data, no reachable node is known to have all blocks.");
+    let holders = status.list_storage_nodes().into_iter().chain(status.former_holders());
+    let down = list_down(status, holders.collect());
+    if !down.is_empty() {
+        seen += &format!(" The disks of {} may have the only copies.", format_ids(&down));
+    }
+    Some(code::UNREACHABLE_BLOCKS.report(Subject::Cluster, seen))
 }
 
 fn find_missing_copies(status: &Status) -> Option<Problem> {
     let copies = status.history.copies();
     let wanted = status.history.wanted_copies();
-    (copies < wanted).then(|| {
-        code::MISSING_COPIES.report(
-            Subject::Cluster,
-            format!("Each object has only {copies} of the {wanted} wanted copies."),
-            "Let further nodes join; `mews fix` invites them.",
-        )
-    })
+    if copies >= wanted {
+        return None;
+    }
+    let seen = format!("Each object has only {copies} of the {wanted} wanted copies.");
+    Some(code::MISSING_COPIES.report(Subject::Cluster, seen))
+}
+
+fn find_missing_zones(status: &Status) -> Option<Problem> {
+    let layout = status.history.current()?;
+    let gap = layout.find_zone_gap()?;
+    let mut sentences = Vec::new();
+    if gap.zones < gap.wanted_zones {
+        sentences.push(match Vec::from_iter(layout.list_storage_zones())[..] {
+            [zone] => format!("All copies are in the zone {zone}."),
+            _ if gap.zones == 1 => "Some objects have all their copies in one zone.".to_owned(),
+            _ => format!("The copies are in only {} zones.", gap.zones),
+        });
+        sentences.push(format!("{} zones are wanted.", gap.wanted_zones));
+    }
+    if let Some(zone) = &gap.primary_zone {
+        sentences.push(format!(
+            "The zone {zone} is to work alone, but too few nodes are left for that."
+        ));
+    }
+    // After a repair, the same gap comes back by a later loss. That is a new problem.
+    let extent =
+        format!("{} {:?} {}", gap.zones, gap.primary_zone, status.history.last_loss_version());
+    Some(code::MISSING_ZONES.report(Subject::Cluster, sentences.join(" ")).acceptable(extent))
 }
 
 fn find_unreplicated_writes(status: &Status) -> Option<Problem> {
@@ -117,9 +116,7 @@ fn find_unreplicated_writes(status: &Status) -> Option<Problem> {
         (bytes > 0).then(|| format!("Up to {size} of recent writes exist only in zone {zone}."))
     };
     let seen: Vec<String> = zones.iter().filter(|_| zones.len() > 1).filter_map(describe).collect();
-    let advice = "The other zones fetch them while they are connected.";
-    (!seen.is_empty())
-        .then(|| code::WRITES_IN_ONE_ZONE.report(Subject::Cluster, seen.join(" "), advice))
+    (!seen.is_empty()).then(|| code::WRITES_IN_ONE_ZONE.report(Subject::Cluster, seen.join(" ")))
 }
 
 fn find_staged_layout(status: &Status) -> Option<Problem> {
@@ -132,17 +129,9 @@ fn find_staged_layout(status: &Status) -> Option<Problem> {
         copies => format!("replication factor {copies}"),
     });
     let changes: Vec<String> = roles.into_iter().chain(parameters).collect();
-    let advice = match growth::spreads_only_copy(&status.history) {
-        true => {
-            "They would spread the only copy over several machines. Let a third node join, or run \
-             `mews fix`."
-        }
-        false => "Check them with `mews layout plan`, then run `mews layout apply`.",
-    };
     Some(code::STAGED_LAYOUT.report(
         Subject::Cluster,
         format!("Staged layout changes have no effect yet: {}.", changes.join("; ")),
-        advice,
     ))
 }
 
@@ -153,7 +142,6 @@ fn find_blocked_layout(status: &Status) -> Option<Problem> {
         code::BLOCKED_LAYOUT.report(
             Subject::Cluster,
             format!("The layout change is waiting for nodes that are down: {}.", format_ids(&down)),
-            "Start them. For machines that you know to be destroyed, run `mews fix`.",
         )
     })
 }
@@ -163,7 +151,6 @@ fn find_layout_conflict(status: &Status) -> Option<Problem> {
     Some(code::LAYOUT_CONFLICT.report(
         Subject::Cluster,
         format!("Two different layouts were applied as version {version}, and one has won."),
-        "Check it with `mews layout show`. The next version that you apply ends this warning.",
     ))
 }
 
@@ -173,18 +160,14 @@ fn find_weak_consistency(status: &Status) -> Option<Problem> {
         Consistency::Degraded => "consistency_mode = \"degraded\": reads may return stale data.",
         Consistency::Dangerous => "consistency_mode = \"dangerous\": recent writes may be lost.",
     };
-    let advice = "Remove the setting once you no longer need it.";
-    Some(code::WEAK_CONSISTENCY.report(Subject::Node, seen, advice).on(status.node))
+    Some(code::WEAK_CONSISTENCY.report(Subject::Node, seen).on(status.node))
 }
 
 fn find_job_problems(status: &Status) -> impl Iterator<Item = Problem> {
     let problems = status.jobs.iter().flat_map(|job| {
         let name = job.job.name();
         let failures = job.failures;
-        let report = |code: crate::problem::Code, seen| {
-            let advice = format!("See `mews worker info {name}`.");
-            code.report(Subject::Job(name.to_owned()), seen, advice)
-        };
+        let report = |code: Code, seen| code.report(Subject::Job(name.to_owned()), seen);
         let failing = (failures > 0).then(|| {
             report(code::JOB_FAILING, format!("The job {name} failed {failures} times in a row."))
         });

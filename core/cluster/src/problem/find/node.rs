@@ -28,8 +28,6 @@ pub(super) struct CheckedNode<'a> {
     pub is_storage: bool,
     /// See [`Status::former_holders`].
     pub is_former_holder: bool,
-    /// The nodes that are up can serve all data.
-    pub has_all_data: bool,
 }
 
 impl CheckedNode<'_> {
@@ -63,41 +61,27 @@ impl CheckedNode<'_> {
         (self.is_storage && !node.up && !status.is_kept_apart(node)).then(|| {
             let away = node.last_seen.map_or(0, |seen| status.now.wall.0.saturating_sub(seen.0));
             let days = away / 1000 / DAY_SECONDS;
-            let seen = match days {
+            let mut seen = match days {
                 0 => format!("{name} is down, or this node cannot reach it."),
                 _ => format!(
                     "{name} has been down for more than {days} d. Until it is back, records of \
                      deleted objects take space on the other nodes."
                 ),
             };
-            // Not on the cut-off side of a partition, and not if it has the only copies.
-            let is_replaceable =
-                days > 0 && self.has_all_data && status.history.role(node.id).is_some();
-            let advice = match is_replaceable {
-                true => format!(
-                    "Start or reconnect it. If it is permanently lost, replace it with `mews node \
-                     replace {name}`."
-                ),
-                false => "Start or reconnect it.".to_owned(),
-            };
-            let advice = advice + &super::describe_attempts(&node.dial_errors);
             // A node outlives its data disks, but not this one.
             let disk = node.find_faulty_metadata_disk();
-            let (seen, advice) = match disk.and_then(|disk| describe_state(name, disk)) {
-                Some(last) => (
-                    format!("{seen} Its last report: {}", last.seen),
-                    format!("Check that disk first. {advice}"),
-                ),
-                None => (seen, advice),
-            };
-            code::NODE_DOWN.report(Subject::Node, seen, advice).since(node.last_seen)
+            if let Some(last) = disk.and_then(|disk| describe_state(name, disk)) {
+                seen += &format!(" Its last report: {}", last.seen);
+            }
+            seen += &super::describe_attempts(&node.dial_errors);
+            code::NODE_DOWN.report(Subject::Node, seen).since(node.last_seen)
         })
     }
 
     fn find_refusal(&self) -> Option<Problem> {
         // The reason ends with the remedy.
         let seen = format!("Refused: {}.", self.node.refusal.as_ref()?);
-        Some(code::NODE_REFUSED.report(Subject::Node, seen, "Until then, it counts as down."))
+        Some(code::NODE_REFUSED.report(Subject::Node, seen))
     }
 
     fn find_held_rows(&self) -> Option<Problem> {
@@ -110,11 +94,6 @@ impl CheckedNode<'_> {
                     "{name} has {rows} rows that exist on no other node: written during a network \
                      partition, or lost or deleted elsewhere since."
                 ),
-                format!(
-                    "`mews node held --node {name}` lists them. `mews repair hand-over --node \
-                     {name}` publishes them; `mews node confirm deletion --node {name}` discards \
-                     them. Keep it running until then."
-                ),
             )
         })
     }
@@ -126,13 +105,7 @@ impl CheckedNode<'_> {
             let seen = format!(
                 "{name} has {rows} damaged rows without a replica. Objects may be unreadable."
             );
-            let advice = format!(
-                "Its log and `mews lost` name them. Upload those objects again or restore a \
-                 snapshot, then run `mews repair tables --node {name}`. If rows remain and all \
-                 nodes are up, stop this one, run `mewsd salvage` with its --dir or --config, and \
-                 start it again."
-            );
-            code::DAMAGED_ROWS.report(Subject::Node, seen, advice)
+            code::DAMAGED_ROWS.report(Subject::Node, seen)
         })
     }
 
@@ -146,15 +119,12 @@ impl CheckedNode<'_> {
                     "{name} cannot read encrypted objects that need the key {}.",
                     format_keys(&missing)
                 ),
-                "Add it to encryption_key; `mews encryption status` shows which nodes have it.",
             ));
         }
         status.lacks_key(node).then(|| {
             code::DIFFERENT_KEYS.report(
                 Subject::Node,
                 format!("{name} cannot read objects that other nodes encrypt."),
-                "Set the same encryption_key on all nodes; the first node may have it in \
-                 meta/encryption_key.",
             )
         })
     }
@@ -172,22 +142,17 @@ impl CheckedNode<'_> {
                     "Only {name} has the key {}, which encrypted objects may need.",
                     format_keys(&keys)
                 ),
-                "Before you shut it down, add its key to encryption_key on the other nodes; it may \
-                 be in meta/encryption_key.",
             ));
         }
-        let (seen, advice) = match node.up {
-            true => ("is draining", "Do not shut it down yet."),
-            false => (
-                "is down and may hold data that is not replicated yet",
-                "Start it. If it is permanently lost, run `mews fix`.",
-            ),
+        let seen = match node.up {
+            true => "is draining",
+            false => "is down and may hold data that is not replicated yet",
         };
         let has_other_problem = node.unconfirmed_rows > 0
             || status.keeps_spare_copies(node)
             || status.is_kept_apart(node);
         (!has_other_problem)
-            .then(|| code::NODE_DRAINING.report(Subject::Node, format!("{name} {seen}."), advice))
+            .then(|| code::NODE_DRAINING.report(Subject::Node, format!("{name} {seen}.")))
     }
 
     /// Whether it is up, and stores data in the newest layout.
@@ -212,9 +177,7 @@ impl CheckedNode<'_> {
         let size = BinarySize(missing.bytes);
         if let Some(obstacle) = self.find_fetch_obstacle() {
             let seen = format!("{name} lacks {blocks} blocks (about {size}), and {obstacle}.");
-            let advice =
-                "Keep the other nodes running. It fetches the blocks once it can store them.";
-            return Some(code::MISSING_BLOCKS.report(Subject::Node, seen, advice));
+            return Some(code::MISSING_BLOCKS.report(Subject::Node, seen));
         }
         let seconds = self.node.network.fetch_seconds.filter(|seconds| *seconds > 0);
         let estimate = seconds.map(|seconds| {
@@ -227,29 +190,25 @@ impl CheckedNode<'_> {
                 "{name} is fetching {blocks} missing blocks (about {size}) from other nodes.{}",
                 estimate.unwrap_or_default()
             ),
-            "Keep those nodes running.",
         ))
     }
 
     fn find_failed_blocks(&self) -> Option<Problem> {
         let failed = self.node.missing.filter(|it| it.failed > 0 && self.is_fetching())?.failed;
         let name = &self.name;
-        Some(code::FAILED_BLOCKS.report(
-            Subject::Node,
-            format!("{name} could not fetch {failed} blocks, and retries."),
-            format!(
-                "`mews block list-errors --node {name}` shows why, and `mews lost` lists the \
-                 objects that cannot be read."
+        Some(
+            code::FAILED_BLOCKS.report(
+                Subject::Node,
+                format!("{name} could not fetch {failed} blocks, and retries."),
             ),
-        ))
+        )
     }
 
     fn find_missed_writes(&self) -> Option<Problem> {
         let lag = self.status.count_lag_bytes(self.node);
         (lag > self.node.missing.map_or(0, |missing| missing.bytes)).then(|| {
             let seen = format!("{} has missed about {} of writes.", self.name, BinarySize(lag));
-            let advice = "It fetches them while it is connected.";
-            code::MISSED_WRITES.report(Subject::Node, seen, advice)
+            code::MISSED_WRITES.report(Subject::Node, seen)
         })
     }
 
@@ -273,7 +232,6 @@ impl CheckedNode<'_> {
             code::DISK_FULL.report(
                 Subject::Disk(disk.to_owned()),
                 format!("The {disk} disk of {name} is full and rejects writes."),
-                "Free space or add capacity.",
             )
         })
     }
@@ -288,7 +246,6 @@ impl CheckedNode<'_> {
                     "{count} directories of {name} are not writable: the disk is read-only or \
                      failing."
                 ),
-                format!("See the log of {name}."),
             )
         })
     }
@@ -299,7 +256,7 @@ impl CheckedNode<'_> {
         (self.node.up && count > 0).then(|| {
             let requests = if count == 1 { "request" } else { "requests" };
             let seen = format!("{count} recent {requests} to {name} failed.");
-            code::FAILED_REQUESTS.report(Subject::Node, seen, "See its log.")
+            code::FAILED_REQUESTS.report(Subject::Node, seen)
         })
     }
 
@@ -311,18 +268,16 @@ impl CheckedNode<'_> {
         Some(code::CLOCK_SKEW.report(
             Subject::Node,
             format!("The clock of {name} is {time} {side} the clock of this node."),
-            "Synchronise both, for example with NTP.",
         ))
     }
 
     fn find_bad_certificate(&self) -> Option<Problem> {
         let now = self.status.now.wall;
         let certificate = self.node.certificate.as_ref().filter(|it| it.needs_attention(now))?;
-        Some(code::CERTIFICATE_EXPIRY.report(
-            Subject::Node,
-            format!("{}: {}", self.name, certificate.describe(now)),
-            "Replace its file, or see `mews tls list` if it comes by ACME.",
-        ))
+        Some(
+            code::CERTIFICATE_EXPIRY
+                .report(Subject::Node, format!("{}: {}", self.name, certificate.describe(now))),
+        )
     }
 }
 

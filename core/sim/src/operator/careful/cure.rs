@@ -268,9 +268,11 @@ impl CarefulOperator<'_> {
             ChoiceKind::Ban if are_gone && needs_ban => 1,
             ChoiceKind::KeepCopies if may_wish => 1,
             ChoiceKind::Apply if may_wish || !stages_wish => 2,
+            ChoiceKind::Invite if !choice.nodes.is_empty() => 0,
             ChoiceKind::Invite | ChoiceKind::Grow => 8,
             ChoiceKind::Restore => 3,
             ChoiceKind::Revert
+            | ChoiceKind::TakeBack
             | ChoiceKind::Continue
             | ChoiceKind::RepeatBan
             | ChoiceKind::Discard
@@ -289,6 +291,7 @@ impl CarefulOperator<'_> {
             | ChoiceKind::KeepCopies
             | ChoiceKind::Apply
             | ChoiceKind::Leave
+            | ChoiceKind::Accept
             | ChoiceKind::RestoreBackup
             | ChoiceKind::Other(_) => 0,
         }

@@ -1,0 +1,138 @@
+//! The question about a node that is not connected.
+
+use mews_admin_api::api::ChoiceKind;
+use mews_base::id::NodeId;
+use mews_cluster::{
+    node::status::Status,
+    problem::{Problem, Question, code, format_duration, format_id, format_ids},
+};
+
+use super::{
+    Remedy, Texts,
+    action::Action,
+    question::{Offer, offer_answers},
+    removal::{self, Removal},
+    wish::is_ban_unconfirmed,
+};
+
+/// Whether a node is not connected, and not known to run either.
+pub(super) fn is_away(status: &Status, node: NodeId) -> bool {
+    status.is_locked_out(node) || !removal::is_running(status, node)
+}
+
+/// Whether there are several other members, and none is connected.
+fn reaches_no_member(status: &Status) -> bool {
+    let mut others = status.history.members();
+    others.retain(|node| *node != status.node);
+    others.len() > 1 && others.iter().all(|node| !removal::is_running(status, *node))
+}
+
+fn describe_absence(status: &Status, node: NodeId) -> String {
+    let name = format_id(node);
+    if status.is_locked_out(node) {
+        return format!("{name} is locked out by a ban, and is still expected.");
+    }
+    let known = status.find_node(node);
+    let mut summary = match known.and_then(|it| it.last_seen) {
+        Some(seen) => {
+            let seconds = status.now.wall.0.saturating_sub(seen.0) / 1000;
+            format!("{name} has been unreachable for {}.", format_duration(seconds))
+        }
+        None => format!("{name} is unreachable."),
+    };
+    // A node outlives its data disks, but not this one.
+    if let Some(disk) = known.and_then(|it| it.find_faulty_metadata_disk()) {
+        summary += &format!(" Its metadata disk {} was {}.", disk.path, disk.state.name());
+    }
+    let mut behind = Vec::from_iter(status.list_storage_nodes());
+    behind.retain(|other| status.find_lost_relay(*other) == Some(node));
+    if !behind.is_empty() {
+        summary +=
+            &format!(" It is the relay to {}, which may well be running.", format_ids(&behind));
+    }
+    if let Some(relay) = status.find_lost_relay(node) {
+        summary += &format!(
+            " It was reached only through {}, so it may well be running.",
+            format_id(relay)
+        );
+    }
+    if reaches_no_member(status) {
+        summary += " This node reaches no other, so its own line may be down.";
+    }
+    summary
+}
+
+fn advise_reconnecting(status: &Status, node: NodeId) -> String {
+    let name = format_id(node);
+    match status.find_lost_relay(node) {
+        Some(relay) => format!(
+            "Start {}. Or forward port 3901 to {name}, and run `mews node connect HOST:PORT` with \
+             its address.",
+            format_id(relay)
+        ),
+        None => format!("Start or reconnect {name}."),
+    }
+}
+
+pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
+    let name = format_id(node);
+    let is_locked_out = status.is_locked_out(node);
+    let summary = describe_absence(status, node);
+    let reconnect = advise_reconnecting(status, node);
+    if !status.history.supports_gone_nodes() {
+        let step = format!("{reconnect} {}", removal::name_old_commands(status, node));
+        return Remedy::outside(summary, step);
+    }
+    let declare = |kind, is_replaced, is_stolen, command: Option<&str>| {
+        let removal = Removal { node, is_destroyed: true, is_replaced, is_stolen };
+        let command = command.map(|verb| format!("mews node {verb} {name} --destroyed"));
+        Offer { nodes: vec![node], command, ..Offer::new(kind, Some(Action::Remove(removal))) }
+    };
+    let has_role = status.history.role(node).is_some();
+    let mut offers = Vec::new();
+    if removal::leaves_no_storage(status, node) {
+        offers.push(Offer::invite_nodes(1));
+    } else {
+        if has_role {
+            offers.push(declare(ChoiceKind::Replace, true, false, Some("replace")));
+        }
+        offers.push(declare(ChoiceKind::Remove, false, false, Some("remove")));
+        if !is_locked_out {
+            offers.push(declare(ChoiceKind::Ban, has_role, true, None));
+        }
+        if removal::can_await_successor(status, node) && !is_ban_unconfirmed(status) {
+            let invitation = Offer::new(ChoiceKind::Invite, Some(Action::InviteSuccessor(node)));
+            offers.push(Offer { nodes: vec![node], ..invitation });
+        }
+    }
+    let step = match is_locked_out {
+        true => format!("Replace or remove {name} with `mews fix`."),
+        false => format!("{reconnect} If it is gone for good, run `mews fix`."),
+    };
+    let mut remedy =
+        offer_answers(Question::MachineOrWait, Texts { summary, step }, Some(node), offers);
+    if is_locked_out {
+        remedy.choices.retain(|choice| choice.action.is_some());
+    }
+    remedy
+}
+
+/// Asks about a node that a problem of the whole cluster waits for. It may be one without a problem of its own.
+pub(super) fn ask_about_awaited(status: &Status, problem: &Problem, texts: Texts) -> Remedy {
+    let mut awaited = Vec::new();
+    if problem.is(code::BLOCKED_LAYOUT) {
+        awaited.extend(status.history.waiting_for().into_iter().flat_map(|step| step.nodes));
+    } else if problem.is(code::NO_QUORUM) {
+        awaited.extend(status.list_storage_nodes());
+    } else if problem.is(code::UNREACHABLE_BLOCKS) {
+        awaited.extend(status.list_storage_nodes().into_iter().chain(status.former_holders()));
+    }
+    if let Some(node) = awaited.into_iter().find(|node| is_away(status, *node)) {
+        return ask_about_machine(status, node);
+    }
+    let returned = problem.node.filter(|node| status.history.is_left_out(*node));
+    let summary = returned.map_or(texts.summary, |node| {
+        format!("{} is back, and hands its writes to the others.", format_id(node))
+    });
+    Remedy::wait(summary, texts.step)
+}

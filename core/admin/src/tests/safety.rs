@@ -1,0 +1,355 @@
+//! What the status promises, and what its plans and remedies risk, for statuses that are made up.
+
+use mews_admin_api::api::{self, ChoiceKind};
+use mews_base::level::Level;
+use mews_cluster::{
+    node::{
+        gossip::Line,
+        layouts::growth::{Growth, Newcomer, plan_join},
+    },
+    placement::{history::Change, layout::Redundancy},
+};
+
+use super::{
+    problems::lacking,
+    remedies::{change_history, finish_change, list_causes, list_choices},
+    *,
+};
+use crate::{
+    health::get_health,
+    remedy::{self, removal::choose_change},
+};
+
+/// Node 0 is the queried one.
+fn id(number: usize) -> NodeId {
+    NodeId([0x11 + number as u8; 32])
+}
+
+fn build_node(number: usize) -> NodeStatus {
+    NodeStatus {
+        id: id(number),
+        up: true,
+        hostname: Some(format!("n{number}")),
+        version: Some("0.6.0".to_owned()),
+        disk: Some(Space { total: 1 << 40, available: 1 << 39 }),
+        missing: lacking(0),
+        ..NodeStatus::default()
+    }
+}
+
+/// A healthy cluster with one node for each letter, which is its zone. Capitals are gateways.
+fn build_cluster(zones: &str, parameters: Parameters) -> Status {
+    let build_role = |zone: char| Role {
+        zone: zone.to_string(),
+        capacity: zone.is_lowercase().then_some(1 << 40),
+        tags: Vec::new(),
+    };
+    let roles = zones.chars().enumerate().map(|(number, zone)| (id(number), build_role(zone)));
+    let layout = compute_layout(None, 1, roles.collect(), parameters.clone()).expect("a layout");
+    let mut history = History::new(ClusterId([1; 16]), layout);
+    history.raise_level(Level::CURRENT);
+    finish_change(&mut history);
+    let nodes = (0..zones.len()).map(build_node).collect();
+    Status { node: id(0), history: history.into(), parameters, nodes, ..single_node().1 }
+}
+
+fn build_three_copies(zones: &str) -> Status {
+    build_cluster(zones, Parameters::default())
+}
+
+/// Only the `open` nodes accept connections from other zones. The first of them relays all other pairs.
+fn open_ports(status: &mut Status, open: &[usize]) {
+    let history = Arc::clone(&status.history);
+    let find_zone = |number| history.role(id(number)).map(|role| &role.zone);
+    let count = status.nodes.len();
+    for (own, node) in status.nodes.iter_mut().enumerate() {
+        let build_line = |peer: usize| {
+            let is_direct =
+                open.contains(&own) || open.contains(&peer) || find_zone(own) == find_zone(peer);
+            let relay = if is_direct { None } else { Some(id(open[0])) };
+            Line {
+                peer: id(peer),
+                rtt_micros: Some(30_000),
+                rate: None,
+                relay,
+                missed_bytes: 0,
+                is_yielding: false,
+            }
+        };
+        node.network.lines = (0..count).filter(|peer| *peer != own).map(build_line).collect();
+    }
+}
+
+/// Applies a change, and lets all nodes finish it.
+fn complete_change(status: &mut Status, change: &Change) {
+    change_history(status, |history| {
+        let draft = history.draft_change(change).expect("a layout");
+        history.apply(draft, ClusterId::default(), Timestamp(1)).expect("the next version");
+        finish_change(history);
+    });
+    let version = status.history.version();
+    status.parameters = status.history.current().expect("a layout").parameters.clone();
+    status.nodes.retain(|node| !change.lost.contains(&node.id));
+    for node in &mut status.nodes {
+        node.missing = Some(MissingBlocks { version, ..MissingBlocks::default() });
+        node.handed_over = Some(version);
+    }
+}
+
+fn lose_node(number: usize) -> Change {
+    Change { lost: vec![id(number)], ..Change::default() }
+}
+
+fn remove_node(number: usize) -> Change {
+    Change { roles: [(id(number), None)].into(), ..Change::default() }
+}
+
+fn list_codes(status: &Status) -> Vec<String> {
+    status.list_problems().into_iter().map(|problem| problem.code).collect()
+}
+
+#[test]
+fn the_status_says_safe_only_if_each_node_and_each_zone_may_fail() {
+    let copies = |replication| Parameters { replication, ..Parameters::default() };
+    for (zones, replication, expected) in [
+        (
+            "abc",
+            3,
+            "Everything is safe. Each object has 3 copies, in 3 zones, and any one of them may fail.",
+        ),
+        (
+            "aabc",
+            3,
+            "Everything is safe. Each object has 3 copies, in 3 zones, and any one of them may fail. \
+             Without the zone a, buckets and keys cannot be changed.",
+        ),
+        (
+            "aaa",
+            3,
+            "Everything works. Each object has 3 copies, all in the zone a, and any one node may fail.",
+        ),
+        (
+            "aab",
+            3,
+            "Everything works, but not without the zone a. Each object has 3 copies, in 2 zones, and \
+             any one node may fail.",
+        ),
+        (
+            "ab",
+            2,
+            "Everything works, but not without n0 or n1. Each object has 2 copies, in 2 zones.",
+        ),
+        ("ab", 1, "Everything works. Each object has 1 copy, on 1 of 2 nodes."),
+    ] {
+        let status = build_cluster(zones, copies(replication));
+        let health = get_health(&status);
+        assert_eq!(health.message, expected);
+        assert_eq!(health.survival.expect("healthy").is_safe, expected.contains("is safe"));
+        assert_eq!(list_codes(&status), [""; 0], "the operator has chosen this");
+    }
+}
+
+#[test]
+fn the_only_relay_is_a_problem_and_two_forwarded_ports_are_none() {
+    for (zones, open, needed) in [
+        ("abc", &[0][..], Some("n0")),
+        ("abc", &[0, 1], None),
+        ("abcG", &[3], Some("n3")),
+        ("abcGH", &[3, 4], None),
+        ("abcGG", &[3, 4], Some("the zone G")),
+    ] {
+        let mut status = build_three_copies(zones);
+        open_ports(&mut status, open);
+        let message = get_health(&status).message;
+        match needed {
+            Some(name) => {
+                assert!(
+                    message.starts_with(&format!("Everything works, but not without {name}.")),
+                    "{message}"
+                );
+                assert_eq!(list_codes(&status), ["only-relay"]);
+            }
+            None => assert!(message.starts_with("Everything is safe"), "{message}"),
+        }
+    }
+}
+
+#[test]
+fn two_nodes_without_any_connection_make_the_third_one_needed() {
+    let mut status = build_three_copies("abc");
+    open_ports(&mut status, &[0]);
+    status.nodes.iter_mut().for_each(|node| node.network.lines.retain(Line::is_direct));
+    assert_eq!(list_codes(&status), ["only-relay"]);
+}
+
+#[test]
+fn the_death_of_a_second_gateway_is_a_problem() {
+    let mut status = build_three_copies("abcGH");
+    open_ports(&mut status, &[3, 4]);
+    status.nodes[4].up = false;
+    let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
+    assert!(cause.summary.ends_with("The gateway n4 is down."), "{cause:?}");
+}
+
+#[test]
+fn an_accepted_weakness_is_no_problem_and_not_safe_until_it_changes() {
+    let mut status = build_three_copies("abc");
+    open_ports(&mut status, &[0]);
+    assert_eq!(list_choices(&list_causes(&status)[0]), ["leave", "accept"]);
+    let problem = status.list_problems().remove(0);
+    status.accepted_problems.insert(problem.name(), problem.extent.expect("acceptable"));
+    let answer = cluster::get_status(&status);
+    assert_eq!((answer.problems.len(), answer.accepted_problems.len()), (0, 1));
+    assert!(get_health(&status).message.starts_with("Everything works, but not without n0."));
+    open_ports(&mut status, &[1]);
+    assert_eq!(list_codes(&status), ["only-relay"]);
+}
+
+#[test]
+fn an_acceptance_reaches_the_other_nodes() {
+    let cluster = &mut Cluster::replicated(3);
+    let acceptance =
+        crate::accepted::Acceptance { problem: "p".to_owned(), extent: "e".to_owned() };
+    let accept = |cx| async move { crate::accepted::accept_problem(&cx, &acceptance).await };
+    cluster.run_flow(0, accept).expect("all nodes are up");
+    let accepted = cluster.run_flow(1, |cx| async move {
+        let mut status = build_three_copies("abc");
+        open_ports(&mut status, &[0]);
+        crate::accepted::add_accepted(&cx, &mut status).await;
+        status.accepted_problems
+    });
+    assert_eq!(accepted, [("p".to_owned(), "e".to_owned())].into());
+}
+
+#[test]
+fn a_removed_node_is_not_given_away_while_it_is_the_only_relay() {
+    for (open, is_spare) in [(&[3][..], false), (&[3, 0], true)] {
+        let mut status = build_three_copies("abcd");
+        open_ports(&mut status, open);
+        let mut draft = status.history.draft_change(&remove_node(3)).expect("a layout");
+        assert_eq!(status.review_draft(&mut draft), None);
+        assert!(draft.plan.cautions[0].contains("reach each other only through"), "{open:?}");
+        complete_change(&mut status, &remove_node(3));
+        let node = cluster::get_status(&status).nodes.remove(3);
+        assert_eq!(
+            (node.may_be_switched_off, node.is_needed_as_relay),
+            (Some(is_spare), !is_spare)
+        );
+    }
+}
+
+#[test]
+fn a_dead_relay_is_the_cause_of_the_absences_behind_it() {
+    for (zones, relay, has_restarted) in [("abcG", 3, false), ("abcG", 3, true), ("abc", 2, false)]
+    {
+        let mut status = build_three_copies(zones);
+        open_ports(&mut status, &[relay]);
+        for node in &mut status.nodes[1..] {
+            node.up = false;
+            if has_restarted {
+                *node = NodeStatus {
+                    id: node.id,
+                    hostname: node.hostname.clone(),
+                    ..NodeStatus::default()
+                };
+            }
+        }
+        let [cause] = &list_causes(&status)[..] else { panic!("{:?}", list_causes(&status)) };
+        assert_eq!(cause.question, Some(format!("What has happened to n{relay}?")));
+        assert!(cause.summary.contains("It is the relay to n1"), "{cause:?}");
+    }
+}
+
+#[test]
+fn a_lost_zone_is_a_problem_that_a_reinstalled_node_ends() {
+    for redundancy in [Redundancy::AtLeast(2), Redundancy::Maximum] {
+        let mut status = build_cluster("aaab", Parameters { redundancy, ..Parameters::default() });
+        complete_change(&mut status, &lose_node(3));
+        let [gap] = &list_causes(&status)[..] else { panic!("one cause") };
+        assert_eq!(gap.summary, "All copies are in the zone a. 2 zones are wanted.");
+        assert_eq!(list_choices(gap), ["invite", "accept", "leave"]);
+        assert!(get_health(&status).message.starts_with("Everything works. "));
+        status.nodes.push(build_node(7));
+        assert_eq!(list_causes(&status)[0].choices[0].label, "Spread the copies again, over n7");
+    }
+}
+
+#[test]
+fn a_successor_inherits_the_zone_and_takes_the_share_directly() {
+    for zones in ["aab", "aabc"] {
+        let mut status = build_three_copies(zones);
+        status.nodes[1].up = false;
+        let may_wait = list_choices(&list_causes(&status)[0]).contains(&"invite");
+        assert_eq!(may_wait, zones.len() > 3, "only then would the survivors get its share");
+        status.nodes.extend([build_node(7), build_node(8)]);
+        let removal = remedy::removal::Removal {
+            node: id(1),
+            is_destroyed: true,
+            is_replaced: true,
+            is_stolen: false,
+        };
+        let roles = choose_change(&status, removal).roles;
+        let zones: Vec<&str> = roles.values().flatten().map(|role| role.zone.as_str()).collect();
+        assert_eq!(zones, ["a"]);
+    }
+}
+
+#[test]
+fn a_leaving_node_is_offered_again_while_copies_are_missing() {
+    let mut status = build_three_copies("abc");
+    complete_change(&mut status, &remove_node(2));
+    let [gap] = &list_causes(&status)[..] else { panic!("one cause") };
+    let take_back = gap.choices.iter().find(|choice| choice.kind == ChoiceKind::TakeBack);
+    assert_eq!(take_back.expect("an offer").label, "Keep n2 after all");
+}
+
+#[test]
+fn the_only_copy_is_spread_only_on_request() {
+    let mut status = build_cluster("a", Parameters { replication: 1, ..Parameters::default() });
+    for number in [1, 2] {
+        status.nodes.push(build_node(number));
+        let role = Role { zone: number.to_string(), ..default_role(1 << 40) };
+        change_history(&mut status, |it| {
+            it.stage_role(id(number), Some(role), Timestamp(9)).unwrap()
+        });
+    }
+    let newcomer = Newcomer { id: id(2), predecessor: Some(id(9)), has_blocks: false };
+    assert_eq!(plan_join(&status, newcomer, Some(0)), Ok(Growth::NotAutomatic));
+    let [cause] = &list_causes(&status)[..] else { panic!("one cause") };
+    assert_eq!(cause.choices[0].label, "Use n1, n2, for 3 copies");
+    assert!(cause.choices[1].label.ends_with("any failed disk loses data"), "{cause:?}");
+}
+
+#[test]
+fn a_voluntary_change_that_would_stop_writes_is_refused() {
+    let two_copies = Change { copies: Some(2), wanted_copies: Some(2), ..Change::default() };
+    let mut status = build_three_copies("abc");
+    status.nodes[2].up = false;
+    let mut loss = status.history.draft_change(&lose_node(2)).expect("a layout");
+    assert_eq!(status.review_draft(&mut loss), None);
+    for change in [two_copies, remove_node(1)] {
+        let status = status.clone();
+        let planned = Cluster::replicated(1).run_flow(0, move |cx| async move {
+            let draft = status.history.draft_change(&change);
+            remedy::copies::plan_layout(&cx, &status, draft).await.map(drop)
+        });
+        let refusal = planned.expect_err("it needs n2").message;
+        assert!(refusal.contains("writes fail until n2 is back"), "{refusal}");
+    }
+}
+
+#[test]
+fn a_remedy_does_not_stop_a_second_node() {
+    let find_advice = |status: &Status| {
+        let mut problems = cluster::get_status(status).problems.into_iter();
+        let api::ProblemResp { advice, remedy, .. } =
+            problems.find(|it| it.code == "damaged-rows").unwrap();
+        assert_eq!(advice, remedy.unwrap().step);
+        advice
+    };
+    let mut status = build_three_copies("abc");
+    status.nodes[1].damaged_rows = 2;
+    assert!(find_advice(&status).ends_with("stop n1, run `mewsd salvage` there, and start it."));
+    status.nodes[2].up = false;
+    assert!(find_advice(&status).starts_with("Keep n1 running, and first start n2"));
+}

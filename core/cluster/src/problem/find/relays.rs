@@ -1,0 +1,62 @@
+//! Problems of nodes that reach each other only through a third.
+
+use std::collections::BTreeSet;
+
+use mews_base::id::NodeId;
+
+use crate::{
+    node::status::Status,
+    problem::{Problem, Subject, code, format_id},
+};
+
+pub(super) fn find_problems(status: &Status) -> Vec<Problem> {
+    let mut problems = find_lost_relays(status);
+    problems.extend(find_only_relay(status));
+    problems.extend(find_relayed_neighbours(status));
+    problems
+}
+
+/// A relay that stores data has the problem `node-down` instead.
+fn find_lost_relays(status: &Status) -> Vec<Problem> {
+    let storage = status.list_storage_nodes();
+    let relays = storage.iter().filter_map(|node| status.find_lost_relay(*node));
+    let mut relays: BTreeSet<NodeId> = relays.collect();
+    relays.retain(|relay| !storage.contains(relay) && !status.is_locked_out(*relay));
+    let report = |relay: NodeId| {
+        let last_seen = status.find_node(relay)?.last_seen;
+        let seen =
+            format!("{} is down, and other nodes depend on it as their relay.", format_id(relay));
+        Some(code::RELAY_DOWN.report(Subject::Node, seen).on(relay).since(last_seen))
+    };
+    relays.into_iter().filter_map(report).collect()
+}
+
+fn find_only_relay(status: &Status) -> Option<Problem> {
+    // The absence of a storage node is the greater problem. Nothing else reports that of a second gateway.
+    if !status.list_storage_nodes().into_iter().all(|node| status.is_up(node)) {
+        return None;
+    }
+    let relays = status.find_needed_relays();
+    let mut seen = relays.describe_as_relays()?;
+    for node in status.list_down_members() {
+        seen += &format!(" The gateway {} is down.", format_id(node));
+    }
+    Some(code::ONLY_RELAY.report(Subject::Cluster, seen).acceptable(relays.list_names().join(", ")))
+}
+
+/// One problem for each node that has a relay to a later node of its zone.
+fn find_relayed_neighbours(status: &Status) -> Vec<Problem> {
+    let find_zone = |node| Some(&status.history.role(node)?.zone);
+    let found = status.list_relayed_pairs().into_iter().filter_map(|([first, second], relay)| {
+        let zone = find_zone(first).filter(|zone| Some(*zone) == find_zone(second))?;
+        let [one, other, relay] = [first, second, relay].map(format_id);
+        let seen = format!(
+            "{one} and {other} are both in zone {zone}, but talk through {relay}, and lose each \
+             other without it."
+        );
+        Some(code::RELAYED_IN_ZONE.report(Subject::Node, seen).on(first))
+    });
+    let mut problems: Vec<Problem> = found.collect();
+    problems.dedup_by_key(|problem| problem.node);
+    problems
+}
