@@ -55,6 +55,8 @@ struct TaskContext {
     is_client_gone: bool,
     /// Offered by a handler, until the server of its port takes it.
     early_head: Option<Box<ResponseHead>>,
+    /// When long work last finished a block or a page.
+    advanced_at: Option<Instant>,
     tenant: Option<Tenant>,
     request: Option<RequestId>,
     /// Goes with the task's calls to other nodes.
@@ -162,6 +164,7 @@ impl Task {
                 timers: BTreeMap::new(),
                 is_client_gone: false,
                 early_head: None,
+                advanced_at: None,
                 tenant: None,
                 request: None,
                 origin: Origin::default(),

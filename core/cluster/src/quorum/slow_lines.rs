@@ -103,8 +103,8 @@ pub struct UplinkFull;
 
 const UPLINK_BUSY: Reason = Reason("other uploads have the uplink");
 
-/// The turn for `len` bytes at `position`. `None` if its quorum needs no slow line.
-fn plan_turn(cx: &Cx, position: Position, len: usize) -> Option<UplinkTurn> {
+/// The turn for `len` bytes at `position`, after which `unread` bytes follow. `None` if its quorum needs no slow line.
+fn plan_turn(cx: &Cx, position: Position, len: usize, unread: Option<u64>) -> Option<UplinkTurn> {
     let view = cx.view();
     view.peers.values().find_map(|peer| peer.slow_rates.outgoing)?;
     let holders = view.ring.holders(position).into_iter();
@@ -119,7 +119,7 @@ fn plan_turn(cx: &Cx, position: Position, len: usize) -> Option<UplinkTurn> {
         request: cx.request_id(),
         tenant: cx.tenant(),
         bytes: (copies * len) as u64,
-        unread: cx.count_unread().unwrap_or(u64::MAX),
+        unread: unread.unwrap_or(u64::MAX),
         rate,
     })
 }
@@ -128,13 +128,14 @@ fn plan_turn(cx: &Cx, position: Position, len: usize) -> Option<UplinkTurn> {
 /// its rows stands in for theirs.
 pub async fn wait_for_uplink(cx: &Cx, position: Position) {
     let block_size = cx.view().config.block_size;
-    if cx.count_unread().is_none_or(|unread| unread <= block_size.into()) {
+    let unread = cx.count_unread();
+    if unread.is_none_or(|unread| unread <= block_size.into()) {
         return;
     }
     let mut refreshed: Option<Cx> = None;
     loop {
         let cx = refreshed.as_ref().unwrap_or(cx);
-        let Some(turn) = plan_turn(cx, position, block_size as usize) else { return };
+        let Some(turn) = plan_turn(cx, position, block_size as usize, unread) else { return };
         match cx.ask(control::AdmitUpload(turn)).await {
             Admission::Now => return,
             Admission::After(wait) => cx.sleep(wait, UPLINK_BUSY).await,
@@ -144,13 +145,22 @@ pub async fn wait_for_uplink(cx: &Cx, position: Position) {
     }
 }
 
-/// Waits until an upload may store its next block. `None` if its quorum needs no slow line. Otherwise, call
-/// [`end_uplink_turn`] once it is stored.
+/// Waits until an upload or a copy may store its next block, after which `unread` bytes follow. `None` if the block's
+/// quorum needs no slow line. Otherwise, call [`end_uplink_turn`] once the block is stored.
 ///
 /// # Errors
 /// Only for the first block of a request.
-pub async fn take_uplink_turn(cx: &Cx, block: &Payload) -> Result<Option<UplinkTurn>, UplinkFull> {
-    let turn = plan_turn(cx, Position::of_block(block.hash()), block.stored_bytes().1.len());
+pub async fn take_uplink_turn(
+    cx: &Cx,
+    block: &Payload,
+    unread: Option<u64>,
+) -> Result<Option<UplinkTurn>, UplinkFull> {
+    // The blocks of jobs yield to those of requests, so a job with a turn would hold up the uploads.
+    if !cx.serves_request() {
+        return Ok(None);
+    }
+    let turn =
+        plan_turn(cx, Position::of_block(block.hash()), block.stored_bytes().1.len(), unread);
     let Some(turn) = turn.filter(|_| is_large_block(cx.view(), block.len())) else {
         return Ok(None);
     };

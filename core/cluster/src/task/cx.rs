@@ -130,6 +130,11 @@ impl Cx {
         })
     }
 
+    /// False for a background job.
+    pub fn serves_request(&self) -> bool {
+        with_context(|a| !a.origin.background)
+    }
+
     /// Reports that the client got an internal error or a truncated answer because of the store. The node's health
     /// counts it.
     pub fn record_failure(&self) {
@@ -253,6 +258,18 @@ impl Cx {
             with_context(|a| a.transferred.sent += bytes.len() as u64);
         }
         self.emit(Effect::Client(ClientEffect::Respond { head, body }));
+    }
+
+    /// Records that long work has just finished a block or a page.
+    pub fn record_advance(&self) {
+        with_context(|a| a.advanced_at = Some(a.now.mono));
+    }
+
+    /// Resolves when the last [advance](Cx::record_advance) is at most this old. Poll it after the future that advances.
+    pub async fn wait_for_advance(&self, age_max: Duration) {
+        let is_recent =
+            || with_context(|a| a.advanced_at.is_some_and(|at| a.now.mono.since(at) <= age_max));
+        poll_fn(|_| if is_recent() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 
     /// Passes the head of a response whose result is still open to [`Cx::wait_for_early_head`].

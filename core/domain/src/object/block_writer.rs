@@ -1,4 +1,4 @@
-//! Stores request bodies in blocks, for PutObject and UploadPart.
+//! Stores request bodies in blocks, for PutObject and UploadPart, and the new blocks of copies.
 //!
 //! A durable row leads to every block on a disk:
 //! * The reference of a single block is committed together with the row that makes it visible, in one effect.
@@ -255,6 +255,16 @@ impl<'a> BlockWriter<'a> {
         }
     }
 
+    /// A writer for data whose intent is stored already.
+    pub(super) fn with_stored_intent(
+        cx: &'a Cx,
+        position: Position,
+        data: VersionId,
+        intent: IntentRow,
+    ) -> Self {
+        Self { is_intent_stored: true, ..Self::new(cx, position, data, intent) }
+    }
+
     /// Receives a body, starting with its first block.
     async fn receive_blocks(
         &mut self,
@@ -265,7 +275,7 @@ impl<'a> BlockWriter<'a> {
         let mut end = end;
         loop {
             if let Some(block) = block {
-                self.push(block).await?;
+                self.push(block, self.cx.count_unread()).await?;
             }
             if let Some(summary) = end {
                 return Ok(summary);
@@ -277,7 +287,22 @@ impl<'a> BlockWriter<'a> {
         }
     }
 
-    async fn push(&mut self, block: Payload) -> Result<(), ObjectError> {
+    /// Leaves room in the block list for a block that the caller lists itself.
+    pub(super) fn skip(&mut self, len: u32) {
+        self.offset += u64::from(len);
+    }
+
+    /// See [`Window::run_during`].
+    pub(super) async fn run_during<F: Future>(&mut self, other: F) -> F::Output {
+        self.window.run_during(other).await
+    }
+
+    /// Begins to store the next block, once the window has room. `unread` bytes follow the block, if that is known.
+    pub(super) async fn push(
+        &mut self,
+        block: Payload,
+        unread: Option<u64>,
+    ) -> Result<(), ObjectError> {
         let is_single_node = quorum::has_single_full_copy(self.cx.view());
         let mut rows = vec![block_list_op(self.position, self.data, self.offset, &block)];
         if self.offset == 0 || !is_single_node {
@@ -289,7 +314,7 @@ impl<'a> BlockWriter<'a> {
         } else {
             None
         };
-        let turn = quorum::take_uplink_turn(refreshed.as_ref().unwrap_or(cx), &block);
+        let turn = quorum::take_uplink_turn(refreshed.as_ref().unwrap_or(cx), &block, unread);
         let turn = self.window.run_during(turn).await;
         let turn = turn.map_err(|quorum::UplinkFull| ObjectError::UplinkFull)?;
         let min_window = if turn.is_some() { SLOW_LINE_BLOCKS_IN_FLIGHT } else { BLOCKS_IN_FLIGHT };
@@ -311,6 +336,9 @@ impl<'a> BlockWriter<'a> {
         self.window.push(Box::pin(async move {
             let cx = refreshed.as_ref().unwrap_or(cx);
             let stored = store_listed_block(cx, list, block, rows, reference).await;
+            if stored.is_ok() {
+                cx.record_advance();
+            }
             if let Some(turn) = turn {
                 quorum::end_uplink_turn(cx, turn).await;
             }

@@ -2,6 +2,8 @@
 //!
 //! Each page of the new list takes three steps: the source's rows are read, the page is written, and then its
 //! [references](super::references). The steps of consecutive pages overlap, so a further page adds one round trip.
+//!
+//! Blocks that the copy cuts or encrypts are new. A [`BlockWriter`] stores them, with the window of an upload.
 
 use std::ops::Range;
 
@@ -35,7 +37,8 @@ use crate::{
     digest::Hasher,
     encryption::{Decryptor, Encryptor, decrypt},
     object::{
-        block_writer,
+        ObjectError,
+        block_writer::{self, BlockWriter},
         references::Referrer,
         row::StoredObject,
         slices::{BlockSlice, BlockSlices, load_slice},
@@ -157,17 +160,18 @@ pub async fn copy_data(
     options: DigestOptions,
     seen: Stamp,
     recode: &Reencryption,
-) -> Result<CopiedData, PeerError> {
+) -> Result<CopiedData, ObjectError> {
     let data = cx.new_version_after(seen);
     let intent = block_writer::new_intent(cx.view(), named_by);
     let row = intent_op(position, data, intent.clone());
     let batch = Batch::new(cx.now().wall, vec![row]);
     quorum::write(cx, position, batch).await?;
     let dest = Referrer { cx, position, data };
-    match Box::pin(copy_slices(dest, slices, options, recode)).await {
+    let mut writer = Box::new(BlockWriter::with_stored_intent(cx, position, data, intent.clone()));
+    match Box::pin(copy_slices(dest, &mut writer, slices, options, recode)).await {
         Ok((list, len, new_len, digests)) => Ok(CopiedData { list, len, new_len, digests, intent }),
         Err(error) => {
-            block_writer::drop_data(cx, position, data, &intent).await;
+            Box::pin(writer.discard()).await;
             Err(error)
         }
     }
@@ -181,15 +185,17 @@ pub fn close_intent_op(position: Position, data: VersionId) -> Op {
 /// Returns the new block list, its length in bytes, the length of its new blocks, and the digests.
 async fn copy_slices(
     dest: Referrer<'_>,
+    writer: &mut BlockWriter<'_>,
     slices: BlockSlices,
     options: DigestOptions,
     recode: &Reencryption,
-) -> Result<(BlockListRef, u64, u64, DigestValues), PeerError> {
+) -> Result<(BlockListRef, u64, u64, DigestValues), ObjectError> {
     let Referrer { cx, data, .. } = dest;
     let read_all = options.md5 || options.checksum.is_some() || recode.is_needed();
     let decryptor = recode.decryptor.as_ref();
     let page_blocks = choose_page_size(cx.view());
     let mut slices = slices.with_page_size(page_blocks);
+    let len = slices.count_remaining();
     let mut digests = DigestHashers::new(options);
     let mut page = Vec::new();
     let mut pages = Window::new(PAGES_IN_FLIGHT);
@@ -201,43 +207,55 @@ async fn copy_slices(
     let mut ended = false;
     loop {
         while !ended && !loads.is_full() {
-            match pages.run_during(loads.run_during(slices.next(cx))).await? {
+            let next = loads.run_during(slices.next(cx));
+            match writer.run_during(pages.run_during(next)).await? {
                 Some(slice) => loads.push(load_if_needed(cx, slice, read_all, decryptor)),
                 None => ended = true,
             }
         }
-        let Some(next) = pages.run_during(loads.next()).await else { break };
+        let Some(next) = writer.run_during(pages.run_during(loads.next())).await else { break };
         let (slice, bytes) = next?;
         if let Some(bytes) = &bytes {
             digests.update(bytes);
         }
-        match bytes.filter(|_| slice.take < slice.block_len || recode.is_needed()) {
-            Some(bytes) => {
+        let end = offset + u64::from(slice.take);
+        match bytes {
+            Some(bytes) if slice.take < slice.block_len || recode.is_needed() => {
                 new_len += u64::from(slice.take);
                 let bytes = recode.encrypt_at(offset, bytes);
-                let store = Box::pin(store_new_block(dest, offset, bytes));
+                let block = encode_block(bytes, cx.view().config.compression);
+                let store = Box::pin(writer.push(block, Some(len - end)));
                 pages.run_during(loads.run_during(store)).await?;
             }
-            None => page.push((offset, BlockListRow { block: slice.block, len: slice.block_len })),
+            // Moves the bytes here, so that their memory is free before the next wait.
+            shared => {
+                if shared.is_some() {
+                    cx.record_advance();
+                }
+                writer.skip(slice.take);
+                page.push((offset, BlockListRow { block: slice.block, len: slice.block_len }));
+            }
         }
-        offset += u64::from(slice.take);
+        offset = end;
         block_max = block_max.max(slice.take);
         let is_last = ended && loads.is_empty();
         if page.len() == page_blocks || (is_last && !page.is_empty()) {
             if pages.is_full() {
-                let oldest = loads.run_during(pages.next()).await;
+                let oldest = writer.run_during(loads.run_during(pages.next())).await;
                 incomplete.extend(oldest.transpose()?.into_iter().flatten());
             }
             pages.push(share_blocks(dest, std::mem::take(&mut page)));
         }
     }
     assert!(page.is_empty(), "the window looks ahead, so the end is known at the last slice");
-    while let Some(blocks) = pages.next().await {
+    while let Some(blocks) = writer.run_during(pages.next()).await {
         incomplete.extend(blocks?);
     }
+    writer.flush().await?;
     // Only now, because copies that load a block while they hold others could deadlock over memory.
     for block in incomplete {
         Box::pin(dest.store_again(block)).await?;
+        cx.record_advance();
     }
     let digests = digests.finish(recode.encryptor.as_ref());
     Ok((BlockListRef { data, block_max }, offset, new_len, digests))
@@ -270,25 +288,9 @@ async fn share_blocks(
 ) -> Result<Vec<BlockListRow>, PeerError> {
     let ops = page.iter().map(|(offset, row)| list_op(dest, *offset, row)).collect();
     quorum::write(dest.cx, dest.position, Batch::new(dest.cx.now().wall, ops)).await?;
-    dest.add_references(page.into_iter().map(|(_, row)| row).collect()).await
-}
-
-/// Stores a block with its reference. Its entry in the list is in the same batch, or is written before, because the
-/// collection of intents finds the reference through it.
-async fn store_new_block(dest: Referrer<'_>, offset: u64, bytes: Bytes) -> Result<(), PeerError> {
-    let Referrer { cx, position, data } = dest;
-    let block = encode_block(bytes, cx.view().config.compression);
-    let row = BlockListRow { block: block.hash(), len: block.len() };
-    let mut ops = vec![list_op(dest, offset, &row)];
-    if !quorum::have_same_replicas(cx.view(), position, Position::of_block(row.block)) {
-        quorum::write(cx, position, Batch::new(cx.now().wall, std::mem::take(&mut ops))).await?;
-    }
-    ops.push(block_writer::block_ref_op(position, data, row.block));
-    let refreshed = quorum::refresh_line_rates(cx).await;
-    // The batch has no guards, so it cannot be refused.
-    let batch = Batch::new(cx.now().wall, ops);
-    quorum::store_block(refreshed.as_ref().unwrap_or(cx), block, batch).await?;
-    Ok(())
+    let incomplete = dest.add_references(page.into_iter().map(|(_, row)| row).collect()).await?;
+    dest.cx.record_advance();
+    Ok(incomplete)
 }
 
 fn list_op(dest: Referrer<'_>, offset: u64, row: &BlockListRow) -> Op {

@@ -150,6 +150,11 @@ impl BlockSlices {
         Self { page_size, ..self }
     }
 
+    /// The bytes of the range that [`Self::next`] has not returned yet.
+    pub fn count_remaining(&self) -> u64 {
+        self.until - self.from
+    }
+
     /// Returns the next piece, or `None` at the end of the range. Fails with `Damaged` if a row is missing: the object
     /// was overwritten and its data dropped, or the database is damaged.
     pub async fn next(&mut self, cx: &Cx) -> Result<Option<BlockSlice>, PeerError> {
