@@ -60,6 +60,7 @@
 //!             body_len: Some(body.len() as u64),
 //!             peer: "127.0.0.1:50000".to_owned(),
 //!             is_secure: false,
+//!             is_http_1_0: false,
 //!         };
 //!         let mut task = self.node.admit(Api::Admin, self.now, head);
 //!         let response = self.run_task(&mut task, body);

@@ -357,6 +357,15 @@ equal(markers, [false, true, false]);
 await request("DELETE", { key: "quick" });
 step("restoring keeps the order of versions, and older delete markers");
 
+// The late failures of release 0.5.0, and of a later one behind a proxy that hides the broken connection.
+for (const [end, status] of [["<Error><Code>PreconditionFailed</Code></Error>", 412], ["<!-- InternalError", 503], ["", 503]]) {
+  const body = `<?xml version="1.0" encoding="UTF-8"?>\n  ${end}`;
+  await page.route(/key=late/, (route) => route.fulfill({ contentType: "application/xml", body }), { times: 1 });
+  const copy = async () => (await import("./api.js")).s3("PUT", "bucket", { key: "late" }).then(() => 200, (error) => error.status);
+  equal(await page.evaluate(copy), status);
+}
+step("a copy that fails after its 200");
+
 // Storing that many objects would take long.
 await page.route(/list-type=2&prefix=huge/, (route) => {
   const first = Number(new URL(route.request().url()).searchParams.get("continuation-token"));

@@ -67,7 +67,15 @@ impl ServerUrl {
         headers.push(("host".to_owned(), self.authority.clone()));
         let method = method.to_owned();
         let target = target.into_bytes();
-        RequestHead { method, target, headers, body_len, peer: String::new(), is_secure: false }
+        RequestHead {
+            method,
+            target,
+            headers,
+            body_len,
+            peer: String::new(),
+            is_secure: false,
+            is_http_1_0: false,
+        }
     }
 }
 

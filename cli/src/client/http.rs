@@ -9,7 +9,7 @@ use mews_http::{
     check::Framing,
     limits::Limits,
 };
-use mews_s3::early_answer::find_late_status;
+use mews_s3::early_answer::find_late_failure;
 use smol::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{Endpoint, HttpResponse, endpoint::Stream};
@@ -96,8 +96,12 @@ impl HttpClient {
         let sent = sent.await;
         let mut response = self.read_response(sent, head.method == "HEAD", keep).await?;
         // A long copy or completion reports its failure after a 200. The body of a GET may be any object.
-        if response.status == 200 && matches!(head.method.as_str(), "PUT" | "POST") {
-            response.status = find_late_status(&response.body).unwrap_or(response.status);
+        if response.status == 200
+            && matches!(head.method.as_str(), "PUT" | "POST")
+            && let Some(failure) = find_late_failure(&response.body)
+        {
+            response.status = failure.status;
+            response.body = failure.document;
         }
         Ok(response)
     }

@@ -107,6 +107,19 @@ fn error_document_after_200_fails_a_write_but_not_a_download() {
 }
 
 #[test]
+fn early_answer_that_breaks_off_fails_a_write() {
+    let broken =
+        "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n16\r\n<?xml version=\"1.0\"?> \r\n";
+    let ended_by_proxy = response_with_body("<?xml version=\"1.0\"?>  ");
+    let (addr, thread) = start_server(vec![vec![broken], vec![ended_by_proxy]]);
+    let mut client = client_at(addr);
+    let error = send(&mut client, "POST", true).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);
+    assert_eq!(send(&mut client, "POST", true).unwrap().status, 503);
+    thread.join().unwrap();
+}
+
+#[test]
 fn client_reconnects_after_connection_close() {
     let close = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 1\r\n\r\na";
     let (addr, thread) = start_server(vec![vec![close], vec![close]]);

@@ -62,6 +62,7 @@ fn read_head(reader: &mut impl BufRead) -> Option<RequestHead> {
         body_len: Some(0),
         peer: String::new(),
         is_secure: false,
+        is_http_1_0: false,
     };
     loop {
         let mut line = String::new();

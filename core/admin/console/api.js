@@ -169,21 +169,26 @@ function sendRequest(method, bucket, parameters, { body, headers = {}, type = "d
 /** The statuses of errors on which the console decides. */
 const LATE_STATUSES = { PreconditionFailed: 412, InternalError: 500, ServiceUnavailable: 503, SlowDown: 503 };
 
-/** A long copy or completion reports its failure after a 200. The body of a GET may be any object. */
+/**
+ * A long copy or completion can fail after its 200. Release 0.5.0 then sends an error document. Later ones break the
+ * connection, which a proxy may turn into an incomplete document. The body of a GET may be any object.
+ */
 function findLateStatus(method, request) {
-  const document = request.status === 200 && ["PUT", "POST"].includes(method) ? readXml(request) : null;
-  return document?.documentElement.localName === "Error" ? (LATE_STATUSES[text(document, "Code")] ?? 400) : undefined;
+  if (request.status !== 200 || !["PUT", "POST"].includes(method) || !hasXml(request)) return undefined;
+  const document = request.responseXML;
+  if (!document) return 503;
+  return document.documentElement.localName === "Error" ? (LATE_STATUSES[text(document, "Code")] ?? 400) : undefined;
 }
 
 /** Empty responses, and those of proxies, are no XML. The browser would log an error while it parses them. */
-function readXml(request) {
-  const isXml = request.responseType !== "blob" && request.getResponseHeader("content-type") === "application/xml";
-  return isXml ? request.responseXML : null;
-}
+const hasXml = (request) => request.responseType !== "blob" && request.getResponseHeader("content-type") === "application/xml";
+
+/** The message of a failure without an error document. */
+const STATUS_MESSAGES = { 200: "The answer of this node broke off.", 403: "Access is denied." };
 
 function s3Error(request, status) {
-  const document = readXml(request);
-  const message = text(document, "Message") ?? (request.status === 403 ? "Access is denied." : `The node answered with status ${request.status}.`);
+  const document = hasXml(request) ? request.responseXML : null;
+  const message = text(document, "Message") ?? STATUS_MESSAGES[request.status] ?? `The node answered with status ${request.status}.`;
   const error = new ApiError(status, text(document, "Code") ?? "", message);
   return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime") });
 }

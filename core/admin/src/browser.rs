@@ -63,6 +63,7 @@ mod tests {
             body_len: Some(0),
             peer: String::new(),
             is_secure: false,
+            is_http_1_0: false,
         };
         check_origin(&head).is_ok()
     }

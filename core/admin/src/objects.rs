@@ -18,7 +18,7 @@ use mews_http::{RequestHead, ResponseHead};
 use mews_s3::{
     auth::canonical,
     call::Response,
-    early_answer::{Handled, run_with_keep_alive, send_document},
+    early_answer::{AnswerState, Handled, run_with_keep_alive},
     error::{Code, S3Error},
     operator::{self, OperatorGrant},
     request::{self, Operation, Request, Requirement},
@@ -78,11 +78,14 @@ pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: 
     let mut visit = RequestLog::begin(cx, &head);
     visit.path = mews_base::secret::hide_secrets(&visit.path, |_| false);
     let request = Box::pin(handle_request(cx, path, head, &tokens));
-    let Handled { result, is_head_sent } = run_with_keep_alive(cx, request, sandbox_response).await;
+    let Handled { result, answer } = run_with_keep_alive(cx, request, sandbox_response).await;
     let response = match result {
         Ok(response) => response,
         Err(error) => {
-            log::debug!("{} {}: {}", visit.method, visit.path, error.code.name());
+            // A browser shows nothing of a broken response, so only the log has its cause.
+            let level =
+                if answer == AnswerState::Broken { log::Level::Info } else { log::Level::Debug };
+            log::log!(level, "{} {}: {}", visit.method, visit.path, error.code.name());
             error_response(&error, &visit, "")
         }
     };
@@ -91,9 +94,10 @@ pub(super) async fn serve(cx: &Cx, path: ObjectPath, head: RequestHead, tokens: 
     let head = if is_head { response.head } else { sandbox_response(response.head) };
     let response = Response { head, ..response };
     let status = response.head.status;
-    let is_aborted = match is_head_sent {
-        true => send_document(cx, response).await,
-        false => send_response(cx, &visit, response).await,
+    let is_aborted = match answer {
+        AnswerState::Unsent => send_response(cx, &visit, response).await,
+        AnswerState::Complete => false,
+        AnswerState::Broken => true,
     };
     visit.end(cx, Api::Admin, path.operation(), status, is_aborted);
 }
@@ -271,6 +275,7 @@ mod tests {
             body_len: Some(0),
             peer: String::new(),
             is_secure: false,
+            is_http_1_0: false,
         }
     }
 

@@ -120,6 +120,7 @@ fn cors_headers_cover_only_token_calls_and_openapi() {
             body_len: Some(0),
             peer: String::new(),
             is_secure: false,
+            is_http_1_0: false,
         };
         let names = build_response_head(&request, 200, 0).headers.into_iter().map(|(name, _)| name);
         names.filter(|name| name.starts_with("access-control-")).count()

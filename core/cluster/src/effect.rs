@@ -236,7 +236,7 @@ pub enum ResponseBody {
     /// host breaks off the connection, so that the client notices.
     Stream,
     /// Short pieces by [`ClientEffect::Send`], without a declared length. The host returns no rest of them. An empty one
-    /// ends the body; without it, the host breaks off the connection.
+    /// ends the body; without it, the host sends the pieces and then breaks off the connection.
     Unsized,
 }
 

@@ -75,6 +75,7 @@ pub fn check_head(parsed: ParsedHead<'_>) -> Result<(RequestHead, RequestMeta), 
         body_len: Some(0),
         peer,
         is_secure,
+        is_http_1_0: version == Version::Http10,
     };
     check_host(&mut head, version, authority)?;
     let framing = parse_framing(&head, version)?;

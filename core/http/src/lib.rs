@@ -31,6 +31,8 @@ pub struct RequestHead {
     pub peer: String,
     /// Whether the peer uses TLS.
     pub is_secure: bool,
+    /// Whether the peer speaks HTTP/1.0, which has no chunked responses.
+    pub is_http_1_0: bool,
 }
 
 impl RequestHead {
@@ -48,6 +50,17 @@ impl RequestHead {
     pub fn is_proxied(&self) -> bool {
         let traces = ["via", "forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip"];
         self.headers.iter().any(|(name, _)| traces.contains(&name.as_str()))
+    }
+
+    /// Whether the request has come over HTTP/1.0, from the peer or from a hop that `Via` names. There, a response without
+    /// a declared length ends with its connection, so a break looks like the end.
+    pub fn has_http_1_0_hop(&self) -> bool {
+        let is_old = |hop: &[u8]| {
+            let hop = hop.trim_ascii();
+            hop.strip_prefix(b"HTTP/").unwrap_or(hop).starts_with(b"1.0 ")
+        };
+        let mut hops = self.get_all("via").flat_map(|value| value.split(|byte| *byte == b','));
+        self.is_http_1_0 || hops.any(is_old)
     }
 
     /// The scheme of the client's URL, also behind a proxy. A client can forge it, so it is only for links in the

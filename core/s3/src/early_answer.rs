@@ -1,8 +1,10 @@
-//! Early answers to long copies and completions, as on AWS: `200`, the XML declaration, white space, and at last the
-//! result or an `<Error>` document.
+//! Early answers to long copies and completions: `200`, the XML declaration, white space, and at last the result.
 //!
 //! A handler offers the head, because it knows when its checks have passed. The server of the port sends it, and keeps
 //! the client waiting until the handler has ended.
+//!
+//! A failure after the head breaks the connection. AWS sends an `<Error>` document instead, but some clients take any
+//! complete `200` for a success, and then delete the source of a rename.
 
 use std::time::Duration;
 
@@ -30,6 +32,10 @@ use crate::{
 /// Impatient clients wait ten seconds for a byte, so the first one leaves just before. Until then, errors keep their status.
 const SILENCE_MAX: Duration = Duration::from_secs(9);
 
+/// Only work that has advanced within this time gets a head; a wait for a quorum ends with its status. With steady steps
+/// of up to ten seconds, the head still leaves within ten seconds.
+const ADVANCE_AGE_MAX: Duration = Duration::from_secs(4);
+
 /// When the current version is read: a busy line may need seconds for that, and must not delay the head.
 const READ_STAMP_AFTER: Duration = Duration::from_secs(5);
 
@@ -37,6 +43,10 @@ const WHITE_SPACE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The fields of an early head that the rest of the work can contradict.
 const PROMISED_HEADERS: [&str; 2] = ["x-amz-version-id", "x-amz-copy-source-version-id"];
+
+/// Precedes the code and the message of a late failure. Caddy 2.6 ends a broken response as if it were complete. So this
+/// comment is never closed, which every XML parser refuses. The crate object_store parses nothing, but looks for the first word.
+const FAILURE_PREFIX: &str = "<!-- InternalError after the status 200. ";
 
 /// A handler's part of the early answer, for all attempts of its request.
 #[derive(Default)]
@@ -56,8 +66,8 @@ pub(crate) struct EarlyHead<'a> {
 }
 
 impl EarlyAnswer {
-    /// Runs the part of a request that moves data, and offers the head if that takes long. Call it only after the checks
-    /// of permissions and preconditions.
+    /// Runs the part of a request that moves data, and offers the head if that takes long and
+    /// [advances](Cx::record_advance). Call it only after the checks of permissions and preconditions.
     pub(crate) async fn run_long_work<T>(
         &mut self,
         cx: &Cx,
@@ -81,7 +91,7 @@ impl EarlyAnswer {
     }
 
     async fn offer_head(&mut self, cx: &Cx, EarlyHead { call, known, target }: EarlyHead<'_>) {
-        if self.is_offered {
+        if self.is_offered || call.request.head.has_http_1_0_hop() {
             return;
         }
         let sleep_until =
@@ -94,6 +104,7 @@ impl EarlyAnswer {
             seen = row::read_stamp(cx, target).await.map_err(S3Error::from).inspect_err(log).ok();
         }
         sleep_until(SILENCE_MAX).await;
+        cx.wait_for_advance(ADVANCE_AGE_MAX).await;
         self.is_offered = true;
         self.version = seen.map(|seen| WriteAttempt::next(cx, None, seen));
         let version = self.version.map(|it| ("x-amz-version-id", it.version.to_string()));
@@ -113,21 +124,33 @@ impl EarlyAnswer {
 /// The result of a request.
 pub struct Handled {
     pub result: Result<Response, S3Error>,
-    /// If so, [`send_document`] ends the response.
-    pub is_head_sent: bool,
+    pub answer: AnswerState,
 }
 
-/// Runs a request. If its handler offers an early head, sends that with the port's changes, and then white space.
+/// How far the response to a handled request is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AnswerState {
+    /// The caller must send the response.
+    Unsent,
+    /// An early answer has ended with the result.
+    Complete,
+    /// An early answer has no end, because the request has failed or its client has gone. The host breaks the connection.
+    Broken,
+}
+
+/// Runs a request. If its handler offers an early head, sends that with the port's changes, then white space, and
+/// the end of the response.
 pub async fn run_with_keep_alive(
     cx: &Cx,
     mut request: BoxFuture<'_, Result<Response, S3Error>>,
     adapt_head: fn(ResponseHead) -> ResponseHead,
 ) -> Handled {
     match either(&mut request, cx.wait_for_early_head()).await {
-        Either::Left(result) => Handled { result, is_head_sent: false },
+        Either::Left(result) => Handled { result, answer: AnswerState::Unsent },
         Either::Right(head) => {
             let result = Box::pin(answer_early(cx, adapt_head(head), request)).await;
-            Handled { result, is_head_sent: true }
+            let answer = Box::pin(send_result(cx, &result)).await.unwrap_or(AnswerState::Broken);
+            Handled { result, answer }
         }
     }
 }
@@ -165,23 +188,61 @@ async fn send_white_space_during<F: Future>(cx: &Cx, request: F) -> F::Output {
     window.next().await.expect("the request is still in the window")
 }
 
-/// Ends an early answer with the document of the final response. Returns true if the client has gone.
-pub async fn send_document(cx: &Cx, response: Response) -> bool {
-    let Body::Full(document) = response.body else {
-        unreachable!("copies, completions and their errors have a document")
-    };
-    let root = document.strip_prefix(DECLARATION.as_bytes()).unwrap_or(&document);
-    cx.send(document.slice_ref(root)).await.is_err() || cx.send(Bytes::new()).await.is_err()
+async fn send_result(
+    cx: &Cx,
+    result: &Result<Response, S3Error>,
+) -> Result<AnswerState, ClientGone> {
+    match result {
+        Ok(response) => {
+            let Body::Full(document) = &response.body else {
+                unreachable!("copies and completions have a document")
+            };
+            let root = document.strip_prefix(DECLARATION.as_bytes()).unwrap_or(document);
+            cx.send(document.slice_ref(root)).await?;
+            cx.send(Bytes::new()).await?;
+            Ok(AnswerState::Complete)
+        }
+        Err(error) => {
+            // No message may close the comment.
+            let cause = error.to_string().replace('>', "");
+            cx.send(Bytes::from(format!("{FAILURE_PREFIX}{cause}"))).await?;
+            Ok(AnswerState::Broken)
+        }
+    }
 }
 
-/// For clients: the status that belongs to the body of a `200`, if that is an `<Error>` document.
-pub fn find_late_status(body: &[u8]) -> Option<u16> {
+/// A failure after an early head, as it would have been answered before the head.
+#[derive(Debug)]
+pub struct LateFailure {
+    pub status: u16,
+    /// An `<Error>` document.
+    pub document: Vec<u8>,
+}
+
+/// For clients: the failure in the body of a `200` to a copy or a completion. AWS and release 0.5.0 send an `<Error>`
+/// document. A body without a root element has broken off, also if a proxy has ended it properly.
+pub fn find_late_failure(body: &[u8]) -> Option<LateFailure> {
     let text = String::from_utf8_lossy(body);
     let text = text.trim_start();
-    let root = if text.starts_with("<?xml") { text.split_once("?>")?.1 } else { text };
-    let error = root.trim_start().strip_prefix("<Error")?;
-    let error = error.strip_prefix(['>', ' '])?;
-    let name = error.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
-    let code = Code::ALL.iter().find(|code| Some(code.name()) == name);
-    Some(code.unwrap_or(&Code::InternalError).status())
+    let has_declaration = text.starts_with("<?xml");
+    let root = if has_declaration { text.split_once("?>")?.1.trim_start() } else { text };
+    if root.starts_with("<Error>") || root.starts_with("<Error ") {
+        let name = root.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
+        let status = parse_code(name.unwrap_or_default()).status();
+        return Some(LateFailure { status, document: body.to_vec() });
+    }
+    let cause = root.strip_prefix(FAILURE_PREFIX).and_then(|cause| cause.split_once(": "));
+    let is_cut = root.is_empty() || (root.starts_with("<!") && !root.contains('>'));
+    let error = match cause {
+        Some((name, message)) => S3Error::new(parse_code(name), message.to_owned()),
+        None if has_declaration && is_cut => {
+            S3Error::new(Code::ServiceUnavailable, "The response broke off. Please try again.")
+        }
+        None => return None,
+    };
+    Some(LateFailure { status: error.code.status(), document: error.to_xml("", "", "").to_vec() })
+}
+
+fn parse_code(name: &str) -> Code {
+    Code::ALL.iter().copied().find(|code| code.name() == name).unwrap_or(Code::InternalError)
 }

@@ -196,6 +196,7 @@ impl SigningClient {
             body_len: Some(body.len() as u64),
             peer: "client".to_owned(),
             is_secure: false,
+            is_http_1_0: false,
         };
         let signed = self.seed.below(2) == 0;
         let payload = if signed { PayloadSigning::Signed(&body) } else { PayloadSigning::Unsigned };

@@ -31,6 +31,7 @@ fn request_head() -> RequestHead {
         body_len: Some(0),
         peer: "127.0.0.1:1".to_owned(),
         is_secure: false,
+        is_http_1_0: false,
     }
 }
 

@@ -60,6 +60,7 @@ fn build_request(token: &str, call: &str, body: &Value) -> (RequestHead, Bytes) 
         body_len: Some(body.len() as u64),
         peer: "192.0.2.1:4242".to_owned(),
         is_secure: false,
+        is_http_1_0: false,
     };
     (head, body)
 }
@@ -89,6 +90,7 @@ fn build_object_request(
         body_len: Some(body.len() as u64),
         peer: "192.0.2.1:4242".to_owned(),
         is_secure: false,
+        is_http_1_0: false,
     };
     (head, Bytes::copy_from_slice(body))
 }

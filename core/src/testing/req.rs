@@ -24,6 +24,7 @@ pub struct Req {
     credentials: (String, String),
     framing: LengthFraming,
     peer: &'static str,
+    is_http_1_0: bool,
 }
 
 /// How a request marks the end of its body.
@@ -43,12 +44,14 @@ enum PayloadKind {
 /// A recorded HTTP response.
 #[derive(Clone, Debug, Default)]
 pub struct Reply {
-    /// The status; 0 without a response. As in SDKs, an error at the end of an early answer replaces it.
+    /// The status; 0 without a response. The failure of an early answer replaces it.
     pub status: u16,
     pub headers: Vec<(String, Vec<u8>)>,
     /// The body's length as declared.
     pub len: u64,
     pub body: Vec<u8>,
+    /// Whether an early answer lacks its end. Once the task has ended, the connection is broken.
+    pub is_unfinished: bool,
     /// Exactly one is correct.
     pub response_count: usize,
 }
@@ -67,6 +70,7 @@ impl Req {
             credentials: (KEY_ID.to_owned(), SECRET.to_owned()),
             framing: LengthFraming::Length,
             peer: "192.0.2.1:4242",
+            is_http_1_0: false,
         }
     }
 
@@ -156,6 +160,12 @@ impl Req {
         self
     }
 
+    /// Sent over HTTP/1.0.
+    #[must_use]
+    pub fn http_1_0(self) -> Self {
+        Self { is_http_1_0: true, ..self }
+    }
+
     /// Signed with another key.
     #[must_use]
     pub fn key(mut self, id: &str, secret: &str) -> Self {
@@ -171,6 +181,7 @@ impl Req {
             body_len: (self.framing != LengthFraming::Chunked).then_some(self.body.len() as u64),
             peer: self.peer.to_owned(),
             is_secure: false,
+            is_http_1_0: self.is_http_1_0,
         };
         let mut body = self.body;
         if self.is_signed {

@@ -11,7 +11,7 @@ use crate::{
     },
     history::{Record, search::Search},
     http::ResponseHead,
-    s3::early_answer::find_late_status,
+    s3::early_answer::find_late_failure,
     store::{Batch, Outcome, read},
     task::Task,
 };
@@ -130,6 +130,13 @@ impl RunningTask {
         true
     }
 
+    /// Lets time pass while no effect completes.
+    pub fn wait(&mut self, host: &mut Host, time: Duration) {
+        host.elapse(time);
+        self.task.handle_timeout(host.now);
+        self.collect_effects();
+    }
+
     /// Performs the oldest effect of this kind. False if there is none.
     pub fn step_first(&mut self, host: &mut Host, kind: &str) -> bool {
         let at = self.queue.iter().position(|(_, each)| each.describe().starts_with(kind));
@@ -159,6 +166,9 @@ impl RunningTask {
             } else {
                 self.queue.push_back((id, EffectStep::Effect(Box::new(effect))));
             }
+        }
+        if self.is_done() && self.reply.is_unfinished {
+            self.reply.status = find_late_failure(&self.reply.body).map_or(503, |it| it.status);
         }
     }
 
@@ -276,9 +286,8 @@ impl RunningTask {
                 Completion::Reserved(!spare || !host.faults.no_spare_memory)
             }
             Effect::Client(ClientEffect::Send(bytes)) => {
-                if bytes.is_empty() && self.reply.len == 0 {
-                    self.reply.status =
-                        find_late_status(&self.reply.body).unwrap_or(self.reply.status);
+                if bytes.is_empty() {
+                    self.reply.is_unfinished = false;
                 }
                 let taken = host.faults.pause_after.unwrap_or(usize::MAX).min(bytes.len());
                 self.reply.body.extend_from_slice(&bytes[..taken]);
@@ -315,7 +324,8 @@ impl RunningTask {
             head.headers.into_iter().map(|(name, value)| (name.into(), value)).collect();
         self.reply.response_count += 1;
         match body {
-            ResponseBody::Empty | ResponseBody::Stream | ResponseBody::Unsized => {}
+            ResponseBody::Empty | ResponseBody::Stream => {}
+            ResponseBody::Unsized => self.reply.is_unfinished = true,
             ResponseBody::Full(bytes) => self.reply.body = bytes.to_vec(),
         }
     }

@@ -41,6 +41,7 @@ pub(crate) fn read_head(input: &[u8]) -> RequestHead {
         body_len: Some(0),
         peer: "192.0.2.1:1000".to_owned(),
         is_secure: false,
+        is_http_1_0: false,
     }
 }
 

@@ -105,7 +105,7 @@ fn early_answer_to_a_long_copy_is_sandboxed() {
     for host in &mut cluster.hosts {
         host.view_mut().config.encryption_keys = vec![key];
     }
-    cluster.set_network(|_| Delivery::Slow(std::time::Duration::from_secs(1)));
+    cluster.set_network(|_| Delivery::Slow(std::time::Duration::from_secs(2)));
     let headers = [
         ("x-amz-copy-source", format!("/{id}/a")),
         ("x-amz-server-side-encryption", "AES256".to_owned()),

@@ -407,6 +407,7 @@ fn every_node_serves_only_pending_acme_challenges() {
             body_len: Some(0),
             peer: "192.0.2.1:1".to_owned(),
             is_secure: false,
+            is_http_1_0: false,
         };
         let view = Arc::clone(&cluster.hosts[2].view);
         let service = Service::default();

@@ -66,6 +66,7 @@ fn parse_vector(text: &str) -> RequestHead {
         body_len: Some(body.len() as u64),
         peer: String::new(),
         is_secure: false,
+        is_http_1_0: false,
     }
 }
 

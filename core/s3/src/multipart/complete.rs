@@ -237,6 +237,7 @@ async fn compute_missing_crcs(
                 Either::Left(()) => return Err(ClientGone.into()),
                 Either::Right(bytes) => hasher.update(&bytes?),
             }
+            cx.record_advance();
         }
         part.checksum = Some(hasher.finish());
     }

@@ -21,7 +21,7 @@ use crate::{
     call::{CheckedObject, Response, S3Call},
     cors::{self, CorsRequest},
     dispatch::run_operation,
-    early_answer::{Handled, run_with_keep_alive, send_document},
+    early_answer::{AnswerState, Handled, run_with_keep_alive},
     error::{Code, S3Error},
     event, health, history,
     object::{attributes, get},
@@ -46,7 +46,7 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
     let visit = RequestLog::begin(cx, &head);
     let mut context = RequestContext::new(&head);
     let request = Box::pin(handle_request(cx, head, &mut context));
-    let Handled { result, is_head_sent } = run_with_keep_alive(cx, request, identity).await;
+    let Handled { result, answer } = run_with_keep_alive(cx, request, identity).await;
     let response = match result {
         Ok(response) => response,
         Err(error) => {
@@ -61,9 +61,10 @@ pub async fn serve_request(cx: Cx, head: RequestHead) {
         None => response,
     };
     let status = response.head.status;
-    let is_aborted = match is_head_sent {
-        true => Box::pin(send_document(cx, response)).await,
-        false => send_response(cx, &visit, response).await,
+    let is_aborted = match answer {
+        AnswerState::Unsent => send_response(cx, &visit, response).await,
+        AnswerState::Complete => false,
+        AnswerState::Broken => true,
     };
     visit.end(cx, Api::S3, context.operation, status, is_aborted);
 }

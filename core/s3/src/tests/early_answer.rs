@@ -16,7 +16,7 @@ use super::{
     put_ok, test_data,
     versions::put_versioning,
 };
-use crate::{early_answer::find_late_status, xml::DECLARATION};
+use crate::{early_answer::find_late_failure, xml::DECLARATION};
 
 const BLOCKS: usize = 20;
 const VERSION: &str = "x-amz-version-id";
@@ -87,19 +87,42 @@ fn get_version(host: &mut Host, reply: &Reply) -> Vec<u8> {
     get_ok(host, &format!("/bucket/to?versionId={}", reply.header(VERSION).expect("an ID")))
 }
 
+/// The root elements of the results of the operations that can answer early.
+const ROOTS: [&str; 3] = ["CopyObjectResult", "CopyPartResult", "CompleteMultipartUploadResult"];
+
+fn prepare_long_request(host: &mut Host, root: &str) -> Req {
+    match root {
+        "CopyObjectResult" => copy_req(),
+        "CopyPartResult" => {
+            let upload = create_upload(host, "/bucket/to");
+            Req::put(&format!("/bucket/to?partNumber=1&uploadId={upload}"), "")
+                .header("x-amz-copy-source", "/bucket/from")
+        }
+        _ => prepare_completion(host),
+    }
+}
+
+/// Checks that an early answer has neither an element nor an end. Returns the status and the code of its failure.
+fn read_break(reply: &Reply) -> String {
+    let rest = reply.text().strip_prefix(DECLARATION).expect("the declaration comes first");
+    assert!(reply.is_unfinished, "{rest}");
+    assert!(rest.trim_start().starts_with("<!-- InternalError") && !rest.contains('>'), "{rest}");
+    let failure = find_late_failure(&reply.body).expect("a failure");
+    Reply { status: failure.status, body: failure.document, ..Reply::default() }.outcome()
+}
+
+fn setup_cluster(source: Vec<u8>) -> Cluster {
+    let mut cluster = Cluster::replicated(3);
+    cluster.hosts.iter_mut().for_each(add_encryption_key);
+    assert_eq!(cluster.send(0, Req::put("/bucket/from", source)).outcome(), "200");
+    cluster
+}
+
 #[test]
 fn long_copies_and_completions_send_white_space_before_their_result() {
-    for root in ["CopyObjectResult", "CopyPartResult", "CompleteMultipartUploadResult"] {
+    for root in ROOTS {
         let mut host = setup_host();
-        let req = match root {
-            "CopyObjectResult" => copy_req(),
-            "CopyPartResult" => {
-                let upload = create_upload(&mut host, "/bucket/to");
-                Req::put(&format!("/bucket/to?partNumber=1&uploadId={upload}"), "")
-                    .header("x-amz-copy-source", "/bucket/from")
-            }
-            _ => prepare_completion(&mut host),
-        };
+        let req = prepare_long_request(&mut host, root);
         let began = host.now.mono;
         let running = run_to_head(&mut host, req);
         assert_eq!(host.now.mono.since(began).as_secs(), 9, "{root}");
@@ -154,16 +177,88 @@ fn failed_preconditions_keep_their_status_however_late() {
 }
 
 #[test]
-fn failure_after_the_head_is_an_error_document() {
-    let mut host = setup_host();
-    let running = run_to_head(&mut host, copy_req());
-    host.faults.commit = Some((1, CommitFault::NotApplied(PeerError::Full)));
-    let reply = finish(&mut host, running);
-    assert_eq!(count_effects(&host, "Respond 200 unsized"), 1);
-    assert_eq!(reply.outcome(), "503 ServiceUnavailable");
-    assert_eq!(reply.text().matches("<?xml").count(), 1);
-    assert_eq!(reply.element("RequestId"), reply.header("x-amz-request-id"));
-    assert_eq!(get_ok(&mut host, "/bucket/to"), b"old");
+fn failure_after_the_head_breaks_the_connection_without_a_document() {
+    for root in ROOTS {
+        let mut host = setup_host();
+        let req = prepare_long_request(&mut host, root);
+        let running = run_to_head(&mut host, req);
+        host.faults.commit = Some((0, CommitFault::NotApplied(PeerError::Full)));
+        let reply = finish(&mut host, running);
+        assert_eq!(count_effects(&host, "Respond 200 unsized"), 1, "{root}");
+        assert_eq!(read_break(&reply), "503 ServiceUnavailable", "{root}");
+        assert_eq!(get_ok(&mut host, "/bucket/to"), b"old");
+    }
+}
+
+#[test]
+fn http_1_0_gets_no_early_head() {
+    let hops: [fn(Req) -> Req; 2] =
+        [Req::http_1_0, |req| req.header("via", "1.1 cache, 1.0 front (nginx)")];
+    for (root, add_hop) in ROOTS.into_iter().flat_map(|root| hops.map(|hop| (root, hop))) {
+        let mut host = setup_host();
+        let req = add_hop(prepare_long_request(&mut host, root));
+        let began = host.now.mono;
+        let running = host.begin(req);
+        let reply = finish(&mut host, running);
+        assert!(host.now.mono.since(began).as_secs() >= 20, "{root}");
+        assert_eq!(count_effects(&host, "Respond 200 unsized"), 0, "{root}");
+        assert!(reply.text().starts_with(&format!("{DECLARATION}<{root}")), "{}", reply.text());
+    }
+}
+
+/// The other nodes fall silent at each step of the copy in turn.
+#[test]
+fn copy_that_waits_for_a_quorum_gets_its_503() {
+    // More blocks than the first window has.
+    let mut cluster = setup_cluster(test_data(5000));
+    let created = cluster.send(0, Req::new("POST", "/bucket/to?uploads"));
+    let part = format!("?partNumber=1&uploadId={}", created.element("UploadId").expect("an ID"));
+    let plain = |query: &str| {
+        Req::put(&format!("/bucket/to{query}"), "").header("x-amz-copy-source", "/bucket/from")
+    };
+    for (kind, req) in [("plain", plain("")), ("part", plain(&part)), ("encrypting", copy_req())] {
+        for answered in 0.. {
+            let mut calls = 0;
+            cluster.set_network(move |_| {
+                calls += 1;
+                if calls <= answered { Delivery::Answered } else { Delivery::Lost }
+            });
+            let reply = cluster.send(0, req.clone());
+            assert!(reply.len > 0, "{kind}: an early answer after {answered} calls");
+            if reply.status == 200 {
+                assert!(answered > 4, "{kind}");
+                break;
+            }
+            assert_eq!(reply.outcome(), "503 ServiceUnavailable", "{kind}, {answered}");
+        }
+    }
+}
+
+#[test]
+fn stalled_work_answers_early_once_it_advances_again() {
+    for root in ROOTS {
+        let mut host = setup_host();
+        let req = prepare_long_request(&mut host, root);
+        let mut running = host.begin(req);
+        while count_effects(&host, "LoadBlock") < 3 {
+            assert!(step_slowly(&mut host, &mut running));
+        }
+        running.run_until(&mut host, "LoadBlock");
+        running.wait(&mut host, Duration::from_secs(30));
+        assert_eq!(running.in_flight("Respond"), 0, "{root}");
+        let reply = finish(&mut host, running);
+        assert_eq!(count_effects(&host, "Respond 200 unsized"), 1, "{root}");
+        assert!(!reply.is_unfinished && reply.text().contains(root), "{}", reply.text());
+    }
+}
+
+#[test]
+fn encrypting_copy_stores_several_blocks_in_a_round_trip() {
+    let mut cluster = setup_cluster(source_data());
+    let (outcome, round_trips) = cluster.send_timed(0, copy_req());
+    assert_eq!(outcome, "200");
+    assert!(round_trips <= 6, "{round_trips} round trips for {BLOCKS} blocks");
+    assert_eq!(cluster.send(1, Req::get("/bucket/to")).body, source_data());
 }
 
 #[test]
@@ -227,7 +322,7 @@ fn conditional_copy_promises_no_version_and_checks_its_condition_again() {
     let running = run_to_head(&mut host, req);
     assert_eq!((running.reply.status, running.reply.header(VERSION)), (200, None));
     put_ok(&mut host, "/bucket/to", "concurrent");
-    assert_eq!(finish(&mut host, running).outcome(), "412 PreconditionFailed");
+    assert_eq!(read_break(&finish(&mut host, running)), "412 PreconditionFailed");
 }
 
 #[test]
@@ -236,21 +331,19 @@ fn completion_that_lost_to_its_duplicate_asks_for_a_retry() {
     let req = prepare_completion(&mut host);
     let running = run_to_head(&mut host, req.clone());
     let winner = host.send(req.clone());
-    assert_eq!(finish(&mut host, running).outcome(), "503 SlowDown");
+    assert_eq!(read_break(&finish(&mut host, running)), "503 SlowDown");
     assert_eq!(host.send(req).header(VERSION), winner.header(VERSION));
 }
 
 #[test]
 fn long_copy_to_a_busy_key_succeeds_among_replicas() {
-    let mut cluster = Cluster::replicated(3);
-    cluster.hosts.iter_mut().for_each(add_encryption_key);
+    let mut cluster = setup_cluster(source_data());
     assert_eq!(cluster.send(0, put_versioning("Enabled")).outcome(), "200");
-    assert_eq!(cluster.send(0, Req::put("/bucket/from", source_data())).outcome(), "200");
     // The promised ID must follow a version from a clock that is ahead.
     cluster.skew[2] = 60_000;
     let earlier = cluster.send(2, Req::put("/bucket/to", "earlier"));
     cluster.set_network(|call| match call.from {
-        0 => Delivery::Slow(Duration::from_secs(1)),
+        0 => Delivery::Slow(Duration::from_secs(2)),
         _ => Delivery::Answered,
     });
     let mut copy = cluster.begin(0, copy_req());
@@ -269,14 +362,21 @@ fn long_copy_to_a_busy_key_succeeds_among_replicas() {
 }
 
 #[test]
-fn only_a_root_element_error_has_a_late_status() {
+fn clients_find_late_error_documents_and_bodies_without_a_root() {
     for (body, status) in [
         ("<?xml version=\"1.0\"?>\n  <Error><Code>SlowDown</Code></Error>", Some(503)),
         (" \n<Error xmlns=\"x\"><Code>Unheard</Code></Error>", Some(500)),
+        ("<?xml version=\"1.0\"?>\n  ", Some(503)),
+        ("<?xml version=\"1.0\"?>\n  <!-- Inter", Some(503)),
+        (
+            "<?xml version=\"1.0\"?> <!-- InternalError after the status 200. NoSuchKey: No.",
+            Some(404),
+        ),
+        ("<?xml version=\"1.0\"?><!-- a comment --><CopyObjectResult/>", None),
         ("<DeleteResult><Error><Code>AccessDenied</Code></Error></DeleteResult>", None),
         ("<ErrorDocument/>", None),
         ("", None),
     ] {
-        assert_eq!(find_late_status(body.as_bytes()), status, "{body}");
+        assert_eq!(find_late_failure(body.as_bytes()).map(|it| it.status), status, "{body}");
     }
 }

@@ -131,5 +131,6 @@ pub(crate) fn build_head(method: &str, target: &[u8], headers: &[(&str, &str)]) 
         body_len: Some(0),
         peer: String::new(),
         is_secure: false,
+        is_http_1_0: false,
     }
 }

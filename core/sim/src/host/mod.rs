@@ -160,15 +160,30 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
-    /// As in SDKs, an error at the end of an early answer replaces the status.
     fn receive_piece(&mut self, bytes: &[u8]) {
         self.body.extend_from_slice(bytes);
         if self.head.len == 0 && bytes.is_empty() {
+            self.apply_late_failure();
             self.head.len = self.body.len() as u64;
-            let late_status = mews_core::s3::early_answer::find_late_status(&self.body);
-            self.head.status = late_status.unwrap_or(self.head.status);
         }
         self.complete = self.body.len() as u64 == self.head.len;
+    }
+
+    /// The response at the end of its task. An early answer without its end is a failure.
+    fn close(mut self) -> Self {
+        if self.head.len == 0 && !self.complete {
+            self.head.status = 503;
+            self.apply_late_failure();
+        }
+        self
+    }
+
+    /// Gives an early answer the status and the document of its failure, so that the checks judge the cause.
+    fn apply_late_failure(&mut self) {
+        if let Some(failure) = mews_core::s3::early_answer::find_late_failure(&self.body) {
+            self.head.status = failure.status;
+            self.body = failure.document;
+        }
     }
 
     pub fn header(&self, name: &str) -> Option<String> {

@@ -270,6 +270,7 @@ impl Host {
         match running.kind {
             TaskKind::Request(request) => {
                 let response = running.response.filter(|_| !running.is_client_gone);
+                let response = response.map(HttpResponse::close);
                 let status = response.as_ref().map_or(0, |response| response.head.status);
                 world.trace.record(now.mono, format_args!("request {request} answered: {status}"));
                 world.client_events.push_back(ClientEvent::Response(request, response));

@@ -102,6 +102,7 @@ pub(super) fn build_request(
         body_len: Some(body.len() as u64),
         peer: if is_s3 { "client" } else { OPERATOR }.to_owned(),
         is_secure: false,
+        is_http_1_0: false,
     };
     let mut add = |name: &str, value: String| head.headers.push((name.to_owned(), value.into()));
     add("content-length", body.len().to_string());

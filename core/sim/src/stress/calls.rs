@@ -40,6 +40,7 @@ impl SentRequest {
             body_len: Some(body.len() as u64),
             peer: OPERATOR.to_owned(),
             is_secure: false,
+            is_http_1_0: false,
         };
         Self { head, pieces: vec![body.into()], is_broken: false }
     }

@@ -295,7 +295,8 @@ fn to_hyper_response<R: Runtime>(
 ) -> Response<OutgoingBody<R>> {
     let TaskResponse { head: ResponseHead { status, headers, len }, body, is_request_read } =
         answer;
-    let mut response = Response::new(OutgoingBody { body, remaining: len, busy });
+    let mut response =
+        Response::new(OutgoingBody { body, remaining: len, is_breaking: false, busy });
     if let TaskResponseBody::Full(bytes) = &response.body().body {
         response.body_mut().remaining = bytes.len() as u64;
     }
@@ -325,6 +326,8 @@ pub struct OutgoingBody<R: Runtime> {
     body: TaskResponseBody,
     /// Bytes still to come.
     remaining: u64,
+    /// Whether a body without a length has lost its task, and hyper has had its turn to write the last piece.
+    is_breaking: bool,
     busy: BusyGuard<R>,
 }
 
@@ -351,18 +354,24 @@ impl<R: Runtime> Body for OutgoingBody<R> {
         if self.is_end_stream() {
             return Poll::Ready(None);
         }
-        let Self { body, remaining, busy } = &mut *self;
+        let Self { body, remaining, is_breaking, busy } = &mut *self;
         let piece = match body {
             TaskResponseBody::Full(bytes) => Some(std::mem::take(bytes)),
             TaskResponseBody::Stream(pieces) => {
                 ready!(busy.idle.lock_outbox().poll_bytes(cx, pieces, *remaining))
             }
             TaskResponseBody::Unsized(pieces) => {
-                return pieces.poll_recv(cx).map(|piece| match piece {
-                    Some(piece) if piece.bytes.is_empty() => None,
-                    Some(piece) => Some(Ok(Frame::data(piece.bytes))),
-                    None => Some(Err(io::Error::other(MISSING_END))),
-                });
+                return match ready!(pieces.poll_recv(cx)) {
+                    Some(piece) if piece.bytes.is_empty() => Poll::Ready(None),
+                    Some(piece) => Poll::Ready(Some(Ok(Frame::data(piece.bytes)))),
+                    None if *is_breaking => Poll::Ready(Some(Err(io::Error::other(MISSING_END)))),
+                    // hyper writes its buffer when the body is pending, and drops it at an error.
+                    None => {
+                        *is_breaking = true;
+                        cx.waker().wake_by_ref();
+                        Poll::Pending
+                    }
+                };
             }
         };
         Poll::Ready(Some(match piece {
