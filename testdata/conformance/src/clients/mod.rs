@@ -55,6 +55,8 @@ test_both_daemons! {
     rclone_works,
     #[ignore = "needs Python and Debian's packages"]
     restic_works,
+    #[ignore = "needs Python, Debian's packages, mc, caddy and nginx"]
+    clients_report_late_failures,
     #[ignore = "needs Node"]
     the_javascript_sdk_works,
     #[ignore = "needs Node and Chromium"]
@@ -93,6 +95,10 @@ fn rclone_works(binary: &Path) {
 
 fn restic_works(binary: &Path) {
     run_on_single_node(binary, ClientScript::Debian("restic_client.py"));
+}
+
+fn clients_report_late_failures(binary: &Path) {
+    run_with_own_daemons(ClientScript::Debian("late_failures.py"), binary);
 }
 
 fn the_javascript_sdk_works(binary: &Path) {
