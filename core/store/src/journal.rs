@@ -17,6 +17,7 @@
 //!   files first, and takes a record number without writing a record. So a journal whose records reach the database's
 //!   number has had no checkpoint, and its blocks are written again.
 //! * The new file is full of zeros. So a sync writes data alone, and no metadata of the file system.
+//! * Its length never changes, and is in the header. So a file that was cut short does not pass for a torn write.
 //!
 //! With `metadata_fsync = false`, the journal is synced each second, not after each record. So it survives the death of the
 //! process in the operating system's cache. After a power failure, the last records may be missing, and the header tells
@@ -43,6 +44,9 @@ const HEADER_V2: &str = "mews-journal 2 ";
 /// follows.
 const HEADER_V1: &str = "mews-journal 1 ";
 
+/// Begins the second line of the header, with the file's length. Releases before 0.6.0 neither write nor read that line.
+const LENGTH_FIELD: &str = "length ";
+
 /// Stands for [`SyncPolicy::EachRecord`].
 const SYNCED_FLAG: &str = "synced";
 
@@ -67,12 +71,13 @@ pub enum SyncPolicy<'a> {
 /// The contents of a new journal without records.
 pub fn empty_journal(run: &RunId, syncs: SyncPolicy<'_>, bytes: usize) -> Vec<u8> {
     let run = hex::encode(run);
-    let mut blank = match syncs {
-        SyncPolicy::EachRecord => format!("{HEADER_V3}{run} {SYNCED_FLAG}\n"),
-        SyncPolicy::Periodic { boot_id } => format!("{HEADER_V3}{run} {boot_id}\n"),
-    }
-    .into_bytes();
-    blank.resize(bytes.max(PAGE_BYTES), 0);
+    let syncs = match syncs {
+        SyncPolicy::EachRecord => SYNCED_FLAG,
+        SyncPolicy::Periodic { boot_id } => boot_id,
+    };
+    let len = bytes.max(PAGE_BYTES);
+    let mut blank = format!("{HEADER_V3}{run} {syncs}\n{LENGTH_FIELD}{len}\n").into_bytes();
+    blank.resize(len, 0);
     blank
 }
 
@@ -81,6 +86,8 @@ pub fn empty_journal(run: &RunId, syncs: SyncPolicy<'_>, bytes: usize) -> Vec<u8
 pub struct RecoveredJournal<'a> {
     /// Whether the last records may be missing, because the machine may have been down before their sync.
     pub may_be_truncated: bool,
+    /// Whether the file is shorter than it was created, so that synced records may be missing.
+    pub is_cut_short: bool,
     pub records: JournalRecords<'a>,
 }
 
@@ -119,14 +126,27 @@ fn parse_header<'a>(bytes: &'a [u8], boot_id: &str) -> Option<RecoveredJournal<'
     if let Some(written) = header.strip_prefix(HEADER_V1) {
         let bytes = &bytes[end + 1..];
         let records = JournalRecords { run: Vec::new(), alignment: 1, bytes, next_number: None };
-        return Some(RecoveredJournal { may_be_truncated: torn(written), records });
+        return Some(RecoveredJournal {
+            may_be_truncated: torn(written),
+            is_cut_short: false,
+            records,
+        });
     }
     let fields = header.strip_prefix(HEADER_V3).or_else(|| header.strip_prefix(HEADER_V2))?;
     let (run, syncs) = fields.split_once(' ')?;
     let run = hex::decode(run).ok()?;
+    let is_cut_short = parse_length(&bytes[end + 1..]).is_some_and(|len| bytes.len() < len);
     let bytes = bytes.get(PAGE_BYTES..)?;
     let records = JournalRecords { run, alignment: PAGE_BYTES, bytes, next_number: None };
-    Some(RecoveredJournal { may_be_truncated: syncs != SYNCED_FLAG && torn(syncs), records })
+    let may_be_truncated = syncs != SYNCED_FLAG && torn(syncs);
+    Some(RecoveredJournal { may_be_truncated, is_cut_short, records })
+}
+
+/// The length in the header's second line, with which these bytes begin.
+fn parse_length(bytes: &[u8]) -> Option<usize> {
+    let digits =
+        bytes.strip_prefix(LENGTH_FIELD.as_bytes())?.split(|byte| *byte == b'\n').next()?;
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 /// The head of a record: length of the body, record number, and a checksum of run, number and body.
@@ -375,6 +395,18 @@ mod tests {
         assert!(lost(&build_journal(&[5, 7]), 5) && lost(&build_journal(&[5, 3, 4, 6]), 5));
         assert!(!lost(&bytes, 7) && !lost(&build_journal(&[5, 6, 3, 4]), 6));
         assert_eq!(record_numbers(&build_journal(&[])), []);
+    }
+
+    #[test]
+    fn a_journal_is_cut_short_only_if_its_header_has_a_greater_length() {
+        let is_cut_short = |bytes: &[u8]| parse_journal(bytes, "").unwrap().is_cut_short;
+        let mut whole = empty_journal(&RUN, SyncPolicy::EachRecord, 3 * PAGE_BYTES);
+        assert!(!is_cut_short(&whole));
+        assert!(is_cut_short(&whole[..PAGE_BYTES]) && is_cut_short(&whole[..3 * PAGE_BYTES - 1]));
+        assert!(!is_cut_short(&empty_journal(&RUN, SyncPolicy::EachRecord, 0)), "a full disk");
+        let second_line = whole.iter().position(|byte| *byte == b'\n').unwrap() + 1;
+        whole[second_line..].fill(0);
+        assert!(!is_cut_short(&whole[..PAGE_BYTES]), "an earlier release");
     }
 
     #[test]

@@ -138,7 +138,7 @@ fn unsynced_journal_survives_a_kill_but_loses_its_tail_on_power_failure() {
             let db = boot_db(&database_disk);
             let (synced, _) = commit_until_failure(&db, done, &mut seed);
             let Database::Redb(redb) = &db else { unreachable!("the engine is redb") };
-            redb.tick_journal().expect("the disk works");
+            redb.tick_journal(u64::MAX).expect("the disk works");
             (done, _) = commit_until_failure(&db, synced, &mut seed);
             let power = seed.below(2) == 0;
             if power {
@@ -237,7 +237,7 @@ fn aging_or_ending_the_journal_checkpoints_all_records() {
         "the second record is only in the journal"
     );
     for _ in 0..3600 {
-        db.tick_journal().expect("the disk works");
+        db.tick_journal(u64::MAX).expect("the disk works");
     }
     assert_eq!(count_objects(&open_db(&disk_image.copy())), 2);
     db.commit(&[build_put(2)]).expect("committed");

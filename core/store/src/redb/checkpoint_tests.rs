@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use super::*;
-use crate::journal::{JOURNAL_BYTES, SyncPolicy, empty_journal};
+use crate::journal::{JOURNAL_BYTES, SyncPolicy, empty_journal, parse_journal};
 
 /// A file that counts the bytes written to it.
 #[derive(Clone, Debug, Default)]
@@ -35,15 +35,50 @@ impl StorageBackend for CountingDisk {
     }
 }
 
-#[test]
-fn commits_once_a_minute_write_only_the_journal_for_exactly_an_hour() {
+/// A database with a journal, and the files of both.
+fn open_with_journal() -> (Db, CountingDisk, CountingDisk) {
     let file = CountingDisk::default();
     let journal = CountingDisk::default();
     let db = Db::open(file.clone(), 16 * CACHE_BYTES, DELAYS).unwrap();
     journal.disk.lock_state().0 = empty_journal(&[1; 16], SyncPolicy::EachRecord, JOURNAL_BYTES);
     db.begin_journal(journal.clone(), [1; 16], SyncPolicy::EachRecord).unwrap();
+    (db, file, journal)
+}
+
+#[test]
+fn a_small_database_needs_no_journal_after_ten_idle_seconds() {
+    let (db, file, _) = open_with_journal();
     let count_bytes_of_seconds = |seconds: usize| {
-        (0..seconds).for_each(|_| db.tick_journal().unwrap());
+        (0..seconds).for_each(|_| db.tick_journal(400_000_000).unwrap());
+        file.written.swap(0, Relaxed)
+    };
+    count_bytes_of_seconds(0);
+    for name in ["first", "second"] {
+        db.commit(&[put_batch(name, 1)]).unwrap();
+        assert_eq!(count_bytes_of_seconds(10), 0);
+    }
+    assert!(count_bytes_of_seconds(1) > 0);
+    assert_eq!(count_bytes_of_seconds(5000), 0);
+    let copy = TestDisk(Arc::new(Mutex::new(file.disk.lock_state().clone())));
+    assert_eq!(read_text(&open_db(&copy), "second").as_deref(), Some("second 1"));
+}
+
+#[test]
+fn a_journal_that_is_cut_short_is_replayed_and_incomplete() {
+    let (db, file, journal) = open_with_journal();
+    db.commit(&[put_batch("first", 1)]).unwrap();
+    db.commit(&[put_batch("second", 1)]).unwrap();
+    let crashed = open_db(&TestDisk(Arc::new(Mutex::new(file.disk.lock_state().clone()))));
+    let bytes = journal.disk.lock_state().0.clone();
+    let replay = crashed.replay(Some(parse_journal(&bytes[..8192], "").unwrap()));
+    assert_eq!(replay, Ok(JournalReplay::Records { count: 1, is_complete: false }));
+}
+
+#[test]
+fn commits_once_a_minute_write_only_the_journal_of_a_large_database_for_exactly_an_hour() {
+    let (db, file, journal) = open_with_journal();
+    let count_bytes_of_seconds = |seconds: usize| {
+        (0..seconds).for_each(|_| db.tick_journal(400_000_001).unwrap());
         file.written.swap(0, Relaxed)
     };
     count_bytes_of_seconds(0);

@@ -12,9 +12,15 @@ use crate::{
     journal::{self, RecoveredJournal, RunId, SyncPolicy},
 };
 
-/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. Each checkpoint writes 125 kB for
-/// each GB of the database. But damage to the journal's end looks like a torn write, so its age must have a bound.
+/// Calls of [`Db::tick_journal`] from the journal's first record to a checkpoint: an hour. Damage to the journal's end looks
+/// like a torn write, so its age must have a bound.
 const AGE_TICKS_MAX: u32 = 3600;
+
+/// Calls of [`Db::tick_journal`] without a commit before a checkpoint of a small database.
+const IDLE_TICKS_MAX: u32 = 10;
+
+/// A checkpoint writes 50 kB, and 125 kB for each GB of the database. Up to this size, a lone write costs 100 kB with it.
+const SMALL_DATABASE_BYTES_MAX: u64 = 400_000_000;
 
 /// The journal of an open database.
 pub(super) struct Journal {
@@ -32,6 +38,8 @@ pub(super) struct Journal {
     len: u64,
     /// Calls of [`Db::tick_journal`] since the first record.
     age_ticks: u32,
+    /// Calls of [`Db::tick_journal`] since the last record.
+    idle_ticks: u32,
     /// Whether a record waits for the periodic sync.
     needs_sync: bool,
     /// Whether a write or sync has failed. The last record may then be incomplete, so a replay would not find later
@@ -168,6 +176,7 @@ impl Db {
             return Ok(());
         }
         journal.last_record = number;
+        journal.idle_ticks = 0;
         journal.needs_sync = !journal.syncs_each;
         journal.write(|journal| {
             journal.file.write(journal.write_offset, &record)?;
@@ -200,6 +209,7 @@ impl Db {
             write_offset: journal::FIRST_RECORD_OFFSET,
             len,
             age_ticks: 0,
+            idle_ticks: 0,
             needs_sync: false,
             failed: false,
         });
@@ -273,6 +283,10 @@ impl Db {
             last = number;
             count += 1;
         }
+        if journal.is_cut_short {
+            log::error!("the journal is shorter than it was created, so records may be missing");
+            whole = false;
+        }
         // Records that were not synced may be missing in the middle.
         if !journal.may_be_truncated && records.has_record_after(last) {
             log::error!("record {} of the journal is damaged; later ones are useless", last + 1);
@@ -307,16 +321,19 @@ impl Db {
         }
     }
 
-    /// Call each second. Syncs the journal if it is synced periodically. Makes a checkpoint once its first record is
-    /// an hour old.
+    /// Call each second, with the length of the database's file. Syncs the journal if it is synced periodically. Makes a
+    /// checkpoint once its first record is an hour old, or once a small database has been idle for ten seconds.
     ///
     /// # Errors
     /// See [`Db::checkpoint`].
-    pub fn tick_journal(&self) -> Result<(), StoreError> {
+    pub fn tick_journal(&self, database_len: u64) -> Result<(), StoreError> {
         let mut journal = self.lock_journal();
         let Some(journal) = &mut *journal else { return Ok(()) };
         journal.age_ticks = journal.age_ticks.saturating_add((!journal.is_empty()).into());
-        if journal.age_ticks >= AGE_TICKS_MAX {
+        journal.idle_ticks = journal.idle_ticks.saturating_add(1);
+        let is_idle = journal.idle_ticks > IDLE_TICKS_MAX;
+        let is_small = database_len <= SMALL_DATABASE_BYTES_MAX;
+        if journal.age_ticks >= AGE_TICKS_MAX || (is_idle && is_small) {
             self.checkpoint_journal(journal)
         } else if std::mem::take(&mut journal.needs_sync) {
             journal.write(|journal| journal.file.sync_data())

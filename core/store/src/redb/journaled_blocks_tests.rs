@@ -169,7 +169,7 @@ fn every_end_of_the_journal_makes_its_files_durable() {
     let ends: [fn(&RunningNode); 6] = [
         |node| node.db.checkpoint().unwrap(),
         |node| assert_eq!(node.db.checkpoint_after(1), Ok(true)),
-        |node| (0..3600).for_each(|_| node.db.tick_journal().unwrap()),
+        |node| (0..3600).for_each(|_| node.db.tick_journal(0).unwrap()),
         |node| node.db.end_journal().unwrap(),
         |node| drop(node.db.commit(&[put_batch("does not fit", 1)]).unwrap()),
         |node| {
@@ -226,7 +226,7 @@ fn failed_sync_is_never_repeated_without_writing_again() {
     data.fail_at_step(data.steps(), true);
     node.db.checkpoint().unwrap();
     assert!(node.db.write_parked_blocks().is_err());
-    assert_eq!((0..3600).try_for_each(|_| node.db.tick_journal()), Ok(()), "an idle node waits");
+    assert_eq!((0..3600).try_for_each(|_| node.db.tick_journal(0)), Ok(()), "an idle node waits");
     // The disk recovers, and its cache still shows the files.
     data.kill();
     node.db.write_parked_blocks().unwrap();

@@ -113,17 +113,20 @@ pub fn begin(db: &Db, dir: &StoreDir, bytes: usize, fsync: bool) -> Result<(), S
 }
 
 /// Starts the thread that syncs the journal and makes checkpoints, for as long as the database is open.
-pub fn spawn_syncer(db: &Arc<Db>) -> Result<(), StartupError> {
+pub fn spawn_syncer(db: &Arc<Db>, meta: &Path) -> Result<(), StartupError> {
+    let path = meta.join(plan::DATABASE);
     let weak = Arc::downgrade(db);
     let thread = thread::Builder::new().name("syncer".to_owned());
-    thread.spawn(move || run_syncer(&weak)).map(drop).map_err(machine::system_error)
+    thread.spawn(move || run_syncer(&weak, &path)).map(drop).map_err(machine::system_error)
 }
 
-fn run_syncer(db: &Weak<Db>) {
+fn run_syncer(db: &Weak<Db>, database_path: &Path) {
     loop {
         thread::sleep(SYNC_INTERVAL);
         let Some(db) = db.upgrade() else { return };
-        if let Err(error) = db.tick_journal() {
+        // An unknown length only causes an earlier checkpoint. A disk that fails shows there.
+        let len = fs::metadata(database_path).map_or(0, |file| file.len());
+        if let Err(error) = db.tick_journal(len) {
             // The next commit fails for the same reason, and ends the daemon. Until then the journal has all changes.
             log::error!("cannot sync the metadata: {error}");
             // A checkpoint saves what the journal may lack.

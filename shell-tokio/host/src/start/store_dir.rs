@@ -240,7 +240,7 @@ impl StoreDir {
         db.set_block_store(Arc::clone(&files));
         db.set_sync_runner(journal::run_data_sync);
         let db = Arc::new(db.with_metrics(Arc::clone(metrics)));
-        journal::spawn_syncer(&db)?;
+        journal::spawn_syncer(&db, &self.meta)?;
         let snapshots = Arc::new(Snapshots::new(&usable));
         Ok(OpenedNode { clock, id, key, secret, node, db, files, state, reserve, snapshots })
     }
