@@ -39,7 +39,7 @@ pub struct OwnSnapshot {
 /// The state of the database at the beginning of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiedState {
-    /// Of all replicated rows.
+    /// Of all replicated rows, except for the reports of backups.
     #[serde(rename = "f")]
     pub fingerprint: Fingerprint,
     /// See [`DailyHold::layout_version`].

@@ -2,6 +2,8 @@
 //!
 //! **Invariant:** a renewed snapshot is equivalent to a new one. It has the same replicated rows and layout, its file is
 //! sound, and its hold begins again. The database's rows are verified too, as a copy would. Any doubt makes a new one.
+//!
+//! The reports of backups are the exception: each run of `mews backup` replaces its report, also one that copies nothing.
 
 use std::time::Duration;
 
@@ -12,9 +14,10 @@ use mews_cluster::{
     quorum,
     task::Cx,
 };
+use mews_domain::backup;
 use mews_store::{
-    Read,
-    digest::{CompareQuery, FULL_COPY_TABLES, Fingerprint, SHARDED_TABLES},
+    Read, Table,
+    digest::{CompareQuery, FULL_COPY_TABLES, Fingerprint, RowKey, SHARDED_TABLES},
     snapshots::{CopiedState, OwnSnapshot},
     table::key,
 };
@@ -32,11 +35,20 @@ pub(super) async fn read_state(cx: &Cx, now: Timestamp) -> Option<CopiedState> {
     }
     let tables = SHARDED_TABLES.into_iter().chain(FULL_COPY_TABLES);
     let ranges = tables.map(|table| (table, Position(0), Position(u16::MAX))).collect();
-    let answer = quorum::read_local(cx, Read::Compare(CompareQuery::Positions(ranges))).await;
+    let all = sum_fingerprints(cx, CompareQuery::Positions(ranges)).await?;
+    // A report that changes between the two reads gives a state that equals no other.
+    let (from, until) = key::prefix_range(backup::REPORTS.key(""));
+    let ranges = vec![(from.into(), until.map(RowKey::from))];
+    let reports = CompareQuery::Ranges { table: Table::Setting, ranges, rows: None };
+    let fingerprint = all.minus(sum_fingerprints(cx, reports).await?);
+    Some(CopiedState { fingerprint, layout_version, seen_at: now })
+}
+
+async fn sum_fingerprints(cx: &Cx, question: CompareQuery) -> Option<Fingerprint> {
+    let answer = quorum::read_local(cx, Read::Compare(question)).await;
     let answer = answer.inspect_err(|error| log::warn!("cannot read the fingerprints: {error}"));
     let each = answer.ok()?.into_compared().into_fingerprints()?;
-    let fingerprint = each.into_iter().fold(Fingerprint::default(), Fingerprint::plus);
-    Some(CopiedState { fingerprint, layout_version, seen_at: now })
+    Some(each.into_iter().fold(Fingerprint::default(), Fingerprint::plus))
 }
 
 /// Lets the newest daily snapshot stand for today, if it can. Returns whether it does.

@@ -2,7 +2,8 @@
 
 use mews_cluster::effect::SnapshotId;
 use mews_core::testing::{START, YEAR};
-use mews_store::{DAMAGED_COUNT_KEY, Writer};
+use mews_domain::backup::{BackupReport, REPORTS};
+use mews_store::{DAMAGED_COUNT_KEY, Writer, table::access::SettingRow};
 
 use super::{
     daily_holds::run_jobs,
@@ -46,6 +47,20 @@ fn only_days_with_a_change_make_a_snapshot() {
         assert_eq!(count_new_snapshots(&mut host, 10), 0);
         assert_eq!(host.snapshots.len(), 1, "the earlier ones are removed");
     }
+}
+
+#[test]
+fn the_report_of_a_backup_is_no_change_but_another_setting_is() {
+    let mut host = host_with_snapshot();
+    let mut write_setting = |row_key: Vec<u8>| {
+        let now = host.now.wall;
+        let mut row = SettingRow::default();
+        REPORTS.set(&mut row, Some(&BackupReport { last_run: now, ..Default::default() }), now);
+        host.apply_ops(vec![Op::merge(row_key, &row)]);
+        count_new_snapshots(&mut host, 1)
+    };
+    assert_eq!([0; 3].map(|_| write_setting(REPORTS.key("daily"))), [0; 3]);
+    assert_eq!(write_setting(key::setting(mews_base::id::BucketId([5; 16]), "cors")), 1);
 }
 
 #[test]
