@@ -129,6 +129,8 @@ pub enum PlantedFault {
     EndlessWait,
     /// A copied data directory is assumed to have all its files.
     UncheckedCopy,
+    /// The repair of tables removes a damaged row that no other replica has.
+    RemovedRottenRow,
     /// The status knows nothing of the wanted copies.
     ForgottenCopies,
     /// A remedy reports success, and does nothing.
@@ -164,7 +166,7 @@ impl PlantedFault {
     ];
 
     /// Faults that show in a cluster.
-    pub const CLUSTER: [Self; 45] = [
+    pub const CLUSTER: [Self; 46] = [
         Self::QuorumOfOne,
         Self::EarlyCommitAck,
         Self::NoAntiEntropy,
@@ -208,6 +210,7 @@ impl PlantedFault {
         Self::EmptySalvage,
         Self::EndlessWait,
         Self::UncheckedCopy,
+        Self::RemovedRottenRow,
         Self::ForgottenCopies,
         Self::IdleRemedy,
     ];
@@ -277,6 +280,7 @@ impl PlantedFault {
             Self::UnverifiedSnapshot => "unverified-snapshot",
             Self::EndlessWait => "endless-wait",
             Self::UncheckedCopy => "unchecked-copy",
+            Self::RemovedRottenRow => "rotten-row",
             Self::ForgottenCopies => "forgotten-copies",
             Self::IdleRemedy => "idle-remedy",
         }

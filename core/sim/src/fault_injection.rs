@@ -100,6 +100,7 @@ pub fn corrupt_batch(fault: PlantedFault, batch: &mut Batch) {
         | PlantedFault::UnverifiedSnapshot
         | PlantedFault::EndlessWait
         | PlantedFault::UncheckedCopy
+        | PlantedFault::RemovedRottenRow
         | PlantedFault::ForgottenCopies
         | PlantedFault::IdleRemedy
         | PlantedFault::AlwaysHealthy => {}

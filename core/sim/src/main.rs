@@ -145,7 +145,8 @@ fn load_setup(file: Option<&str>, single: bool, ops: Option<u64>) -> Result<RunS
                 .with("disk_faults", "random")
                 .with("bad_day", "random")
                 .with("daily_snapshots", "random")
-                .with("theft", "random"),
+                .with("theft", "random")
+                .with("rotten_growth", "random"),
         ),
     };
     if let Some(ops) = ops {

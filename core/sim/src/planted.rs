@@ -46,6 +46,7 @@
 //! | a copy was acknowledged while only one replica had its blocks | copied-blocks |
 //! | the loss of the primary zone also lost old data | kept |
 //! | a snapshot that was restored into a new cluster lost its objects | origin |
+//! | after a growth, the repair removed a damaged reference, and with it the only block | rotten-row |
 //! | a file system ignored the sync of block files | file-sync, directory-sync |
 //! | a flipped bit in a small object was served | checksums |
 //! | a restored database served reads although it lacked rows | starts, recovering |
@@ -177,7 +178,7 @@ const fn on_bad_day(fault: PlantedFault, property: &'static str) -> FaultCase {
 }
 
 /// Every fault, in every setting in which it must be caught.
-pub const ALL: [FaultCase; 70] = [
+pub const ALL: [FaultCase; 71] = [
     on_single_node(PlantedFault::NoDatabaseSync),
     on_single_node(PlantedFault::NoJournalSync),
     on_single_node(PlantedFault::NoFileSync),
@@ -337,6 +338,7 @@ pub const ALL: [FaultCase; 70] = [
         ],
     ),
     in_script(PlantedFault::AssumedCopies, scripts::growth::EARLY_DEATH),
+    in_script(PlantedFault::RemovedRottenRow, scripts::rot::ROTTEN_REFERENCE),
     with_failing_disks(PlantedFault::EmptySalvage, DiskFault::PageSector, KEEPS_READABLE),
     with_failing_disks(PlantedFault::EndlessWait, DiskFault::ZeroedPage, BECOMES_WHOLE),
     with_failing_disks(PlantedFault::UncheckedCopy, DiskFault::PartialReturn, COUNTS_ON_EVIDENCE),

@@ -13,7 +13,7 @@ use crate::{
     disk_faults::DiskFaultChoice,
     fault::PlantedFault,
     operator::{Move, careful::Mishap},
-    scripts::{disks, forks, holds, lines, seams, sites},
+    scripts::{disks, forks, holds, lines, rot, seams, sites},
     stress,
     swarm::{self, Disruption, RunPlan},
     workload::{self, RunReport, SingleNodeScenario},
@@ -192,6 +192,7 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
             let script = script.or_else(|| forks::find_script(value));
             let script = script.or_else(|| disks::find_script(value));
             let script = script.or_else(|| holds::find_script(value));
+            let script = script.or_else(|| rot::find_script(value));
             plan.script = Some(script.ok_or_else(|| format!("no script `{value}`"))?);
         }
         "operator" if value == "yes" => plan.enable_operator(seed),
@@ -208,6 +209,11 @@ fn set_plan_value(plan: &mut RunPlan, seed: u64, name: &str, value: &str) -> Res
         "theft" if value == "yes" || value == "random" => {
             if value == "yes" || crate::scripts::theft::has_theft(seed) {
                 crate::scripts::theft::enable_theft(plan, seed);
+            }
+        }
+        "rotten_growth" if value == "yes" || value == "random" => {
+            if value == "yes" || rot::has_rotten_growth(seed) {
+                rot::enable_rotten_growth(plan, seed);
             }
         }
         "mishaps" => {

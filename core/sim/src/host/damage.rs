@@ -14,8 +14,9 @@ use mews_core::{
         disk::Disk,
         encoding::{BLOCK_MAX, decode_block},
     },
+    effect::{Effect, PeerEffect},
     id::Hash,
-    store::{Snapshot, StoreError, Table, is_damaged, read::has_accepted_block},
+    store::{Batch, Op, Read, Snapshot, StoreError, Table, is_damaged, read::has_accepted_block},
 };
 
 use super::{ClientEvent, Host, create_database_disk, salvage::find_payload_key};
@@ -173,6 +174,19 @@ impl Host {
                 self.damage.stranded_payloads.extend(find_payload_key(&row.key, row.value()));
             }
         }
+    }
+
+    /// [`PlantedFault::RemovedRottenRow`](crate::fault::PlantedFault::RemovedRottenRow): removes the rows with a flipped bit
+    /// that this scan would meet, once the store has grown.
+    pub(super) fn remove_rotten_rows(&self, world: &World, effect: &Effect) {
+        let Effect::At(_, PeerEffect::Read(Read::Scan { table, .. })) = effect else { return };
+        let (Some(view), Some((db, _))) = (self.view(), self.stores()) else { return };
+        if view.ring.oldest() < 2 {
+            return;
+        }
+        let rotten = self.damage.flipped_rows.keys().filter(|(of, _)| of == table);
+        let ops = rotten.map(|(table, key)| Op::Forget { table: *table, key: key.clone() });
+        db.commit(&[Batch::new(world.true_time(), ops.collect())]).expect("only a row is damaged");
     }
 
     /// Reads the rows of the running node as if its metadata disk were sound. A read of its own database would find the

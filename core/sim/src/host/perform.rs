@@ -55,6 +55,9 @@ impl Host {
             return self.schedule_soon(world, HostEvent::Complete(task, id, forged));
         }
         let fault = self.options.fault;
+        if fault == Some(PlantedFault::RemovedRottenRow) && name == Job::Repair.name() {
+            self.remove_rotten_rows(world, &effect);
+        }
         let completion = match effect {
             Effect::At(to, effect) if to != self.node => {
                 return self.perform_remotely(world, task, id, to, effect, origin);

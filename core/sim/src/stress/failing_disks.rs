@@ -132,7 +132,7 @@ impl Stress {
         Ok(())
     }
 
-    pub(super) fn restart_host(&mut self, host: usize) -> Result<(), String> {
+    pub(crate) fn restart_host(&mut self, host: usize) -> Result<(), String> {
         if self.cluster.hosts[host].is_up() {
             let how = self.disks.rng.pick(&[Crash::Kill, Crash::Power]);
             self.stop_host(host, how);

@@ -29,7 +29,7 @@ const ALERT_DELAY: Duration = Duration::from_secs(180);
 
 impl Stress {
     /// Call when the other faults have ended. Afterwards, no disk has any damage.
-    pub(super) fn wait_until_whole(&mut self) -> Result<(), String> {
+    pub(crate) fn wait_until_whole(&mut self) -> Result<(), String> {
         for host in 0..self.cluster.hosts.len() {
             self.end_outage(host)?;
             if !self.cluster.hosts[host].is_up() {

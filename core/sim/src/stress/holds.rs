@@ -99,7 +99,7 @@ impl Stress {
     }
 
     /// From now on, the host converges only when its queue is empty.
-    pub(super) fn set_hold_to_zero(&mut self, host: usize) -> Result<(), String> {
+    pub(crate) fn set_hold_to_zero(&mut self, host: usize) -> Result<(), String> {
         let body = json!({ "variable": Variable::SnapshotHold.name(), "value": "0s" });
         let answer = self.call_admin(host, Call::SetWorkerVariable, "node=self", &body)?;
         self.cluster.hosts[host].stop_checking_holds();
