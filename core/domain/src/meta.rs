@@ -32,6 +32,7 @@ pub const NEW_DAMAGE: MetaRow<u64> = MetaRow::new(MetaKey::NewDamage);
 pub const ORIGIN: MetaRow<OriginRow> = MetaRow::new(MetaKey::Origin);
 pub const OWN_SNAPSHOTS: MetaRow<Vec<OwnSnapshot>> = MetaRow::new(MetaKey::OwnSnapshots);
 pub const SALVAGED: MetaRow<SalvageRow> = MetaRow::new(MetaKey::Salvaged);
+pub const WITHHELD: MetaRow<bool> = MetaRow::new(MetaKey::Withheld);
 pub const SNAPSHOT_EPOCH: MetaRow<u64> = MetaRow::new(MetaKey::SnapshotEpoch);
 pub const WITNESS: MetaRow<Witness> = MetaRow::new(MetaKey::Witness);
 

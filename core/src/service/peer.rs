@@ -9,12 +9,13 @@ use crate::{
     block::{Payload, encoding},
     effect::PeerError,
     id::{Hash, NodeId},
+    job::repair::withheld,
     quorum,
     rpc::{BlockHead, Reply, ReplySlot, Request, decode_request, encode_reply},
     seed::Seed,
     store::{
         Answer, Batch, Op, Outcome, Read, Table,
-        digest::{CompareQuery, CompareResult},
+        digest::{CompareQuery, CompareResult, RowKey},
     },
     task::{Cx, Task},
     view::View,
@@ -102,9 +103,9 @@ async fn handle_request(
             if !view.vouches_for(vouched) && !matches!(read, Read::Compare(_)) {
                 return Err(PeerError::Syncing);
             }
-            let wanted = find_synced_table(&read);
+            let wanted = find_synced_rows(&read);
             let answer = cx.read(at, read).await?;
-            count_sent(view, wanted, &answer);
+            record_sent(cx, wanted, &answer).await?;
             Reply::Answer(answer)
         }
         Request::Commit { layout, batch, vouched: version, .. } => {
@@ -151,17 +152,29 @@ async fn load_block(cx: &Cx, hash: Hash) -> Result<Payload, PeerError> {
     loaded
 }
 
-/// The table whose rows another replica requests because they differ.
-fn find_synced_table(read: &Read) -> Option<Table> {
-    if let Read::Compare(CompareQuery::Rows { table, .. }) = read { Some(*table) } else { None }
+/// The rows that another replica requests because they differ.
+fn find_synced_rows(read: &Read) -> Option<(Table, Vec<RowKey>)> {
+    let Read::Compare(CompareQuery::Rows { table, keys, .. }) = read else { return None };
+    Some((*table, keys.clone()))
 }
 
-fn count_sent(view: &View, wanted: Option<Table>, answer: &Answer) {
-    if let (Some(table), Answer::Compared(CompareResult::Rows(rows))) = (wanted, answer) {
-        view.metrics.table(table).sent.add(rows.iter().flatten().count() as u64);
+/// Counts the rows that a sync gets, and reports those that it does not get because they are damaged.
+async fn record_sent(
+    cx: &Cx,
+    wanted: Option<(Table, Vec<RowKey>)>,
+    answer: &Answer,
+) -> Result<(), PeerError> {
+    let metrics = &cx.view().metrics;
+    if let (Some((table, keys)), Answer::Compared(CompareResult::Rows(rows))) = (wanted, answer) {
+        metrics.table(table).sent.add(rows.iter().flatten().count() as u64);
+        let unsent = keys.into_iter().zip(rows).filter(|(_, row)| row.is_none());
+        let unsent: Vec<RowKey> = unsent.map(|(key, _)| key).collect();
+        // Boxed, so that the future of every other request stays small.
+        Box::pin(withheld::report_unsent_rows(cx, table, &unsent)).await?;
     } else if let Answer::Compared(CompareResult::Objects(rows)) = answer {
-        view.metrics.table(Table::Object).sent.add(rows.len() as u64);
+        metrics.table(Table::Object).sent.add(rows.len() as u64);
     }
+    Ok(())
 }
 
 /// A sender that only knows older layouts than those in force misses replicas that its write must reach. A newer layout

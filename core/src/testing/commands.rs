@@ -67,6 +67,7 @@ impl Host {
             |ReadStatus| self.create_node().status(self.now),
             |Tune(tuning)| self.view_mut().config.tuning = tuning,
             |ReportMissing(_)| (),
+            |ReportWithheldRow| (),
             |StartJob(_)| (),
             |AskPeersToSync| (),
             |DistrustFullCopies| self.view_mut().access_rows = AccessRows::Unconfirmed,

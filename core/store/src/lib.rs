@@ -89,6 +89,9 @@ pub const DAMAGED_COUNT_KEY: &[u8] = MetaKey::DamagedCount.bytes();
 /// have passed the row before, so it does not prove that all rows are sound.
 pub const NEW_DAMAGE_KEY: &[u8] = MetaKey::NewDamage.bytes();
 
+/// Key in [`Table::Meta`] that exists if a layout change has continued without a damaged row that no other node has.
+pub const WITHHELD_KEY: &[u8] = MetaKey::Withheld.bytes();
+
 /// Key in [`Table::Meta`] of the progress of a running repair of tables.
 pub const TABLE_REPAIR_KEY: &[u8] = b"repair/tables";
 

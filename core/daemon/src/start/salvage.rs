@@ -4,7 +4,7 @@ use log::Level;
 use mews_cluster::node::layouts;
 use mews_domain::loss::WITNESS_KEY;
 use mews_store::{
-    DAMAGED_COUNT_KEY, TABLE_REPAIR_KEY,
+    DAMAGED_COUNT_KEY, TABLE_REPAIR_KEY, WITHHELD_KEY,
     redb::salvage::{SalvageLoss, SalvageReport},
     snapshots::{SALVAGED_KEY, SalvageRow},
     table,
@@ -57,13 +57,13 @@ impl Planner<'_> {
         if rows.has_damage_count {
             // The journal may have brought back a count of the old file's damaged rows. Zero launches a new repair of tables.
             self.steps.push(Step::RemoveRow { key: TABLE_REPAIR_KEY });
+            self.steps.push(Step::RemoveRow { key: WITHHELD_KEY });
             let value = table::encode(&0_u64);
             self.steps.push(Step::WriteRow { key: DAMAGED_COUNT_KEY, value });
         }
         if loss == SalvageLoss::HeldRows {
             self.record_loss(
-                "the unreadable part of the database may have had objects that this node held \
-                 back, and that no other node has",
+                "the unreadable part of the database may have had objects that no other node has",
             );
         }
     }

@@ -219,8 +219,8 @@ fn starts_take_their_steps_in_a_crash_safe_order() {
         ("salvage without held rows", &[SALVAGED, IN_CLUSTER, |it| it.db.rows.salvage = Some((SalvageLoss::HeldRows, Default::default()))], "salvage \
              open block-check salvaged no-witness loss recover end compact blocks owner=8"),
         ("salvage whose journal counts damaged rows", &[SALVAGED, KILLED, IN_CLUSTER, |it| it.db.rows.has_damage_count = true], "salvage \
-             open block-check salvaged no-witness no-repair/tables damaged recover end compact \
-             blocks owner=8"),
+             open block-check salvaged no-witness no-repair/tables no-withheld damaged recover end \
+             compact blocks owner=8"),
         ("salvage of the only copy", &[SALVAGED], "salvage open block-check salvaged no-witness \
              loss advance end compact blocks owner=8"),
         ("salvage without a loss", &[|it| it.facts.is_salvage_due = true], "salvage open end compact blocks owner=8"),

@@ -209,7 +209,7 @@ pub async fn read_resync_progress(cx: &Cx) -> Result<FetchProgress, PeerError> {
         bytes_left: saturated(bytes_left),
         time_left: extrapolate(elapsed).map(|millis| Duration::from_millis(saturated(millis))),
         check,
-        damaged_rows: repair::read_damage_count(cx).await?.unwrap_or(0),
+        damaged_rows: repair::withheld::count_reported_rows(cx).await?,
     })
 }
 

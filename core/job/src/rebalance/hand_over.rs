@@ -30,7 +30,7 @@ use mews_cluster::{
 };
 use mews_domain::pager::Pager;
 use mews_store::{
-    Answer, Batch, Guard, Op, Outcome, Read, Rows, StoreError, Table,
+    Answer, Batch, Guard, Op, Outcome, Read, Rows, Table,
     digest::{
         self, CompareQuery, FULL_COPY_TABLES, Fingerprint, FullRow, RowHash, RowKey, SHARDED_TABLES,
     },
@@ -45,8 +45,8 @@ use serde::{Deserialize, Serialize};
 
 use super::row_origin::{RowOrigin, parse_origin};
 use crate::{
-    TimeSlice, commit_local, full_row_read,
-    repair::{self, refs},
+    TimeSlice, commit_local,
+    repair::{self, refs, withheld},
     rest_after_page,
     sync::{
         held_rows,
@@ -77,7 +77,7 @@ pub(crate) struct HandOverProgress {
     /// Whether any row was in doubt, including rows that belong to an object or upload.
     #[serde(rename = "p")]
     has_kept_rows: bool,
-    /// Damaged rows that no other node has. Nobody can read them any more, so they need not stay.
+    /// Not zero while the node [withholds](withheld) damaged rows. The pass then proves nothing.
     #[serde(rename = "d", default)]
     pub damaged: u64,
 }
@@ -92,7 +92,7 @@ impl HandOverProgress {
 
     /// Whether the holders have all rows.
     pub(crate) fn is_complete(&self) -> bool {
-        self.has_judged_all() && self.held == 0
+        self.has_judged_all() && self.held == 0 && self.damaged == 0
     }
 }
 
@@ -252,13 +252,14 @@ impl HandOver<'_> {
         for (at, row) in full_rows.iter().enumerate() {
             let nowhere = answers.values().all(|it| it.values.get(at).is_some_and(Option::is_none));
             let Some(row) = row else {
-                if nowhere && self.is_damaged(table, &rows[at].0).await {
+                if nowhere && withheld::is_damaged_here(self.cx, table, &rows[at].0).await {
                     if all_answered {
                         log::error!(
-                            "cannot hand over damaged row {}, and no present holder has it; upload \
-                             the object again, or restore a snapshot",
+                            "cannot hand over damaged row {}, and no present holder has it; `mews \
+                             status` shows what to do",
                             repair::describe_row(table, &rows[at].0)
                         );
+                        withheld::record_withholding(self.cx).await?;
                         progress.damaged += 1;
                     } else {
                         progress.waiting += 1;
@@ -379,11 +380,6 @@ impl HandOver<'_> {
             }
         }
         has
-    }
-
-    async fn is_damaged(&self, table: Table, row_key: &[u8]) -> bool {
-        let row = quorum::read_local(self.cx, full_row_read(table, row_key)).await;
-        matches!(row, Err(PeerError::Store(StoreError::Damaged { .. })))
     }
 
     /// The current rows on this node, with their payloads. `None` for damaged rows, and for those that were removed

@@ -8,7 +8,8 @@
 //! Usually, a new holder has just verified the copy that replaces this one. If the number of copies falls, there is no such
 //! holder. So the remaining ones verify their files first, and replace a damaged one.
 //!
-//! A node that a recovery has called lost removes nothing while the cluster has fewer copies than before.
+//! A node that a recovery has called lost removes nothing while the cluster has fewer copies than before. Neither does
+//! a node that [withholds](withheld) damaged rows: a salvage restores a reference from the list of its data.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +34,8 @@ use serde::{Deserialize, Serialize};
 
 use super::hand_over::{HandOver, HandOverProgress};
 use crate::{
-    JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key, repair,
+    JobOutcome, OffloadProgress, TimeSlice, commit_local, load_progress_row, malformed_key,
+    repair::withheld,
     rest_after_page,
     sync::{held_rows, judge::Judge},
 };
@@ -118,15 +120,19 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         return Ok(JobOutcome::Done);
     }
     let held = held_rows::count_rows(cx).await?;
-    if held == 0 && row.hand_over.held > 0 {
+    let is_withholding = withheld::is_withholding(cx).await?;
+    if (held == 0 && row.hand_over.held > 0) || (!is_withholding && row.hand_over.damaged > 0) {
         row.hand_over = HandOverProgress::default();
     }
     let before = row.clone();
     row.ended = None;
     row.hand_over.held = held.max(row.hand_over.held);
+    if is_withholding && !clean {
+        row.hand_over.damaged = row.hand_over.damaged.max(1);
+    }
     let mut verdict = hand_over(cx, slice, &mut row).await;
-    if verdict == Ok(JobOutcome::Done) && row.hand_over.held > 0 {
-        // The data of held rows stays until the operator has decided.
+    if verdict == Ok(JobOutcome::Done) && !row.hand_over.is_complete() {
+        // The data of held and damaged rows stays until the operator has acted.
         row.restore = false;
         if row != before {
             PROGRESS_ROW.save(cx, &row).await?;
@@ -138,9 +144,6 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         verdict = remove_released_rows(cx, slice, &released, &mut row).await;
     }
     if verdict == Ok(JobOutcome::Done) {
-        if row.hand_over.damaged > 0 {
-            repair::report_lost(cx, row.hand_over.damaged).await?;
-        }
         row.hand_over = HandOverProgress::default();
         row.ended = Some(cx.now().wall);
         row.restore = false;

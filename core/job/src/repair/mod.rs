@@ -11,6 +11,7 @@ mod objects;
 mod orphaned_data;
 pub(super) mod refs;
 mod rows;
+pub mod withheld;
 
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use mews_store::{
 };
 #[cfg(test)]
 pub(super) use rows::list_verified_tables;
-pub(super) use rows::{describe_row, read_damage_count, report_lost};
+pub(super) use rows::{describe_row, read_damage_count};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -251,7 +252,9 @@ pub(super) async fn has_ended(cx: &Cx, repair: Repair) -> Result<bool, PeerError
 fn unrepaired_ops(repair: Repair, row: &RepairRow, has_new_damage: bool) -> Vec<Op> {
     let mut ops = vec![repair.unrepaired_row().remove_op()];
     match (repair == Repair::Tables, row.failed) {
-        (true, 0) if !has_new_damage => ops.push(meta::DAMAGED_COUNT.remove_op()),
+        (true, 0) if !has_new_damage => {
+            ops.extend([meta::DAMAGED_COUNT.remove_op(), meta::WITHHELD.remove_op()]);
+        }
         (true, count) => ops.push(meta::DAMAGED_COUNT.set_op(&count)),
         (false, 0) => {}
         (false, count) => ops.push(repair.unrepaired_row().set_op(&(count, row.names.clone()))),

@@ -6,7 +6,7 @@ use mews_domain::{
     pager::{Pager, RowPage},
 };
 use mews_store::{
-    Answer, FORMAT_KEY, Guard, Op, Read, StoreError, Table,
+    Answer, FORMAT_KEY, Op, Read, StoreError, Table,
     digest::{FULL_COPY_TABLES, SHARDED_TABLES},
     is_damaged,
     table::{
@@ -16,8 +16,8 @@ use mews_store::{
     },
 };
 
-use super::{Repair, RepairRow, RepairRun};
-use crate::{commit_if, commit_local, full_row_read, parse_position, scan_from};
+use super::RepairRun;
+use crate::{commit_local, full_row_read, parse_position, scan_from};
 
 /// Counts that only this node has. The repair of counters recomputes them.
 const COUNTER_TABLES: [Table; 3] = [Table::BlockCount, Table::Counter, Table::OpenUpload];
@@ -122,15 +122,6 @@ pub(crate) async fn read_damage_count(cx: &Cx) -> Result<Option<u64>, PeerError>
     meta::DAMAGED_COUNT.get(cx).await
 }
 
-/// Reports damaged rows that this node has removed because no other node has them. The repair of tables corrects the
-/// counts that include them. Its next run clears the report.
-pub(crate) async fn report_lost(cx: &Cx, rows: u64) -> Result<(), PeerError> {
-    let repair = RepairRow { failed: rows, ..RepairRow::new(cx.now().wall) };
-    let ops =
-        vec![meta::DAMAGED_COUNT.set_op(&rows), Repair::Tables.progress_row().set_op(&repair)];
-    commit_local(cx, ops).await
-}
-
 /// The inline objects whose payload is damaged or gone. A page has at most 2 MiB of payloads.
 async fn find_lost_payloads<'r>(
     cx: &Cx,
@@ -176,6 +167,8 @@ async fn remove_or_restore(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), 
 
 /// Reads a row that is damaged here. A quorum of the other replicas answers, and restores the row on this node. Fails
 /// unless the damage is gone then.
+///
+/// A row that no other replica has stays damaged: it may have been acknowledged while the store had one copy.
 async fn restore_from_replicas(cx: &Cx, table: Table, row_key: &[u8]) -> Result<(), PeerError> {
     let read = full_row_read(table, row_key);
     let answer = if FULL_COPY_TABLES.contains(&table) {
@@ -185,23 +178,12 @@ async fn restore_from_replicas(cx: &Cx, table: Table, row_key: &[u8]) -> Result<
     };
     // If the others answered before this node's disk, the read has not noticed the damage.
     quorum::restore_local_rows(cx, &read, &answer).await;
-    // A row that no other replica has was never acknowledged. That of an object stays, so that the operator learns its key.
-    if table != Table::Object && matches!(&answer, Answer::Values(values) if values[..] == [None]) {
-        let key = row_key.to_vec();
-        let is_still_damaged = Guard::Unchanged { table, key: key.clone(), value: Vec::new() };
-        if commit_if(cx, vec![Op::Forget { table, key }], is_still_damaged).await? {
-            log::warn!(
-                "removed damaged row {}, which no replica has",
-                describe_row(table, row_key)
-            );
-        }
-    }
     quorum::read_local(cx, read).await.map(drop)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::repair::Repair;
 
     #[test]
     fn a_salvage_knows_the_row_of_a_running_repair_of_tables() {

@@ -40,7 +40,7 @@ fn inline_object_op(bucket: BucketId) -> Op {
 }
 
 /// Damages every row of a table.
-fn damage_table(host: &mut Host, table: Table) {
+pub(super) fn damage_table(host: &mut Host, table: Table) {
     let keys: Vec<Vec<u8>> = host.store.rows(table).map(|(key, _)| key.to_vec()).collect();
     assert!(!keys.is_empty(), "{table:?}");
     keys.iter().for_each(|key| host.store.put(table, key, b"").unwrap());
@@ -172,13 +172,9 @@ fn without_replicas_a_damaged_object_is_an_error_until_it_is_written_again() {
 #[test]
 fn damaged_rows_are_reported_from_first_read_until_rewritten() {
     let (mut cluster, bucket) = cluster_with_rows(1);
-    let count = |cluster: &mut Cluster| {
-        let resync = cluster.run_flow(0, |cx| async move { read_resync_progress(&cx).await });
-        resync.unwrap().damaged_rows
-    };
     damage_table(&mut cluster.hosts[0], Table::Object);
     finish_repairs(&mut cluster, 0);
-    assert_eq!(count(&mut cluster), 0, "nobody has met one");
+    assert_eq!(count_reported_rows(&mut cluster), 0, "nobody has met one");
     let key = key::object(bucket, 0, b"small");
     let found = cluster.run_flow(0, move |cx| async move {
         let position = Position::of_shard(bucket, 0);
@@ -186,9 +182,9 @@ fn damaged_rows_are_reported_from_first_read_until_rewritten() {
     });
     assert!(found.is_err());
     verify_all_rows(&mut cluster);
-    assert_eq!(count(&mut cluster), 2);
+    assert_eq!(count_reported_rows(&mut cluster), 2);
     finish_repairs(&mut cluster, 0);
-    assert_eq!(count(&mut cluster), 2);
+    assert_eq!(count_reported_rows(&mut cluster), 2);
     // A damaged row may refer to data that looks orphaned.
     run_repair(&mut cluster, 0, Repair::Versions);
     let waits = |cluster: &mut Cluster| {
@@ -200,7 +196,7 @@ fn damaged_rows_are_reported_from_first_read_until_rewritten() {
     host.apply_ops(bucket_rows(bucket));
     host.apply_ops(vec![inline_object_op(bucket)]);
     run_repair(&mut cluster, 0, Repair::Tables);
-    assert_eq!(count(&mut cluster), 0);
+    assert_eq!(count_reported_rows(&mut cluster), 0);
     finish_repairs(&mut cluster, 0);
     assert!(!waits(&mut cluster));
 }
@@ -223,17 +219,47 @@ fn damage_that_a_read_meets_behind_the_repair_is_not_forgotten() {
     assert_eq!(read_damage_count(&mut cluster), Some(1));
 }
 
+pub(super) fn count_reported_rows(cluster: &mut Cluster) -> u64 {
+    let resync = cluster.run_flow(0, |cx| async move { read_resync_progress(&cx).await });
+    resync.unwrap().damaged_rows
+}
+
 #[test]
-fn damaged_row_that_no_replica_has_is_removed_unless_it_is_of_an_object() {
-    let mut cluster = fully_replicated(3);
-    cluster.hosts[0].put_data(POSITION, test_id(1), &[test_block(1)]);
-    cluster.hosts[0].apply_ops(vec![inline_object_op(BucketId([5; 16]))]);
-    for table in [Table::BlockList, Table::Object] {
-        damage_table(&mut cluster.hosts[0], table);
+fn growth_keeps_and_reports_a_damaged_reference_of_the_only_copy() {
+    let layouts = [layout_held_by(1, &[0]), layout_held_by(2, &[0, 1, 2])];
+    let mut cluster = cluster_with_layouts(&layouts);
+    let block = test_block(1);
+    cluster.hosts[0].put_data(POSITION, test_id(1), std::slice::from_ref(&block));
+    damage_table(&mut cluster.hosts[0], Table::BlockRef);
+    assert_eq!(cluster.run(1, Job::Sync), JobOutcome::Synced { version: 2 });
+    assert_eq!(count_reported_rows(&mut cluster), 1, "before any repair");
+    cluster.sync_all();
+    cluster.activate_layouts(&layouts[1..]);
+    finish_repairs(&mut cluster, 0);
+    run_repair(&mut cluster, 0, Repair::Counters);
+    for _ in 0..3 {
+        cluster.elapse(PAST_ALL_DELAYS);
+        cluster.run(0, Job::Queue);
     }
+    assert_eq!(count_reported_rows(&mut cluster), 1);
+    assert!(cluster.hosts[0].is_block_intact(block.hash()));
+    cluster.hosts[0].apply_ops(vec![ref_row(test_id(1), &block)]);
     run_repair(&mut cluster, 0, Repair::Tables);
-    assert_eq!(cluster.hosts[0].count(Table::BlockList), 0);
-    assert_eq!(read_damage_count(&mut cluster), Some(1));
+    assert_eq!(count_reported_rows(&mut cluster), 0);
+}
+
+#[test]
+fn a_sync_that_meets_a_damaged_row_of_one_replica_has_it_repaired_without_an_alarm() {
+    let layouts = [layout_held_by(1, &[0, 1, 2]), layout_held_by(2, &[0, 1, 3])];
+    let mut cluster = cluster_with_layouts(&layouts);
+    for host in &mut cluster.hosts[..3] {
+        host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    }
+    damage_table(&mut cluster.hosts[0], Table::BlockRef);
+    cluster.run(3, Job::Sync);
+    assert_eq!(count_reported_rows(&mut cluster), 0);
+    finish_repairs(&mut cluster, 0);
+    cluster.hosts[0].assert_blocks_sound();
 }
 
 #[test]

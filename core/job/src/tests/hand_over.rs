@@ -8,8 +8,12 @@ use mews_store::table::{
     object::{BlockListRef, Content, Meta, ObjectRow},
 };
 
-use super::*;
-use crate::repair::{Repair, launch};
+use super::{
+    damaged_rows::{count_reported_rows, damage_table},
+    repair::{finish_repairs, run_repair},
+    *,
+};
+use crate::repair::Repair;
 
 const BUCKET: BucketId = BucketId([5; 16]);
 
@@ -443,39 +447,40 @@ fn damaged_row_of_holder_does_not_count_as_replica() {
     assert_eq!(cluster.row_counts(Table::Object), [2, 2, 1, 1, 1]);
 }
 
-/// Nobody can read it any more. So it does not keep the node, and the status says that it is lost.
 #[test]
-fn a_damaged_row_that_no_other_node_has_is_reported_and_removed() {
-    let mut cluster = Cluster::with_old_layout();
-    let data = version_now(&cluster, 1);
-    let block = test_block(7);
-    let position = Position::of_shard(BUCKET, 0);
-    let content =
-        Content::Blocks(Meta { size: 8, ..Meta::default() }, BlockListRef { data, block_max: 8 });
-    assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
-    let rows = [ref_row(data, &block), block_list_op(position, data, 0, &block)];
-    cluster.hosts[0].apply_ops([&rows[..], &[object_op(b"key", data, content)]].concat());
-    damage_object_rows(&mut cluster.hosts[0]);
-    cluster.apply_forced_layout();
-    cluster.set_down(&[4]);
-    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed, "one may have it");
-    cluster.set_down(&[]);
-    cluster.run_jobs_for_hours(2);
-    let lost = |cluster: &mut Cluster| {
-        while cluster.run(0, Job::Repair) == JobOutcome::Paused {}
-        let resync = cluster.run_flow(0, |cx| async move {
-            crate::block::inspect::read_resync_progress(&cx).await
-        });
-        resync.unwrap().damaged_rows
-    };
-    assert_eq!(lost(&mut cluster), 1);
-    for table in SHARDED_TABLES.into_iter().chain([Table::Fingerprint]) {
-        assert_eq!(cluster.hosts[0].count(table), 0, "{table:?}");
+fn a_damaged_row_that_no_other_node_has_is_reported_and_keeps_its_block() {
+    for table in [Table::BlockRef, Table::BlockList, Table::Object] {
+        let mut cluster = Cluster::with_old_layout();
+        let data = version_now(&cluster, 1);
+        let block = test_block(7);
+        let meta = Meta { size: 8, ..Meta::default() };
+        let object =
+            object_op(b"key", data, Content::Blocks(meta, BlockListRef { data, block_max: 8 }));
+        let list = block_list_op(Position::of_shard(BUCKET, 0), data, 0, &block);
+        let rows = vec![ref_row(data, &block), list, object];
+        assert_eq!(cluster.hosts[0].files.store(std::slice::from_ref(&block)), [Ok(())]);
+        cluster.hosts[0].apply_ops(rows.clone());
+        damage_table(&mut cluster.hosts[0], table);
+        cluster.apply_forced_layout();
+        cluster.set_down(&[4]);
+        assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Failed, "one may have it");
+        cluster.set_down(&[]);
+        let progress = cluster.run_to_end(0, Job::Offload).offloaded;
+        assert_eq!(progress, Some(OffloadProgress::default()), "it is not drained");
+        assert_eq!(count_reported_rows(&mut cluster), 1, "before any repair");
+        finish_repairs(&mut cluster, 0);
+        cluster.run_jobs_for_hours(2);
+        assert_eq!(count_reported_rows(&mut cluster), 1);
+        for table in [Table::BlockRef, Table::BlockList, Table::Object] {
+            assert_eq!(cluster.hosts[0].count(table), 1, "{table:?}");
+        }
+        assert!(cluster.hosts[0].is_block_intact(block.hash()));
+        cluster.hosts[0].apply_ops(rows);
+        run_repair(&mut cluster, 0, Repair::Tables);
+        cluster.run_jobs_for_hours(2);
+        assert_eq!(count_reported_rows(&mut cluster), 0);
+        assert_eq!(cluster.row_counts(table), [0, 0, 1, 1, 1], "{table:?}");
     }
-    // The operator has uploaded the object again.
-    let launched = cluster.run_flow(0, |cx| async move { launch(&cx, Repair::Tables).await });
-    assert_eq!(launched, Ok(true));
-    assert_eq!(lost(&mut cluster), 0);
 }
 
 #[test]
@@ -487,6 +492,9 @@ fn a_damaged_row_is_handed_over_by_another_node_that_has_it() {
     for index in [0, 1] {
         assert_eq!(cluster.run(index, Job::Offload), JobOutcome::Done);
     }
+    // The second run proves that no damage is left.
+    (0..2).for_each(|_| finish_repairs(&mut cluster, 0));
+    assert_eq!(cluster.run(0, Job::Offload), JobOutcome::Done);
     assert_eq!(cluster.row_counts(Table::Object), [0, 0, 1, 1, 1]);
 }
 

@@ -9,7 +9,7 @@ use mews_base::id::{Hash, Position, VersionId};
 
 use super::*;
 use crate::{
-    DAMAGED_COUNT_KEY, HELD_COUNT_KEY, TABLE_REPAIR_KEY,
+    DAMAGED_COUNT_KEY, HELD_COUNT_KEY, TABLE_REPAIR_KEY, WITHHELD_KEY,
     block::status::{DiskState, DiskStatus},
     digest::fingerprint_key,
     journal::{self, SyncPolicy},
@@ -319,6 +319,27 @@ fn a_block_with_the_only_copy_outlasts_the_loss_of_its_references() {
     }
     let listed = rows.get(Table::BlockRef, &key::block_ref(block_hash(76), data_id(76))).unwrap();
     assert!(listed.is_some(), "the deletion of its object still frees it");
+}
+
+#[test]
+fn rows_that_were_withheld_from_new_replicas_count_as_the_only_copy() {
+    let salvage_without = |row_key: &[u8]| {
+        let disk = fill_disk();
+        let mark = merge_op(Table::Meta, WITHHELD_KEY.to_vec(), encode(&true));
+        open_db(&disk).commit(&[Batch::new(Timestamp(1), vec![mark])]).unwrap();
+        zero_leaves(&disk, row_key);
+        let (_, db) = salvage(&disk, true).unwrap();
+        assert_eq!(get_meta(&db, WITHHELD_KEY), None);
+        db
+    };
+    // This node has no list of that block.
+    let db = salvage_without(&key::block_ref(block_hash(77), data_id(77)));
+    let rows = db.snapshot().unwrap();
+    let count = rows.get(Table::BlockCount, &key::block_count(block_hash(77))).unwrap().unwrap();
+    assert_eq!(decode::<BlockCountRow>(Table::BlockCount, &count).unwrap().refs, 1);
+    assert_eq!(SalvageLoss::read(&rows), Ok(Some(SalvageLoss::Rows)));
+    let db = salvage_without(&named_key("object 077"));
+    assert_eq!(SalvageLoss::read(&db.snapshot().unwrap()), Ok(Some(SalvageLoss::HeldRows)));
 }
 
 #[test]

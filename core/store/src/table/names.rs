@@ -59,6 +59,8 @@ key_table! {
         DamagedCount = "damaged",
         /// Exists if a damaged row was read since the last repair of tables began.
         NewDamage = "new-damage",
+        /// Exists if a layout change has continued without a damaged row that no other node has.
+        Withheld = "withheld",
         /// The number of held rows.
         HeldCount = "held",
         /// Exists while the held rows return to their tables.

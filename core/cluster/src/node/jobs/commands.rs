@@ -46,6 +46,19 @@ impl Command for ReportMissing {
     }
 }
 
+/// Gossips at once that this node withholds a damaged row. The next count of a job replaces the number.
+#[derive(Debug)]
+pub struct ReportWithheldRow;
+
+impl Command for ReportWithheldRow {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, _: Now) {
+        let info = &mut node.cluster.membership.info;
+        info.damaged = info.damaged.max(1);
+    }
+}
+
 /// Keeps the state of a job in memory for its next run. The node keeps one value of each type.
 #[derive(Debug)]
 pub struct Remember<T>(pub T);

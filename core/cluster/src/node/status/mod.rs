@@ -242,6 +242,7 @@ impl Status {
             })
             && !self.history.lacks_copies_without(node.id)
             && node.unconfirmed_rows == 0
+            && node.damaged_rows == 0
             && self.list_unshared_keys(node).is_empty()
             && node.handed_over.is_some_and(|version| version > left)
             // The other side of a fork has had later versions of its own.

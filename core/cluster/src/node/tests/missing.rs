@@ -9,8 +9,9 @@ use crate::{
     effect::EffectId,
     job::{BlockCheck, FetchProgress, Job},
     node::{
-        Node, NodeEffect, NodeEvent,
+        Node, NodeEffect, NodeEvent, control,
         gossip::{DiskReport, MissingBlocks},
+        status::NodeStatus,
         tests::net::host_id,
     },
     problem::code,
@@ -51,6 +52,12 @@ fn removed_node_is_drained_only_once_all_blocks_are_copied() {
         assert!(!status.is_drained(&left));
         status.nodes.iter_mut().for_each(|node| node.network.is_comparing = false);
         assert_eq!(status.is_drained(&left), is_drained, "{handed_over}");
+        net.with_node(3, |node, now| node.control(now, control::ReportWithheldRow));
+        let own = net.with_node(3, |node, now| node.status(now));
+        let damaged = own.nodes.iter().find(|node| node.id == host_id(3)).expect("it is up");
+        let damaged = NodeStatus { damaged_rows: damaged.damaged_rows, ..left };
+        assert!(!status.is_drained(&damaged), "it may have the only block of an object");
+        net.with_node(3, |node, _| node.cluster.membership.info.damaged = 0);
     }
     net.stop(2);
     net.run_for(SECOND * 20);
@@ -98,7 +105,7 @@ fn start_fetch(node: &mut Node) -> EffectId {
 
 fn report_check(node: &mut Node, check: BlockCheck) {
     let progress = FetchProgress { check, ..FetchProgress::default() };
-    node.control(Now::default(), crate::node::control::ReportMissing(progress));
+    node.control(Now::default(), control::ReportMissing(progress));
 }
 
 #[test]

@@ -58,7 +58,7 @@ pub struct SalvageReport {
 pub enum SalvageLoss {
     /// Rows that the other replicas have, too.
     Rows,
-    /// Perhaps also [held rows](crate::table::key::held_row), which no other node has.
+    /// Perhaps also [held rows](crate::table::key::held_row) or [withheld ones](crate::WITHHELD_KEY), which no other node has.
     HeldRows,
 }
 

@@ -7,7 +7,7 @@ use mews_base::id::{Hash, Position, VersionId};
 use super::{CHUNK_BYTES, SalvageLoss, SalvageOptions, pages::Gap};
 use crate::{
     COPY_MARKER_KEY, DAMAGED_COUNT_KEY, HELD_COUNT_KEY, ReplacedVersions, Rows, Snapshot,
-    StoreError, TABLE_REPAIR_KEY, Table,
+    StoreError, TABLE_REPAIR_KEY, Table, WITHHELD_KEY,
     apply::BatchApplier,
     digest,
     events::{self, QueueRow},
@@ -204,6 +204,7 @@ impl Target {
             if applier.writer.get(Table::Meta, DAMAGED_COUNT_KEY)?.is_some() {
                 request_repair_of_tables(applier)?;
             }
+            applier.writer.delete(Table::Meta, WITHHELD_KEY)?;
             applier.write_count(Table::Meta, HELD_COUNT_KEY, &held)
         })
     }
@@ -261,7 +262,8 @@ impl Target {
         let Correction::Block { block, refs: refs @ ..0 } = correction else {
             return Ok(correction);
         };
-        let is_lost = self.is_damaged(Table::BlockRef) && !self.options.has_other_copies;
+        let is_lost = self.is_damaged(Table::BlockRef)
+            && (!self.options.has_other_copies || has_withheld_rows(&*applier.writer)?);
         let is_added = is_lost
             && add_reference(applier, block, UNKNOWN_DATA, BlockRefRow::Live { owner: None })?;
         Ok(Correction::Block { block, refs: refs + i64::from(is_added) })
@@ -366,12 +368,31 @@ impl Target {
                     Some(before) => before > held,
                     None => gap.is_some_and(|gap| gap.contains(HELD_COUNT_KEY)),
                 };
-            let loss = if lacks_held_rows { SalvageLoss::HeldRows } else { SalvageLoss::Rows };
+            // A lost reference is restored or replaced, and a local row is no data.
+            let is_data = |table: &Table| is_replicated(*table) && *table != Table::BlockRef;
+            let lacks_withheld_rows =
+                self.damaged.keys().any(is_data) && has_withheld_rows(&*applier.writer)?;
+            let loss = if lacks_held_rows || lacks_withheld_rows {
+                SalvageLoss::HeldRows
+            } else {
+                SalvageLoss::Rows
+            };
             // No start may have seen the result of an earlier salvage yet.
             let loss = loss.max(SalvageLoss::read(&*applier.writer)?.unwrap_or(loss));
             applier.writer.put(Table::Meta, COPY_MARKER_KEY, loss.to_marker())
         })
     }
+}
+
+/// Whether the other nodes lack damaged rows of this one, although the layout may have several copies.
+fn has_withheld_rows(rows: &dyn Snapshot) -> Result<bool, StoreError> {
+    Ok(rows.get(Table::Meta, WITHHELD_KEY)?.is_some())
+}
+
+fn is_replicated(table: Table) -> bool {
+    table == Table::Inline
+        || digest::SHARDED_TABLES.contains(&table)
+        || digest::FULL_COPY_TABLES.contains(&table)
 }
 
 fn count_upload(
