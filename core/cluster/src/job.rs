@@ -147,7 +147,7 @@ pub struct JobResult {
 /// The layout versions up to which a node has offloaded the partitions that it no longer holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OffloadProgress {
-    /// The present holders have all its rows.
+    /// It holds no partition, and the present holders have all its rows.
     pub handed_over: u64,
     /// It has removed all rows, and no other version was in force.
     pub completed: u64,

@@ -83,6 +83,11 @@ struct OffloadRow {
 mews_store::impl_decode!(OffloadRow);
 
 impl OffloadRow {
+    /// Whether this progress belongs to the layouts in force.
+    fn is_current(&self, view: &View) -> bool {
+        (self.version, self.oldest) == (view.ring.version(), view.ring.oldest())
+    }
+
     /// Whether this node may have copies that no new holder replaces.
     fn needs_verification(&self, view: &View) -> bool {
         view.ring.has_fewer_copies_since(self.clean_version, view.node)
@@ -103,7 +108,7 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     let mut row = load_progress(cx).await?;
     let oldest = view.ring.oldest();
-    if (row.version, row.oldest) != (version, oldest) {
+    if !row.is_current(view) {
         let restore = row.restore && row.version == version;
         let clean_version = row.clean_version;
         row = OffloadRow { version, oldest, restore, clean_version, ..OffloadRow::default() };
@@ -215,7 +220,11 @@ pub async fn read_state(cx: &Cx) -> Result<OffloadProgress, PeerError> {
     // A holder that has not verified its files does not know yet that it needs those of this node.
     let has_handed_over =
         row.ended.is_some() || (row.hand_over.is_complete() && !row.needs_verification(cx.view()));
-    let handed_over = if has_handed_over { row.oldest } else { 0 };
+    // Only a node that holds nothing has passed all its rows on. The version of a holder would count as a proof if the
+    // other side of a fork has lost this node in a version with the same number.
+    let view = cx.view();
+    let has_left = row.is_current(view) && !view.ring.list_storage_nodes().contains(&view.node);
+    let handed_over = if has_handed_over && has_left { row.oldest } else { 0 };
     Ok(OffloadProgress { handed_over, completed: row.clean_version })
 }
 
@@ -228,8 +237,7 @@ pub(crate) async fn read_clean_version(cx: &Cx) -> Result<u64, PeerError> {
 pub async fn has_unjudged_rows(cx: &Cx) -> Result<bool, PeerError> {
     let view = cx.view();
     let row = load_progress(cx).await?;
-    let is_current = (row.version, row.oldest) == (view.ring.version(), view.ring.oldest());
-    let has_ended = is_current && (row.ended.is_some() || row.hand_over.has_judged_all());
+    let has_ended = row.is_current(view) && (row.ended.is_some() || row.hand_over.has_judged_all());
     Ok(!has_ended && !has_no_rows(cx, &list_released_ranges(view)).await?)
 }
 

@@ -238,6 +238,20 @@ fn unknown_reference_is_handed_over_with_its_block() {
     }
 }
 
+/// After a fork, the other side has its own layout with that version, and may have lost the node in it.
+#[test]
+fn a_node_reports_no_hand_over_for_a_layout_in_which_it_has_stored_data() {
+    let mut cluster = cluster_with_layouts(&[layout_held_by(1, &[0, 1, 2])]);
+    cluster.activate_layouts(&[layout_held_by(2, &[0])]);
+    let report = |cluster: &mut Cluster| cluster.run_to_end(0, Job::Offload).offloaded.unwrap();
+    assert_eq!(report(&mut cluster), OffloadProgress { handed_over: 0, completed: 2 });
+    cluster.activate_layouts(&[layout_held_by(4, &[1, 2])]);
+    cluster.set_recovering(&[0]);
+    assert_eq!(report(&mut cluster).handed_over, 0, "it has not begun");
+    cluster.set_recovering(&[]);
+    assert_eq!(report(&mut cluster).handed_over, 4);
+}
+
 #[test]
 fn rows_arriving_after_offload_are_offloaded_too() {
     let (mut cluster, data) = with_former_holder(Some(BlockRefRow::Dropped));
