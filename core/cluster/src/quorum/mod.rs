@@ -46,7 +46,7 @@ pub use slow_lines::{
     UplinkFull, end_uplink_turn, refresh_line_rates, take_uplink_turn, wait_for_uplink,
 };
 pub use usage::{BucketUsage, read_usage, read_usage_nearby};
-pub use write::write;
+pub use write::{write, write_and_wait_for_all};
 
 use mews_base::id::Position;
 

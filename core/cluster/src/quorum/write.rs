@@ -27,6 +27,21 @@ pub async fn write(cx: &Cx, position: Position, batch: Batch) -> Result<Outcome,
     write_to_sets(timer, &sets, &[], |node| cx.commit(node, batch.clone())).await
 }
 
+/// [`write()`], but also waits for the answers of the other replicas, or for their timeouts.
+///
+/// # Errors
+/// As [`write()`]'s.
+pub async fn write_and_wait_for_all(
+    cx: &Cx,
+    position: Position,
+    batch: Batch,
+) -> Result<Outcome, PeerError> {
+    let sets = cx.view().ring.write_sets(position);
+    let timer = &mut WriteTimer::for_commit(cx, &sets);
+    let call = |node| cx.commit(node, batch.clone());
+    write_until_decided(timer, &sets, &[], call, |_| false, &mut Vec::new()).await
+}
+
 /// Calls every node of `sets` and of `extra_nodes`. Those of `extra_nodes` do not count for quorums.
 pub(super) async fn write_to_sets(
     timer: &mut WriteTimer<'_>,

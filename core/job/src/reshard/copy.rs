@@ -465,7 +465,14 @@ impl RowCopy {
             guards.extend(block_writer::not_dropped_guards(cx.view(), position, oldest));
         }
         let batch = Batch { guards: guards.clone(), ..Batch::new(cx.now().wall, self.ops) };
-        match quorum::write(cx, position, batch).await?.find_refusal(&guards)? {
+        let ring = &cx.view().ring;
+        let outcome = if ring.holders(position).iter().any(|node| ring.find_site(*node).may_lag) {
+            // A replica refuses a copy that arrives after the end of its slice. Its site would lack an old object then.
+            quorum::write_and_wait_for_all(cx, position, batch).await?
+        } else {
+            quorum::write(cx, position, batch).await?
+        };
+        match outcome.find_refusal(&guards)? {
             None => Ok(()),
             Some(Guard::Unsealed { .. }) => Err(super::lift_seal(mover, position).await),
             // The next run reads the bucket's row again.
