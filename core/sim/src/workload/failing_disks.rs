@@ -9,7 +9,8 @@ use std::{
 };
 
 use mews_core::{
-    admin, admin_api::call::Call, problem::Problem, store::Table, time::Instant, view::Consistency,
+    admin, admin_api::call::Call, id::Hash, problem::Problem, store::Table, time::Instant,
+    view::Consistency,
 };
 use serde_json::json;
 
@@ -18,7 +19,7 @@ use crate::{
     client::{BUCKET, ClientRequest, TestContent, xml_texts},
     copies,
     disk_faults::{self, DiskFault},
-    host::Crash,
+    host::{Crash, Host},
     planted::{BECOMES_WHOLE, COUNTS_ON_EVIDENCE, KEEPS_READABLE},
     rng::Rng,
     sim::STARTUP_WORK_TIME,
@@ -166,7 +167,7 @@ impl SingleNodeRun {
         let cluster = &mut self.sim.cluster;
         let mut files = cluster.hosts[0].list_block_files(Some("data"));
         files.retain(|(block, _)| blocks.iter().any(|(_, live)| live == block) && rng.one_in(3));
-        let files: BTreeSet<String> = files.into_iter().map(|(_, path)| path).collect();
+        let paths: BTreeSet<String> = files.iter().map(|(_, path)| path.clone()).collect();
         if fault.damages_database() {
             // Only a restore replaces other single rows.
             let is_object = fault == DiskFault::RowRot || rng.one_in(2);
@@ -177,15 +178,16 @@ impl SingleNodeRun {
         }
         cluster.crash(0, Crash::Kill);
         if fault == DiskFault::PartialReturn {
-            cluster.hosts[0].copy_partly(&mut cluster.world, "data", &files);
+            cluster.hosts[0].copy_partly(&mut cluster.world, "data", &paths);
         } else if !fault.damages_database() {
-            files
+            paths
                 .iter()
                 .for_each(|it| cluster.hosts[0].damage_block_file(&mut cluster.world, it, fault));
         }
         if let Err(refusal) = self.sim.boot() {
             return Ok(Some(refusal));
         }
+        let files = select_lost_files(self.sim.host(), files);
         // Rot is unknown until a read meets it, but a copied directory must be checked first.
         let end = self.sim.cluster.world.now.after(REPORT_TIME);
         while fault == DiskFault::PartialReturn
@@ -317,5 +319,52 @@ impl SingleNodeRun {
                 .ok_or("an upload is not aborted")?;
         }
         self.sim.run_until_idle()
+    }
+}
+
+/// Those of these removed files whose blocks the node now lacks. A block that was stored during an outage of its directory
+/// has a second file in another one, and a start writes the blocks in its journal again.
+fn select_lost_files(host: &Host, files: Vec<(Hash, String)>) -> Vec<String> {
+    let lost = files.into_iter().filter(|(block, _)| !host.has_sound_file(*block));
+    lost.map(|(_, path)| path).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_core::block::disk::Disk;
+
+    use super::*;
+    use crate::{host::HostOptions, sim::SingleNodeSim};
+
+    #[test]
+    fn a_copied_directory_lacks_no_block_that_another_directory_has() {
+        for has_second_file in [false, true] {
+            let options = HostOptions { data_dirs: Some(2), ..HostOptions::default() };
+            let len = 20 * options.config.block_size as usize;
+            let mut sim = SingleNodeSim::new(1, options).unwrap();
+            sim.call(&ClientRequest::Put("key".to_owned(), TestContent { number: 2, len }));
+            // After this start, the journal has no blocks.
+            sim.cluster.crash(0, Crash::Kill);
+            sim.boot().unwrap();
+            sim.cluster.crash(0, Crash::Kill);
+            let (block, path) = sim.host().list_block_files(Some("data")).remove(0);
+            if has_second_file {
+                let disk = &sim.host().disk().mem;
+                let second = path.replacen("data", "data-1", 1);
+                disk.create_dir(second.rsplit_once('/').unwrap().0).unwrap();
+                disk.create(&second, &disk.read(&path).unwrap()).unwrap();
+            }
+            sim.cluster.hosts[0].copy_partly(
+                &mut sim.cluster.world,
+                "data",
+                &[path.clone()].into(),
+            );
+            sim.boot().unwrap();
+            sim.run_for(DISK_CHECK_TIME);
+            let status = sim.host().status(&sim.cluster.world).unwrap();
+            assert_eq!(admin::is_healthy(&status, Consistency::Consistent), has_second_file);
+            let lost = select_lost_files(sim.host(), vec![(block, path)]);
+            assert_eq!(lost.is_empty(), has_second_file);
+        }
     }
 }
