@@ -116,11 +116,8 @@ fn play(stress: &mut Stress, tables: &[Table], does_first_leave: bool) -> Result
     watch_status(stress, SCRIPT_TIMEOUT, 10 * SECOND)?;
     check_readable(stress, &readable)?;
     follow_advice(stress, written.keys().filter(|key| !readable.contains_key(*key)))?;
+    wait_for_copies(stress)?;
     stress.wait_until_whole()?;
-    let what = format!("{BECOMES_WHOLE}: the objects do not get their copies");
-    stress.wait_until(&what, SYNC_TIME, 10 * SECOND, |stress| {
-        copies::check_copies(&stress.cluster, &stress.cluster.hosts[1])
-    })?;
     // Longer than both delays of a deletion.
     run_for(stress, 2 * SYNC_TIME)?;
     check_readable(stress, &readable)
@@ -198,6 +195,32 @@ fn check_status(stress: &Stress, status: &Status) -> Result<(), String> {
     match first.find_database_damage() {
         Some(damage) => Err(format!("does not report the damaged {damage}")),
         None => Ok(()),
+    }
+}
+
+/// Waits until the restored rows and their blocks have spread. Until then, the status must not be safe.
+fn wait_for_copies(stress: &mut Stress) -> Result<(), String> {
+    let end = stress.cluster.world.now.after(SYNC_TIME);
+    let mut was_called_safe = false;
+    loop {
+        run_for(stress, 4 * SECOND)?;
+        let observer = &stress.cluster.hosts[1];
+        let Err(lack) = copies::check_copies(&stress.cluster, observer) else { return Ok(()) };
+        let status = observer.status(&stress.cluster.world).ok_or("a host is down")?;
+        let first = stress.cluster.hosts[FIRST].node;
+        let first = status.nodes.iter().find(|node| node.id == first).ok_or("it lacks a node")?;
+        // A node that has left has the warning `node-draining` until its hand-over has ended.
+        let is_safe = status
+            .may_be_switched_off(first)
+            .unwrap_or_else(|| admin::is_healthy(&status, stress.plan.options.config.consistency));
+        // Gossip may be on its way, so a false claim must last.
+        if is_safe && was_called_safe {
+            return Err(format!("{COUNTS_ON_EVIDENCE}: it is safe after the salvage, but {lack}"));
+        }
+        was_called_safe = is_safe;
+        if stress.cluster.world.now >= end {
+            return Err(format!("{BECOMES_WHOLE}: after the salvage, {lack}"));
+        }
     }
 }
 
