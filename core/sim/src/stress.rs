@@ -548,10 +548,9 @@ impl Stress {
     }
 
     /// All hosts are off for a month. After that, everything on them must be consistent.
-    fn check_after_downtime(&mut self) -> Result<(), String> {
-        if self.plan.options.has_failing_disks {
-            self.wait_for_table_repairs()?;
-        }
+    pub(crate) fn check_after_downtime(&mut self) -> Result<(), String> {
+        self.discard_held_rows();
+        self.wait_for_table_repairs()?;
         let set_back = self.list_set_back_clocks();
         for host in 0..self.cluster.hosts.len() {
             let how = if self.rng.one_in(2) { Crash::Kill } else { Crash::Power };

@@ -15,10 +15,14 @@ pub mod withheld;
 
 use std::time::Duration;
 
-use mews_base::{id::Position, sort, time::Timestamp};
+use mews_base::{
+    id::{NodeId, Position},
+    sort,
+    time::Timestamp,
+};
 use mews_cluster::{
     effect::{PeerError, choose_log_level},
-    node::pace::WorkKind,
+    node::{control, pace::WorkKind},
     quorum,
     task::Cx,
     view::View,
@@ -307,7 +311,7 @@ struct RepairRun<'a> {
 }
 
 impl RepairRun<'_> {
-    /// Continues a repair. Returns false if the time slice ends first.
+    /// Continues a repair, until it ends or has to wait for a hand-over. Returns false if the time slice ends first.
     async fn continue_repair(
         &mut self,
         slice: TimeSlice,
@@ -315,6 +319,9 @@ impl RepairRun<'_> {
     ) -> Result<bool, PeerError> {
         let Self { cx, .. } = *self;
         loop {
+            if repair.drops_data() && is_hand_over_pending(cx).await {
+                return Ok(true);
+            }
             let began = cx.now().mono;
             let before = self.row.clone();
             let more = match repair {
@@ -364,6 +371,22 @@ impl RepairRun<'_> {
             Some(_) => batch,
         })
     }
+}
+
+/// Whether a connected node without a role has rows to hand over. No proof asks that node, and its references and block
+/// lists arrive before the objects that name them.
+async fn is_hand_over_pending(cx: &Cx) -> bool {
+    let view = cx.view();
+    let is_outside = |node: &NodeId| view.is_up(*node) && !view.ring.members().contains(node);
+    if !view.peers.keys().any(is_outside) {
+        return false;
+    }
+    let status = cx.ask(control::ReadStatus).await;
+    let former = status.former_holders();
+    status.nodes.iter().filter(|node| is_outside(&node.id)).any(|node| {
+        let has_stored = former.contains(&node.id) || status.history.is_left_out(node.id);
+        has_stored && !status.has_handed_over(node)
+    })
 }
 
 /// Launches the periodic repairs that are due.

@@ -1,22 +1,29 @@
 //! Scripts in which a recovery calls nodes lost that come back with a quorum. A scenario names one with `script =`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use mews_core::{
+    admin_api::call::Call,
+    effect::{Effect, PeerEffect},
     id::NodeId,
     job::sync::held_rows,
     node::{control, status::Status},
     placement::layout::ParametersChange,
+    store::{HELD_COUNT_KEY, Op, Read, Table, digest::FullRow},
+    table::{encode, key, names::MetaKey},
     task::Task,
 };
+use serde_json::json;
 
 use super::{
-    SCRIPT_TIMEOUT, SECOND, Script, ScriptFn, THREE_HOSTS, content_of_blocks, partition_hosts,
+    SCRIPT_TIMEOUT, SECOND, Script, ScriptFn, THREE_HOSTS, commit_on_host, content_of_blocks,
+    partition_hosts, release_effects,
 };
 use crate::{
     client::{ClientRequest, TestContent},
+    copies,
     host::Crash,
-    stress::Stress,
+    stress::{Stress, holds::DAY},
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -28,6 +35,8 @@ pub(crate) fn find_script(name: &str) -> Option<ScriptFn> {
     Some(match name {
         "recover-during-a-cut" => recover_during_a_cut,
         "return-together" => return_together,
+        "repair-during-a-hand-over" => repair_during_hand_over,
+        "hold-a-row-for-a-month" => hold_row_for_a_month,
         _ => return None,
     })
 }
@@ -59,6 +68,64 @@ fn return_together(stress: &mut Stress) -> Result<(), String> {
         run_for(stress, 20 * SECOND)?;
     }
     serve_and_end_fork(stress)
+}
+
+/// The references of an old object reach the side that continues before its block list does. The monthly repair runs then.
+fn repair_during_hand_over(stress: &mut Stress) -> Result<(), String> {
+    partition_hosts(stress, SIDES[0], SIDES[1]);
+    run_for(stress, MINUTE)?;
+    recover_alone(stress)?;
+    put_object(stress, 0, 1)?;
+    stress.cluster.skip_time(3 * DAY);
+    stress.cluster.net.heal(&mut stress.cluster.world);
+    run_for(stress, 5 * MINUTE)?;
+    for host in SIDES[0] {
+        stress.cluster.hosts[*host].hold_effects(Some(reads_offload_progress));
+    }
+    let choice = stress.choose_side(2, 2)?;
+    run_for(stress, MINUTE)?;
+    for (key, value) in stress.cluster.hosts[0].read_rows(Table::BlockRef)? {
+        commit_on_host(stress, 2, Op::Merge { table: Table::BlockRef, key, value, inline: None })?;
+    }
+    let repair = json!({ "repairType": "blockRefs" });
+    stress.call_admin(2, Call::LaunchRepairOperation, "node=self", &repair)?;
+    run_for(stress, MINUTE)?;
+    release_effects(stress);
+    stress.wait_for_hand_over(2, &choice)?;
+    run_for(stress, 5 * MINUTE)?;
+    // A read would also find the blocks among the spare copies of the other side.
+    copies::check_copies(&stress.cluster, &stress.cluster.hosts[2])?;
+    get_object(stress, 2, 1)?;
+    let progress =
+        stress.cluster.hosts[2].inspect(|rows| rows.get(Table::Meta, b"repair/block-refs"));
+    if progress?.is_some() { Err("the repair never ends".to_owned()) } else { Ok(()) }
+}
+
+fn reads_offload_progress(effect: &Effect, _: NodeId) -> bool {
+    let Effect::At(_, PeerEffect::Read(Read::Get(keys))) = effect else { return false };
+    keys.iter().any(|(_, key)| key == MetaKey::Offload.bytes())
+}
+
+/// A member holds an object back that the others lack, as after the restore of an old database. Its data stays until the
+/// operator decides, so the check for leftovers needs that decision.
+fn hold_row_for_a_month(stress: &mut Stress) -> Result<(), String> {
+    put_object(stress, 0, 0)?;
+    run_for(stress, MINUTE)?;
+    let mut rows = stress.cluster.hosts[0].read_rows(Table::Object)?.into_iter();
+    let (row_key, value) =
+        rows.find(|(row_key, _)| key::parse_object_key(row_key) == b"fork/0").ok_or("no row")?;
+    let held: FullRow = (value.into(), None);
+    for (key, value) in [
+        (key::held_row(Table::Object, &row_key), encode(&held)),
+        (HELD_COUNT_KEY.to_vec(), encode(&1_u64)),
+    ] {
+        commit_on_host(stress, 0, Op::Merge { table: Table::Meta, key, value, inline: None })?;
+    }
+    for host in 0..3 {
+        commit_on_host(stress, host, Op::Forget { table: Table::Object, key: row_key.clone() })?;
+    }
+    run_for(stress, MINUTE)?;
+    stress.check_after_downtime()
 }
 
 /// Host 2 continues without the others, and takes a write.
@@ -95,9 +162,21 @@ fn serve_and_end_fork(stress: &mut Stress) -> Result<(), String> {
     (0..15).try_for_each(|each| get_object(stress, each % 3, each as u64 / 3))
 }
 
+/// The operator's choice between the sides of a fork.
+struct Choice {
+    /// The layout version that ends the fork.
+    version: u64,
+    yielding: BTreeSet<NodeId>,
+}
+
 impl Stress {
     /// Runs `mews layout continue` on host `at`, and has the other side hand over all its writes.
     pub(crate) fn end_fork(&mut self, at: usize, chosen: usize) -> Result<(), String> {
+        let choice = self.choose_side(at, chosen)?;
+        self.wait_for_hand_over(chosen, &choice)
+    }
+
+    fn choose_side(&mut self, at: usize, chosen: usize) -> Result<Choice, String> {
         self.wait_until("no fork is reported", SCRIPT_TIMEOUT, SECOND, |stress| {
             let fork = read_status(stress, at)?.fork.ok_or("none")?;
             let nodes: usize = fork.sides.iter().map(|side| side.nodes.len()).sum();
@@ -109,11 +188,16 @@ impl Stress {
         let version = end.history.version();
         let yielding = end.yielding.clone();
         self.cluster.control(at, control::EndFork(end))?;
+        Ok(Choice { version, yielding })
+    }
+
+    fn wait_for_hand_over(&mut self, chosen: usize, choice: &Choice) -> Result<(), String> {
+        let Choice { version, yielding } = choice;
         let end = self.cluster.world.now.after(10 * MINUTE);
         loop {
             run_for(self, 10 * SECOND)?;
             let mut behind = read_status(self, chosen)?.nodes;
-            behind.retain(|node| yielding.contains(&node.id) && node.handed_over < Some(version));
+            behind.retain(|node| yielding.contains(&node.id) && node.handed_over < Some(*version));
             let Some(first) = behind.first() else { break };
             if self.cluster.world.now > end {
                 return Err(format!("node {} does not hand over its writes", first.id));

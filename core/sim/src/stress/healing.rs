@@ -10,7 +10,7 @@ use mews_core::{
     node::status::Status,
     placement::layout::{Parameters, Redundancy},
     problem::{Code, Problem, Severity, code},
-    store::{DAMAGED_COUNT_KEY, Table},
+    store::{DAMAGED_COUNT_KEY, HELD_COUNT_KEY, Table},
 };
 use serde_json::json;
 
@@ -255,6 +255,18 @@ impl Stress {
         Ok(())
     }
 
+    /// The data of a held row stays until the operator decides. A member holds only deleted objects, because no fault has
+    /// destroyed a last copy. So the history shows it if this loses an acknowledged write.
+    pub(super) fn discard_held_rows(&mut self) {
+        for host in self.members.clone() {
+            let count =
+                self.cluster.hosts[host].inspect(|rows| rows.get(Table::Meta, HELD_COUNT_KEY));
+            if matches!(count, Ok(Some(_))) {
+                self.confirm_warning(host, "deletion");
+            }
+        }
+    }
+
     /// A refusal is no error: the operator tries again after the next alert.
     fn confirm_warning(&mut self, host: usize, warning: &str) {
         let body = json!({ "warning": warning });
@@ -266,6 +278,9 @@ impl Stress {
 
     /// A node that has met a damaged row leaves orphaned files alone until it has read all rows.
     pub(super) fn wait_for_table_repairs(&mut self) -> Result<(), String> {
+        if !self.plan.options.has_failing_disks {
+            return Ok(());
+        }
         let what = format!("{BECOMES_WHOLE}: the repair of tables has not ended");
         self.wait_until(&what, CONVERGE_TIMEOUT, RECOVERY_TIME, |stress| {
             for host in &stress.cluster.hosts {

@@ -231,9 +231,6 @@ impl Status {
     /// Whether the present holders have everything that a [former one](Self::former_holders) had. One that was cut off
     /// may have the only copies, which it hands over first.
     pub fn is_drained(&self, node: &NodeStatus) -> bool {
-        let layouts = self.history.active().chain(self.history.retired());
-        let held = layouts.filter(|layout| layout.storage.contains(&node.id));
-        let left = held.map(|layout| layout.version).max().unwrap_or(0);
         self.history.waiting_for().is_empty()
             && self.copy_progress().is_complete()
             && !self.nodes.iter().any(|it| {
@@ -244,7 +241,15 @@ impl Status {
             && node.unconfirmed_rows == 0
             && node.damaged_rows == 0
             && self.list_unshared_keys(node).is_empty()
-            && node.handed_over.is_some_and(|version| version > left)
+            && self.has_handed_over(node)
+    }
+
+    /// Whether a node has passed all its rows on since it last stored data.
+    pub fn has_handed_over(&self, node: &NodeStatus) -> bool {
+        let layouts = self.history.active().chain(self.history.retired());
+        let held = layouts.filter(|layout| layout.storage.contains(&node.id));
+        let left = held.map(|layout| layout.version).max().unwrap_or(0);
+        node.handed_over.is_some_and(|version| version > left)
             // The other side of a fork has had later versions of its own.
             && node.handed_over >= self.history.lost_since(node.id)
     }
