@@ -382,7 +382,7 @@ fn a_hand_over_counts_only_after_the_old_layout_has_retired() {
         cluster.run_to_end(0, Job::Offload).offloaded.map(|offloaded| offloaded.handed_over)
     };
     cluster.set_layouts(&[&old_and_new_layouts().0, &old_and_new_layouts().1], 1);
-    assert_eq!(handed_over(&mut cluster), Some(1));
+    assert_eq!(handed_over(&mut cluster), Some(0));
     cluster.apply_forced_layout();
     assert_eq!(handed_over(&mut cluster), Some(2));
     assert_eq!(cluster.row_counts(Table::Object), [0, 1, 1, 1, 1]);

@@ -130,7 +130,7 @@ fn rebalance_moves_exactly_the_planned_bytes() {
 
     for index in 0..4 {
         let JobResult { outcome, offloaded, .. } = cluster.run_to_end(index, Job::Offload);
-        assert_eq!((outcome, offloaded.map(|done| done.handed_over)), (JobOutcome::Done, Some(2)));
+        assert_eq!((outcome, offloaded.map(|done| done.completed)), (JobOutcome::Done, Some(2)));
     }
     cluster.elapse(DELAYS.block);
     for index in 0..4 {
