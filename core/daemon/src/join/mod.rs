@@ -15,6 +15,7 @@ use mews_admin_api::{
 };
 use mews_base::{id::NodeId, seed::Seed};
 use mews_cluster::{
+    node::{control, status::Status},
     rpc::AdminCall,
     task::{Cx, Reason, Task},
     trust::JoinToken,
@@ -123,7 +124,10 @@ pub fn create_role_task(view: Arc<View>, join: &JoinProgress, seed: Seed) -> (Ta
     let result = Arc::clone(&slot);
     let task = Task::new("join", seed, view, |cx| async move {
         let text = match request_role(&cx, inviter, call).await {
-            Ok(lines) => Ok(format!("This node has joined the cluster.\n{}\n\n", lines.join("\n"))),
+            Ok(JoinOutcome::Joined(lines)) => {
+                Ok(format!("This node has joined the cluster.\n{}\n\n", lines.join("\n")))
+            }
+            Ok(JoinOutcome::Returned) => Ok(RETURN_MESSAGE.to_owned()),
             Err(reason) => Err(format!(
                 "the inviting node has not confirmed a role for this one: {reason}. Run the same \
                  command again"
@@ -134,14 +138,39 @@ pub fn create_role_task(view: Arc<View>, join: &JoinProgress, seed: Seed) -> (Ta
     (task, result)
 }
 
-async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<Vec<String>, String> {
+enum JoinOutcome {
+    /// With the lines of the inviting node.
+    Joined(Vec<String>),
+    /// The cluster has gone on without this node, which must hand over its writes before it gets a role again.
+    Returned,
+}
+
+const RETURN_MESSAGE: &str = "\
+This directory belongs to a node that was declared gone for good. That node starts again, with its data.
+Keep it running, and run `mews fix` at a node that has stayed. That command waits until this node
+has handed over the writes that only it has, and then offers to use it again.
+This counts as a use of the join line.
+
+";
+
+/// Whether a connected node has gone on without this one. Such a node refuses all calls, for longer than a join waits.
+fn is_declared_gone(status: &Status) -> bool {
+    let mut sides = status.fork.iter().flat_map(|fork| &fork.sides);
+    sides.any(|side| side.history.is_left_out(status.node))
+}
+
+async fn request_role(cx: &Cx, inviter: NodeId, call: AdminCall) -> Result<JoinOutcome, String> {
     let deadline = cx.now().mono.after(STEP_TIMEOUT);
     loop {
         match cx.call_admin(inviter, call.clone()).await {
             Ok(answer) => {
                 let lines: Vec<String> =
                     serde_json::from_str(&answer?).map_err(|it| it.to_string())?;
-                return Ok(lines.iter().map(|line| line.replace(char::is_control, "?")).collect());
+                let lines = lines.iter().map(|line| line.replace(char::is_control, "?"));
+                return Ok(JoinOutcome::Joined(lines.collect()));
+            }
+            Err(_) if is_declared_gone(&cx.ask(control::ReadStatus).await) => {
+                return Ok(JoinOutcome::Returned);
             }
             Err(error) if cx.now().mono > deadline => return Err(error.to_string()),
             Err(_) => cx.sleep(RETRY_DELAY, Reason("the inviting node")).await,
