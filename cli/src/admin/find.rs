@@ -3,6 +3,7 @@
 use mews_admin_api::{
     api::{GetClusterStatusResponse, ListBucketsResponseItem, PerNode, Refusal},
     call::{self, Call, NoBody, TypedCall},
+    node_names::NodeNames,
 };
 use mews_base::spelling;
 use serde::{Serialize, de::DeserializeOwned};
@@ -306,8 +307,16 @@ fn list_node_candidates(
     });
     let all: Vec<_> = present.chain(gone).collect();
     let namesakes = all.iter().filter(|(_, name, _)| name.as_deref() == Some(wanted));
-    let namesakes: Vec<String> =
-        namesakes.map(|(id, _, state)| format!("{}  {state}", shorten_id(id))).collect();
+    let names = NodeNames::from_answer(status);
+    let describe = |id: &str, state: &str| {
+        let name = names.get(id);
+        let id = shorten_id(id);
+        // In parentheses, the ID is not replaced by a name later.
+        let id = format!("({id})");
+        let name = name.trim_end_matches(&id).trim_end();
+        format!("  {name} {id}: {state}")
+    };
+    let namesakes: Vec<String> = namesakes.map(|(id, _, state)| describe(id, state)).collect();
     if namesakes.len() > 1 {
         return Err(Failure::Failed(format!(
             "{} is ambiguous: {} nodes have this name. Use one of their IDs:\n{}",

@@ -7,7 +7,7 @@ use mews_admin_api::{
         UpdateLayoutRequest,
     },
     call,
-    node_names::NodeNames,
+    node_names::{NodeNames, capitalize_name},
 };
 use mews_base::level::Feature;
 
@@ -149,8 +149,9 @@ fn plan_removal(
 }
 
 fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> WaitStatus {
+    let subject = capitalize_name(name);
     let Some(node) = status.nodes.iter().find(|it| it.id == id) else {
-        return WaitStatus::Complete(format!("{name} has left the cluster."));
+        return WaitStatus::Complete(format!("{subject} has left the cluster."));
     };
     if node.role.is_some() {
         return WaitStatus::Failed(format!("{name} was put to use again; keep it running"));
@@ -170,7 +171,7 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
     let obstacle = list_causes(status).find(|it| it.problem.subject.node.iter().any(may_delay));
     WaitStatus::Running(match obstacle {
         Some(cause) => format!("{} {}", cause.remedy.summary, cause.remedy.step),
-        None => format!("{name} is handing over its data.{}", format_bytes_left(status)),
+        None => format!("{subject} is handing over its data.{}", format_bytes_left(status)),
     })
 }
 

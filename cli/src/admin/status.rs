@@ -66,14 +66,18 @@ pub(super) fn describe_accepted(status: &GetClusterStatusResponse) -> impl Itera
     remedies.map(|remedy| format!("By your choice: {}", remedy.summary))
 }
 
-/// Its name, with its ID and address if another machine has that name, too.
+/// Its name, with its address if another machine has that name, too.
 fn label_node(names: &NodeNames, node: &NodeResp) -> String {
     let name = names.get(&node.id);
-    let Some(shared) = node.hostname.as_ref().filter(|it| !it.is_empty() && **it != name) else {
+    let Some(hostname) = node.hostname.as_ref().filter(|it| !it.is_empty() && **it != name) else {
         return name;
     };
     let address = node.addr.as_ref().map(|address| format!(" at {address}"));
-    format!("{shared} ({name}{})", address.unwrap_or_default())
+    if name == shorten_id(&node.id) {
+        // Its host name is unfit for sentences.
+        return format!("{hostname} ({name}{})", address.unwrap_or_default());
+    }
+    name + &address.unwrap_or_default()
 }
 
 pub(super) fn advise_switching_off(name: &str) -> String {

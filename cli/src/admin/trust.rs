@@ -73,10 +73,11 @@ pub(super) fn show_invitation(created: &api::CreateInvitationResponse) -> Page {
     let InvitationResp { id, expiration, nodes, .. } = &created.invitation;
     let nodes = format_count((*nodes).into(), "node", "nodes");
     let until = format_time(expiration);
+    let machine = describe_invited_machine(created);
     Page::new()
-        .line(format!("This token admits {nodes} until {until}. On each new machine, run:"))
+        .line(format!("This token admits {nodes} until {until}. On {machine}, run:"))
         .blank_line()
-        .line(format_join_line(&created.token))
+        .line(format!("  mewsd join {}", shell::quote(&created.token)))
         .blank_line()
         .line("With a package, run `sudo mews-setup --join TOKEN`. In a container, set MEWS_JOIN.")
         .line(format!(
@@ -89,8 +90,13 @@ pub(super) fn show_invitation(created: &api::CreateInvitationResponse) -> Page {
         ))
 }
 
-pub(super) fn format_join_line(token: &str) -> String {
-    format!("  mewsd join {}", shell::quote(token))
+/// Where a join line belongs. On another machine, that of a replacement would take the wrong name and zone.
+pub(super) fn describe_invited_machine(created: &api::CreateInvitationResponse) -> String {
+    match &created.replaces {
+        Some(old) => format!("the machine that replaces {}", old.name),
+        None if created.invitation.nodes == 1 => "the new machine".to_owned(),
+        None => "each new machine".to_owned(),
+    }
 }
 
 fn fetch_invitations(client: &Client) -> Result<Json<PerNode<Vec<InvitationResp>>>, Failure> {

@@ -3,8 +3,8 @@
 //! The configuration's admin token permits every call, and its metrics token permits reading metrics. A token made by
 //! CreateAdminToken permits what its scope lists, until it expires. All other requests get 403, as in Garage.
 
-use mews_admin_api::call::Call;
 pub(super) use mews_admin_api::call::{BACKUP_SCOPE, READ_OBJECTS};
+use mews_admin_api::{api::Refusal, call::Call};
 use mews_base::{date, id::Tenant, time::Timestamp};
 use mews_cluster::{quorum, task::Cx, view::View};
 use mews_domain::bucket::find::RowSource;
@@ -202,6 +202,7 @@ pub(super) fn is_token_id(text: &str) -> bool {
 
 fn invalid_token() -> AdminError {
     AdminError::denied("invalid token: it does not exist or was deleted")
+        .with_refusal(Refusal::InvalidToken)
 }
 
 /// The row of a token, if the request has proven that it knows it and the token covers `name` at this time.
@@ -214,10 +215,8 @@ fn check_token_row(
     let row = row.filter(|row| is_proven(row) && !row.deleted);
     let Some(row) = row else { return Err(invalid_token()) };
     if let Some(at) = row.expires.value.filter(|_| row.is_expired(now)) {
-        return Err(AdminError::denied(format!(
-            "this token has expired at {}",
-            date::to_iso8601(at)
-        )));
+        let message = format!("this token has expired at {}", date::to_iso8601(at));
+        return Err(AdminError::denied(message).with_refusal(Refusal::InvalidToken));
     }
     match &row.scope.value {
         scope if is_in_scope(scope, name) => Ok(row),
@@ -285,7 +284,10 @@ mod tests {
         assert_eq!(check(&narrow, "secret", "ListKeys"), Ok(()));
         let (_, message) = check(&narrow, "secret", "ListBuckets").expect_err("not named");
         assert!(message.contains("no access to ListBuckets: its scope is GetKeyInfo, ListKeys"));
-        assert!(check_token_row(None, &|_| true, "ListKeys", Timestamp(1)).is_err());
+        for ended in [None, Some(token_row(Scope::All, Some(1)))] {
+            let error = check_token_row(ended, &|_| true, "ListKeys", Timestamp(1)).err();
+            assert_eq!(error.and_then(|it| it.refusal), Some(Refusal::InvalidToken));
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use mews_base::{date, id::NodeId, level::Level};
 use mews_cluster::{
     node::{
         Contact, control,
+        copies::Availability,
         gossip::{NoticeKind, Space},
         status::{ContactStatus, CopyProgress, NodeStatus, Status},
     },
@@ -22,7 +23,7 @@ use mews_cluster::{
 };
 use mews_domain::policy::denials;
 
-use crate::{backup, disk, error::AdminError, layout::describe_wait, remedy, zones};
+use crate::{backup, disk, error::AdminError, layout::describe_wait, remedy, replaced, zones};
 
 /// How long a change may take to reach the disk.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +32,9 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn read_status(cx: &Cx) -> Status {
-    cx.ask(control::ReadStatus).await
+    let mut status = cx.ask(control::ReadStatus).await;
+    replaced::hide_replaced_nodes(&mut status);
+    status
 }
 
 /// The status once all changes until now are on disk, so that a crash after the response does not lose them.
@@ -73,7 +76,8 @@ pub(super) async fn get_status_with_policies(
 }
 
 pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
-    let nodes = status.nodes.iter().map(|node| describe_node(status, node));
+    let names = NodeNames::from_status(status);
+    let nodes = status.nodes.iter().map(|node| describe_node(status, &names, node));
     let obstacles = status.obstacles.iter().map(|obstacle| api::LevelObstacle {
         node: obstacle.node.to_string(),
         reason: obstacle.reason.clone(),
@@ -109,9 +113,10 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         },
         copies: status.history.current().map(|layout| layout.parameters.replication.into()),
         wanted_copies: status.history.current().map(|_| status.history.wanted_copies().into()),
-        gone_nodes: status.gone_nodes.iter().map(describe_gone_node).collect(),
+        gone_nodes: status.gone_nodes.iter().map(|it| describe_gone_node(&names, it)).collect(),
         complete_copies: availability.map(|it| it.complete_copies.0 as u64),
         copies_being_checked: availability.map(|it| it.count_copies_being_checked() as u64),
+        reachable_copies: availability.map(|it| count_reachable_copies(status, it) as u64),
         staged: (!staged.is_empty()).then(|| api::StagedLayout {
             nodes: staged.roles().map(|(node, _)| node.to_string()).collect(),
             copies: staged.parameters().as_ref().map(|it| it.replication.into()),
@@ -124,16 +129,27 @@ pub(super) fn get_status(status: &Status) -> api::GetClusterStatusResponse {
         backups: Vec::new(),
         undo: Some(crate::undo::describe_reach(status)),
         advice: Vec::new(),
-        problems: describe_problems(status, open),
-        accepted_problems: describe_problems(status, accepted),
+        problems: describe_problems(status, &names, open),
+        accepted_problems: describe_problems(status, &names, accepted),
     };
     answer.advice = advice::describe_status(&answer);
     answer
 }
 
-fn describe_problems(status: &Status, all: Vec<Problem>) -> Vec<api::ProblemResp> {
-    let names = NodeNames::from_status(status);
-    all.iter().map(|it| describe_problem(status, &names, it, &all)).collect()
+/// [`Availability`] counts no copy without a read quorum. In the degraded mode, one node is such a quorum.
+fn count_reachable_copies(status: &Status, availability: Availability) -> usize {
+    if availability.with_read_quorum == availability.partitions {
+        return availability.expected_copies;
+    }
+    Status { consistency: Consistency::Degraded, ..status.clone() }.assess().expected_copies
+}
+
+fn describe_problems(
+    status: &Status,
+    names: &NodeNames,
+    all: Vec<Problem>,
+) -> Vec<api::ProblemResp> {
+    all.iter().map(|it| describe_problem(status, names, it, &all)).collect()
 }
 
 pub(super) fn describe_problem(
@@ -159,11 +175,12 @@ pub(super) fn describe_problem(
     }
 }
 
-fn describe_gone_node(node: &NodeStatus) -> api::GoneNodeResp {
-    api::GoneNodeResp { id: node.id.to_string(), hostname: node.hostname.clone() }
+fn describe_gone_node(names: &NodeNames, node: &NodeStatus) -> api::GoneNodeResp {
+    let id = node.id.to_string();
+    api::GoneNodeResp { display_name: names.get(&id), id, hostname: node.hostname.clone() }
 }
 
-fn describe_node(status: &Status, node: &NodeStatus) -> api::NodeResp {
+fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::NodeResp {
     let may_be_switched_off = status.may_be_switched_off(node);
     let last_keys =
         may_be_switched_off.map(|_| status.list_unshared_keys(node)).unwrap_or_default();
@@ -191,6 +208,7 @@ fn describe_node(status: &Status, node: &NodeStatus) -> api::NodeResp {
         }),
         addr: node.address.clone(),
         hostname: node.hostname.clone(),
+        display_name: names.get(&node.id.to_string()),
         is_up: node.up,
         last_seen_secs_ago: seen,
         role: role.map(describe_role),

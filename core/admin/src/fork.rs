@@ -15,6 +15,7 @@ use mews_cluster::{
 use crate::{
     cluster::{self, parse_node_id},
     error::AdminError,
+    keyring::wait_until,
 };
 
 /// The first level whose nodes give up their own layouts.
@@ -49,6 +50,18 @@ pub(super) async fn continue_layout(
         cluster::wait_for_save(cx).await?;
     }
     Ok(answer)
+}
+
+/// Also waits until the sides have joined. Before that, the yielding nodes count as gone, so the status would have no
+/// problem for their hand-over.
+pub(super) async fn continue_and_wait(cx: &Cx, request: ContinueRequest) -> Result<(), AdminError> {
+    let fork = cluster::read_status(cx).await.fork;
+    let sides = fork.iter().flat_map(|fork| &fork.sides);
+    let nodes: Vec<NodeId> = sides.flat_map(|side| side.nodes.iter().copied()).collect();
+    continue_layout(cx, request).await?;
+    // The choice is made, even if a node has stopped meanwhile.
+    wait_until(cx, |status, _| nodes.iter().all(|node| status.is_up(*node))).await?;
+    Ok(())
 }
 
 fn resolve_fork(status: &Status, node: NodeId) -> Result<(&Fork, Resolution), AdminError> {

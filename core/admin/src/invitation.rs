@@ -10,6 +10,7 @@ use mews_admin_api::api::{self, ErrorCode, InvitationRequest, RevokeInvitationRe
 use mews_base::{date, time::Timestamp};
 use mews_cluster::{
     node::{Contact, TrustCommand, status::Status},
+    problem::format_id,
     task::Cx,
     trust::{Invitation, JoinToken, Predecessor, Secret},
 };
@@ -87,6 +88,10 @@ async fn save_invitation(
     let created = cx.now().wall;
     let expires = created.after(Duration::from_secs(seconds));
     let guests = BTreeMap::new();
+    let replaces = predecessor.as_ref().map(|old| api::ReplacedNodeResp {
+        id: old.node.to_string(),
+        name: old.name.clone().unwrap_or_else(|| format_id(old.node)),
+    });
     let invitation = Invitation { secret, created, expires, nodes_max, guests, predecessor };
     save_change(cx, TrustCommand::Invite(invitation.clone(), address.clone())).await?;
     let token = JoinToken { node: cx.view().node, address: address.clone(), secret }.encode();
@@ -94,6 +99,7 @@ async fn save_invitation(
         token,
         address,
         invitation: describe_invitation(&invitation, created),
+        replaces,
     })
 }
 

@@ -51,6 +51,7 @@ pub mod record;
 mod record_pages;
 mod recovery;
 mod remedy;
+mod replaced;
 mod row;
 mod serve;
 mod share;

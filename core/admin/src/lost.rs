@@ -4,7 +4,11 @@ use mews_admin_api::{
     api::{self, LostListRequest},
     node_names::NodeNames,
 };
-use mews_cluster::{node::status::Status, problem::code, task::Cx};
+use mews_cluster::{
+    node::status::Status,
+    problem::{code, format_id},
+    task::Cx,
+};
 use mews_job::block::lost::{self, Loss, LostPage};
 use mews_store::table::key;
 
@@ -66,11 +70,11 @@ fn list_doubts(status: &Status, page: &LostPage) -> Vec<String> {
     let names = NodeNames::from_status(status);
     for problem in status.list_problems() {
         if let Some(node) = problem.node.filter(|_| hiding.iter().any(|code| problem.is(*code))) {
-            doubts.push(format!(
+            doubts.push(names.replace_ids(&format!(
                 "{} has the problem {}, which may hide objects; see `mews status`.",
-                names.get(&node.to_string()),
+                format_id(node),
                 problem.code
-            ));
+            )));
         }
     }
     doubts

@@ -13,6 +13,7 @@ mod key_sessions;
 mod keys;
 mod limits;
 mod listings;
+mod names;
 mod objects;
 mod permissions;
 mod problems;

@@ -217,7 +217,8 @@ pub(super) async fn list(
             bytes_left: Some((job.job == Job::Fetch).then_some(resync.bytes_left)),
             secs_left: left.map(|left| left.as_secs()),
             unrepaired: Some((job.job == Job::Repair).then(|| unrepaired.clone())),
-            scrub: (job.job == Job::Scrub).then(|| describe_pass(&scrub)),
+            scrub: (job.job == Job::Scrub).then(|| describe_pass(&scrub, now.wall)),
+            stall: job.stall.map(str::to_owned),
         }
     });
     let repairs = repairs.iter().map(|(repair, row)| {
@@ -382,14 +383,15 @@ fn describe_pace(pace: &PaceStatus) -> Option<String> {
     Some(format!("slowed down for requests: {name} takes {recent:.1} ms, usually {usual:.1} ms"))
 }
 
-fn describe_pass(scrub: &scrub::ScrubStatus) -> api::ScrubPass {
+fn describe_pass(scrub: &scrub::ScrubStatus, now: Timestamp) -> api::ScrubPass {
     let state = match scrub {
         scrub::ScrubStatus { is_cancelled: true, .. } => api::ScrubState::Cancelled,
         scrub::ScrubStatus { ended: true, .. } => api::ScrubState::Complete,
         scrub::ScrubStatus { is_requested: true, .. } => api::ScrubState::Requested,
         scrub::ScrubStatus { .. } => api::ScrubState::Scheduled,
     };
-    api::ScrubPass { state, checked: scrub.checked, bad_blocks: scrub.bad_blocks }
+    let paused_for_secs = scrub.paused_until.map(|until| until.0.saturating_sub(now.0) / 1000);
+    api::ScrubPass { state, checked: scrub.checked, bad_blocks: scrub.bad_blocks, paused_for_secs }
 }
 
 fn describe_scrub(scrub: &scrub::ScrubStatus, now: Timestamp) -> Vec<String> {

@@ -7,17 +7,22 @@ use std::{
 
 use mews_admin_api::api::{GetClusterStatusResponse, RemedyKind, RemedyResp};
 
-use super::list_open_causes;
+use super::{is_change_under_way, list_open_causes};
 use crate::admin::status::Cause;
 
 /// The time for which an answered question may stay in the status. Then the run ends, and names it as left.
 pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The time in which nodes notice the consequences of a step, and report them: some rounds of gossip.
+pub(super) const REPORT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(super) enum Turn<'a> {
     /// Explain it, and ask its question if it has one.
     Present(Cause<'a>),
     Wait(Cause<'a>),
+    /// No problem is known, but a step of this run may yet lead to one.
+    Settle,
     End,
 }
 
@@ -41,7 +46,17 @@ impl Agenda {
             cause.remedy.kind == RemedyKind::Wait
                 || applied_at.is_some_and(|at| now < at + SETTLE_TIMEOUT)
         };
-        list_open_causes(status).find(is_ending).map_or(Turn::End, Turn::Wait)
+        if let Some(cause) = list_open_causes(status).find(is_ending) {
+            return Turn::Wait(cause);
+        }
+        let last_step = self.0.values().filter_map(|it| it.applied_at).max();
+        let is_settling =
+            last_step.is_some_and(|at| now < at + REPORT_TIME || is_change_under_way(status));
+        if is_settling && list_open_causes(status).next().is_none() {
+            Turn::Settle
+        } else {
+            Turn::End
+        }
     }
 
     /// `applied_at` is set if the daemon has acted on an answer.

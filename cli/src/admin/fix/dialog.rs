@@ -17,7 +17,7 @@ use crate::{
     admin::{
         Client, Failure, Output, confirm, fetch_status,
         status::Cause,
-        trust::format_join_line,
+        trust::describe_invited_machine,
         wait::{WaitStatus, format_bytes_left, poll_until_complete},
     },
     page::Page,
@@ -28,19 +28,19 @@ struct Dialog<'a> {
     client: &'a Client,
     args: &'a FixArgs,
     agenda: Agenda,
-    /// The tokens of the invitations that this run has made.
-    tokens: Vec<String>,
+    /// The machines for which this run has printed a join line.
+    invited: Vec<String>,
     has_waited: bool,
 }
 
 pub(super) fn run(client: &Client, args: &FixArgs) -> Result<Output, Failure> {
     let mut dialog =
-        Dialog { client, args, agenda: Agenda::default(), tokens: Vec::new(), has_waited: false };
+        Dialog { client, args, agenda: Agenda::default(), invited: Vec::new(), has_waited: false };
     loop {
         let status = fetch_status(client)?;
         match dialog.agenda.choose_turn(&status, Instant::now()) {
             Turn::Present(cause) => dialog.present(cause),
-            Turn::Wait(_) => dialog.wait_for_change()?,
+            Turn::Wait(_) | Turn::Settle => dialog.wait_for_change()?,
             Turn::End => return Ok(dialog.end_run(&status)),
         }
     }
@@ -55,8 +55,8 @@ impl Dialog<'_> {
             terminal::print_to_stderr(&Page::new().blank_line());
             return;
         }
-        // The run ends with its own join line, and need not offer another.
-        if self.tokens.is_empty() || !awaits_join(remedy) {
+        // The run has printed its own join line, and need not offer another.
+        if self.invited.is_empty() || !awaits_join(remedy) {
             let page = explain_cause(cause).append(show_commands(&remedy.choices));
             terminal::print_to_stderr(&page.blank_line());
         }
@@ -110,10 +110,13 @@ impl Dialog<'_> {
         }
         let step = plan.apply(self.client)?.parse()?;
         if choice.kind == ChoiceKind::Ban {
-            // A ban revokes all earlier invitations.
-            self.tokens.clear();
+            for machine in self.invited.drain(..) {
+                terminal::print_message(&format!(
+                    "The ban has revoked the join line for {machine}."
+                ));
+            }
         }
-        self.tokens.extend(step.invitation.iter().map(|it| it.token.clone()));
+        self.invited.extend(step.invitation.iter().map(describe_invited_machine));
         terminal::print_to_stderr(&show_outcome(self.client, choice, step));
         Ok(true)
     }
@@ -130,15 +133,16 @@ impl Dialog<'_> {
                     let left = format_bytes_left(&status);
                     WaitStatus::Running(format!("{}{left}", cause.remedy.summary))
                 }
+                Turn::Settle => WaitStatus::Running("The last step is taking effect.".to_owned()),
                 Turn::Present(_) | Turn::End => WaitStatus::Complete(String::new()),
             })
         };
         poll_until_complete(poll, str::to_owned).map(drop)
     }
 
-    /// Ends with the problems that are left, and with the join lines if they wait for these.
+    /// Ends with the problems that are left, and with the machines that have yet to join.
     fn end_run(&self, status: &GetClusterStatusResponse) -> Output {
-        let is_invited = |cause: &Cause<'_>| !self.tokens.is_empty() && awaits_join(cause.remedy);
+        let is_invited = |cause: &Cause<'_>| !self.invited.is_empty() && awaits_join(cause.remedy);
         let (invited, left): (Vec<_>, Vec<_>) = list_open_causes(status).partition(is_invited);
         let page = left.iter().fold(Page::new(), |page, cause| {
             page.warning(format!("Left: {}", cause.remedy.summary))
@@ -146,12 +150,15 @@ impl Dialog<'_> {
         if invited.is_empty() {
             return finish_output(status, Value::Null, page);
         }
-        let heading = match self.tokens[..] {
-            [_] => "Mews does the rest once you run this on the new machine:",
-            _ => "Mews does the rest once you run one of these lines on each new machine:",
-        };
-        let page = page.line(heading).lines(self.tokens.iter().map(|it| format_join_line(it)));
-        let page = page.line("Each token is the same as above.");
+        let page = page.line(match &self.invited[..] {
+            [machine] => {
+                format!("Mews does the rest once you run the join line above on {machine}.")
+            }
+            machines => format!(
+                "Mews does the rest once you run each join line above on its own machine: {}.",
+                machines.join(", and ")
+            ),
+        });
         // The copies are still missing, but nothing has failed.
         let output = finish_output(status, Value::Null, page);
         if left.is_empty() { output.without_reason() } else { output }

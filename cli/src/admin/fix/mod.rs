@@ -8,7 +8,7 @@ mod tests;
 
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
-    api::{ChoiceKind, ChoiceResp, GetClusterStatusResponse, RemedyKind, StepResp},
+    api::{ChoiceKind, ChoiceResp, GetClusterStatusResponse, NodeResp, RemedyKind, StepResp},
     call,
     node_names::NodeNames,
 };
@@ -76,6 +76,13 @@ fn list_open_causes(status: &GetClusterStatusResponse) -> impl Iterator<Item = C
     list_causes(status).filter(|cause| !is_deliberate(cause.problem))
 }
 
+/// Whether the nodes have yet to finish a change of the layout, or to count the copies that they lack after one.
+fn is_change_under_way(status: &GetClusterStatusResponse) -> bool {
+    let is_counting = |node: &NodeResp| node.is_up && status.copying.unknown.contains(&node.id);
+    !status.waiting_for.is_empty()
+        || (status.layout_version > 1 && status.nodes.iter().any(is_counting))
+}
+
 /// Prints the problems with their commands, and changes nothing.
 fn report_problems(json: &Json<GetClusterStatusResponse>) -> Result<Output, Failure> {
     let status = json.parse()?;
@@ -112,9 +119,16 @@ fn report_problems(json: &Json<GetClusterStatusResponse>) -> Result<Output, Fail
 fn finish_output(status: &GetClusterStatusResponse, document: Value, page: Page) -> Output {
     if status.problems.iter().all(is_deliberate) {
         let chosen = list_causes(status).map(|it| format!("By your choice: {}", it.remedy.summary));
+        let verdict = match is_change_under_way(status) {
+            true => {
+                "No problem is known, but a change is under way. Keep all nodes running, and \
+                     run `mews fix` again later."
+            }
+            false => "No problem is left.",
+        };
         return Output::with_page(
             document,
-            page.line("No problem is left.").lines(chosen).lines(describe_accepted(status)),
+            page.line(verdict).lines(chosen).lines(describe_accepted(status)),
         );
     }
     let count = list_open_causes(status).count().max(1) as u64;

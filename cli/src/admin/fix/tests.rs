@@ -1,7 +1,7 @@
 use std::time::Instant;
 
 use super::{
-    agenda::{Agenda, SETTLE_TIMEOUT, Turn},
+    agenda::{Agenda, REPORT_TIME, SETTLE_TIMEOUT, Turn},
     *,
 };
 use crate::{admin::value::sample, page::Screen};
@@ -33,6 +33,7 @@ fn take_turns(agenda: &mut Agenda, problems: &[Value], now: Instant) -> String {
                 turns += &format!("{}, ", remedy.problem);
             }
             Turn::Wait(cause) => return format!("{turns}wait for {}", cause.remedy.problem),
+            Turn::Settle => return turns + "settle",
             Turn::End => return turns + "end",
         }
     }
@@ -64,6 +65,29 @@ fn an_answered_question_is_not_asked_again_unless_its_choices_change() {
     assert_eq!(take_turns(agenda, &changed, now), "gap, wait for gap");
     let invited = [build_problem("gap", "outside", &["invite"])];
     assert_eq!(take_turns(agenda, &invited, now), "gap, end");
+}
+
+#[test]
+fn run_does_not_end_before_the_consequences_of_its_step_are_known() {
+    let agenda = &mut Agenda::default();
+    let now = Instant::now();
+    assert_eq!(take_turns(agenda, &[], now), "end");
+    take_turns(agenda, &[build_problem("fork", "question", &["continue"])], now);
+    assert_eq!(take_turns(agenda, &[], now), "settle");
+    assert_eq!(take_turns(agenda, &[], now + REPORT_TIME), "end");
+
+    let changing = json!({ "goneNodes": [], "waitingFor": [{ "version": 2 }] });
+    let counting = json!({
+        "goneNodes": [], "layoutVersion": 2,
+        "nodes": [{ "id": "aa", "isUp": true }], "copying": { "unknown": ["aa"] },
+    });
+    for status in [changing, counting] {
+        let answer = sample(&status);
+        assert!(matches!(agenda.choose_turn(&answer, now + SETTLE_TIMEOUT), Turn::Settle));
+        let (text, failure) = render_ending(status);
+        assert!(text.starts_with("No problem is known, but a change is under way."), "{text}");
+        assert_eq!(failure, None);
+    }
 }
 
 #[test]

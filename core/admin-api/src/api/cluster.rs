@@ -24,6 +24,9 @@ pub struct GetClusterStatusResponse {
     pub complete_copies: Option<u64>,
     /// Further reachable copies, which are being checked: after a restart or a lost connection, or while clients write.
     pub copies_being_checked: Option<u64>,
+    /// The copies of each object on reachable nodes, unless they are known to be incomplete. It also counts them without a
+    /// quorum, when they may lack the latest writes. Absent before 0.6.0.
+    pub reachable_copies: Option<u64>,
     pub staged: Option<StagedLayout>,
     pub zones: Vec<ZoneResp>,
     pub lines: Vec<ZoneLineResp>,
@@ -210,6 +213,8 @@ pub struct NodeResp {
     pub refusal: Option<String>,
     pub addr: Option<String>,
     pub hostname: Option<String>,
+    /// Its name in sentences, such as "the old office" while two nodes have one host name. Commands need its ID then.
+    pub display_name: String,
     pub is_up: bool,
     pub last_seen_secs_ago: Option<u64>,
     pub role: Option<NodeAssignedRole>,

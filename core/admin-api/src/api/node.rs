@@ -103,6 +103,9 @@ pub struct WorkerInfoResp {
     /// For the worker `scrub`: its latest pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub scrub: Option<ScrubPass>,
+    /// Why its last run has made no progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -115,6 +118,9 @@ pub struct ScrubPass {
     pub checked: u64,
     /// Damaged and missing blocks.
     pub bad_blocks: u64,
+    /// The rest of a pause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_for_secs: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

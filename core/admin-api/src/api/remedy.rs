@@ -110,4 +110,6 @@ pub struct StepResp {
 pub struct GoneNodeResp {
     pub id: String,
     pub hostname: Option<String>,
+    /// As for a node in `nodes`.
+    pub display_name: String,
 }

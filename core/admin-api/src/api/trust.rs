@@ -22,6 +22,17 @@ pub struct CreateInvitationResponse {
     pub token: String,
     pub address: String,
     pub invitation: InvitationResp,
+    /// The node whose name and zone the new machine inherits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<ReplacedNodeResp>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ReplacedNode"))]
+pub struct ReplacedNodeResp {
+    pub id: String,
+    /// Its host name, or else the beginning of its ID.
+    pub name: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -210,6 +210,8 @@ words! {
         HasObjects = "HasObjects",
         /// The token is valid, but its scope lacks something.
         OutOfScope = "OutOfScope",
+        /// The token does not exist, was deleted, or has expired.
+        InvalidToken = "InvalidToken",
         /// The access key has existed, so its ID cannot be used again.
         DeletedKey = "DeletedKey",
         RepairRunning = "RepairRunning",

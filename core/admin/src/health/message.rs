@@ -48,16 +48,21 @@ impl Findings<'_> {
             return NodeNames::from_status(self.status).replace_ids(&text);
         }
         let wanted = usize::from(self.status.history.wanted_copies());
-        let state = self.describe_outage().unwrap_or_else(|| {
-            format!("{}, {}", self.describe_service(), self.describe_copies(wanted))
-        });
+        let (state, caveat) = match self.describe_outage() {
+            Some(outage) => (outage, ""),
+            None => {
+                let (copies, caveat) = self.describe_copies(wanted);
+                (format!("{}, {copies}", self.describe_service()), caveat)
+            }
+        };
         let causes = join_some(&self.list_causes());
-        match (self.describe_need(), causes.is_empty()) {
+        let sentence = match (self.describe_need(), causes.is_empty()) {
             (None, true) => state,
             (None, false) => format!("{state}: {causes}"),
             (Some(need), true) => format!("{state}: {need}"),
             (Some(need), false) => format!("{state}: {need}, but {causes}"),
-        }
+        };
+        sentence + caveat
     }
 
     /// `None` if all objects can be read and written.
@@ -95,23 +100,33 @@ impl Findings<'_> {
         }
     }
 
-    fn describe_copies(&self, wanted: usize) -> String {
+    /// A part of the first sentence, and a further sentence if the number in that part is not proven.
+    fn describe_copies(&self, wanted: usize) -> (String, &'static str) {
         let (proven, most) = self.availability.complete_copies;
         let expected = self.availability.expected_copies.min(wanted);
         let checking = "and the copies are being checked";
         let all = format_count(wanted as u64, "copy", "copies");
         if proven >= wanted {
             let is_checking = self.health.nodes_catching_up > 0;
-            return if is_checking { checking.to_owned() } else { format!("with {all}") };
+            return (if is_checking { checking.to_owned() } else { format!("with {all}") }, "");
         }
         let some = if most > proven { "some objects " } else { "" };
         match (proven, expected.saturating_sub(proven)) {
-            (0, 0) => checking.to_owned(),
-            (_, 0) => format!("{some}with {proven} of {all}"),
+            (0, 0) => (checking.to_owned(), ""),
+            (_, 0) => (format!("{some}with {proven} of {all}"), ""),
             // So low a number of proven copies would read as a loss.
-            (0 | 1, _) if expected == wanted => checking.to_owned(),
-            (0 | 1, _) => format!("with up to {expected} of {all}, which are being checked"),
-            (_, more) => format!("{some}with {proven} of {all}, and {more} more being checked"),
+            (0 | 1, _) if expected == wanted => (checking.to_owned(), ""),
+            (0, 1) => (
+                format!("with 1 of {all}"),
+                ". The remaining copy is being checked, and may lack recent writes",
+            ),
+            (0 | 1, _) => (
+                format!("with {expected} of {all}"),
+                ". The remaining copies are being checked, and may lack recent writes",
+            ),
+            (_, more) => {
+                (format!("{some}with {proven} of {all}, and {more} more being checked"), "")
+            }
         }
     }
 

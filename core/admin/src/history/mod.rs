@@ -7,7 +7,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 use mews_admin_api::{
     api::{self, ListHistoryRequest, ListHistoryResponse},
     call::{self, NodeCall},
-    node_names::NodeNames,
+    node_names::{NodeNames, capitalize_name},
 };
 use mews_base::{
     date,
@@ -102,7 +102,7 @@ pub(super) async fn list_own_entries(
     };
     let found = found.map_err(AdminError::internal)?;
     let names = NodeNames::from_status(&cluster::read_status(cx).await);
-    let name = names.get(&node);
+    let name = capitalize_name(&names.get(&node));
     let beginnings = found.beginnings.iter().map(|(section, at)| {
         let actor = section.actor.name();
         let kind = section.kind.name();

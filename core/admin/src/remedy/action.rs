@@ -332,7 +332,7 @@ async fn perform_operation(
             layout::apply(cx, api::ApplyLayoutRequest { version: 1 }).await?;
         }
         Operation::Revert => drop(layout::revert(cx).await?),
-        Operation::Continue(request) => drop(fork::continue_layout(cx, request).await?),
+        Operation::Continue(request) => fork::continue_and_wait(cx, request).await?,
         Operation::Call(request) => drop(request.send::<serde_json::Value>(cx).await?),
         Operation::AcceptDifferences(found) => accepted::accept_differences(cx, &found).await?,
         Operation::Accept(acceptance) => accepted::accept_problem(cx, &acceptance).await?,

@@ -109,8 +109,13 @@ fn copies_that_are_being_checked_are_not_called_lost() {
     };
     for (change, expected, unproven) in [
         (restart, "Everything works, and the copies are being checked.", 3),
-        (fill_disk, "Everything works, with up to 2 of 3 copies, which are being checked: shed", 2),
-        (upload_while_cut, "Everything works, with up to 2 of 3 copies, which are being", 2),
+        (
+            fill_disk,
+            "Everything works, with 2 of 3 copies: shed is catching up. The remaining copies are \
+             being checked, and may lack recent writes.",
+            2,
+        ),
+        (upload_while_cut, "Everything works, with 2 of 3 copies: shed is down. The remaining", 2),
     ] {
         let mut status = three_nodes();
         status.nodes.iter_mut().for_each(start_check);

@@ -29,7 +29,7 @@ fn gateway_relays_for_nodes_behind_nat_and_fetches_each_block_once() {
     cluster.restart(1);
     cluster.wait_until(|| {
         let status = cluster.run_cli(2, &["status", "--verbose"]);
-        let relay = format!("depend on {:.16} as their relay", cluster.id(gateway));
+        let relay = format!("({:.16}) as their relay", cluster.id(gateway));
         let is_whole = status.contains(&relay) && status.contains("Each object has 3 copies, in");
         is_whole.then_some(()).ok_or(status)
     });

@@ -31,6 +31,12 @@ fn run_join(words: &[&str]) -> CliRunner {
     launch_node(&programs::mewsd(), &[&["join"], words].concat(), &[])
 }
 
+/// Runs a join line in the directory of a node that is off.
+fn run_join_on_disk_of(old: &CliRunner, token: &str) -> CliRunner {
+    let args = build_args(old.daemon.dir(), &["join", token]);
+    CliRunner { daemon: Daemon::launch(&programs::mewsd(), old.daemon.shared_dir(), args) }
+}
+
 /// Waits until each of these nodes sees the copies and no problem, and serves the object.
 fn wait_for_copies(copies: u64, nodes: &[&CliRunner]) {
     for node in nodes {
@@ -108,6 +114,7 @@ fn dead_node_is_replaced_by_one_command_and_one_join() {
     home.expect_err(&replace, 2, "--destroyed");
     home.expect_err(&["node", "remove", "office", "--yes"], 2, "--destroyed");
     let text = home.run_ok(&[&replace[..], &["--destroyed"]].concat());
+    assert!(text.contains("On the machine that replaces office, run:"), "{text}");
     let office = run_join(&[find_token(&text)]);
     wait_for_copies(3, &[&home, &parents, &office]);
     assert_eq!(office.node_name(), "office");
@@ -119,9 +126,7 @@ fn dead_node_is_replaced_by_one_command_and_one_join() {
     home.wait_until_down("parents");
     let (code, shown) = home.answer_at_terminal(&["node", "replace", "parents"], &[]);
     assert!(code == Some(0) && shown.contains("gone for good? [y/N]"), "{shown}");
-    let args = build_args(parents.daemon.dir(), &["join", find_token(&shown)]);
-    let daemon = Daemon::launch(&programs::mewsd(), parents.daemon.shared_dir(), args);
-    let parents = CliRunner { daemon };
+    let parents = run_join_on_disk_of(&parents, find_token(&shown));
     wait_for_copies(3, &[&home, &parents, &office]);
     assert_eq!(parents.node_name(), "parents");
     let fetched = read_metric(&parents.daemon, "block_resync_recv_counter");
@@ -200,15 +205,101 @@ fn fix_and_two_joins_restore_three_copies_after_two_nodes_are_lost() {
 
     let (code, shown) = home.answer_at_terminal(&["fix"], &kinds);
     assert_eq!(code, Some(1), "one copy is a problem:\n{shown}");
-    let tokens =
-        BTreeSet::from_iter(shown.split_whitespace().filter(|it| it.starts_with("mews1-")));
-    let [one, other] = Vec::from_iter(tokens)[..] else { panic!("not two join lines:\n{shown}") };
+    assert_eq!(shown.matches("mews1-").count(), 2, "each join line is printed once:\n{shown}");
+    let [one, other] = ["office", "parents"].map(|name| {
+        let heading = format!("On the machine that replaces {name}, run:");
+        let (_, rest) = shown.split_once(&heading).unwrap_or_else(|| panic!("{shown}"));
+        rest.split_whitespace().find(|word| word.starts_with("mews1-")).expect("a token")
+    });
     let first = run_join(&[one]);
     home.expect_err(&["health", "--strict"], 1, "needs attention");
     let second = run_join(&[other]);
     wait_for_copies(3, &[&home, &first, &second]);
-    let names = BTreeSet::from([first.node_name(), second.node_name()]);
-    assert_eq!(Vec::from_iter(names), ["office", "parents"]);
+    assert_eq!([first.node_name(), second.node_name()], ["office", "parents"]);
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn join_line_on_the_surviving_disk_starts_that_node() {
+    let [home, parents, mut office] = start_three_homes();
+    let id = office.read_status().node;
+    office.daemon.kill();
+    home.wait_until_down("office");
+    let replace = ["node", "replace", "office", "--destroyed", "--yes", "--address", "127.0.0.1"];
+    let text = home.run_ok(&replace);
+    let office = run_join_on_disk_of(&office, find_token(&text));
+    let said = office.daemon.output();
+    assert!(said.contains("That node starts again") && said.contains("`mews fix`"), "{said}");
+    wait_until("home notices the return", || {
+        let status = home.read_status();
+        status.nodes.len() == 3 || status.problems.iter().any(|it| it.code == "fork")
+    });
+    let (code, shown) = home.answer_at_terminal(&["fix"], &[ChoiceKind::Grow]);
+    assert_eq!(code, Some(0), "{shown}");
+    wait_for_copies(3, &[&home, &parents, &office]);
+    assert_eq!(office.read_status().node, id);
+    assert_eq!(office.node_name(), "office");
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn join_line_on_a_stolen_disk_is_refused_and_stays_valid() {
+    let [home, parents, mut office] = start_three_homes();
+    office.daemon.kill();
+    home.wait_until_down("office");
+    home.run_ok(&["node", "ban", "office", "--yes"]);
+    let replace = ["node", "replace", "office", "--destroyed", "--yes", "--address", "127.0.0.1"];
+    let text = home.run_ok(&replace);
+    let words = ["join", find_token(&text), "--no-serve"];
+    let mut command = Command::new(programs::mewsd());
+    let output = command.args(build_args(office.daemon.dir(), &words)).output().expect("it runs");
+    let is_banned = String::from_utf8_lossy(&output.stderr).contains("banned for good");
+    assert!(!output.status.success() && is_banned, "{output:?}");
+    let successor = run_join(&[find_token(&text)]);
+    wait_for_copies(3, &[&home, &parents, &successor]);
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn running_node_is_called_the_old_one_while_it_is_replaced() {
+    let [home, _parents, office] = start_three_homes();
+    let id = office.read_status().node;
+    let text = home.run_ok(&["node", "replace", "office", "--yes", "--address", "127.0.0.1"]);
+    let _successor = run_join(&[find_token(&text)]);
+    wait_until("the old node may be switched off", || {
+        let status = home.run_ok(&["status"]);
+        assert!(!status.contains(&id[..16]), "{status}");
+        status.contains("no longer needs the old office")
+    });
+    let remove = ["node", "remove", "office", "--yes"];
+    home.expect_err(&remove, 1, &format!("the old office ({id:.16}): up"));
+    let remove = ["node", "remove", &id[..16], "--yes"];
+    home.expect(&remove, "The cluster no longer needs the old office: switch it off.");
+}
+
+#[test]
+#[ignore = "runs a cluster"]
+fn answer_to_a_fork_returns_once_the_hand_over_has_begun() {
+    let [home, mut parents, mut office] = start_three_homes();
+    parents.daemon.kill();
+    office.daemon.kill();
+    for name in ["parents", "office"] {
+        home.wait_until_down(name);
+        home.run_ok(&["node", "remove", name, "--destroyed", "--yes"]);
+    }
+    parents.daemon.start_again();
+    office.daemon.start_again();
+    let own = home.read_status().node;
+    let find_choice = || {
+        let choices = home.list_choices(&[ChoiceKind::Continue]);
+        let has_both = choices.iter().any(|it| it.nodes.len() == 2);
+        choices.into_iter().find(|it| has_both && it.nodes.contains(&own))
+    };
+    wait_until("a fork of all three nodes", || find_choice().is_some());
+    let choice = find_choice().expect("the fork lasts");
+    home.run_ok(&["fix", "fork", &choice.id, "--yes"]);
+    let status = home.read_status();
+    assert!(status.gone_nodes.is_empty() && status.nodes.iter().all(|it| it.is_up), "{status:?}");
 }
 
 #[test]
