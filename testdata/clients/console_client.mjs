@@ -99,8 +99,18 @@ await page.goto(ADMIN);
 await page.getByRole("tab", { name: "Administrator" }).click();
 await page.getByLabel("Admin token").fill(ADMIN_TOKEN);
 await page.keyboard.press("Enter");
-await page.locator(".notice.good").waitFor();
+await page.locator(".notice", { hasText: "Each object has 1 copy" }).waitFor();
+equal(await page.locator(".notice.good").count(), 0);
 step("sign in");
+
+await page.route(/GetClusterStatus/, async (route) => {
+  const status = await (await route.fetch()).json();
+  const accepted = { code: "only-relay", severity: "warning", remedy: { summary: "Only home accepts connections.", choices: [] } };
+  await route.fulfill({ json: { ...status, acceptedProblems: [accepted] } });
+});
+await page.getByRole("list", { name: "Accepted problems" }).getByText("Only home accepts connections.").waitFor();
+await page.unrouteAll({ behavior: "wait" });
+step("an accepted problem stays visible");
 
 await page.evaluate(async () => {
   const { drawMap } = await import("./map.js");
@@ -454,6 +464,7 @@ await button("Search").click();
 await reverted.waitFor({ state: "detached" });
 await page.getByRole("rowheader", { name: `deleted ${name}/` }).first().waitFor();
 await open("Activity");
+await page.getByRole("cell", { name: /^not begun yet$|checked, 0 bad$/ }).first().waitFor();
 await page.getByText("Idle jobs").click();
 await page.getByText("Aborts idle uploads").first().waitFor();
 await open("Alerts");

@@ -138,6 +138,7 @@ await waitForPlan();
 assert.equal(await page.locator(":focus").textContent(), "Cancel");
 assert.equal(await page.getByLabel("I accept the loss").count(), 0);
 await button("Confirm").click();
+await page.getByRole("heading", { name: "Run this on the machine that replaces office" }).waitFor();
 await startMachine("new-office", ...(await readJoinLine()));
 await waitForThreeCopies();
 await page.getByRole("heading", { name: "office", exact: true }).waitFor();
@@ -163,6 +164,9 @@ await page.getByRole("heading", { name: "Overview" }).waitFor();
 const usedLink = { authorization: `Bearer ${url.split("#token=")[1]}` };
 assert(!(await fetch(new URL("../v2/GetClusterStatus", url), { headers: usedLink })).ok, "a link works once");
 step("a link signs in without a quorum");
+
+await page.locator(".tiles > div", { hasText: /^Copies1 of 3may lack the latest writes$/ }).waitFor();
+step("the last copy is shown without a quorum");
 
 const joinLines = [];
 for (const left of [2, 1]) {
@@ -194,6 +198,13 @@ await button("Confirm").click();
 await button("Done").click();
 await page.getByRole("row", { name: "cabin" }).getByText("can be switched off").waitFor();
 step("the copies are set, and a running node leaves");
+
+const shortLived = await callApi("post", "CreateAdminToken", { name: "short-lived", scope });
+await openTab(new URL(`#token=${shortLived.secretToken}`, consoleUrl).href);
+await page.getByRole("heading", { name: "Overview" }).waitFor();
+mews("token", "delete", shortLived.id, "--yes");
+await page.getByText("The session has ended").waitFor();
+step("the end of a token signs out");
 
 await browser.close();
 assert.deepEqual(errors, []);

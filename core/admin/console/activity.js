@@ -55,8 +55,7 @@ function state(worker) {
   return badge("running", "good");
 }
 
-const needsAttention = ({ persistentErrors, unrepaired, freeform }) =>
-  persistentErrors > 0 || Object.keys(unrepaired ?? {}).length > 0 || freeform.some((text) => text.startsWith("no progress"));
+const needsAttention = ({ persistentErrors, unrepaired, stall }) => persistentErrors > 0 || Object.keys(unrepaired ?? {}).length > 0 || Boolean(stall);
 
 const isActive = (worker) => worker.state !== "idle" || worker.queueLength > 0 || worker.consecutiveErrors > 0 || needsAttention(worker);
 
@@ -66,20 +65,24 @@ function left({ progress, queueLength, secsLeft, bytesLeft, state }) {
   return parts.filter(Boolean).join(", ") || "–";
 }
 
-/** Long times in a suitable unit. */
-const readable = (text) => text.replace(/\b(\d{3,}) s\b/, (_, seconds) => duration(Number(seconds)));
+const SCRUB_ENDS = { complete: "pass complete: ", cancelled: "pass cancelled: " };
+
+function describeScrub({ scrub, progress }) {
+  const counts = scrub && progress && `${SCRUB_ENDS[scrub.state] ?? ""}${number(scrub.checked)} checked, ${number(scrub.badBlocks)} bad`;
+  return [scrub?.pausedForSecs && `paused for ${duration(scrub.pausedForSecs)}`, counts].filter(Boolean).join(", ") || "not begun yet";
+}
 
 const COLUMNS = [
   { label: "Job", main: true, cell: ({ name }) => [JOBS[name] ?? name, JOBS[name] && h("small", { class: "hint block" }, name)] },
   { label: "Node", cell: ({ node }) => node },
   { label: "State", cell: state },
   { label: "Progress", cell: left },
-  { label: "More", cell: ({ freeform, lastError }) => [freeform.map(readable).join(", "), lastError && h("small", { class: "block" }, `Last error: ${lastError.message}`)] },
+  { label: "More", cell: ({ freeform, lastError }) => [freeform.join(", "), lastError && h("small", { class: "block" }, `Last error: ${lastError.message}`)] },
 ];
 
 const SCRUB_COLUMNS = [
   { label: "Node", main: true, cell: ({ node }) => node },
-  { label: "Scrub", cell: ({ freeform }) => freeform.filter((text) => !text.startsWith("next run in")).map(readable).join(", ") || "not begun yet" },
+  { label: "Scrub", cell: describeScrub },
   { label: "Progress", number: true, cell: ({ progress }) => progress ?? "–" },
 ];
 

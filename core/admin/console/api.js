@@ -27,7 +27,7 @@ export class ApiError extends Error {
 
   /** Whether the token or the access key has ended, so that the user must sign in again. */
   get isSignedOut() {
-    return this.code === "SignedOut" || (this.status === 403 && /invalid token|token has expired/.test(this.message));
+    return this.code === "SignedOut" || this.refusal === "InvalidToken";
   }
 }
 
@@ -124,12 +124,16 @@ export async function signInWithKey(id, secret) {
   }
 }
 
+/** Resolves with the error of a token that has ended, or with null. The errors of the S3 API do not tell that. */
+const findEndOfToken = () => get("GetCurrentAdminTokenInfo").then(() => null, (error) => (error.isSignedOut ? error : null));
+
 /** A request of the S3 API. If an access key is refused everywhere, the event `signedout` ends its session. */
 export async function s3(method, bucket, parameters, options) {
   try {
     return await sendRequest(method, bucket, parameters, options);
   } catch (error) {
-    if (error.status !== 403 || !keySession.get()) throw error;
+    if (error.status !== 403) throw error;
+    if (!keySession.get()) throw (await findEndOfToken()) ?? error;
     const ended = error.isSignedOut ? error : await describeKey().then(() => null, (reason) => reason);
     if (!ended?.isSignedOut) throw error;
     dispatchEvent(new CustomEvent("signedout", { detail: ended.message }));
@@ -190,7 +194,7 @@ function s3Error(request, status) {
   const document = hasXml(request) ? request.responseXML : null;
   const message = text(document, "Message") ?? STATUS_MESSAGES[request.status] ?? `The node answered with status ${request.status}.`;
   const error = new ApiError(status, text(document, "Code") ?? "", message);
-  return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime") });
+  return Object.assign(error, { region: text(document, "Region"), serverTime: text(document, "ServerTime"), argumentValue: text(document, "ArgumentValue") });
 }
 
 /** Reads a setting of a bucket; null if it is not set. */

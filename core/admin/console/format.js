@@ -70,10 +70,11 @@ export function time(iso) {
 /** The first characters of an ID, as `mews` shows and accepts them. */
 export const shortId = (id) => id.slice(0, 16);
 
-/** A function from the ID of a node to its name: the host name, with the ID if several nodes have the same. */
+/** A function from the ID of a node to its name. Releases before 0.6.0 choose none: then it is the host name, with the ID if that is shared. */
 export function nameNodes(nodes) {
   return (id) => {
-    const name = nodes.find((node) => node.id === id)?.hostname;
+    const { displayName, hostname: name } = nodes.find((node) => node.id === id) ?? {};
+    if (displayName) return displayName;
     if (!name) return shortId(id);
     return nodes.some((node) => node.hostname === name && node.id !== id) ? `${name} (${shortId(id)})` : name;
   };

@@ -53,8 +53,8 @@ async function load(options) {
   // A successor has the name of the node that it has replaced.
   const gone = goneNodes.filter(({ hostname }) => !hostname || !nodes.some((node) => node.hostname === hostname));
   const nameOf = nameNodes([...nodes, ...gone]);
-  const rows = nodes.map(({ id, role, refusal, isUp, recovering, mayBeSwitchedOff, ...rest }) =>
-    ({ id, name: nameOf(id), role, refusal, isUp, recovering, mayBeSwitchedOff, diskTrouble: findDiskTrouble(rest) }));
+  const rows = nodes.map(({ id, role, refusal, isUp, recovering, mayBeSwitchedOff, isNeededAsRelay, ...rest }) =>
+    ({ id, name: nameOf(id), role, refusal, isUp, recovering, mayBeSwitchedOff, isNeededAsRelay, diskTrouble: findDiskTrouble(rest) }));
   rows.sort((a, b) => a.name.localeCompare(b.name));
   rows.push(...gone.map(({ id }) => ({ id, name: nameOf(id), isGone: true })));
   return { rows, copies, wanted: wantedCopies ?? copies };

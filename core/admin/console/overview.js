@@ -3,7 +3,7 @@
 import { get, getAll, loadScope } from "./api.js";
 import { bytes, count, countDiskErrors, duration, findDiskTrouble, givenBytes, millis, nameNodes, number, rateDisk, shortId, time } from "./format.js";
 import { drawMap, findProblems, formatRate } from "./map.js";
-import { listCauses } from "./remedy.js";
+import { listAccepted, listCauses } from "./remedy.js";
 import { badge, failed, formatCommands, h, link, meter, section, table, tiles } from "./ui.js";
 
 async function load(options) {
@@ -21,9 +21,9 @@ async function load(options) {
   }
   const round = (value, digits) => (value === null ? null : Number(value.toPrecision(digits)));
   const lines = status.lines.map((line) => ({ ...line, rttMillis: round(line.rttMillis, 1), bytesPerSecond: round(line.bytesPerSecond, 2) }));
-  const { layoutVersion, nodes, advice, problems, node, relayed, backups, undo } = status;
-  const copies = { wanted: status.wantedCopies ?? status.copies, complete: status.completeCopies, beingChecked: status.copiesBeingChecked ?? 0 };
-  return { health, space, layoutVersion, nodes, advice, problems, node, copies, lines, relayed, backups, undo };
+  const { layoutVersion, nodes, advice, problems, acceptedProblems = [], node, relayed, backups, undo } = status;
+  const copies = { wanted: status.wantedCopies ?? status.copies, complete: status.completeCopies, beingChecked: status.copiesBeingChecked ?? 0, reachable: status.reachableCopies };
+  return { health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo };
 }
 
 const usage = async (options) => {
@@ -47,12 +47,18 @@ function explainUsage({ oldVersions, openUploads, heldBySnapshots, freeSoon, isE
   ].filter(Boolean).map(hint);
 }
 
-const KINDS = { healthy: "good", degraded: "warning", unavailable: "bad" };
+/** The colour of the verdict. Only the node calls a cluster safe: a healthy one may have one copy, or depend on one router. */
+function rateHealth({ status, survival }, problems) {
+  if (survival?.isSafe) return "good";
+  if (status === "unavailable") return "bad";
+  return status === "healthy" && problems.length === 0 ? "plain" : "warning";
+}
 
 export function nodeState(node) {
   if (node.refusal) return badge("refused", "bad");
   if (!node.isUp) return badge(node.lastSeenSecsAgo ? `down for ${node.lastSeenSecsAgo}` : "down", "bad");
   if (node.mayBeSwitchedOff) return badge("can be switched off", "good");
+  if (node.isNeededAsRelay) return badge("needed as a relay: keep it running", "warning");
   if (node.mayBeSwitchedOff === false) return badge("leaving: keep it running", "warning");
   if (node.diskTrouble) return badge(`${node.recovering ? "recovering" : "up"}, ${node.diskTrouble.text}`, node.diskTrouble.kind);
   return node.recovering ? badge("recovering", "warning") : badge("up", "good");
@@ -121,10 +127,17 @@ const BACKUP_COLUMNS = [
   { label: "Overdue after", number: true, cell: ({ overdueAfterSecs }) => duration(overdueAfterSecs) },
 ];
 
-/** A copy that is being checked is not lost. */
-function describeCopies({ wanted, complete, beingChecked }) {
-  const present = complete + beingChecked;
-  return [present < wanted ? `${present} of ${wanted}` : number(wanted), beingChecked > 0 && hint(`${beingChecked} being checked`)];
+/** A copy that is being checked is not lost. Nor is one without a quorum, although nothing proves it complete. */
+function describeCopies({ wanted, complete, beingChecked, reachable }) {
+  if (wanted === null) return "–";
+  const counted = complete + beingChecked;
+  const present = reachable ?? counted;
+  if (present === 0) return ["unknown", hint("some objects have no complete copy within reach")];
+  return [
+    present < wanted ? `${present} of ${wanted}` : number(wanted),
+    beingChecked > 0 && hint(`${beingChecked} being checked`),
+    present > counted && hint("may lack the latest writes"),
+  ];
 }
 
 function describeUndo(undo, nameOf) {
@@ -135,7 +148,7 @@ function describeUndo(undo, nameOf) {
   return full.length > 0 && h("p", { class: "hint" }, `Deletions cannot be undone: a disk of ${full.map((id) => nameOf(id)).join(", ")} is nearly full.`);
 }
 
-function view({ health, space, layoutVersion, nodes, advice, problems, node, copies, lines, relayed, backups, undo }, stored, context) {
+function view({ health, space, layoutVersion, nodes, advice, problems, acceptedProblems, node, copies, lines, relayed, backups, undo }, stored, context) {
   const nameOf = nameNodes(nodes);
   const groups = Map.groupBy(nodes.toSorted((a, b) => nameOf(a.id).localeCompare(nameOf(b.id))), ({ role }) => role?.zone ?? null);
   const zones = Array.from(groups, ([name, nodes]) => ({ name, nodes })).sort((a, b) => (a.name === null) - (b.name === null) || (a.name > b.name ? 1 : -1));
@@ -147,11 +160,13 @@ function view({ health, space, layoutVersion, nodes, advice, problems, node, cop
   const withSteps = problems.map((problem) => ({ ...problem, advice: problem.remedy?.step ?? problem.advice }));
   const isCounted = health.storageNodesUp === health.storageNodes;
   const missing = !isCounted ? "unknown" : health.bytesMissing ? bytes(health.bytesMissing) : health.blocksMissing ? count(health.blocksMissing, "block") : "none";
+  const verdict = rateHealth(health, problems);
   return [
-    h("div", { class: `notice ${KINDS[health.status]}` },
+    h("div", { class: `notice ${verdict}` },
       // Without the word of the status: `unavailable` also stands for read-only.
-      h("p", {}, badge("", KINDS[health.status]), health.message),
+      h("p", {}, badge("", verdict), health.message),
       listCauses(problems, context),
+      listAccepted(acceptedProblems),
       foldDetails(problems, advice),
       layoutVersion === 0 && h("p", {}, link("Assign roles to the nodes", "#/layout"))),
     h("div", { class: "summary" },

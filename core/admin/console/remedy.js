@@ -16,10 +16,17 @@ function describeCause(problem, context) {
   const { summary, step, question, choices } = problem.remedy ?? { summary: problem.seen, step: problem.advice, choices: [] };
   const buttons = choices.map((choice) => offerChoice(problem, choice, context)).filter(Boolean);
   return h("li", {},
-    h("p", {}, badge(problem.severity, problem.severity === "warning" ? "warning" : "bad"), " ", h("strong", {}, formatCommands(summary)), " ", formatCommands(step)),
-    question && h("p", {}, formatCommands(question)),
+    h("p", {}, badge(problem.severity, problem.severity === "warning" ? "warning" : "bad"), " ", h("strong", {}, formatCommands(summary))),
+    // As in `mews fix`, a question takes the place of the step, which would only lead to that question.
+    h("p", {}, formatCommands(question ?? step)),
     buttons.length > 0 && h("div", { class: "row", role: "group", "aria-label": question ?? summary }, buttons),
     buttons.length < choices.length && h("p", { class: "hint" }, "Some answers need a token with a wider scope."));
+}
+
+/** The weaknesses that the operator has accepted. They have no buttons, because they need no answer. */
+export function listAccepted(problems) {
+  const describe = ({ remedy, seen }) => h("li", {}, h("p", {}, badge("accepted"), " ", formatCommands(remedy?.summary ?? seen)));
+  return problems.length > 0 && h("ul", { class: "accepted", "aria-label": "Accepted problems" }, problems.map(describe));
 }
 
 /** One item for each problem that no other one explains. */

@@ -73,9 +73,10 @@ async function eventSetting(context, bucket, title) {
       if (!values.webhook.trim() || events.length === 0) throw new Error("Enter the name of a webhook, and choose at least one event.");
       const filters = ["prefix", "suffix"].filter((name) => values[name]).map((name) => xml("FilterRule", [xml("Name", name), xml("Value", values[name])]));
       const filter = filters.length ? [xml("Filter", [xml("S3Key", filters)])] : [];
-      const rule = xml("QueueConfiguration", [xml("Id", `console-${Date.now()}`), xml("Queue", `arn:mews:webhook:::${values.webhook.trim()}`), ...events, ...filter]);
+      const arn = `arn:mews:webhook:::${values.webhook.trim()}`;
+      const rule = xml("QueueConfiguration", [xml("Id", `console-${Date.now()}`), xml("Queue", arn), ...events, ...filter]);
       return save([...rules, rule]).catch((error) => {
-        throw error.message.includes("names no webhook") ? new Error(`This node has no webhook “${values.webhook.trim()}”. Add it to the configuration file of all nodes, and restart them.`) : error;
+        throw error.argumentValue === arn ? new Error(`This node has no webhook “${values.webhook.trim()}”. Add it to the configuration file of all nodes, and restart them.`) : error;
       });
     };
     return editSetting(context, { title: "Add an event rule", action: "Add", body, submit });

@@ -71,7 +71,8 @@ function confirmPlan(title, { message, losesData }) {
 }
 
 function showResult(title, { message, invitation }) {
-  const joining = invitation && [h("h3", {}, "Run this on each new machine"), describeInvitation(invitation)];
+  const machine = invitation?.replaces ? `the machine that replaces ${invitation.replaces.name}` : "each new machine";
+  const joining = invitation && [h("h3", {}, `Run this on ${machine}`), describeInvitation(invitation)];
   return dialog({ title, body: [paragraphs(message), joining], cancel: "Done", isWide: Boolean(invitation) });
 }
 
