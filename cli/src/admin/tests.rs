@@ -207,7 +207,7 @@ fn a_name_of_two_nodes_is_refused_with_their_states() {
     let mut status = sample_status();
     status["nodes"][1]["hostname"] = json!("attic");
     let text = find::node_id_for_removal(&sample(&status), "attic").unwrap_err().to_string();
-    let ids = "\n1111111111111111  up\n1122222222222222  down for 2 h, leaving";
+    let ids = "\n  attic (1111111111111111): up\n  attic (1122222222222222): down for 2 h, leaving";
     assert!(text.ends_with(ids), "{text}");
 }
 

@@ -148,7 +148,8 @@ fn single_node_status_has_the_expected_json() {
     let id = ME.to_string();
     let only_node = json!({
         "commit": null, "refusal": null,
-        "id": id, "garageVersion": "x", "addr": "127.0.0.1:3901", "hostname": "", "isUp": true,
+        "id": id, "garageVersion": "x", "addr": "127.0.0.1:3901", "hostname": "", "displayName": "1111111111111111",
+        "isUp": true,
         "lastSeenSecsAgo": null,
         "role": { "zone": "default", "capacity": null, "tags": [] },
         "draining": false, "dataPartition": null, "metadataPartition": null, "disks": [], "rttMillis": null,
@@ -170,7 +171,8 @@ fn single_node_status_has_the_expected_json() {
         "consistencyMode": "consistent",
         "copying": { "complete": false, "blocks": 0, "failed": 0, "bytes": 0, "unknown": [id] },
         "level": { "current": 6, "supported": 6, "release": "0.6.0", "waitingFor": [] },
-        "copies": 1, "completeCopies": 0, "copiesBeingChecked": 1, "staged": null, "lines": [], "relayed": [],
+        "copies": 1, "completeCopies": 0, "copiesBeingChecked": 1, "reachableCopies": 1,
+        "staged": null, "lines": [], "relayed": [],
         "zones": [zone],
         "nodes": [only_node],
         "jobs": [],

@@ -115,7 +115,7 @@ fn copies_that_are_being_checked_are_not_called_lost() {
              being checked, and may lack recent writes.",
             2,
         ),
-        (upload_while_cut, "Everything works, with 2 of 3 copies: shed is down. The remaining", 2),
+        (upload_while_cut, "Everything works, with 2 of 3 copies: shed is down, attic is", 2),
     ] {
         let mut status = three_nodes();
         status.nodes.iter_mut().for_each(start_check);
