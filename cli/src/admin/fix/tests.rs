@@ -103,7 +103,6 @@ What now?
 
 disk is wrong.
 Look.
-Advice.
 
 Nothing was changed. Run one of these commands, or `mews fix` at a terminal.
 ";
