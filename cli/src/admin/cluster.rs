@@ -107,7 +107,10 @@ pub fn run_health(client: &Client, args: &HealthArgs) -> Result<Output, Failure>
     let unreadable = health.nodes_with_unreadable_data > 0
         || health.partitions_lacking_blocks > 0
         || lacks_blocks;
-    let fails = unavailable || full || (unreadable && !args.serving);
+    let fails = match health.is_serving {
+        Some(is_serving) if args.serving => !is_serving,
+        Some(_) | None => unavailable || full || (unreadable && !args.serving),
+    };
     let failure = match fails {
         true => Some("the cluster is unavailable for some data; see `mews status`".to_owned()),
         false if args.strict => find_strict_failure(client, &health)?,

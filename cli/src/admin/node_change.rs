@@ -10,6 +10,7 @@ use mews_admin_api::{
     node_names::{NodeNames, capitalize_name},
 };
 use mews_base::level::Feature;
+use mews_cluster::problem::code;
 
 use super::{
     Client, Failure, Json, Output, confirm, find,
@@ -168,7 +169,9 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
     }
     let down = list_down_nodes(status);
     let may_delay = |node: &String| node == id || down.contains(node);
-    let obstacle = list_causes(status).find(|it| it.problem.subject.node.iter().any(may_delay));
+    let obstacle = list_causes(status).find(|it| {
+        it.problem.subject.node.iter().any(may_delay) || it.problem.code == code::DISK_FULL.name
+    });
     WaitStatus::Running(match obstacle {
         Some(cause) => format!("{} {}", cause.remedy.summary, cause.remedy.step),
         None => format!("{subject} is handing over its data.{}", format_bytes_left(status)),

@@ -1,6 +1,7 @@
 //! The health of the cluster: what can be read and written, and whether all copies are known to exist.
 
 mod message;
+mod probe;
 
 use mews_admin_api::api;
 use mews_base::id::NodeId;
@@ -16,13 +17,15 @@ use mews_cluster::{
     view::Consistency,
 };
 
+pub(super) use probe::health_line;
+
 /// Whether the status claims that every object has all its copies, and can be read at every node.
 pub fn is_healthy(status: &Status, mode: Consistency) -> bool {
     compute_health(&Status { consistency: mode, ..status.clone() }).status
         == api::HealthStatus::Healthy
 }
 
-/// Without `message` and `survival`.
+/// Without `message`, `survival` and `is_serving`.
 pub(super) fn compute_health(status: &Status) -> api::GetClusterHealthResponse {
     judge_health(status, status.assess(), &status.list_problems())
 }
@@ -70,7 +73,7 @@ fn judge_health(
         storage_nodes_up: storage_up().count(),
         storage_nodes_ok: storage_up().count(),
         storage_nodes_full: storage_up()
-            .filter(|it| it.has_used_up_space(false) || it.has_used_up_space(true))
+            .filter(|it| it.has_full_data_disks() || it.has_used_up_space(true))
             .count(),
         unwritable_directories: up().map(|node| node.condition.unwritable).sum(),
         failed_requests: up().map(|node| node.condition.failed).sum(),
@@ -86,6 +89,7 @@ fn judge_health(
         blocks_failed: copying.failed,
         bytes_missing: lag.fold(0, u64::saturating_add),
         survival: None,
+        is_serving: None,
     }
 }
 
@@ -100,6 +104,7 @@ pub(super) fn get_health(status: &Status) -> api::GetClusterHealthResponse {
         survival = Some(status.assess_survival());
     }
     health.survival = survival.as_ref().map(|it| describe_survival(status, it, has_problems));
+    health.is_serving = Some(health.is_available() && probe::has_space_above_reserve(status));
     let findings = message::Findings {
         status,
         availability,
@@ -129,24 +134,4 @@ fn describe_survival(
         needed_for_objects: describe(&survival.needed_for_objects),
         needed_for_buckets: describe(&survival.needed_for_buckets),
     }
-}
-
-/// For load balancers: whether requests can be served, and a line that explains it.
-pub(super) fn health_line(status: &Status) -> (bool, String) {
-    let health = compute_health(status);
-    let text = format!(
-        "Mews is {}: {} of {} partitions have a quorum, {} of {} storage nodes are up, {} are \
-         full, {} directories are not writable, {} blocks lack a replica, {} recent requests \
-         failed.\n",
-        health.status,
-        health.partitions_quorum,
-        health.partitions,
-        health.storage_nodes_up,
-        health.storage_nodes,
-        health.storage_nodes_full,
-        health.unwritable_directories,
-        health.blocks_missing,
-        health.failed_requests,
-    );
-    (health.is_available(), text)
 }

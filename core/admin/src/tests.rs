@@ -6,6 +6,7 @@ mod buckets;
 mod connecting;
 mod deletion;
 mod differences;
+mod full_disks;
 mod health_message;
 mod history;
 mod inspection;
@@ -201,6 +202,7 @@ fn single_node_health_and_history_have_the_expected_json() {
         "failedRequests": 0, "partitions": 256, "partitionsWritable": 256,
         "partitionsQuorum": 256, "partitionsAllOk": 256, "blocksMissing": 0, "blocksFailed": 0, "bytesMissing": 0,
         "nodesWithProblems": 0, "nodesWithUnreadableData": 0, "nodesCatchingUp": 0, "partitionsLackingBlocks": 0,
+        "isServing": true,
         "survival": {
             "isSafe": false, "zones": 1, "cutOffNodes": [],
             "neededForObjects": { "nodes": [ME.to_string()], "zones": [] },

@@ -18,7 +18,8 @@ use crate::{
 
 pub(super) fn open_files(disk: &Arc<MemDisk>, used_before: bool) -> Arc<BlockStore> {
     let dir = DataDir { path: "data".to_owned(), capacity: 1, read_only: false };
-    let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: None, used_before };
+    let options =
+        BlockStoreOptions { fsync: DataFsync::Batch, used_before, ..BlockStoreOptions::default() };
     Arc::new(BlockStore::open(disk.clone(), vec![dir], options).expect("a disk in memory"))
 }
 

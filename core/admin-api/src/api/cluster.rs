@@ -331,6 +331,9 @@ pub struct GetClusterHealthResponse {
     pub bytes_missing: u64,
     /// Null unless the cluster is healthy, and before 0.6.0.
     pub survival: Option<SurvivalResp>,
+    /// Whether a health check should keep the node in service. Disks that uploads have filled leave it true, so that
+    /// deletions still arrive. Null before 0.6.0.
+    pub is_serving: Option<bool>,
 }
 
 /// The failures that the cluster survives now.

@@ -1,5 +1,6 @@
 //! Finds the problem that explains another one, so that one fault is reported once.
 
+use mews_base::id::NodeId;
 use mews_cluster::{
     node::{layouts::growth, status::Status},
     problem::{Cause, Problem, Severity, Subject, code},
@@ -17,6 +18,12 @@ fn look_up_cause(problem: &Problem) -> Cause {
 
 fn is_disk_outage(problem: &Problem) -> bool {
     matches!(problem.subject, Subject::Disk(_)) && problem.severity > Severity::Warning
+}
+
+/// Whether a node lacks copies, and cannot fetch them because its disks are full.
+pub(super) fn lacks_room_for_copies(status: &Status, node: Option<NodeId>) -> bool {
+    let Some(node) = node.and_then(|id| status.find_node(id)) else { return false };
+    node.has_full_data_disks() && node.missing.is_some_and(|missing| missing.blocks() > 0)
 }
 
 /// Whether a problem is only a symptom of another one, and so needs no alert.
@@ -82,6 +89,9 @@ fn is_explained_by(status: &Status, problem: &Problem, cause: &Problem) -> bool 
         && cause.node.is_some_and(|node| status.history.is_left_out(node));
     follows_from(status, problem, cause)
         || (is_gap(problem) && is_return)
+        || (problem.is(code::NODE_DRAINING)
+            && cause.is(code::DISK_FULL)
+            && lacks_room_for_copies(status, cause.node))
         || (problem.is(code::UNREACHABLE_BLOCKS) && is_disk_outage(cause))
         || (problem.is(code::FAILED_BLOCKS) && cause.is_any(&[code::DISK_MISSING, code::DISK_HUNG]))
         || (problem.is_any(&follows_blocks) && cause.is(code::FAILED_BLOCKS))

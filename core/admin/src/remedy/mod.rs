@@ -88,6 +88,10 @@ fn build_remedy(status: &Status, problem: &Problem) -> Remedy {
     if let Some(node) = problem.node.filter(|node| machine::is_away(status, *node)) {
         return machine::ask_about_machine(status, node);
     }
+    if problem.is(code::MISSING_BLOCKS) && cause::lacks_room_for_copies(status, problem.node) {
+        let step = problem.fill_text(code::DISK_FULL.way.step());
+        return Remedy::outside(problem.fill_text("{node} has no room for its copies."), step);
+    }
     let summary = code.summary.map_or(problem.seen.clone(), |text| problem.fill_text(text));
     let step = problem.fill_text(code.way.step());
     match code.way {

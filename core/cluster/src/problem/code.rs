@@ -165,7 +165,7 @@ codes! {
 
     // Disks.
     DISK_FULL = "disk-full": Error, Soon, Own, Sound,
-        meaning: "A disk is full, and rejects writes.",
+        meaning: "A disk has no room for another block of 1 MiB (`block_size`), and rejects writes.",
         way: Outside("Free space on {node}, or add a disk or a node.");
     DISK_HUNG = "disk-hung": Error, Soon, Own, Sound,
         meaning: "A disk does not answer.",

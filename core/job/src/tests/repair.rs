@@ -443,8 +443,11 @@ fn rebalance_reports_unmoved_blocks_until_it_succeeds() {
             capacity: 1,
             read_only: *read_only,
         };
-        let options =
-            BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before: false };
+        let options = BlockStoreOptions {
+            fsync: DataFsync::Batch,
+            reserve: Some(0),
+            ..BlockStoreOptions::default()
+        };
         Arc::new(
             BlockStore::open(host.disk.clone(), dirs.iter().map(dir).collect(), options).unwrap(),
         )

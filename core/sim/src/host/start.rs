@@ -332,7 +332,13 @@ impl Host {
         left_out: &mut BTreeMap<String, DirProblem>,
     ) -> Result<BlockStore, BlockStoreError> {
         let dirs = self.list_data_dirs();
-        let options = BlockStoreOptions { fsync: DataFsync::Batch, reserve: Some(0), used_before };
+        let block_size = self.options.config.block_size;
+        let options = BlockStoreOptions {
+            fsync: DataFsync::Batch,
+            reserve: Some(0),
+            used_before,
+            block_size,
+        };
         let disk: Arc<dyn Disk> = self.disk.clone();
         match self.read_dir_policy().open_blocks(&disk, &dirs, &options, left_out) {
             Err(BlockStoreError::NoMarker { marker, .. })

@@ -116,6 +116,12 @@ impl BlockStore {
         self.dirs.dirs.iter().map(take).collect()
     }
 
+    /// The definition of a full data disk. Uploads stop before the last bytes above the reserve are used.
+    fn refuses_whole_block(&self, info: &FileSystemInfo) -> bool {
+        let usable = info.space.usable_bytes(self.dirs.reserve);
+        info.lacks_inodes || usable < u64::from(self.block_size.max(1))
+    }
+
     fn describe_dir(&self, dir: &BlockDir) -> (DiskStatus, Option<FileSystemInfo>) {
         let measured = dir.measured.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let seen = dir.watch.lock();
@@ -128,11 +134,7 @@ impl BlockStore {
                 (DiskState::Failing, Some(READ_ONLY.to_owned()))
             }
             _ if seen.is_failing => (DiskState::Failing, None),
-            (.., Some(Ok(info)))
-                if info.lacks_inodes || info.space.usable_bytes(self.dirs.reserve) == 0 =>
-            {
-                (DiskState::Full, None)
-            }
+            (.., Some(Ok(info))) if self.refuses_whole_block(info) => (DiskState::Full, None),
             _ => (DiskState::Ok, None),
         };
         // The mount point of a missing disk is on another one.

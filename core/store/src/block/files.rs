@@ -62,6 +62,8 @@ pub struct BlockStoreOptions {
     /// Whether the database counts blocks ([`has_block_counts`](crate::read::has_block_counts)). Then a data directory without
     /// its marker file is an unmounted disk, and the store does not open.
     pub used_before: bool,
+    /// The bytes of a whole block. A directory without room for one is full.
+    pub block_size: u32,
 }
 
 /// Why the block store does not open.
@@ -96,6 +98,7 @@ pub struct BlockStore {
     pub(super) dirs: BlockDirs,
     pub(super) pins: Arc<PinCounts>,
     pub(super) fsync: DataFsync,
+    pub(super) block_size: u32,
     /// Makes the names of temporary files unique.
     pub(super) next_tmp_id: AtomicU64,
     /// False while the database has parked blocks.
@@ -135,12 +138,13 @@ impl BlockStore {
         options: BlockStoreOptions,
         left_out: &BTreeMap<String, String>,
     ) -> Result<Self, BlockStoreError> {
-        let BlockStoreOptions { fsync, reserve, used_before } = options;
+        let BlockStoreOptions { fsync, reserve, used_before, block_size } = options;
         Ok(Self {
             dirs: BlockDirs::open(disk, dirs, reserve, used_before, left_out)?,
             may_defer: AtomicBool::new(true),
             pins: Arc::default(),
             fsync,
+            block_size,
             next_tmp_id: AtomicU64::new(0),
             metrics: Arc::default(),
         })

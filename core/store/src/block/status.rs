@@ -11,7 +11,7 @@ mews_base::named_enum! {
     pub enum DiskState {
         #[serde(rename = "o")]
         Ok = "ok",
-        /// Only the reserve of its space or inodes is left.
+        /// A data disk has no room for a whole block above its reserve. The metadata disk has only its reserve left.
         #[serde(rename = "u")]
         Full = "full",
         /// It rejects writes for another reason, such as an IO error or a read-only mount.

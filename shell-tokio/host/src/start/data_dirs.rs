@@ -104,7 +104,12 @@ impl DataDirs {
             }
             self.locks.extend(claim_dir(dir).map_err(|error| refuse(&dir.path, error))?);
         }
-        let options = BlockStoreOptions { fsync: setup.data_fsync, reserve: None, used_before };
+        let options = BlockStoreOptions {
+            fsync: setup.data_fsync,
+            reserve: None,
+            used_before,
+            block_size: setup.config.block_size,
+        };
         let disk: Arc<dyn Disk> = Arc::new(working_dir_disk());
         let files = self.policy.open_blocks(&disk, &setup.data_dirs, &options, &mut self.left_out);
         files.map_err(StartupError::explained)

@@ -211,7 +211,22 @@ impl NodeStatus {
         self.disks.iter().find(|disk| disk.is_metadata && disk.state.is_faulty())
     }
 
-    /// Whether it has used up its space for metadata, or for data. A faulty disk has no space either, but is not full.
+    /// Whether it refuses a whole block, because no data disk has room for one.
+    pub fn has_full_data_disks(&self) -> bool {
+        let states = || {
+            let disks = self.disks.iter().filter(|disk| !disk.is_metadata && !disk.is_read_only);
+            disks.map(|disk| disk.state)
+        };
+        // Gossip may have left out the sound disks.
+        let is_complete = self.disks.len() < GOSSIP_DISKS_MAX;
+        let are_all_full = is_complete
+            && states().any(|state| state == DiskState::Full)
+            && states().all(|state| state != DiskState::Ok);
+        are_all_full || self.has_used_up_space(false)
+    }
+
+    /// Whether only the reserve is left of its space for metadata, or for data. A faulty disk has no space either, but is not
+    /// full.
     pub fn has_used_up_space(&self, is_metadata: bool) -> bool {
         let space = if is_metadata { self.condition.metadata } else { self.disk };
         let Some(space) = space.filter(|space| space.is_full()) else { return false };

@@ -107,9 +107,10 @@ impl NodeStatus {
         self.notices.may_lack_writes && self.network.is_comparing
     }
 
-    /// Whether the disk for data or metadata has no space, which is also true of a faulty one.
+    /// Whether it refuses a whole block or a row for lack of space, which is also true with a faulty disk.
     pub fn is_full(&self) -> bool {
-        [self.disk, self.condition.metadata].into_iter().flatten().any(|space| space.is_full())
+        let mut spaces = [self.disk, self.condition.metadata].into_iter().flatten();
+        spaces.any(|space| space.is_full()) || self.has_full_data_disks()
     }
 }
 

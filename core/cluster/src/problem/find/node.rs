@@ -6,7 +6,10 @@ use mews_base::rate;
 use mews_store::block::status::DiskState;
 
 use crate::{
-    node::status::{NodeStatus, Status},
+    node::{
+        gossip::Space,
+        status::{NodeStatus, Status},
+    },
     placement::explain::BinarySize,
     problem::{
         Problem, Subject, code,
@@ -165,8 +168,10 @@ impl CheckedNode<'_> {
         let mut disks = self.node.disks.iter().filter(|disk| !disk.is_metadata).peekable();
         if disks.peek().is_some() && disks.all(|disk| disk.state.is_faulty()) {
             Some("has no working data disk")
+        } else if self.node.has_full_data_disks() || self.node.disk.is_some_and(Space::is_full) {
+            Some("has no space for them")
         } else {
-            self.node.disk.is_some_and(|space| space.is_full()).then_some("has no space for them")
+            None
         }
     }
 

@@ -57,7 +57,7 @@ impl CrashHarness {
     }
 
     fn open(disk: &Arc<MemDisk>, fsync: DataFsync, used_before: bool) -> BlockStore {
-        let options = BlockStoreOptions { fsync, reserve: Some(0), used_before };
+        let options = BlockStoreOptions { fsync, reserve: Some(0), used_before, block_size: 4096 };
         let dirs = vec![data_dir("a", 3), data_dir("b", 1), data_dir("c", 2)];
         BlockStore::open(disk.clone(), dirs, options).unwrap()
     }

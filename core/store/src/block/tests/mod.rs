@@ -44,7 +44,7 @@ fn check_state(files: &BlockStore, dir: usize) -> DiskState {
 }
 
 fn store_options(fsync: DataFsync) -> BlockStoreOptions {
-    BlockStoreOptions { fsync, reserve: Some(0), used_before: false }
+    BlockStoreOptions { fsync, reserve: Some(0), used_before: false, block_size: 4096 }
 }
 
 fn open_store(disk: &Arc<MemDisk>, dirs: Vec<DataDir>) -> BlockStore {

@@ -51,6 +51,24 @@ fn stalled_directory_is_skipped_until_it_answers() {
 }
 
 #[test]
+fn directory_without_room_for_a_whole_block_is_full() {
+    let files = open_one_dir(&Arc::new(MemDisk::new()));
+    for (available, state) in [(4096, DiskState::Ok), (4095, DiskState::Full)] {
+        files.check_dir(0, |_| {
+            Ok(FileSystemInfo {
+                device: 1,
+                change_stamp: 0,
+                space: Space { total: 1 << 30, available },
+                writable: true,
+                lacks_inodes: false,
+                is_nearly_full: true,
+            })
+        });
+        assert_eq!(files.list_disks()[0].0.state, state);
+    }
+}
+
+#[test]
 fn only_directory_reads_while_its_writes_hang() {
     let files = open_one_dir(&Arc::new(MemDisk::new()));
     let _call = files.begin_call("data", Access::Write).unwrap();

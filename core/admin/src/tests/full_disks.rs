@@ -1,0 +1,80 @@
+//! Disks that fill up: what the status says, and what load balancers get.
+
+use mews_cluster::testing::create_disk;
+use mews_store::block::status::{DiskState, DiskStatus};
+
+use super::{
+    problems::{lacking, three_nodes},
+    *,
+};
+use crate::health::{get_health, health_line};
+
+const TOTAL: u64 = 100 << 30;
+const RESERVE: u64 = 1 << 30;
+
+/// Gives a node data disks, each with its state and its free bytes.
+fn set_disks(node: &mut NodeStatus, disks: &[(DiskState, u64)]) {
+    let describe = |(number, (state, available)): (usize, &(DiskState, u64))| DiskStatus {
+        state: *state,
+        total: TOTAL,
+        available: *available,
+        ..create_disk(&format!("/{number}"))
+    };
+    node.disks = disks.iter().enumerate().map(describe).collect();
+    let available = disks.iter().map(|(_, available)| available).sum();
+    node.disk = Some(Space { total: TOTAL * disks.len() as u64, available });
+}
+
+/// A disk on which uploads have left less than a block.
+const FILLED: (DiskState, u64) = (DiskState::Full, RESERVE + (300 << 10));
+
+#[test]
+fn disks_that_uploads_have_filled_stop_writes_in_all_views() {
+    for disks in [&[FILLED][..], &[FILLED, FILLED]] {
+        let (_, mut status) = single_node();
+        set_disks(&mut status.nodes[0], disks);
+        let health = get_health(&status);
+        assert_eq!((health.partitions_writable, health.storage_nodes_full), (0, 1));
+        assert!(health.message.starts_with("Objects can be read, but not written"), "{health:?}");
+        assert_eq!(status.list_problems()[0].code, "disk-full");
+    }
+}
+
+#[test]
+fn a_node_is_writable_while_one_of_its_disks_has_room() {
+    let (_, mut status) = single_node();
+    set_disks(&mut status.nodes[0], &[FILLED, (DiskState::Ok, TOTAL / 2)]);
+    assert_eq!(get_health(&status).partitions_writable, 256);
+}
+
+#[test]
+fn health_checks_count_a_disk_as_full_only_at_its_reserve() {
+    let at_reserve = (DiskState::Full, RESERVE);
+    for (disks, word, full, is_serving) in [
+        (&[FILLED][..], "healthy", 0, true),
+        (&[at_reserve], "degraded", 1, false),
+        (&[at_reserve, at_reserve], "degraded", 0, true),
+    ] {
+        let (_, mut status) = single_node();
+        set_disks(&mut status.nodes[0], disks);
+        let line = format!(
+            "Mews is {word}: 256 of 256 partitions have a quorum, 1 of 1 storage nodes are up, \
+             {full} are full, 0 directories are not writable, 0 blocks lack a replica, 0 recent \
+             requests failed.\n"
+        );
+        assert_eq!(health_line(&status), (true, line));
+        assert_eq!(get_health(&status).is_serving, Some(is_serving), "{disks:?}");
+    }
+}
+
+#[test]
+fn lack_of_room_is_the_cause_of_missing_copies() {
+    let mut status = three_nodes();
+    set_disks(&mut status.nodes[1], &[FILLED]);
+    status.nodes[1].missing = lacking(7);
+    let problems = cluster::get_status(&status).problems;
+    let missing = problems.iter().find(|it| it.code == "missing-blocks").expect("a problem");
+    let cause = missing.remedy.as_ref().and_then(|remedy| remedy.caused_by.as_deref());
+    assert!(cause.is_some_and(|cause| cause.starts_with("disk-full:")), "{missing:?}");
+    assert_eq!(missing.advice, "Free space on cellar, or add a disk or a node.");
+}
