@@ -27,7 +27,7 @@ use mews_store::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    JobOutcome, TimeSlice, commit_if, is_referenced, load_progress_row, parse_block,
+    JobOutcome, TimeSlice, commit_if, get_value, is_referenced, load_progress_row, parse_block,
     watch::{ClockState, assess_clock},
     yield_to_requests,
 };
@@ -352,9 +352,21 @@ async fn list_next_blocks(
     rows.iter().map(|(row_key, _)| parse_block(Table::BlockCount, row_key)).collect()
 }
 
-/// Whether the block is sound or no longer needed. Otherwise queues it to be fetched.
+async fn read_health(cx: &Cx, block: Hash) -> Result<BlockHealth, PeerError> {
+    cx.run_chore(BlockChore::Verify(block)).await.map(ChoreReport::into_health)
+}
+
+/// Whether the block is sound, under way, or no longer needed. Otherwise queues it to be fetched.
 async fn verify_block(cx: &Cx, block: Hash) -> Result<bool, PeerError> {
-    let what = match cx.run_chore(BlockChore::Verify(block)).await.map(ChoreReport::into_health) {
+    let mut health = read_health(cx, block).await;
+    if matches!(health, Ok(BlockHealth::Missing)) {
+        if get_value(cx, Table::Fetch, &key::block_count(block)).await?.is_some() {
+            return Ok(true);
+        }
+        // Its fetch may have ended since the first look.
+        health = read_health(cx, block).await;
+    }
+    let what = match health {
         Ok(BlockHealth::Sound) => return Ok(true),
         Ok(BlockHealth::Damaged) => "damaged",
         Ok(BlockHealth::Missing) => "missing",

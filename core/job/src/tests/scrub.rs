@@ -67,6 +67,20 @@ fn scrub_counts_bad_blocks_and_quarantines_damaged_files() {
 }
 
 #[test]
+fn scrub_does_not_blame_a_block_that_is_under_way() {
+    let mut host = bare_host(9);
+    host.put_data(POSITION, test_id(1), &[test_block(1)]);
+    let block = test_block(1).hash();
+    let file = host.disk.list_files().into_iter().find(|file| file.contains(&block.to_string()));
+    mews_store::block::disk::Disk::unlink(&*host.disk, &file.unwrap()).unwrap();
+    host.run_flow(|cx| async move { crate::block::inspect::queue_retry(&cx, &[block]).await })
+        .unwrap();
+    send_command(&mut host, scrub::ScrubRequest::Start);
+    assert_eq!(host.run(Job::Scrub), JobOutcome::Done);
+    assert_eq!((read_scrub_row(&host).checked, read_scrub_row(&host).bad_blocks), (1, 0));
+}
+
+#[test]
 fn scrub_restarts_if_progress_is_unreadable_or_in_the_future() {
     let mut host = bare_host(4);
     host.put_data(POSITION, test_id(1), &[test_block(1)]);
