@@ -114,6 +114,7 @@ class Machine:
             listener.close()
         self.environment = {
             "PATH": os.pathsep.join([str(programs), os.environ["PATH"]]),
+            "MEWSD_NO_DISK_WARNING": "1",
             "HOME": str(folder),
             "LANG": "C.UTF-8",
             "AWS_EC2_METADATA_DISABLED": "true",

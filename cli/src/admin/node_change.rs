@@ -1,5 +1,7 @@
 //! `mews node replace`, `remove` and `set`: changes of a node in one command.
 
+use std::time::Duration;
+
 use argh::{ArgsInfo, FromArgs};
 use mews_admin_api::{
     api::{
@@ -68,9 +70,13 @@ pub struct NodeRemove {
     yes: bool,
 }
 
-/// Change the zone or the capacity of a node.
+/// Change the zone or the capacity of a node, or the time that it may be away.
 #[derive(FromArgs, ArgsInfo, Debug)]
-#[argh(subcommand, name = "set", example = "  {command_name} office --zone town --capacity 2T")]
+#[argh(
+    subcommand,
+    name = "set",
+    example = "  {command_name} office --zone town --capacity 2T\n  {command_name} office --away 12h"
+)]
 pub struct NodeSet {
     /// node name or ID prefix
     #[argh(positional)]
@@ -81,6 +87,9 @@ pub struct NodeSet {
     /// share of the data, not a limit: 500G, 2T, 1TiB
     #[argh(option, short = 'c')]
     capacity: Option<String>,
+    /// time that it may be off without an alert, each time: 12h, 3w; 0 ends that
+    #[argh(option)]
+    away: Option<String>,
     /// do not ask for confirmation
     #[argh(switch)]
     yes: bool,
@@ -181,8 +190,19 @@ fn assess_removal(status: &GetClusterStatusResponse, id: &str, name: &str) -> Wa
 const OTHER_CHANGES: &str = "other changes of nodes are waiting; decide on them with `mews fix`";
 
 pub(super) fn set_node(client: &Client, args: NodeSet) -> Result<Output, Failure> {
-    if args.zone.is_none() && args.capacity.is_none() {
-        return Err(Failure::usage("nothing to change; add --zone or --capacity"));
+    let changes_role = args.zone.is_some() || args.capacity.is_some();
+    match &args.away {
+        Some(_) if changes_role => {
+            return Err(Failure::usage("set --away in a command of its own"));
+        }
+        Some(time) => {
+            let time = parse_away_time(time)?;
+            return set_away_time(client, find::node_id(client, &args.node)?, time);
+        }
+        None if !changes_role => {
+            return Err(Failure::usage("nothing to change; add --zone or --capacity, or --away"));
+        }
+        None => {}
     }
     let capacity = args.capacity.as_deref().map(mews_base::size::parse);
     let capacity = capacity.transpose().map_err(Failure::Usage)?;
@@ -215,6 +235,27 @@ pub(super) fn set_node(client: &Client, args: NodeSet) -> Result<Output, Failure
             .line("For three copies once two more nodes have joined, run: mews settings copies 3");
     }
     Ok(Output::with_page(json, page))
+}
+
+pub(super) fn parse_away_time(text: &str) -> Result<Duration, Failure> {
+    // A number without a unit would be seconds, which nobody means.
+    let lacks_unit = text.trim().parse::<u64>().is_ok_and(|number| number > 0);
+    match mews_base::span::parse(text) {
+        Some(time) if !lacks_unit => Ok(time),
+        Some(_) | None => {
+            Err(Failure::Usage(format!("invalid time `{text}`; examples: 12h, 3d, 3w, 0")))
+        }
+    }
+}
+
+pub(super) fn set_away_time(
+    client: &Client,
+    node: String,
+    time: Duration,
+) -> Result<Output, Failure> {
+    let request = api::SetNodeAbsenceRequest { node, may_be_away_secs: time.as_secs() };
+    let json = client.post(call::SetNodeAbsence, &request)?;
+    Output::parse(json, |answer: api::SetNodeAbsenceResponse| Page::new().lines(answer.message))
 }
 
 /// Applies one role, and never a change that somebody else has staged.

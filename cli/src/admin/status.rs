@@ -1,5 +1,7 @@
 //! The short form of `mews status`, and `mews node list`.
 
+use std::time::Duration;
+
 use mews_admin_api::{
     api::{BackupResp, DiskStateResp, GetClusterStatusResponse, NodeResp, ProblemResp, RemedyResp},
     call,
@@ -55,6 +57,7 @@ pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
         .lines(super::undo::describe_reach(status))
         .lines(removed.map(|node| advise_switching_off(&label_node(&names, node))))
         .lines(describe_upgrade(status, &names))
+        .lines(status.nodes.iter().filter_map(|node| describe_away_time(&names, node)))
         .lines(describe_accepted(status));
     list_causes(status).fold(page, |page, Cause { remedy, .. }| {
         page.blank_line().warning(&remedy.summary).line(format!("  {}", remedy.step))
@@ -64,6 +67,11 @@ pub(super) fn show_summary(status: &GetClusterStatusResponse) -> Page {
 pub(super) fn describe_accepted(status: &GetClusterStatusResponse) -> impl Iterator<Item = String> {
     let remedies = status.accepted_problems.iter().filter_map(|problem| problem.remedy.as_ref());
     remedies.map(|remedy| format!("By your choice: {}", remedy.summary))
+}
+
+fn describe_away_time(names: &NodeNames, node: &NodeResp) -> Option<String> {
+    let time = mews_base::span::format_duration(Duration::from_secs(node.may_be_away_secs?));
+    Some(format!("{} may be away for {time} without an alert.", label_node(names, node)))
 }
 
 /// Its name, with its address if another machine has that name, too.
@@ -186,7 +194,7 @@ mod tests {
                     "id": "aa", "hostname": "attic", "isUp": true, "role": role,
                     "dataPartition": { "available": 2048 },
                 },
-                { "id": "bb", "hostname": "office", "lastSeenSecsAgo": 7300, "role": role },
+                { "id": "bb", "hostname": "office", "lastSeenSecsAgo": 7300, "role": role, "mayBeAwaySecs": 3600 },
                 { "id": "cc", "hostname": "cabin", "isUp": true, "mayBeSwitchedOff": true },
             ],
             "level": { "release": "0.4.0", "waitingFor": [{ "node": "bb" }] },
@@ -209,6 +217,7 @@ Last backup: 2026-12-02T03:00:00Z (usb).
 The last run of the backup nas failed; see `mews backup list`.
 The cluster no longer needs cabin: switch it off.
 The upgrade waits for office. Until then, only the features of 0.4.0 are available.
+office may be away for 1h without an alert.
 
 office is down.
   Wait.

@@ -7,8 +7,16 @@
 groups:
   - name: mews
     rules:
+      # This rule covers every problem of `mews status`, with the delays of the built-in alerts. Its label `severity` is warning, error or critical.
+      - alert: MewsProblem
+        expr: max by (code, severity, id) (mews_pressing_problems) > 0
+        for: 3m
+        annotations:
+          summary: "Mews has the problem {{ $labels.code }}"
+          description: "`mews status` shows its cause and the next step."
+
       - alert: MewsDown
-        expr: up{job="mews"} == 0
+        expr: up{job="mews"} == 0 unless on () (count(up{job="mews"} == 0) <= max(mews_storage_nodes_away))
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -40,7 +48,7 @@ groups:
           description: "Data is lost or unreadable, or a decision is due. `mews status` says what to do."
 
       - alert: MewsDegraded
-        expr: cluster_healthy == 0
+        expr: cluster_healthy == 0 unless on (instance) (cluster_storage_nodes - cluster_storage_nodes_ok == mews_storage_nodes_away > 0)
         for: 15m
         labels: { severity: warning }
         annotations:

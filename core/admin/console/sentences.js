@@ -40,6 +40,7 @@ const PREDICATES = {
   RemoveNode: describeRemoval,
   SetCopies: "set the number of copies to {copies}",
   ApplyRemedy: ({ choiceKind }) => FACTS[choiceKind] ?? "answered “{answer|choice}” to “{summary|problem}”",
+  SetNodeAbsence: "let {node} be away for {mayBeAwaySecs} seconds without an alert",
   ForgetNode: "forgot the node {node}",
   CreateInvitation: "created an invitation",
   RevokeInvitation: "revoked the invitation {id}",

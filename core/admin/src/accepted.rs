@@ -52,19 +52,19 @@ pub(super) async fn add_accepted(cx: &Cx, status: &mut Status) {
     }
 }
 
-/// Reads this node's copy, so it needs no quorum. If that fails, nothing counts as accepted.
-async fn read_locally<T>(cx: &Cx, setting: &ClusterSetting<T>) -> T
+/// Reads this node's copy, so it needs no quorum. If that fails, the setting counts as empty.
+pub(super) async fn read_locally<T>(cx: &Cx, setting: &ClusterSetting<T>) -> T
 where
     T: Serialize + DeserializeOwned + Default,
 {
     let read = Box::pin(setting.get(cx, RowSource::Local, ""));
-    let timeout = cx.sleep(LOCAL_READ_TIMEOUT, Reason("accepted problems are being read"));
+    let timeout = cx.sleep(LOCAL_READ_TIMEOUT, Reason("a setting for the status is being read"));
     let document = match either(read, timeout).await {
         Either::Left(document) => document.map_err(|error| error.to_string()),
         Either::Right(()) => Err("the database does not answer".to_owned()),
     };
     let document = document.unwrap_or_else(|error| {
-        log::warn!("cannot read which problems are accepted: {error}");
+        log::warn!("cannot read a setting for the status: {error}");
         None
     });
     document.unwrap_or_default()

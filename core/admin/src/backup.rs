@@ -202,6 +202,7 @@ pub(super) async fn read_status_with_backups(
         Either::Left(reports) => reports.map_err(|error| error.to_string()),
         Either::Right(()) => Err("the database does not answer".to_owned()),
     };
+    let is_readable = reports.is_ok();
     // The status is needed most when the database fails, which is a problem of its own.
     let reports = reports.unwrap_or_else(|error| {
         log::warn!("cannot read the reports of backups: {error}");
@@ -209,6 +210,11 @@ pub(super) async fn read_status_with_backups(
     });
     let mut status = cluster::read_status(cx).await;
     add_problems(&mut status, &reports);
+    // Each further read of a database that hangs would take its own timeout.
+    if is_readable {
+        Box::pin(crate::quota::add_problems(cx, &mut status)).await;
+        Box::pin(crate::absence::add_away_times(cx, &mut status)).await;
+    }
     Box::pin(crate::accepted::add_accepted(cx, &mut status)).await;
     Ok((status, reports))
 }

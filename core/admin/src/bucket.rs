@@ -8,6 +8,7 @@ use mews_admin_api::api::{
 use mews_base::{date, id::BucketId};
 use mews_cluster::{
     flow,
+    node::turnover::QuotaHolder,
     quorum::{self, BucketUsage},
     task::Cx,
     view::View,
@@ -325,6 +326,9 @@ pub(super) async fn update(
         Ok(())
     })
     .await?;
+    if quotas.is_some() {
+        crate::quota::note_change(cx, QuotaHolder::Bucket(bucket)).await;
+    }
     if versioning.is_some() {
         bucket::enforce_rules(cx, (bucket, &row), bucket.0.to_vec(), &row).await?;
     }

@@ -63,11 +63,12 @@ pub(super) fn parse_node_id(text: &str) -> Result<NodeId, AdminError> {
     })
 }
 
-/// The answer of GetClusterStatus, after a check of the bucket policies: one may just have been corrected.
+/// The answer of GetClusterStatus, after a check of the bucket policies, keys and tokens: one may just have been corrected.
 pub(super) async fn get_status_with_policies(
     cx: &Cx,
 ) -> Result<api::GetClusterStatusResponse, AdminError> {
     denials::report_policy_problems(cx).await;
+    mews_domain::expiry::report_expiries(cx).await;
     let (status, reports) = backup::read_status_with_backups(cx).await?;
     let backups = backup::describe_backups(&reports, status.now.wall);
     let mut answer = api::GetClusterStatusResponse { backups, ..get_status(&status) };
@@ -235,6 +236,7 @@ fn describe_node(status: &Status, names: &NodeNames, node: &NodeStatus) -> api::
         may_be_switched_off,
         is_needed_as_relay: may_be_switched_off == Some(false)
             && status.has_finished_leaving(node) == Some(true),
+        may_be_away_secs: status.away_times.get(&node.id).map(Duration::as_secs),
         lag_bytes: status.count_lag_bytes(node),
         catch_up_secs: node.network.fetch_seconds.filter(|_| node.up),
         problems: problems.collect(),

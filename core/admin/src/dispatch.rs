@@ -89,6 +89,9 @@ pub(super) async fn dispatch_call(
         ClusterCall::ApplyRemedy(call) => {
             call.encode(remedy::apply_remedy(cx, &request.principal, call.parse(body)?).await?)
         }
+        ClusterCall::SetNodeAbsence(call) => {
+            call.encode(crate::absence::set_node_absence(cx, call.parse(body)?).await?)
+        }
         ClusterCall::ForgetNode(call) => {
             call.encode(cluster::forget_node(cx, call.parse(body)?).await?)
         }

@@ -7,7 +7,7 @@ use mews_admin_api::{
     call::Call,
 };
 use mews_base::{date, id::BucketId, level::Feature, time::Timestamp};
-use mews_cluster::{flow, task::Cx, view::View};
+use mews_cluster::{flow, node::turnover::QuotaHolder, task::Cx, view::View};
 use mews_daemon::identity::KeyPair;
 use mews_domain::{
     bucket,
@@ -171,7 +171,11 @@ pub(super) async fn update(
     id: &str,
     update: UpdateKeyRequest,
 ) -> Result<api::GetKeyInfoResponse, AdminError> {
-    let key = key::update(cx, id, &parse_settings(cx.view(), update)?).await?;
+    let settings = parse_settings(cx.view(), update)?;
+    let key = key::update(cx, id, &settings).await?;
+    if settings.quotas.is_some() {
+        crate::quota::note_change(cx, QuotaHolder::Key(id.to_owned())).await;
+    }
     build_info(cx, id, &key, false).await
 }
 

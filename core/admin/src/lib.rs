@@ -8,6 +8,7 @@
 // Tests that match one variant mean all others, including future ones.
 #![cfg_attr(test, allow(clippy::wildcard_enum_match_arm))]
 
+mod absence;
 mod accepted;
 mod alert;
 mod alias;
@@ -47,6 +48,7 @@ mod objects;
 mod per_node;
 mod permission;
 mod query;
+mod quota;
 pub mod record;
 mod record_pages;
 mod recovery;

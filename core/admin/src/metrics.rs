@@ -116,6 +116,7 @@ fn write_health(page: &mut MetricsPage, status: &Status, backups: &[(String, Bac
     page.flag(&family::CLUSTER_WRITABLE, &[], health.is_writable());
     page.sample(&family::NODES_WITH_PROBLEMS, &[], health.nodes_with_problems);
     write_problems(page, status);
+    write_pressing_problems(page, status);
     for (name, report) in backups {
         let seconds = report.last_success.map_or(0, |at| at.seconds());
         page.sample(&family::BACKUP_LAST_SUCCESS, &[name], seconds);
@@ -145,6 +146,23 @@ fn write_problems(page: &mut MetricsPage, status: &Status) {
     for ((code, severity), count) in counts {
         page.sample(&family::PROBLEMS, &[code, severity.name()], count);
     }
+}
+
+fn write_pressing_problems(page: &mut MetricsPage, status: &Status) {
+    let survey = crate::alert::Survey::new(status.clone());
+    let mut counts: BTreeMap<_, u64> =
+        code::ALL.iter().map(|code| ((code.name, code.severity, None), 0)).collect();
+    for problem in survey.list_pressing_problems() {
+        *counts.entry((&problem.code, problem.severity, problem.node)).or_default() += 1;
+    }
+    for ((code, severity, node), count) in counts {
+        let id = node.map(|node| node.to_string()).unwrap_or_default();
+        page.sample(&family::PRESSING_PROBLEMS, &[code, severity.name(), &id], count);
+    }
+    let mut away = crate::absence::list_away_nodes(status);
+    let storage = status.list_storage_nodes();
+    away.retain(|node| storage.contains(node));
+    page.sample(&family::STORAGE_NODES_AWAY, &[], away.len());
 }
 
 /// The labels of a node with a role: id, zone, capacity, and whether it is a gateway.

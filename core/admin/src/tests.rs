@@ -1,3 +1,4 @@
+mod absences;
 mod alerts;
 mod aliases;
 mod backup_access;
@@ -6,6 +7,7 @@ mod buckets;
 mod connecting;
 mod deletion;
 mod differences;
+mod expiry;
 mod full_disks;
 mod health_message;
 mod history;
@@ -19,6 +21,7 @@ mod objects;
 mod permissions;
 mod problems;
 mod public;
+mod quotas;
 mod records;
 mod remedies;
 mod revocation;
@@ -156,7 +159,7 @@ fn single_node_status_has_the_expected_json() {
         "draining": false, "dataPartition": null, "metadataPartition": null, "disks": [], "rttMillis": null,
         "clockSkewMillis": null, "recovering": false, "unconfirmedRows": 0,
         "damagedRows": 0, "unwritableDirectories": 0, "failedRequests": 0, "lacksEncryptionKey": false,
-        "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null, "isNeededAsRelay": false,
+        "certificate": null, "missingBlocks": null, "mayBeSwitchedOff": null, "isNeededAsRelay": false, "mayBeAwaySecs": null,
         "encryptionKeys": { "configured": [], "inUse": [], "isCounted": false, "missing": [], "onlyHere": [] },
         "mayLackWrites": false, "lagBytes": 0, "catchUpSecs": null, "problems": [],
     });

@@ -370,7 +370,7 @@ async fn describe_webhooks(cx: &Cx) -> Result<(u64, Vec<String>), PeerError> {
 /// Whether the pauses of a job depend on the latency of requests. A snapshot depends only on the configured
 /// pace, and certificates on their authority.
 fn is_paced(job: Job) -> bool {
-    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch | Job::Alerts)
+    !matches!(job, Job::Snapshot | Job::Certificates | Job::Watch | Job::Alerts | Job::Quotas)
 }
 
 /// Why background jobs are slow, if they yield to requests.

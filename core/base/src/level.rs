@@ -84,6 +84,10 @@ pub enum Feature {
     AcceptedProblems,
     /// Layouts with the wanted zones, and with the mark of a single copy that nobody has chosen.
     LastingWish,
+    /// Problems about disks, quotas, keys and tokens that near their end, and the row with the findings about quotas.
+    EarlyWarnings,
+    /// The row with the time that each node may be away. An earlier release would still send alerts.
+    PlannedAbsences,
 }
 
 impl Feature {
@@ -124,7 +128,7 @@ impl Feature {
             | Self::BackupDeletions
             | Self::GoneNodes
             | Self::StoreOptions => Level(5),
-            Self::LastingWish => Level(6),
+            Self::LastingWish | Self::EarlyWarnings | Self::PlannedAbsences => Level(6),
         }
     }
 }

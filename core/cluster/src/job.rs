@@ -44,6 +44,8 @@ pub enum Job {
     /// Compares keys, tokens and buckets with a quorum, after this node may have missed a revocation. Only
     /// [`JobOutcome::Done`] means that it has.
     Access,
+    /// Measures the quotas that are in use, and records those that are nearly or wholly used up.
+    Quotas,
 }
 
 impl Job {
@@ -68,6 +70,7 @@ impl Job {
             Self::Keep => "keep",
             Self::Alerts => "alerts",
             Self::Access => "access",
+            Self::Quotas => "quotas",
         }
     }
 
@@ -91,6 +94,7 @@ impl Job {
             | Self::Events
             | Self::Alerts
             | Self::Access
+            | Self::Quotas
             | Self::Watch
             | Self::Keep => false,
         }
@@ -103,6 +107,8 @@ pub enum JobOutcome {
     Done,
     /// Work remains after an error. Retry later.
     Failed,
+    /// Work remains that needs a node that is down. Retry later. It is no failure: the status names that node.
+    Waiting,
     /// Work remains. Continue at once, with the newest view.
     Paused,
     /// The job is blocked for this reason, which the status shows. Retry soon.
@@ -127,7 +133,12 @@ impl JobOutcome {
     pub fn and(self, other: Self) -> Self {
         match self {
             Self::Done | Self::Synced { .. } => other,
-            Self::Failed | Self::Paused | Self::Stalled(_) | Self::SyncedByQuorum { .. } => self,
+            Self::Waiting if other == Self::Failed => other,
+            Self::Failed
+            | Self::Waiting
+            | Self::Paused
+            | Self::Stalled(_)
+            | Self::SyncedByQuorum { .. } => self,
         }
     }
 }

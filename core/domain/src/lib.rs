@@ -14,6 +14,7 @@ pub mod data;
 pub mod digest;
 pub mod encryption;
 mod error;
+pub mod expiry;
 pub mod index;
 pub mod key;
 pub mod lifecycle;

@@ -1,4 +1,6 @@
-//! The usage of an access key: that of all buckets which it owns.
+//! The usage of quotas. That of an access key is the usage of all buckets which it owns.
+
+pub mod findings;
 
 use mews_base::id::BucketId;
 use mews_cluster::{
@@ -14,6 +16,16 @@ use mews_store::{
         access::{AccessKeyRow, BucketRow},
     },
 };
+
+use crate::bucket::find::RowSource;
+
+/// The metadata that even the smallest quota allows.
+const METADATA_MIN: u64 = 1_000_000;
+
+/// Metadata has a limit of its own, so that objects of exactly `max_size` bytes fit.
+pub fn limit_metadata(max_size: u64) -> u64 {
+    max_size.max(METADATA_MIN)
+}
 
 /// The buckets of an owner with their index shards, by this node's rows.
 pub async fn list_owned(
@@ -34,11 +46,26 @@ pub async fn list_owned(
 }
 
 pub async fn read_key_usage(cx: &Cx, key: &AccessKeyRow) -> Result<BucketUsage, PeerError> {
+    sum_usage(cx, &list_owned(cx, key).await?, RowSource::Local).await
+}
+
+/// The usage of buckets with their index shards. With [`RowSource::Local`], it asks other nodes only for shards that this
+/// node does not hold.
+pub async fn sum_usage(
+    cx: &Cx,
+    buckets: &[(BucketId, Vec<u16>)],
+    source: RowSource,
+) -> Result<BucketUsage, PeerError> {
     let mut sum = BucketUsage::default();
-    for buckets in list_owned(cx, key).await?.chunks(flow::CONCURRENT_CALLS) {
+    for buckets in buckets.chunks(flow::CONCURRENT_CALLS) {
         let mut reads = Vec::new();
         for (id, shards) in buckets {
-            reads.push(Box::pin(quorum::read_usage_nearby(cx, *id, shards)));
+            reads.push(Box::pin(async move {
+                match source {
+                    RowSource::Local => quorum::read_usage_nearby(cx, *id, shards).await,
+                    RowSource::Quorum => quorum::read_usage(cx, *id, shards).await,
+                }
+            }));
         }
         for usage in flow::try_join_all(reads).await? {
             sum = BucketUsage {

@@ -18,6 +18,7 @@ pub mod gc;
 pub mod keep;
 mod lifecycle;
 mod pacing;
+mod quotas;
 pub mod rebalance;
 pub mod repair;
 mod reshard;
@@ -38,7 +39,8 @@ pub use mews_cluster::job::{
     FetchProgress, Job, JobOutcome, JobResult, OffloadProgress, ResultSlot,
 };
 use mews_cluster::{
-    effect::choose_log_level,
+    effect::{PeerError, choose_log_level},
+    node::control,
     task::{Cx, Task},
     view::View,
 };
@@ -68,6 +70,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Uploads => {
                 // Too costly for `Job::Watch`. This job runs every hour.
                 mews_domain::policy::denials::report_policy_problems(cx).await;
+                mews_domain::expiry::report_expiries(cx).await;
                 lifecycle::abort_uploads::run(cx).await
             }
             Job::Lifecycle => lifecycle::run(cx).await,
@@ -84,6 +87,7 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
             Job::Reshard => reshard::run(cx).await,
             Job::Watch => watch::run(cx).await,
             Job::Keep => Box::pin(keep::run(cx)).await,
+            Job::Quotas => Box::pin(quotas::run(cx)).await,
             Job::Alerts => unreachable!("`mews-admin` creates its task"),
         };
         let is_stalled = outcome == Ok(JobOutcome::Paused)
@@ -105,14 +109,32 @@ pub fn create_task(job: Job, view: Arc<View>, seed: Seed) -> (Task, ResultSlot) 
         let ended = match outcome {
             Ok(outcome) => JobResult { outcome, error: None, missing, offloaded },
             Err(error) => {
-                log::log!(choose_log_level(&error), "{}: {error}", job.name());
-                let error = Some(error.to_string());
-                JobResult { outcome: JobOutcome::Failed, error, missing, offloaded }
+                let outcome = judge_error(cx, &error).await;
+                log::log!(choose_level(outcome, &error), "{}: {error}", job.name());
+                JobResult { outcome, error: Some(error.to_string()), missing, offloaded }
             }
         };
         slot.set(ended).expect("a job ends once");
     });
     (task, result)
+}
+
+/// The outcome of a run that needs answers of more nodes. While a node is down, that is no failure.
+async fn wait_or_fail(cx: &Cx) -> JobOutcome {
+    // The node may have gone down during the run.
+    let view = cx.ask(control::ReadView).await;
+    let are_all_up = view.ring.members().iter().all(|node| view.is_up(*node));
+    if are_all_up { JobOutcome::Failed } else { JobOutcome::Waiting }
+}
+
+/// The outcome of a run that an error has left incomplete.
+async fn judge_error(cx: &Cx, error: &PeerError) -> JobOutcome {
+    if *error == PeerError::Unreachable { wait_or_fail(cx).await } else { JobOutcome::Failed }
+}
+
+/// A job may wait for weeks, and must not fill the log meanwhile.
+fn choose_level(outcome: JobOutcome, error: &PeerError) -> log::Level {
+    if outcome == JobOutcome::Waiting { log::Level::Debug } else { choose_log_level(error) }
 }
 
 /// Why a job makes no progress.

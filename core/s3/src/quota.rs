@@ -23,7 +23,7 @@ use mews_domain::{
     data::Target,
     limits::{BUCKETS_PER_QUOTA_MAX, PUT_SIZE_MAX},
     object::row,
-    quota::{list_owned, read_key_usage},
+    quota::{limit_metadata, list_owned, read_key_usage},
 };
 use mews_store::{
     Table,
@@ -38,9 +38,6 @@ use crate::{
     call::S3Call,
     error::{Code, S3Error},
 };
-
-/// The metadata that even the smallest quota allows.
-const METADATA_MIN: u64 = 1_000_000;
 
 /// The turnover in addition to twice the quota. It lets a camera replace a megabyte every ten seconds.
 const TURNOVER_MIN: u64 = 128 << 20;
@@ -195,6 +192,9 @@ impl<'a> QuotaCheck<'a> {
             for quota in &self.quotas {
                 let usage = quota.read_usage(cx, self.call).await?;
                 let found = find_room(quota.limits, usage, replaced, added);
+                let wanted = usage.parts.saturating_add(added.size());
+                let refused_bytes = if found.is_err() { Some(wanted) } else { None };
+                cx.ask(control::NoteQuota { holder: quota.holder.clone(), refused_bytes }).await;
                 room = room.min(found.map_err(|reason| quota.exceeded_error(self.call, &reason))?);
             }
             Ok(room)
@@ -335,10 +335,9 @@ fn find_room(
     ))
 }
 
-/// Metadata has a limit of its own, so that objects of exactly `max_size` bytes fit.
 fn check_metadata(max_size: u64, usage: BucketUsage) -> Result<(), String> {
     let BucketUsage { objects, versions, uploads, metadata, .. } = usage;
-    let max = max_size.max(METADATA_MIN);
+    let max = limit_metadata(max_size);
     if metadata < max {
         return Ok(());
     }

@@ -29,6 +29,9 @@ impl Host {
             |LookUp(key)| self.lookups.admit_lookup(now, key.as_deref().map(str::as_bytes)),
             |RecordAbsent(key)| self.lookups.record_absent(now, key.as_bytes()),
             |Charge(charges)| self.turnover.charge(now, charges),
+            |NoteQuota { holder, refused_bytes }| self.quotas.note(now, holder, refused_bytes),
+            |TakeActiveQuotas(samples)| self.quotas.take_active(now, samples),
+            |MarkQuotasScanned(mark)| std::mem::replace(&mut self.quotas.has_scanned, mark),
             |Rest(query)| self.pacer.compute_rest(now, self.view.config.tuning.pace, 0, query),
             |ChooseSource(query)| self.load_scheduler.choose_source(
                 now,

@@ -34,7 +34,10 @@ use crate::{
     block::{disk::MemDisk, files::BlockStore},
     effect::PeerError,
     id::NodeId,
-    node::{loads::LoadScheduler, lookups::LookupLimiter, pace::Pacer, turnover::TurnoverLimiter},
+    node::{
+        loads::LoadScheduler, lookups::LookupLimiter, pace::Pacer, quota_watch::QuotaWatch,
+        turnover::TurnoverLimiter,
+    },
     s3::serve,
     seed::Seed,
     store::{Batch, Op, Outcome, Table, apply, map::MapStore},
@@ -89,6 +92,7 @@ pub struct Host {
     pub seed: Seed,
     lookups: LookupLimiter,
     turnover: TurnoverLimiter,
+    quotas: QuotaWatch,
     pacer: Pacer,
     load_scheduler: LoadScheduler,
 }
@@ -159,6 +163,7 @@ impl Host {
             seed,
             lookups: LookupLimiter::default(),
             turnover: TurnoverLimiter::default(),
+            quotas: QuotaWatch::default(),
             load_scheduler: LoadScheduler::default(),
             pacer: Pacer::new(Instant(0)),
         };

@@ -315,6 +315,18 @@ fn promtool_accepts_the_alerts_and_the_dashboard_queries() {
     }
 }
 
+#[test]
+#[ignore = "needs promtool, or Debian's packages"]
+fn alerts_fire_for_a_lasting_problem_but_not_for_a_short_or_planned_one() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    fs::write(dir.path().join("alerts.yml"), run_metrics_command("alerts")).expect("a file");
+    let file = dir.path().join("test.yml");
+    fs::write(&file, include_str!("../../prometheus-test.yml")).expect("a file");
+    let file = file.display().to_string();
+    let (code, text) = run_promtool(&find_promtool(), &["test", "rules", &file], "");
+    assert_eq!(code, Some(0), "{text}");
+}
+
 /// The queries of a dashboard. Checks that each panel has the fields that Grafana needs.
 fn list_queries(dashboard: &Value) -> Vec<String> {
     for field in ["title", "uid", "schemaVersion", "templating", "time"] {

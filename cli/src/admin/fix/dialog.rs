@@ -16,6 +16,7 @@ use super::{
 use crate::{
     admin::{
         Client, Failure, Output, confirm, fetch_status,
+        node_change::{parse_away_time, set_away_time},
         status::Cause,
         trust::describe_invited_machine,
         wait::{WaitStatus, format_bytes_left, poll_until_complete},
@@ -68,7 +69,15 @@ impl Dialog<'_> {
         if let Some(choice) = choice.filter(|it| it.kind == ChoiceKind::RestoreBackup) {
             return self.restore_backup(remedy, choice);
         }
-        match choice.map_or(Ok(false), |choice| self.apply_choice(remedy, choice)) {
+        let applied = match choice {
+            // The problem stays, so the run must not wait for its end.
+            Some(choice) if choice.kind == ChoiceKind::Away => {
+                self.ask_for_away_time(choice).map(|()| false)
+            }
+            Some(choice) => self.apply_choice(remedy, choice),
+            None => Ok(false),
+        };
+        match applied {
             Ok(is_applied) => self.agenda.record(remedy, is_applied.then(Instant::now)),
             Err(failure) if failure.is_refusal(Refusal::Outdated) => {
                 terminal::print_message("The cluster has changed meanwhile, so nothing was done.");
@@ -79,6 +88,23 @@ impl Dialog<'_> {
                 self.agenda.record(remedy, None);
             }
         }
+    }
+
+    fn ask_for_away_time(&self, choice: &ChoiceResp) -> Result<(), Failure> {
+        let Some(node) = choice.nodes.first() else { return Ok(()) };
+        let question = "For how long may it be away at a time, such as 12h or 3w? ";
+        while let Some(answer) = confirm::ask_for_line(question) {
+            match parse_away_time(&answer) {
+                Ok(time) => {
+                    terminal::print_to_stderr(
+                        &set_away_time(self.client, node.clone(), time)?.page,
+                    );
+                    break;
+                }
+                Err(failure) => terminal::print_message(&format!("mews: {failure}")),
+            }
+        }
+        Ok(())
     }
 
     fn restore_backup(&mut self, remedy: &RemedyResp, choice: &ChoiceResp) {

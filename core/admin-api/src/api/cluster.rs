@@ -88,11 +88,11 @@ impl ProblemResp {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ProblemSubject {
-    #[cfg_attr(test, schemars(extend("enum" = ["cluster", "node", "disk", "bucket", "job", "backup"])))]
+    #[cfg_attr(test, schemars(extend("enum" = ["cluster", "node", "disk", "bucket", "job", "backup", "key", "token"])))]
     pub kind: String,
     /// The ID of the node that has the problem, or has reported it.
     pub node: Option<String>,
-    /// The name of the disk, the bucket, the job or the backup.
+    /// The name of the disk, the bucket, the job or the backup, or the ID of the key or the token.
     pub name: Option<String>,
 }
 
@@ -241,6 +241,8 @@ pub struct NodeResp {
     pub may_be_switched_off: Option<bool>,
     /// It has left and handed over its data, but other nodes reach each other only through it.
     pub is_needed_as_relay: bool,
+    /// The time that it may be away without an alert; see `SetNodeAbsence`.
+    pub may_be_away_secs: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

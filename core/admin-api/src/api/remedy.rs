@@ -81,6 +81,22 @@ pub struct RemoveNodeRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct SetNodeAbsenceRequest {
+    pub node: String,
+    /// Each absence of up to this length causes no alert. At most 366 days; 0 ends that.
+    pub may_be_away_secs: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SetNodeAbsenceResponse {
+    /// The effects of the setting.
+    pub message: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetCopiesRequest {
     /// The wanted copies of each object. With too few nodes, later joins make them.
     pub copies: u16,

@@ -113,6 +113,8 @@ words! {
         TakeBack = "takeBack",
         /// Stop warning about a weakness, until it gets worse.
         Accept = "accept",
+        /// Send no alert while a node is away for a limited time. `SetNodeAbsence` chooses that time.
+        Away = "away",
         /// Want no more copies than there are.
         KeepCopies = "keepCopies",
         Apply = "apply",

@@ -69,6 +69,9 @@ calls! {
     SetCopies(SetCopiesRequest) -> StepResp: "Cluster", Post, ChangesAfterPlan("settings"), ANY;
     /// Answer the question of a problem. The token must also permit the calls of the choice. Not in Garage.
     ApplyRemedy(ApplyRemedyRequest) -> StepResp: "Cluster", Post, ChangesAfterPlan("status"), ANY;
+    /// Set the time that a node may be away without an alert. Not in Garage.
+    SetNodeAbsence(SetNodeAbsenceRequest) -> SetNodeAbsenceResponse:
+        "Cluster", Post, Changes("status"), Level(6);
     /// Forget a node without a role. Not in Garage.
     ForgetNode(NodeRequest) -> Done: "Cluster", Post, Changes("node list"), ANY;
     /// Create a token with which new nodes join at this node. Not in Garage.

@@ -20,7 +20,6 @@ use mews_store::table::access::SettingRow;
 use crate::{authorize::AdminPrincipal, cluster, error::AdminError};
 pub use job::create_alert_task;
 pub(crate) use message::Message;
-#[cfg(test)]
 pub(crate) use plan::Survey;
 
 /// All targets share one row, and get their messages concurrently.

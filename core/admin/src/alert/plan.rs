@@ -5,14 +5,14 @@ use std::time::Duration;
 use mews_base::{id::NodeId, time::Timestamp};
 use mews_cluster::{
     node::status::Status,
-    problem::{AlertDelay, Problem, Subject, code, format_id},
+    problem::{AlertDelay, Problem, ProblemKey, Subject, code, format_id},
 };
 use mews_domain::alert::SentAlert;
 
 use super::memory::{Sighting, Sightings};
 
 use super::message::{Message, clip_text};
-use crate::remedy::follows_from;
+use crate::{absence, remedy::follows_from};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -69,6 +69,8 @@ pub(crate) struct Survey {
     /// The median of their clocks.
     pub time: Timestamp,
     problems: Vec<Problem>,
+    /// The problems of a planned absence. They begin no alert, end none, and explain no other problem.
+    excused: Vec<ProblemKey>,
     /// A smaller lag begins no alert, and ends none.
     is_lagging: bool,
 }
@@ -89,6 +91,9 @@ impl Survey {
         let is_lagging = status.nodes.iter().any(|it| status.count_lag_bytes(it) >= LAG_BYTES_MIN);
         let mut problems = status.list_problems();
         problems.retain(|it| find_alert_delay(it) != AlertDelay::Never);
+        let away = absence::list_away_nodes(&status);
+        let excused = problems.extract_if(.., |problem| absence::is_excused(problem, &away));
+        let excused = excused.map(|problem| problem.key()).collect();
         for problem in &mut problems {
             if problem.is_local || problem.is(code::ALERT_FAILING) {
                 problem.node = None;
@@ -107,7 +112,7 @@ impl Survey {
         problems.sort_by_cached_key(Problem::key);
         problems.dedup_by_key(|problem| problem.key());
         let time = Timestamp(status.now.wall.0.saturating_add_signed(lead));
-        Self { status, senders, time, problems, is_lagging }
+        Self { status, senders, time, problems, excused, is_lagging }
     }
 
     pub fn has_turn(&self) -> bool {
@@ -122,6 +127,21 @@ impl Survey {
         !self.problems.iter().any(|problem| problem.is(code::NO_QUORUM))
     }
 
+    /// False for a small lag, and for the symptom of another problem.
+    fn deserves_alert(&self, problem: &Problem) -> bool {
+        let is_small = find_alert_delay(problem) == AlertDelay::LargeLag && !self.is_lagging;
+        !is_small && !self.problems.iter().any(|cause| follows_from(&self.status, problem, cause))
+    }
+
+    /// The problems that deserve an alert if they last for another [`BEGIN_DELAY`]. A rule of Prometheus waits for that time.
+    pub fn list_pressing_problems(&self) -> impl Iterator<Item = &Problem> {
+        let now = self.status.now.wall;
+        self.problems.iter().filter(move |problem| {
+            let due = problem.since.unwrap_or(now).after(choose_delay(problem));
+            now.after(BEGIN_DELAY) >= due && self.deserves_alert(problem)
+        })
+    }
+
     pub fn update_sightings(&self, sightings: &mut Sightings) {
         let now = self.status.now.mono;
         let step = now.since(sightings.checked_at.replace(now).unwrap_or(now)).min(STEP_MAX);
@@ -130,10 +150,7 @@ impl Survey {
         for problem in &self.problems {
             let sighting = sightings.problems.entry(problem.key()).or_default();
             *sighting = Sighting { present: sighting.present + step, absent: Duration::ZERO };
-            let is_small = find_alert_delay(problem) == AlertDelay::LargeLag && !self.is_lagging;
-            if is_small
-                || self.problems.iter().any(|cause| follows_from(&self.status, problem, cause))
-            {
+            if !self.deserves_alert(problem) {
                 sighting.present = sighting.present.min(JOIN_DELAY);
             }
         }
@@ -150,13 +167,14 @@ impl Survey {
         let own = self.status.node;
         let problem = &alert.problem;
         let is_away = |node| !self.status.is_up(node) && self.status.history.role(node).is_some();
-        // The reports of backups are in this node's database.
+        // The reports of backups and the findings about quotas are in this node's database.
         let is_own_fault = |it: &Problem| {
             it.node == Some(own) && it.is_any(&[code::DISK_HUNG, code::DATABASE_DAMAGED])
         };
-        let is_blind = problem.is_any(&[code::BACKUP_OVERDUE, code::BACKUP_DELETION])
-            && self.problems.iter().any(is_own_fault);
-        if is_blind || problem.node.is_some_and(is_away) {
+        let is_from_row = problem.is_any(&[code::BACKUP_OVERDUE, code::BACKUP_DELETION])
+            || (problem.node.is_none() && problem.is_any(&[code::NEARLY_FULL, code::QUOTA_FULL]));
+        let is_blind = is_from_row && self.problems.iter().any(is_own_fault);
+        if is_blind || problem.node.is_some_and(is_away) || self.excused.contains(&problem.key()) {
             return false;
         }
         // Nodes that see different things must not begin and end a problem in turn. So its sender decides, while it can.
@@ -172,7 +190,7 @@ impl Survey {
         let seen = clip_text(&problem.seen, SEEN_MAX);
         let advice = String::new();
         SentAlert {
-            problem: Problem { seen, advice, ..problem.clone() },
+            problem: Problem { seen, advice, extent: None, ..problem.clone() },
             node: problem.node.map(|node| node.to_string()),
             sender: self.status.node.to_string(),
             sent_at: self.time,

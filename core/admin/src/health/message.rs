@@ -36,7 +36,24 @@ impl Findings<'_> {
             [name] => format!(" The backup {name} is overdue."),
             names => format!(" The backups {} are overdue.", join_some(names)),
         };
-        format!("{split}{}.{backups}", self.describe_objects())
+        let refusals = match &self.list_refusing_quotas()[..] {
+            [] => String::new(),
+            [name] => format!("The quota of {name} refuses uploads. "),
+            names => format!("The quotas of {} refuse uploads. ", join_some(names)),
+        };
+        format!("{split}{refusals}{}.{backups}", self.describe_objects())
+    }
+
+    /// Includes accepted ones, because their uploads fail all the same.
+    fn list_refusing_quotas(&self) -> Vec<String> {
+        let refusing = self.status.quota_problems.iter().filter(|it| it.is(code::QUOTA_FULL));
+        let subjects = refusing.map(|problem| problem.subject.describe());
+        subjects.map(|(kind, name)| format!("the {kind} {}", name.unwrap_or_default())).collect()
+    }
+
+    fn describe_working(&self) -> &'static str {
+        let has_refusals = !self.list_refusing_quotas().is_empty();
+        if has_refusals { "Everything else works" } else { "Everything works" }
     }
 
     fn describe_objects(&self) -> String {
@@ -44,7 +61,7 @@ impl Findings<'_> {
             return "The cluster cannot store data yet".to_owned();
         };
         if let (Some(survival), Some(verdict)) = (self.survival, &self.health.survival) {
-            let text = describe_healthy(layout, survival, verdict);
+            let text = describe_healthy(layout, survival, verdict, self.describe_working());
             return NodeNames::from_status(self.status).replace_ids(&text);
         }
         let wanted = usize::from(self.status.history.wanted_copies());
@@ -96,7 +113,7 @@ impl Findings<'_> {
         } else if self.health.failed_requests > 0 {
             "Objects can be read and written"
         } else {
-            "Everything works"
+            self.describe_working()
         }
     }
 
@@ -205,14 +222,19 @@ impl Findings<'_> {
 }
 
 /// Says which failures a healthy cluster survives, and which it does not.
-fn describe_healthy(layout: &Layout, survival: &Survival, verdict: &SurvivalResp) -> String {
+fn describe_healthy(
+    layout: &Layout,
+    survival: &Survival,
+    verdict: &SurvivalResp,
+    works: &str,
+) -> String {
     let copies = layout.parameters.replication;
     if copies == 1 {
         let place = match layout.storage.len() {
             1 => "1 node".to_owned(),
             nodes => format!("1 of {nodes} nodes"),
         };
-        return format!("Everything works. Each object has 1 copy, on {place}");
+        return format!("{works}. Each object has 1 copy, on {place}");
     }
     let mut needed = survival.needed_for_objects.clone();
     let mut place = format!("in {}", format_count(verdict.zones as u64, "zone", "zones"));
@@ -223,9 +245,9 @@ fn describe_healthy(layout: &Layout, survival: &Survival, verdict: &SurvivalResp
     let state = if verdict.is_safe {
         "Everything is safe".to_owned()
     } else if needed.is_empty() {
-        "Everything works".to_owned()
+        works.to_owned()
     } else {
-        format!("Everything works, but not without {}", needed.format_alternatives())
+        format!("{works}, but not without {}", needed.format_alternatives())
     };
     let promise = if survival.needed_for_objects.is_empty() {
         ", and any one of them may fail"

@@ -1,6 +1,6 @@
 //! The steps that Mews takes for the operator. Each is first planned, and taken only if its plan is still the same.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use mews_admin_api::{
     api::{self, ErrorCode},
@@ -24,6 +24,7 @@ use super::{
     removal::{self, Removal},
 };
 use crate::{
+    absence,
     accepted::{self, Acceptance},
     authorize::AdminPrincipal,
     backup, backup_deletion, cluster,
@@ -54,6 +55,8 @@ pub(super) enum Action {
     Decide(NodeId, Decision),
     AcceptDifferences(Differences),
     Accept(Acceptance),
+    /// Sets the time that a node may be away.
+    AllowAbsence(NodeId, Duration),
     ForgetBackup(String),
     /// Lets a backup expire the deletion that is the subject of a problem.
     AnswerDeletion {
@@ -85,6 +88,8 @@ pub(crate) enum Operation {
     Call(NodeRequest),
     AcceptDifferences(Differences),
     Accept(Acceptance),
+    /// Sets the time that a node may be away.
+    AllowAbsence(NodeId, Duration),
     /// With the name of the backup.
     AnswerDeletion(String, DeletionAnswer),
     ForgetBackup(String),
@@ -132,6 +137,7 @@ impl Action {
             Self::Continue(_) => vec![Call::ContinueClusterLayout],
             Self::Decide(_, decision) => decision.list_calls(),
             Self::AcceptDifferences(_) | Self::Accept(_) => vec![Call::ConfirmNodeWarning],
+            Self::AllowAbsence(..) => vec![Call::SetNodeAbsence],
             Self::ForgetBackup(_) | Self::AnswerDeletion { .. } => vec![Call::ForgetBackup],
         }
     }
@@ -204,6 +210,10 @@ impl Action {
                             names it, and does not say \"safe\".";
                 let operation = Operation::Accept(acceptance.clone());
                 Plan::new(vec![line.to_owned()], operation, "It is accepted.")
+            }
+            Self::AllowAbsence(node, time) => {
+                let lines = absence::describe_setting(status, *node, *time);
+                Plan::new(lines, Operation::AllowAbsence(*node, *time), "Its absence is noted.")
             }
             Self::AnswerDeletion { subject, turns_over } => {
                 Box::pin(plan_deletion_answer(cx, subject, *turns_over)).await?
@@ -336,6 +346,7 @@ async fn perform_operation(
         Operation::Call(request) => drop(request.send::<serde_json::Value>(cx).await?),
         Operation::AcceptDifferences(found) => accepted::accept_differences(cx, &found).await?,
         Operation::Accept(acceptance) => accepted::accept_problem(cx, &acceptance).await?,
+        Operation::AllowAbsence(node, time) => absence::store_time(cx, node, time).await?,
         Operation::AnswerDeletion(name, answer) => {
             backup_deletion::record_answer(cx, &name, answer).await?;
         }

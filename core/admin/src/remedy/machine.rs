@@ -1,7 +1,7 @@
 //! The question about a node that is not connected.
 
 use mews_admin_api::api::ChoiceKind;
-use mews_base::id::NodeId;
+use mews_base::{id::NodeId, level::Feature, span};
 use mews_cluster::{
     node::status::Status,
     problem::{Problem, Question, code, format_duration, format_id, format_ids},
@@ -14,6 +14,7 @@ use super::{
     removal::{self, Removal},
     wish::is_ban_unconfirmed,
 };
+use crate::absence;
 
 /// Whether a node is not connected, and not known to run either.
 pub(super) fn is_away(status: &Status, node: NodeId) -> bool {
@@ -74,6 +75,22 @@ fn advise_reconnecting(status: &Status, node: NodeId) -> String {
     }
 }
 
+/// `None` if the cluster cannot store the setting now.
+fn offer_absence(status: &Status, node: NodeId) -> Option<Offer> {
+    let is_supported = status.history.level() >= Feature::PlannedAbsences.level();
+    let is_member = status.history.members().contains(&node);
+    if !is_supported || !is_member || !status.assess().can_change_buckets {
+        return None;
+    }
+    let time = absence::propose_time(status, node);
+    let text = span::format_duration(time).replace(' ', "");
+    Some(Offer {
+        nodes: vec![node],
+        command: Some(format!("mews node set {} --away {text}", format_id(node))),
+        ..Offer::new(ChoiceKind::Away, Some(Action::AllowAbsence(node, time)))
+    })
+}
+
 pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
     let name = format_id(node);
     let is_locked_out = status.is_locked_out(node);
@@ -105,9 +122,17 @@ pub(super) fn ask_about_machine(status: &Status, node: NodeId) -> Remedy {
             offers.push(Offer { nodes: vec![node], ..invitation });
         }
     }
-    let step = match is_locked_out {
-        true => format!("Replace or remove {name} with `mews fix`."),
-        false => format!("{reconnect} If it is gone for good, run `mews fix`."),
+    if !is_locked_out {
+        offers.extend(offer_absence(status, node));
+    }
+    let step = match absence::find_time_left(status, node) {
+        _ if is_locked_out => format!("Replace or remove {name} with `mews fix`."),
+        Some(left) => format!(
+            "It is off on purpose, and causes no alert for another {}. If it is gone for good, run \
+             `mews fix`.",
+            format_duration(left.as_secs())
+        ),
+        None => format!("{reconnect} If it is gone for good, run `mews fix`."),
     };
     let mut remedy =
         offer_answers(Question::MachineOrWait, Texts { summary, step }, Some(node), offers);

@@ -32,7 +32,7 @@ fn describe_way(way: Way) -> String {
             format!("{step} {asks}: *{text}* {}.", labels.join(" / "))
         }
     };
-    text.replace("{node}", "NODE").replace("{copies}", "N copies")
+    text.replace("{node}", "NODE").replace("{name}", "ID").replace("{copies}", "N copies")
 }
 
 #[test]

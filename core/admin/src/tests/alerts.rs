@@ -15,19 +15,19 @@ use super::{backup_access::create_token, problems::three_nodes};
 use crate::alert::memory::Sightings;
 use crate::alert::{Message, Survey};
 
-struct Watcher {
-    status: Status,
+pub(super) struct Watcher {
+    pub status: Status,
     sightings: Sightings,
     sent: Vec<SentAlert>,
 }
 
 impl Watcher {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self { status: three_nodes(), sightings: Sightings::default(), sent: Vec::new() }
     }
 
     /// The titles of the messages in the next minutes.
-    fn watch(&mut self, minutes: u32) -> String {
+    pub fn watch(&mut self, minutes: u32) -> String {
         let step = Duration::from_secs(30);
         let mut titles = Vec::new();
         let mut survey = Survey::new(self.status.clone());

@@ -59,7 +59,7 @@ pub use effects::{NodeEffect, NodeEvent};
 pub use flow::{
     PEER_REQUESTS_MAX, REQUESTS_MAX, deliveries, loads, lookups, pace, turnover, uplink,
 };
-pub use health::{WatchReport, metrics_history, salvage};
+pub use health::{WatchReport, metrics_history, quota_watch, salvage};
 pub use layouts::upgrade::UpgradeObstacle;
 pub use links::LinkId;
 pub use membership::{Meeting, RelayLeg, SMALL_SEGMENT, Ticket, gossip};
@@ -208,6 +208,8 @@ impl Node {
             consistency: cluster.view.config.consistency,
             accepted_differences: Differences::new(),
             accepted_problems: BTreeMap::new(),
+            quota_problems: Vec::new(),
+            away_times: BTreeMap::new(),
             first_seen: self.health.problems.list_first_seen(now),
             now,
         };

@@ -193,6 +193,28 @@ codes! {
         summary: "A disk of {node} has no free inodes.",
         way: Outside("Delete objects or other files on {node}, or add a disk.");
 
+    // Limits.
+    NEARLY_FULL = "nearly-full": Warning, Later, Own, Sound,
+        meaning: "A disk, or the quota of a bucket or key, is 85 % full. Once accepted, it returns \
+            at 95 %. Deleted data that is kept only for an undo counts as free.",
+        way: Ask(Question::Weakness, "Delete objects, or allow more: add a disk, or raise the \
+            quota.");
+    QUOTA_FULL = "quota-full": Warning, Soon, Own, Sound,
+        meaning: "The quota of a bucket or key refuses uploads. It ends once the refused upload \
+            would fit, or after two days without a refusal.",
+        way: Ask(Question::Weakness, "Delete objects and old versions, or raise the quota with \
+            `mews bucket set-quotas` or `mews key set-quotas`.");
+    KEY_EXPIRY = "key-expiry": Warning, Soon, Own, Sound,
+        meaning: "An access key that was issued for over 30 days expires within two weeks, or has \
+            expired in the last two.",
+        way: Ask(Question::Weakness, "If it is still in use, extend it with `mews key set \
+            {name} --expires-in 90d`.");
+    TOKEN_EXPIRY = "token-expiry": Warning, Soon, Own, Sound,
+        meaning: "An admin token that was issued for over 30 days expires within two weeks, or \
+            has expired in the last two.",
+        way: Ask(Question::Weakness, "If it is still in use, extend it with `mews token set \
+            {name} --expires-in 90d`.");
+
     // The database and the process.
     DATABASE_DAMAGED = "database-damaged": Critical, Soon, Own, InDoubt,
         meaning: "A part of a node's metadata database is unreadable.",

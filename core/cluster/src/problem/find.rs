@@ -22,7 +22,9 @@ impl Status {
     /// Whether the operator has accepted a problem, at its present extent.
     pub fn is_accepted(&self, problem: &Problem) -> bool {
         let Some(extent) = &problem.extent else { return false };
-        self.accepted_problems.get(&problem.name()) == Some(extent)
+        let accepted = self.accepted_problems.get(&problem.name());
+        let rest = accepted.and_then(|accepted| accepted.strip_prefix(extent.as_str()));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('+'))
     }
 
     /// All problems of the cluster that the queried node knows of, accepted ones included.
@@ -47,6 +49,7 @@ impl Status {
                 ..problem.on(node.id)
             }));
         }
+        problems.extend(self.quota_problems.iter().cloned());
         problems.extend(relays::find_problems(self));
         problems.extend(crate::options::find_problem(self));
         problems.extend(super::ban::find_problems(self));

@@ -24,6 +24,7 @@
 pub mod ban;
 pub mod code;
 pub mod disk;
+pub mod fill;
 mod find;
 mod fork;
 mod kind;
@@ -56,6 +57,12 @@ pub enum Subject {
     Job(String),
     #[serde(rename = "k")]
     Backup(String),
+    /// The ID of an access key.
+    #[serde(rename = "a")]
+    Key(String),
+    /// The ID of an admin token.
+    #[serde(rename = "t")]
+    Token(String),
 }
 
 impl Subject {
@@ -68,6 +75,8 @@ impl Subject {
             Self::Bucket(name) => ("bucket", name.as_str()),
             Self::Job(name) => ("job", name.as_str()),
             Self::Backup(name) => ("backup", name.as_str()),
+            Self::Key(id) => ("key", id.as_str()),
+            Self::Token(id) => ("token", id.as_str()),
         };
         (kind, Some(name).filter(|name| !name.is_empty()))
     }
@@ -117,8 +126,8 @@ pub struct Problem {
     /// Every node finds it by itself, so it is not gossiped.
     #[serde(skip)]
     pub is_local: bool,
-    /// Set if the operator can accept the problem; see [`Problem::acceptable`].
-    #[serde(skip)]
+    /// Set if the operator can accept the problem; see [`Problem::acceptable`]. Not sent to nodes below level 6.
+    #[serde(rename = "e", default, skip_serializing_if = "Option::is_none")]
     pub extent: Option<String>,
 }
 
@@ -149,7 +158,7 @@ impl Problem {
     }
 
     /// Lets the operator accept the problem. The acceptance lasts while `extent` stays the same, so that text must change
-    /// when the problem gets worse.
+    /// when the problem gets worse. The acceptance of an extent `A+B` also covers the lesser extent `A`.
     #[must_use]
     pub fn acceptable(self, extent: String) -> Self {
         Self { extent: Some(extent), ..self }
@@ -162,7 +171,9 @@ impl Problem {
 
     /// Its name in `mews fix`, which stays the same while it lasts.
     pub fn name(&self) -> String {
-        let node = self.node.map(format_id);
+        // Every node reports keys and tokens by itself, and an acceptance must hold at all of them.
+        let is_shared = matches!(self.subject, Subject::Key(_) | Subject::Token(_));
+        let node = if is_shared { None } else { self.node.map(format_id) };
         let parts = [Some(self.code.as_str()), node.as_deref(), self.subject.describe().1];
         parts.into_iter().flatten().collect::<Vec<_>>().join(":")
     }

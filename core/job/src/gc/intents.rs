@@ -15,7 +15,9 @@ use mews_store::{
 };
 
 use super::drop_replicated::{self, DataKind, DataRef};
-use crate::{JobOutcome, is_database_failure, malformed_key, rest_after_page};
+use crate::{
+    JobOutcome, choose_level, is_database_failure, judge_error, malformed_key, rest_after_page,
+};
 
 /// Drops the data of every stale intent, unless a row refers to it. Skips intents of the running process: their writers
 /// are alive and may take any time, or have panicked, and then the next start cleans up.
@@ -40,15 +42,17 @@ pub async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
                 Ok(gone) => dropped += u64::from(gone),
                 Err(error) if is_database_failure(&error) => return Err(error),
                 Err(error) => {
-                    log::info!("cannot drop data {:?}, retrying later: {error}", data.id);
-                    verdict = JobOutcome::Failed;
+                    let outcome = judge_error(cx, &error).await;
+                    let level = choose_level(outcome, &error);
+                    log::log!(level, "cannot drop data {:?}, retrying later: {error}", data.id);
+                    verdict = verdict.and(outcome);
                 }
             }
         }
         rest_after_page(&pager, WorkKind::Maintenance).await;
     }
     if dropped > 0 {
-        log::info!("dropped {dropped} uploads that were interrupted by a restart of this node");
+        log::info!("dropped the data of {dropped} interrupted or aborted uploads");
     }
     Ok(verdict)
 }

@@ -109,10 +109,14 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     }
     if pass.skipped > 0 {
         let skipped = pass.skipped;
-        log::warn!(
+        let outcome = crate::wait_or_fail(cx).await;
+        let level =
+            if outcome == JobOutcome::Waiting { log::Level::Info } else { log::Level::Warn };
+        log::log!(
+            level,
             "lifecycle: skipped {skipped} index shards until tomorrow: too few nodes answer"
         );
-        verdict = verdict.map(|verdict| verdict.and(JobOutcome::Failed));
+        verdict = verdict.map(|verdict| verdict.and(outcome));
     }
     if pass.progress.day != today {
         // The pass of an earlier day has skipped the shards of other nodes, and those that it had read before.

@@ -187,7 +187,7 @@ async fn hand_over(
     if waiting > 0 {
         row.hand_over = HandOverProgress::default();
         log::info!("offload: keeping {waiting} rows until enough of their new nodes have them");
-        return Ok(JobOutcome::Failed);
+        return Ok(crate::wait_or_fail(cx).await);
     }
     Ok(JobOutcome::Done)
 }
@@ -302,7 +302,7 @@ async fn release_references(
     row.after.clear();
     if kept > 0 {
         log::info!("offload: keeping {kept} references until the new nodes have their blocks");
-        return Ok(JobOutcome::Failed);
+        return Ok(crate::wait_or_fail(cx).await);
     }
     row.ended = Some(cx.now().wall);
     Ok(JobOutcome::Done)

@@ -21,7 +21,7 @@ use mews_base::{
     time::Timestamp,
 };
 use mews_cluster::{
-    effect::{PeerError, choose_log_level},
+    effect::PeerError,
     node::{control, pace::WorkKind},
     quorum,
     task::Cx,
@@ -296,8 +296,12 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
             Ok(false) => return Ok(JobOutcome::Paused),
             // A repair that fails does not block the others, and continues from the same position.
             Err(error) => {
-                log::log!(choose_log_level(&error), "repair {}: {error}", repair.name());
-                verdict = JobOutcome::Failed;
+                let outcome = crate::judge_error(cx, &error).await;
+                let level = crate::choose_level(outcome, &error);
+                log::log!(level, "repair {}: {error}", repair.name());
+                if verdict != JobOutcome::Failed {
+                    verdict = outcome;
+                }
             }
         }
     }

@@ -162,7 +162,11 @@ async fn commit_on_all(cx: &Cx, batch: Batch) -> Result<(), PeerError> {
     let nodes = cx.view().ring.members().iter();
     let calls: Vec<_> = nodes.map(|node| (node, cx.commit(*node, batch.clone()))).collect();
     for (node, call) in calls {
-        call.await.inspect_err(|error| log::warn!("resharding waits for node {node}: {error}"))?;
+        if let Err(error) = call.await {
+            let level = if cx.view().is_up(*node) { log::Level::Warn } else { log::Level::Debug };
+            log::log!(level, "resharding waits for node {node}: {error}");
+            return Err(error);
+        }
     }
     Ok(())
 }

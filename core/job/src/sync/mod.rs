@@ -65,7 +65,7 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     if view.recovering && view.lacks_clocks() {
         // Rows that are old by the other clocks might look new by this node's.
         log::info!("sync: waiting for the clocks of other nodes");
-        return Ok(JobOutcome::Failed);
+        return Ok(crate::wait_or_fail(cx).await);
     }
     origin::record_cluster(cx).await?;
     let round = catch_up::Step::begin_sync(cx).await?;
@@ -87,11 +87,11 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
         problem::report(cx, code::JOB_STALLED, problem).await;
     }
     if copies.min(coverage) == Coverage::TooFew {
-        return Ok(JobOutcome::Failed);
+        return Ok(judge_incomplete_run(cx, run.skipped_reachable).await);
     }
     // Also where this node holds nothing any more: a later layout may give it back what it has not offloaded yet.
     if view.recovering && !run.remove_deleted(view.ring.partitions()).await? {
-        return Ok(JobOutcome::Failed);
+        return Ok(judge_incomplete_run(cx, run.skipped_reachable).await);
     }
     if view.has_role() || view.recovering {
         run.record_synced(coverage).await?;
@@ -105,6 +105,10 @@ pub(super) async fn run(cx: &Cx) -> Result<JobOutcome, PeerError> {
     } else {
         JobOutcome::Synced { version }
     })
+}
+
+async fn judge_incomplete_run(cx: &Cx, has_reachable_peer_failed: bool) -> JobOutcome {
+    if has_reachable_peer_failed { JobOutcome::Failed } else { crate::wait_or_fail(cx).await }
 }
 
 /// That peer salvages its database at once when it sees this problem.

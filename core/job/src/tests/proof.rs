@@ -114,6 +114,20 @@ fn stale_intent_does_not_block_completion_of_its_part() {
     }
 }
 
+#[test]
+fn jobs_that_need_a_node_that_is_down_wait_instead_of_failing() {
+    let mut cluster = three_replicas();
+    cluster.apply_on_replicas([vec![writing_intent(object_referrer())], data_ops(5)].concat());
+    cluster.restart();
+    cluster.set_down(&[1, 2]);
+    for job in [Job::Intents, Job::Sync] {
+        for (is_up, outcome) in [(true, JobOutcome::Failed), (false, JobOutcome::Waiting)] {
+            cluster.hosts[0].view_mut().peers.values_mut().for_each(|peer| peer.up = is_up);
+            assert_eq!(cluster.run(0, job), outcome, "{job:?}");
+        }
+    }
+}
+
 /// An interrupted search for references needs the referrer when it is resumed.
 #[test]
 fn abandoned_intent_keeps_its_referrer() {

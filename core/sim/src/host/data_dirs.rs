@@ -69,6 +69,7 @@ impl Host {
                         device: if is_mounted { dir as u64 } else { u64::MAX },
                         change_stamp: 0,
                         space,
+                        used: space.total.saturating_sub(space.available),
                         writable: true,
                         lacks_inodes: false,
                         is_nearly_full: mews_core::block::disk::is_nearly_full(
@@ -86,6 +87,7 @@ impl Host {
                 device: 0,
                 change_stamp: 0,
                 space,
+                used: space.total - available,
                 writable: true,
                 lacks_inodes: false,
                 is_nearly_full: false,

@@ -21,6 +21,8 @@ pub struct FileSystemInfo {
     /// Changes when an entry of the directory itself is added or removed.
     pub change_stamp: u64,
     pub space: Space,
+    /// The bytes of all files. As in `df`, the part that only root may use is neither used nor available.
+    pub used: u64,
     pub writable: bool,
     /// Too few inodes are free for another block.
     pub lacks_inodes: bool,

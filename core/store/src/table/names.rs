@@ -181,6 +181,10 @@ key_table! {
         AcceptedDifferences = "options/accepted",
         /// The problems that the operator has accepted: a single row with an empty name.
         AcceptedProblems = "problems/accepted",
+        /// The quotas that are nearly or wholly used up: a single row with an empty name.
+        QuotaFindings = "quotas/findings",
+        /// The time that each node may be away: a single row with an empty name.
+        Absences = "nodes/absences",
         /// A value that was set for all nodes, by the name of the variable.
         Variable = "variable/",
     }

@@ -30,6 +30,10 @@ use crate::{
     runtime::Runtime,
 };
 
+/// Turns off the warning `nearly-full` for disks, so that tests do not depend on the disk of their machine. Earlier releases
+/// refuse unknown variables that begin with `MEWS_`.
+const NO_WARNING_VARIABLE: &str = "MEWSD_NO_DISK_WARNING";
+
 /// A small disk fills within minutes, and a check costs microseconds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -126,7 +130,10 @@ impl DiskMonitor {
             self.db.add_damage_to(&mut status);
             disks.push((status, measured.ok()));
         }
-        let report = DiskReport::summarize(disks);
+        let mut report = DiskReport::summarize(disks);
+        if std::env::var_os(NO_WARNING_VARIABLE).is_some() {
+            report.fills.clear();
+        }
         let metrics = self.db.metrics();
         for (space, room) in
             [(report.data, &metrics.data_space), (report.metadata, &metrics.metadata_space)]
@@ -187,5 +194,6 @@ pub(crate) fn stat_file_system(dir: &str) -> io::Result<FileSystemInfo> {
         disk::is_nearly_full(stat.f_blocks.saturating_sub(stat.f_bfree), stat.f_bavail)
             || disk::is_nearly_full(stat.f_files.saturating_sub(stat.f_ffree), stat.f_favail);
     let device = found.dev();
-    Ok(FileSystemInfo { device, change_stamp, space, writable, lacks_inodes, is_nearly_full })
+    let used = stat.f_blocks.saturating_sub(stat.f_bfree).saturating_mul(stat.f_frsize);
+    Ok(FileSystemInfo { device, change_stamp, space, used, writable, lacks_inodes, is_nearly_full })
 }

@@ -247,7 +247,8 @@ impl ClientScript {
             }
         };
         let mut command = Command::new(interpreter);
-        command.arg(script).env_clear();
+        // Some scripts start daemons.
+        command.arg(script).env_clear().env("MEWSD_NO_DISK_WARNING", "1");
         match self {
             Self::Debian(_) => path.push(setup::debian_clients()),
             Self::Browser(_) => _ = command.env("CHROMIUM", setup::find_chromium()),

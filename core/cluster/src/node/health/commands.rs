@@ -1,11 +1,19 @@
 //! The reports of tasks about the node's health, and their questions about it.
 
+use std::collections::BTreeMap;
+
 use mews_base::time::Now;
 use mews_store::block::status::ErrorRecord;
 
-use super::{WatchReport, metrics_history::MetricsSample};
+use super::{
+    WatchReport,
+    metrics_history::MetricsSample,
+    quota_watch::{ActiveQuotas, QuotaSample},
+};
 use crate::{
-    node::{Node, control::Command, gossip::CertificateInfo, status::Status},
+    node::{
+        Node, control::Command, gossip::CertificateInfo, status::Status, turnover::QuotaHolder,
+    },
     problem::{Code, Problem},
 };
 
@@ -140,5 +148,45 @@ impl Command for ReportRefusedSnapshot {
 
     fn execute(self, node: &mut Node, now: Now) {
         node.health.disks.snapshot_refused_at = Some(now.mono);
+    }
+}
+
+/// Reports a write under a quota, or a change of the quota.
+#[derive(Debug)]
+pub struct NoteQuota {
+    pub holder: QuotaHolder,
+    /// Set if the quota has refused the write: its size, with that of all incomplete uploads.
+    pub refused_bytes: Option<u64>,
+}
+
+impl Command for NoteQuota {
+    type Answer = ();
+
+    fn execute(self, node: &mut Node, now: Now) {
+        node.health.quotas.note(now.mono, self.holder, self.refused_bytes);
+    }
+}
+
+/// Asks for the quotas to measure, given samples of those that have a problem.
+#[derive(Debug)]
+pub struct TakeActiveQuotas(pub BTreeMap<QuotaHolder, QuotaSample>);
+
+impl Command for TakeActiveQuotas {
+    type Answer = ActiveQuotas;
+
+    fn execute(self, node: &mut Node, now: Now) -> Self::Answer {
+        node.health.quotas.take_active(now.mono, self.0)
+    }
+}
+
+/// Sets whether this process has looked at all quotas. The answer is the previous value.
+#[derive(Debug)]
+pub struct MarkQuotasScanned(pub bool);
+
+impl Command for MarkQuotasScanned {
+    type Answer = bool;
+
+    fn execute(self, node: &mut Node, _: Now) -> bool {
+        std::mem::replace(&mut node.health.quotas.has_scanned, self.0)
     }
 }

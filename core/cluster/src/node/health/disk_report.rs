@@ -7,7 +7,7 @@ use mews_store::block::{
     status::{DiskState, DiskStatus},
 };
 
-use crate::node::gossip::{DiskReport, Space};
+use crate::node::gossip::{DiskFill, DiskReport, Space};
 
 impl DiskReport {
     /// Counts each file system once. A directory that takes no data has no free space.
@@ -15,6 +15,7 @@ impl DiskReport {
         let mut report = Self::default();
         let mut counted = BTreeSet::new();
         let mut offered = BTreeSet::new();
+        let mut filling = BTreeSet::new();
         for (disk, info) in disks {
             let works = matches!(disk.state, DiskState::Ok | DiskState::Full);
             report.unwritable += u64::from(!works);
@@ -32,6 +33,15 @@ impl DiskReport {
                     works && !disk.is_read_only && (disk.is_metadata || !info.lacks_inodes);
                 if takes_data && offered.insert(device) {
                     sum.available = sum.available.saturating_add(disk.available);
+                }
+                if !disk.is_read_only && filling.insert(info.device) && disk.state == DiskState::Ok
+                {
+                    report.fills.push(DiskFill {
+                        path: disk.path.clone(),
+                        is_metadata: disk.is_metadata,
+                        used: info.used,
+                        available: disk.available,
+                    });
                 }
                 report.lacks_inodes |= info.lacks_inodes && !disk.is_read_only;
             }

@@ -4,15 +4,20 @@ mod certificates;
 pub mod commands;
 mod disk_report;
 pub(super) mod disks;
+mod filling;
 mod line_watch;
 pub mod metrics_history;
 mod problems;
+pub mod quota_watch;
 pub mod salvage;
 mod slowness;
 
 use std::time::Duration;
 
-use mews_base::time::{Instant, Now};
+use mews_base::{
+    level::Feature,
+    time::{Instant, Now},
+};
 
 use super::{
     gossip::{DiskReport, NodeInfo, Notices},
@@ -27,9 +32,11 @@ use crate::{
 };
 use certificates::Certificates;
 use disks::Disks;
+use filling::FillingDisks;
 use line_watch::LineWatch;
 use metrics_history::MetricsHistory;
 pub(super) use problems::Problems;
+use quota_watch::QuotaWatch;
 use slowness::Slowness;
 
 /// The result of [`Job::Watch`].
@@ -53,6 +60,8 @@ pub(super) struct Health {
     pub(super) disks: Disks,
     pub(super) certificates: Certificates,
     pub(super) metrics_history: MetricsHistory,
+    filling: FillingDisks,
+    quotas: QuotaWatch,
     slowness: Slowness,
     lines: LineWatch,
     /// The time of the last failed client request.
@@ -68,6 +77,8 @@ impl Health {
             disks: Disks::default(),
             certificates: Certificates::default(),
             metrics_history: MetricsHistory::new(now),
+            filling: FillingDisks::default(),
+            quotas: QuotaWatch::default(),
             slowness: Slowness::default(),
             lines: LineWatch::default(),
             failed_at: now,
@@ -113,6 +124,11 @@ impl Health {
             )
         });
         self.problems.set(now, code::NO_INODES, no_inodes, cluster);
+        if cluster.view.supports(Feature::EarlyWarnings) {
+            let held_bytes = cluster.membership.info.notices.holds.bytes;
+            let nearly_full = self.filling.find_problems(&disks.fills, held_bytes);
+            self.problems.set(now, code::NEARLY_FULL, nearly_full, cluster);
+        }
     }
 
     /// Needs no timeout of its own, because jobs wake the node every second.

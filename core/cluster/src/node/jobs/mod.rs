@@ -122,7 +122,7 @@ impl Jobs {
             // These lines would appear every second.
             let level = if matches!(
                 job,
-                Job::Queue | Job::Events | Job::Reshard | Job::Watch | Job::Alerts
+                Job::Queue | Job::Events | Job::Reshard | Job::Watch | Job::Alerts | Job::Quotas
             ) {
                 log::Level::Trace
             } else {

@@ -50,7 +50,7 @@ const fn timing(
 
 /// Each job's first run, its interval, and the range of its waits after a failure. In order of precedence among jobs
 /// that are due at the same time.
-const JOB_TIMINGS: [JobTiming; 18] = [
+const JOB_TIMINGS: [JobTiming; 19] = [
     // Deleted data should be gone soon. An empty run costs microseconds.
     timing(Job::Queue, Duration::ZERO, SECOND, SECOND..MINUTE),
     // Equal replicas cost a fingerprint for each partition. The first run is soon after the start, because the node has
@@ -90,6 +90,8 @@ const JOB_TIMINGS: [JobTiming; 18] = [
     timing(Job::Alerts, seconds(10), seconds(10), seconds(5)..seconds(10)),
     // It runs only on demand (`revocations`). Until it succeeds, each request asks other nodes for its key and bucket.
     timing(Job::Access, DAY, DAY, SECOND..seconds(30)),
+    // A refusal must be a problem within a minute. An empty run costs a read.
+    timing(Job::Quotas, seconds(10), seconds(10), seconds(10)..MINUTE),
 ];
 
 struct JobState {
@@ -98,6 +100,8 @@ struct JobState {
     interval: Duration,
     /// It was requested during a run, which may have missed the reason for the request.
     rerun: bool,
+    /// The number of consecutive runs that have failed, or have waited for a node.
+    retries: u32,
     status: JobStatus,
 }
 
@@ -131,7 +135,7 @@ impl Schedule {
             let due = Some(now.after(clamp(timing.delay)));
             let status =
                 JobStatus { job, due, failures: 0, errors: 0, last_error: None, stall: None };
-            JobState { timing, interval: clamp(timing.interval), rerun: false, status }
+            JobState { timing, interval: clamp(timing.interval), rerun: false, retries: 0, status }
         };
         let is_needed = |timing: &&JobTiming| {
             (resharding.is_some() || timing.job != Job::Reshard)
@@ -163,21 +167,25 @@ impl Schedule {
         job: Job,
         outcome: JobOutcome,
     ) -> Duration {
-        let JobState { timing, interval, rerun, status } = self.state_mut(job);
+        let JobState { timing, interval, rerun, retries, status } = self.state_mut(job);
         status.stall = if let JobOutcome::Stalled(reason) = outcome { Some(reason) } else { None };
         let wait = match outcome {
             JobOutcome::Stalled(_) => timing.retry.min(*interval),
             JobOutcome::Done | JobOutcome::Synced { .. } => {
                 status.failures = 0;
+                *retries = 0;
                 *interval
             }
             JobOutcome::Paused => {
                 status.failures = 0;
+                *retries = 0;
                 Duration::ZERO
             }
-            JobOutcome::Failed | JobOutcome::SyncedByQuorum { .. } => {
-                let delay = Backoff::new(timing.retry, timing.retry_max).delay(status.failures);
-                status.failures = status.failures.saturating_add(1);
+            JobOutcome::Failed | JobOutcome::Waiting | JobOutcome::SyncedByQuorum { .. } => {
+                let delay = Backoff::new(timing.retry, timing.retry_max).delay(*retries);
+                *retries = retries.saturating_add(1);
+                let is_waiting = outcome == JobOutcome::Waiting;
+                status.failures = if is_waiting { 0 } else { status.failures.saturating_add(1) };
                 delay
             }
         };
@@ -256,6 +264,8 @@ fn slot_number(job: Job) -> u8 {
         Job::Keep => 9,
         Job::Alerts => 10,
         Job::Access => 11,
+        // It waits for other nodes, which the watch must not.
+        Job::Quotas => 12,
         Job::Intents
         | Job::Uploads
         | Job::Lifecycle
@@ -263,5 +273,19 @@ fn slot_number(job: Job) -> u8 {
         | Job::Scrub
         | Job::Offload
         | Job::Repair => 2,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_job_backs_off_without_failing() {
+        let now = Instant::default();
+        let mut schedule = Schedule::new(now, &Config::default());
+        let waits = [(); 3].map(|()| schedule.end_run(now, Job::Intents, JobOutcome::Waiting));
+        assert_eq!(waits, [MINUTE, 2 * MINUTE, 4 * MINUTE]);
+        assert!(schedule.list_statuses().all(|job| job.failures == 0 && job.stall.is_none()));
     }
 }

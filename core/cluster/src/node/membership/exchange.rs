@@ -192,6 +192,9 @@ impl Membership {
         } else {
             self.choose_listed_peers(to, introduced, summary)
         };
+        if level < Feature::EarlyWarnings.level() {
+            info.problems.iter_mut().for_each(|problem| problem.extent = None);
+        }
         if level < Feature::TypedProblems.level() {
             info.downgrade_problems();
             info.filled_version = 0;

@@ -364,6 +364,19 @@ pub struct DiskReport {
     pub lacks_inodes: bool,
     /// The syncs in each directory since the last report.
     pub syncs: Vec<(String, SyncCounts)>,
+    /// Each file system that still takes writes.
+    pub fills: Vec<DiskFill>,
+}
+
+/// How full a file system is, in bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DiskFill {
+    /// The first directory on it.
+    pub path: String,
+    /// It has no data directory.
+    pub is_metadata: bool,
+    pub used: u64,
+    pub available: u64,
 }
 
 /// Blocks with references on a node, but perhaps without a file. Counted every few seconds.

@@ -79,6 +79,10 @@ pub struct Status {
     pub accepted_differences: Differences,
     /// Likewise: the accepted [extent](Problem::acceptable) of problems, by their [names](Problem::name).
     pub accepted_problems: BTreeMap<String, String>,
+    /// Likewise: the problems of quotas.
+    pub quota_problems: Vec<Problem>,
+    /// Likewise: the time that each node may be away without an alert.
+    pub away_times: BTreeMap<NodeId, Duration>,
     /// When the queried node first saw each problem; see [`Status::list_problems`].
     pub first_seen: BTreeMap<ProblemKey, Timestamp>,
     /// The time of this status.

@@ -110,8 +110,8 @@ impl JobTrace {
 const UNTRACED_JOBS: [&str; 3] = ["queue", "scrub", "sync"];
 
 /// Jobs that poll every few seconds or minutes. No trace shows them.
-const FREQUENT_JOBS: [&str; 8] =
-    ["alerts", "events", "fetch", "keep", "offload", "repair", "snapshot", "watch"];
+const FREQUENT_JOBS: [&str; 9] =
+    ["alerts", "events", "fetch", "keep", "offload", "quotas", "repair", "snapshot", "watch"];
 
 #[test]
 fn hourly_and_daily_jobs_run_on_schedule() {
@@ -171,7 +171,7 @@ fn nothing_is_deleted_before_the_first_sync() {
     let names: Vec<&str> = counts.into_keys().collect();
     assert_eq!(
         names,
-        ["alerts", "events", "fetch", "keep", "scrub", "snapshot", "sync", "watch"],
+        ["alerts", "events", "fetch", "keep", "quotas", "scrub", "snapshot", "sync", "watch"],
         "every sync fails"
     );
     trace.fails = false;
@@ -236,7 +236,11 @@ fn only_jobs_that_share_a_slot_wait_for_each_other() {
         ["queue", "intents", "watch"]
     );
     let own: Vec<_> = begin(&mut node, 1000).iter().map(|(_, name)| *name).collect();
-    assert_eq!(own, ["fetch", "keep", "sync", "alerts", "snapshot"], "each has a slot of its own");
+    assert_eq!(
+        own,
+        ["fetch", "keep", "sync", "alerts", "quotas", "snapshot"],
+        "each has a slot of its own"
+    );
     let next = |node: &Node| node.poll_timeout().map(|(_, reason)| reason);
     assert_eq!(next(&node), Some(Reason("peers")), "all slots are taken");
     assert!(begin(&mut node, 1000).is_empty());

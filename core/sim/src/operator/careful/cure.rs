@@ -292,6 +292,7 @@ impl CarefulOperator<'_> {
             | ChoiceKind::Apply
             | ChoiceKind::Leave
             | ChoiceKind::Accept
+            | ChoiceKind::Away
             | ChoiceKind::RestoreBackup
             | ChoiceKind::Other(_) => 0,
         }

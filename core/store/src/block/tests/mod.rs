@@ -35,6 +35,7 @@ fn check_state(files: &BlockStore, dir: usize) -> DiskState {
             device: 1,
             change_stamp: 0,
             space,
+            used: 1 << 39,
             writable: true,
             lacks_inodes: false,
             is_nearly_full: false,

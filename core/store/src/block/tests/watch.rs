@@ -59,6 +59,7 @@ fn directory_without_room_for_a_whole_block_is_full() {
                 device: 1,
                 change_stamp: 0,
                 space: Space { total: 1 << 30, available },
+                used: 1 << 30,
                 writable: true,
                 lacks_inodes: false,
                 is_nearly_full: true,
