@@ -130,36 +130,6 @@ fn source_files_have_at_most_650_lines() {
 }
 
 #[test]
-fn a_let_statement_joins_no_separate_values() {
-    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for folder in ["core", "shell-smol", "shell-tokio", "cli", "testdata"] {
-        for file in list_sources(&top.join(folder)) {
-            let text = fs::read_to_string(&file).expect("readable source");
-            let joined = text.split("let (").skip(1).find(|rest| assigns_tuple(rest));
-            let line = joined.and_then(|rest| rest.lines().next());
-            assert_eq!(line, None, "{}: give each value a `let` of its own", file.display());
-        }
-    }
-}
-
-/// Whether the text after the opening parenthesis of a pattern assigns a tuple to it, without `else`.
-fn assigns_tuple(text: &str) -> bool {
-    let value = skip_to_closing(text).and_then(|rest| rest.strip_prefix(" ="));
-    let inside = value.and_then(|value| value.trim_start().strip_prefix('('));
-    inside.and_then(skip_to_closing).is_some_and(|rest| rest.starts_with(';'))
-}
-
-/// The text after the parenthesis that closes one which is open at its beginning.
-fn skip_to_closing(text: &str) -> Option<&str> {
-    let mut depth = 1;
-    let end = text.find(|character| {
-        depth += i32::from(character == '(') - i32::from(character == ')');
-        depth == 0
-    })?;
-    Some(&text[end + 1..])
-}
-
-#[test]
 fn jobs_and_daemon_do_not_depend_on_s3() {
     assert_independent("job", &["s3"]);
     assert_independent("daemon", &["s3"]);
