@@ -24,10 +24,11 @@ pub const STORED_HEADERS_MAX: usize = 8192;
 /// The prefix of user metadata fields.
 const USER_META_PREFIX: &str = "x-amz-meta-";
 
-/// Header fields that are stored unchanged and returned with the object, besides user metadata and `content-encoding`.
-const STORED_HEADERS: &[&str] = &[
+/// Header fields that are stored and returned with the object, besides user metadata. `mews import` copies these.
+pub const STORED_HEADERS: &[&str] = &[
     "cache-control",
     "content-disposition",
+    "content-encoding",
     "content-language",
     "content-type",
     "expires",
@@ -128,7 +129,8 @@ pub fn stored_headers(request: &Request) -> Result<Vec<(String, ByteBuf)>, S3Err
         {
             continue;
         }
-        if !user && !STORED_HEADERS.contains(&name.as_str()) {
+        // `content-encoding` is added below, without the coding `aws-chunked`.
+        if !user && (!STORED_HEADERS.contains(&name.as_str()) || name == "content-encoding") {
             continue;
         }
         // Fields of forms and parameters of URLs may have any name, but the object is returned with it.
