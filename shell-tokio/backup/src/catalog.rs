@@ -1,6 +1,9 @@
-//! The entries of a bucket, sorted by key, in *segments*: files that each cover a range of keys.
+//! The catalog: the backup's index of one bucket, with an [`Entry`] for each version of each key.
 //!
-//! A change rewrites only its segments, and nothing holds more than one in memory.
+//! The entries are sorted by key, and divided among *segments*: numbered files that each cover a
+//! range of keys, with one entry per line. A change rewrites only the segments of the changed keys,
+//! and a reader has only one segment in memory. So memory does not grow with the size of the
+//! bucket.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,26 +19,30 @@ use crate::{
     journal::Rename,
 };
 
-/// A segment above twice this size is split.
+/// The usual size of a segment in bytes. A segment is split once it has about twice this size.
 const SEGMENT_LEN: usize = if cfg!(test) { 1 << 10 } else { 512 << 10 };
 
-/// The new entries of some keys.
+/// For each changed key, the entries that replace all its earlier ones.
 pub type KeyChanges = BTreeMap<String, Vec<Entry>>;
 
 pub struct Catalog<'a> {
     folder: &'a Folder,
+    /// The folder of the segments, relative to the backup.
     dir: String,
-    /// The number of each segment by its first key. It covers the keys up to the next one; the first also covers all before.
+    /// The number of each segment, by its first key. A segment covers all keys before the first key
+    /// of the next one. The first segment also covers all smaller keys.
     segments: BTreeMap<String, u64>,
-    /// Segments without a valid line.
+    /// The numbers of the segments in which every line is damaged. Their range of keys is unknown.
     unreadable: Vec<u64>,
+    /// The number for the next new segment.
     next_number: u64,
 }
 
-/// The valid entries of a segment, and its other lines.
+/// The parsed file of a segment.
 #[derive(Default)]
 pub struct Segment {
     pub entries: Vec<Entry>,
+    /// The lines that have a wrong checksum, or are no valid entries.
     pub damaged: Vec<Vec<u8>>,
 }
 
@@ -56,24 +63,36 @@ pub fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     text.split_inclusive(|byte| *byte == b'\n')
 }
 
+/// Returns `None` for a damaged line, and for an entry whose file would be outside the backup.
 fn parse_entry(line: &[u8]) -> Option<Entry> {
     let entry: Entry = format::parse_line(line)?;
-    entry.file.as_deref().is_none_or(format::is_contained).then_some(entry)
+    match &entry.file {
+        Some(file) if !format::is_contained(file) => None,
+        Some(_) | None => Some(entry),
+    }
 }
 
-/// The names of the buckets that have a catalog.
+/// The folder names of all buckets that have a catalog, also of deleted buckets.
 pub fn list_buckets(folder: &Folder) -> Result<Vec<String>, BackupError> {
     let mut names = BTreeSet::from_iter(folder.root.list_names(CATALOG_DIR)?);
-    let pending = folder.pending.keys().filter_map(|file| file.strip_prefix(CATALOG_DIR));
-    names.extend(pending.map(|rest| parent_of(rest).trim_start_matches('/').to_owned()));
-    // File managers leave hidden files.
+    // An interrupted run may have committed a bucket's first segment, without renaming it into
+    // place.
+    for file in folder.pending.keys() {
+        if let Some(below_catalog) = file.strip_prefix(CATALOG_DIR) {
+            names.insert(parent_of(below_catalog).trim_start_matches('/').to_owned());
+        }
+    }
+    // Hidden files, such as `.DS_Store`, come from file managers.
     Ok(names.into_iter().filter(|name| !name.starts_with('.')).collect())
 }
 
 impl<'a> Catalog<'a> {
+    /// Finds the segments of a bucket, and reads the first key of each. `bucket` is its folder
+    /// name.
     pub fn open(folder: &'a Folder, bucket: &str) -> Result<Self, BackupError> {
         let dir = format!("{CATALOG_DIR}/{bucket}");
         let mut names = BTreeSet::from_iter(folder.root.list_names(&dir)?);
+        // An interrupted run may have committed segments without renaming them into place.
         let pending = folder.pending.keys().filter(|file| parent_of(file) == dir);
         names.extend(pending.map(|file| file[dir.len() + 1..].to_owned()));
         let segments = BTreeMap::new();
@@ -98,8 +117,10 @@ impl<'a> Catalog<'a> {
         self.segments.values().chain(&self.unreadable).map(|number| self.segment_file(*number))
     }
 
-    /// Whether a key may have had another version. Much faster than parsing.
-    pub(crate) fn may_have_history(&self) -> Result<bool, BackupError> {
+    /// Whether any key has a deleted, replaced or versioned entry. A search for the names of these
+    /// two fields is much faster than parsing the catalog. It may give a false yes, but never a
+    /// false no.
+    pub(crate) fn may_have_old_versions(&self) -> Result<bool, BackupError> {
         for file in self.list_files() {
             let text = self.folder.root.read_file(&file)?.unwrap_or_default();
             let text = String::from_utf8_lossy(&text);
@@ -110,6 +131,7 @@ impl<'a> Catalog<'a> {
         Ok(false)
     }
 
+    /// The key of the first sound line of a segment. `None` if all lines are damaged.
     fn read_first_key(&self, number: u64) -> Result<Option<String>, BackupError> {
         let file = self.segment_file(number);
         self.folder.root.attempt("read", &file, |_| {
@@ -128,63 +150,85 @@ impl<'a> Catalog<'a> {
         self.segments.range::<str, _>(before).next_back().or(self.segments.first_key_value())
     }
 
-    /// Reads the keys with this prefix.
+    /// Opens a reader for the keys that begin with `prefix`.
     pub fn read_keys(&self, prefix: &str) -> CatalogReader<'a> {
-        let first = self.find_segment(prefix).map_or("", |(key, _)| key);
-        let is_covered = |key: &str| key == first || key.starts_with(prefix);
-        let numbers = self.segments.iter().filter(|(key, _)| is_covered(key)).map(|(_, it)| it);
+        // An unreadable segment may have had such keys, so the reader must count its damaged lines.
+        let mut numbers = self.unreadable.clone();
+        let start = self.find_segment(prefix).map(|(first_key, _)| first_key);
+        for (first_key, number) in &self.segments {
+            if Some(first_key) == start || first_key.starts_with(prefix) {
+                numbers.push(*number);
+            }
+        }
         CatalogReader {
             folder: self.folder,
             prefix: prefix.to_owned(),
-            files: self.unreadable.iter().chain(numbers).map(|it| self.segment_file(*it)).collect(),
+            files: numbers.into_iter().map(|number| self.segment_file(number)).collect(),
             entries: VecDeque::new(),
             damaged_lines: 0,
         }
     }
 
-    /// Stages the segments with these changes, and returns the renames that put them into place.
+    /// Writes the segments that these changes affect to temporary files. Returns the renames that
+    /// put the files into place; the caller commits them together with the objects.
     pub(crate) fn stage_changes(
         &mut self,
         mut changes: KeyChanges,
     ) -> Result<Vec<Rename>, BackupError> {
         let mut renames = Vec::new();
-        // From the end, so that a new first key moves no other change to another segment.
-        while let Some((last, _)) = changes.last_key_value() {
-            let found = self.find_segment(last).map(|(first, number)| (first.clone(), *number));
-            let mut own = match &found {
-                Some((first, _)) if Some(first) != self.segments.keys().next() => {
-                    changes.split_off(first)
-                }
-                Some(_) | None => std::mem::take(&mut changes),
+        // Each round handles the segment of the last remaining key. Going backwards ensures that
+        // the segments of the remaining keys are not split yet, so their files are still valid.
+        while let Some((last_key, _)) = changes.last_key_value() {
+            let Some((first_key, &number)) = self.find_segment(last_key) else {
+                // The catalog is empty.
+                self.stage_segments(changes, None, &mut renames)?;
+                break;
             };
-            if let Some((first, number)) = &found {
-                let mut old = KeyChanges::new();
-                for entry in read_segment(self.folder, &self.segment_file(*number))?.entries {
-                    old.entry(entry.object.key.clone()).or_default().push(entry);
-                }
-                old.append(&mut own);
-                own = old;
-                self.segments.remove(first);
+            let first_key = first_key.clone();
+            let is_first_segment = self.segments.keys().next() == Some(&first_key);
+            let mut changed = if is_first_segment {
+                std::mem::take(&mut changes)
+            } else {
+                changes.split_off(&first_key)
+            };
+            let mut keys = KeyChanges::new();
+            for entry in read_segment(self.folder, &self.segment_file(number))?.entries {
+                keys.entry(entry.object.key.clone()).or_default().push(entry);
             }
-            let mut number = found.map(|(_, number)| number);
-            for (first, text) in split_segment(own) {
-                let number = number.take().unwrap_or_else(|| self.take_number());
-                let staged = format!("{STAGING_DIR}/{number}.jsonl");
-                self.folder.root.stage_file(&staged, &text)?;
-                self.segments.insert(first, number);
-                renames.push((staged, self.segment_file(number)));
-            }
+            keys.append(&mut changed);
+            self.segments.remove(&first_key);
+            self.stage_segments(keys, Some(number), &mut renames)?;
         }
         Ok(renames)
     }
 
+    /// Writes these keys as one or more segments to temporary files, and adds their renames. The
+    /// first new segment takes the number, and so the file, of the `replaced` segment.
+    fn stage_segments(
+        &mut self,
+        keys: KeyChanges,
+        mut replaced: Option<u64>,
+        renames: &mut Vec<Rename>,
+    ) -> Result<(), BackupError> {
+        for (first_key, text) in split_segment(keys) {
+            let number = replaced.take().unwrap_or_else(|| self.take_number());
+            let staged = format!("{STAGING_DIR}/{number}.jsonl");
+            self.folder.root.stage_file(&staged, &text)?;
+            self.segments.insert(first_key, number);
+            renames.push((staged, self.segment_file(number)));
+        }
+        Ok(())
+    }
+
+    /// Allocates the number of a new segment.
     fn take_number(&mut self) -> u64 {
         self.next_number += 1;
         self.next_number - 1
     }
 }
 
-/// The first key and the text of each segment for these entries.
+/// Divides keys among segments of about [`SEGMENT_LEN`] bytes. The entries of one key stay
+/// together. Returns the first key and the text of each segment.
 fn split_segment(keys: KeyChanges) -> Vec<(String, Vec<u8>)> {
     let mut segments: Vec<(String, Vec<u8>)> = Vec::new();
     for (key, entries) in keys {
@@ -195,7 +239,8 @@ fn split_segment(keys: KeyChanges) -> Vec<(String, Vec<u8>)> {
             entries.iter().for_each(|entry| format::push_line(text, entry));
         }
     }
-    // A short rest would become a file of its own with each appended key.
+    // A short last segment joins the one before it. Otherwise, a full segment would shed a tiny
+    // file whenever a key is added to it.
     if let [.., (_, before), (_, rest)] = &mut segments[..]
         && rest.len() < SEGMENT_LEN
     {
@@ -210,18 +255,20 @@ fn read_segment(folder: &Folder, file: &str) -> Result<Segment, BackupError> {
     Ok(Segment::parse(&text))
 }
 
-/// Returns the entries of each key, in the order of its versions.
+/// Reads a catalog key by key, in ascending order.
 pub struct CatalogReader<'a> {
     folder: &'a Folder,
     prefix: String,
+    /// The segments that are not read yet.
     files: VecDeque<String>,
+    /// The rest of the present segment.
     entries: VecDeque<Entry>,
-    /// The number of lines that were skipped so far.
+    /// The number of damaged lines that the reader has skipped so far.
     pub damaged_lines: u64,
 }
 
 impl CatalogReader<'_> {
-    /// The key that [`Self::next_key`] returns.
+    /// The key whose entries the next call of [`Self::next_key`] returns.
     pub fn peek_key(&mut self) -> Result<Option<&str>, BackupError> {
         while self.entries.is_empty() {
             let Some(file) = self.files.pop_front() else { break };
@@ -233,10 +280,13 @@ impl CatalogReader<'_> {
         Ok(self.entries.front().map(|entry| entry.object.key.as_str()))
     }
 
+    /// All entries of the next key. Those of one run are in the order of its versions, the oldest
+    /// first. Returns `None` at the end.
     pub fn next_key(&mut self) -> Result<Option<Vec<Entry>>, BackupError> {
         self.peek_key()?;
         let Some(first) = self.entries.front() else { return Ok(None) };
-        let count = self.entries.iter().take_while(|it| it.object.key == first.object.key).count();
+        let has_same_key = |entry: &&Entry| entry.object.key == first.object.key;
+        let count = self.entries.iter().take_while(has_same_key).count();
         Ok(Some(self.entries.drain(..count).collect()))
     }
 }

@@ -1,4 +1,8 @@
-//! Access to the folder of a backup by relative paths, and the syncs that make changes durable.
+//! Reads and writes the folder of a backup by relative paths, and makes changes survive a power
+//! cut.
+//!
+//! A sync of each small file would be slow. So on a file system where `syncfs` is reliable, one
+//! such call covers all changes. Elsewhere, each file and each changed folder is synced by itself.
 
 use std::{
     collections::BTreeSet,
@@ -12,9 +16,10 @@ use serde::Serialize;
 
 use crate::{error::BackupError, format};
 
+/// The top folder of a backup. All paths of its methods are relative to this folder.
 pub struct Root {
     pub path: PathBuf,
-    /// The open folder, if one `syncfs` makes all changes durable.
+    /// The opened top folder, if `syncfs` is reliable on its file system. Otherwise `None`.
     whole_disk: Option<File>,
     #[cfg(test)]
     pub kill: crate::tests::KillSwitch,
@@ -36,7 +41,7 @@ impl Root {
         self.path.join(relative)
     }
 
-    /// The error for a failed action on a path.
+    /// The error for a failed action on a path. `action` is a verb, as in "cannot *read* PATH".
     pub fn build_error(
         &self,
         action: &'static str,
@@ -49,7 +54,7 @@ impl Root {
         BackupError::Io { action, path: self.join(relative), error: error.into() }
     }
 
-    /// Runs an action on a path, and adds both to its error.
+    /// Calls `work` with the absolute path. If that fails, the error names the action and the path.
     pub fn attempt<T>(
         &self,
         action: &'static str,
@@ -61,7 +66,7 @@ impl Root {
         work(&self.join(relative)).map_err(|error| self.build_error(action, relative, error))
     }
 
-    /// Like [`Self::attempt`]; `None` if the path does not exist.
+    /// Like [`Self::attempt`], but returns `None` if the path does not exist.
     pub fn attempt_if_present<T>(
         &self,
         action: &'static str,
@@ -78,7 +83,8 @@ impl Root {
         })
     }
 
-    /// Does not follow a symbolic link.
+    /// The metadata of a path, without following a symbolic link. `None` if the path does not
+    /// exist.
     pub fn examine(&self, relative: &str) -> Result<Option<fs::Metadata>, BackupError> {
         self.attempt_if_present("examine", relative, |path| fs::symlink_metadata(path))
     }
@@ -87,6 +93,7 @@ impl Root {
         self.attempt_if_present("read", relative, |path| fs::read(path))
     }
 
+    /// Removes a file, if it exists.
     pub fn remove_file(&self, relative: &str) -> Result<(), BackupError> {
         self.attempt_if_present("delete", relative, |path| fs::remove_file(path)).map(drop)
     }
@@ -95,7 +102,7 @@ impl Root {
         self.attempt("create", relative, |path| fs::create_dir_all(path))
     }
 
-    /// Returns false if the folder has other contents.
+    /// Removes a folder if it is empty. Returns whether the folder is gone, or never existed.
     pub fn remove_empty_folder(&self, relative: &str) -> Result<bool, BackupError> {
         let removed =
             self.attempt_if_present("delete", relative, |path| match fs::remove_dir(path) {
@@ -105,21 +112,24 @@ impl Root {
         Ok(removed?.unwrap_or(true))
     }
 
-    /// The names in a folder; none if it does not exist.
+    /// The names in a folder. A folder that does not exist counts as empty.
     pub fn list_names(&self, relative: &str) -> Result<Vec<String>, BackupError> {
         let names = self.attempt_if_present("list", relative, |path| {
-            let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name()));
-            names.map(|name: io::Result<_>| Ok(name?.to_string_lossy().into_owned())).collect()
-        });
-        Ok(names?.unwrap_or_default())
+            let mut names = Vec::new();
+            for child in fs::read_dir(path)? {
+                names.push(child?.file_name().to_string_lossy().into_owned());
+            }
+            Ok(names)
+        })?;
+        Ok(names.unwrap_or_default())
     }
 
-    /// Syncs a written file, unless [`Self::sync_changes`] does that.
+    /// Syncs a new file, unless the `syncfs` in [`Self::sync_changes`] will cover it.
     pub fn sync_staged_file(&self, file: &File) -> io::Result<()> {
         if self.whole_disk.is_some() { Ok(()) } else { file.sync_all() }
     }
 
-    /// Writes a file that becomes durable with [`Self::sync_changes`].
+    /// Writes a new file. The file is durable only after the next [`Self::sync_changes`].
     pub fn stage_file(&self, relative: &str, bytes: &[u8]) -> Result<(), BackupError> {
         self.attempt("write", relative, |path| {
             let mut file = File::create(path)?;
@@ -128,7 +138,7 @@ impl Root {
         })
     }
 
-    /// Makes staged files durable, and the creation, renaming or removal of these paths.
+    /// Makes all new files durable, and also the creation, renaming or removal of these paths.
     pub fn sync_changes<'a>(
         &self,
         paths: impl Iterator<Item = &'a str>,
@@ -136,21 +146,25 @@ impl Root {
         if let Some(folder) = &self.whole_disk {
             return self.attempt("sync", "", |_| system::sync_file_system(folder));
         }
-        let list_parents = |path: &'a str| path.match_indices('/').map(move |(at, _)| &path[..at]);
-        let folders: BTreeSet<&str> = paths.flat_map(list_parents).chain([""]).collect();
+        // Any folder above a path may be new, so all of them need a sync.
+        let mut folders = BTreeSet::from([""]);
+        for path in paths {
+            folders.extend(path.match_indices('/').map(|(slash, _)| &path[..slash]));
+        }
         folders.into_iter().try_for_each(|folder| self.sync_folder(folder))
     }
 
+    /// Makes the list of names in a folder durable.
     pub fn sync_folder(&self, relative: &str) -> Result<(), BackupError> {
         let sync = |path: &Path| match File::open(path)?.sync_all() {
-            // Network file systems have no such call, because their server changes folders at once.
+            // Network file systems refuse to sync a folder. Their server stores changes at once.
             Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
             result => result,
         };
         self.attempt_if_present("sync", relative, sync).map(drop)
     }
 
-    /// Replaces a file atomically and durably.
+    /// Replaces a file atomically and durably, by writing a temporary file and renaming it.
     pub fn replace_file(
         &self,
         relative: &str,
@@ -164,6 +178,7 @@ impl Root {
             let mut options = OpenOptions::new();
             let mut file =
                 options.write(true).create_new(true).mode(mode).open(self.join(&temporary))?;
+            // exFAT and NTFS ignore the mode of a new file.
             if access == Access::Private && file.metadata()?.permissions().mode() & 0o077 != 0 {
                 let reason = "its file system lets other users read it. Mount that with umask=077, \
                      or add --forget-keys instead of --keys";
@@ -176,6 +191,7 @@ impl Root {
         self.sync_folder(parent_of(relative))
     }
 
+    /// Replaces a file by one line of JSON with a checksum.
     pub fn write_document(
         &self,
         relative: &str,
@@ -191,12 +207,13 @@ impl Root {
 /// Who may read a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Access {
-    /// As the umask says.
+    /// Everybody whom the umask allows.
     Usual,
+    /// Only the owner, because the file has secrets.
     Private,
 }
 
-/// Empty for a name at the top.
+/// The folder of a relative path: `a/b` for `a/b/c`, and the empty text for `a`.
 pub fn parent_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(parent, _)| parent)
 }
@@ -207,16 +224,18 @@ mod system {
 
     use mews_base::syncfs;
 
+    /// Opens a folder for `sync_file_system`. Returns `None` if `syncfs` is not reliable there.
     pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
         let magic = rustix::fs::statfs(dir)?.f_type.into();
         let system = rustix::system::uname();
         let is_reliable = syncfs::is_reliable(magic, &system.release().to_string_lossy());
-        is_reliable.then(|| File::open(dir)).transpose()
+        if is_reliable { File::open(dir).map(Some) } else { Ok(None) }
     }
 
     pub fn sync_file_system(dir: &File) -> io::Result<()> {
         rustix::fs::syncfs(dir)?;
-        // `syncfs` may report success for a file system that errors have shut down.
+        // `syncfs` may report success on a file system that has shut down after errors. This call
+        // does not.
         dir.sync_all()
     }
 }
@@ -225,6 +244,7 @@ mod system {
 mod system {
     use std::{fs::File, io, path::Path};
 
+    /// Only Linux has `syncfs`, so this only checks that the folder can be opened.
     pub fn open_for_syncs(dir: &Path) -> io::Result<Option<File>> {
         File::open(dir).map(|_| None)
     }

@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use crate::format::IDENTITY_FILE;
 
-/// `Clone`, because the first error of a run ends all its threads.
+/// The type is `Clone`, because the first error of a run is handed to all threads, to end them.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("{0} has no backup. Check the path, and that its disk is mounted")]
@@ -33,7 +33,7 @@ pub enum BackupError {
 
     #[error("{0} is damaged")]
     DamagedFile(PathBuf),
-    /// With the folder of the backup.
+    /// The path is the folder of the backup.
     #[error(
         "{0}/{IDENTITY_FILE} is damaged. If this is the backup of this store, run `mews backup` \
          with --adopt and your --keep"
@@ -74,7 +74,8 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Whether other buckets may still succeed.
+    /// Whether the error concerns only one path, so that the run can go on with other keys and
+    /// buckets.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self, Self::Io { .. } | Self::ReplacedFolder(_) | Self::NoFileName { .. })
     }

@@ -1,4 +1,15 @@
-//! Removes the runs that are older than `--keep`, and the contents that only they refer to.
+//! Deletes the runs that are older than `--keep`, and the contents that only these runs had.
+//!
+//! No other module deletes the content of an object, and the backup may have the last copy. So each
+//! of these stops or delays the expiry:
+//!
+//! * The source is only a part of the store, may have lost data, or may have a wrong clock.
+//! * Most of a bucket has vanished, and the owner has not agreed yet.
+//! * A catalog, the index of a bucket's versions, cannot be read. It may hide such a deletion.
+//!
+//! The files of the runs are deleted first, then the contents, then the lines of the catalog. That
+//! order needs no free space before it has made some, and the next run finishes an interrupted
+//! expiry.
 
 use std::{collections::BTreeSet, fs::OpenOptions, io::Write, time::Duration};
 
@@ -13,118 +24,170 @@ use crate::{
     format::{self, CATALOG_DIR, DAMAGED_LINES_FILE, Entry, Identity, RUNS_DIR},
     report::{RunReport, format_pause},
     retention::Retention,
+    source::Coverage,
 };
 
-/// The oldest run to keep, or 0 for all. The report gets the reasons for a delay.
+/// As the number of the oldest run to keep, this keeps all runs.
+const KEEP_ALL: u64 = 0;
+
+/// Deletes all that is due at the time `now`. Even if nothing is, it moves damaged lines out of the
+/// catalogs, so that this run copies their versions again.
+pub fn expire_runs(
+    folder: &Folder,
+    identity: &Identity,
+    coverage: Coverage,
+    now: Timestamp,
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    let oldest_kept = match coverage {
+        Coverage::Whole => choose_oldest_kept(folder, identity, now, report)?,
+        Coverage::Partial => KEEP_ALL,
+    };
+    for pair in folder.list_runs()?.windows(2) {
+        if let [run, next_run] = *pair
+            && run < oldest_kept
+        {
+            folder.remove_run(run, next_run)?;
+            report.expired.runs += 1;
+        }
+    }
+    folder.root.sync_folder(RUNS_DIR)?;
+    for bucket in catalog::list_buckets(folder)? {
+        let expired = expire_bucket(folder, &bucket, oldest_kept, report);
+        report.contain_error(&bucket, expired)?;
+    }
+    Ok(())
+}
+
+/// The number of the oldest run that must stay. The report gets the reasons for any delay.
 fn choose_oldest_kept(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
     report: &mut RunReport,
 ) -> Result<u64, BackupError> {
-    // A damaged run expires with the one after it, and the verification names it.
+    // A run with a damaged file has no known age. It expires once a later run is old enough.
     let runs = folder.list_runs()?.into_iter().filter_map(|number| folder.read_run(number).ok());
     let starts: Vec<_> = runs.map(|run| (run.number, run.start_time())).collect();
-    let keep = Duration::from_secs(identity.keep_secs);
-    let is_in_doubt = report.doubt.is_some();
-    let mut retention = Retention { starts: &starts, now, keep, is_in_doubt, awaited_run: None };
+    let retention =
+        Retention { starts: &starts, now, keep: Duration::from_secs(identity.keep_secs) };
     if let Some(pause) = retention.find_uncounted_pause() {
         report.notes.push(format!(
             "The {} since the last run do not count for --keep, in case a clock has jumped.",
             format_pause(pause)
         ));
     }
-    if retention.find_oldest_kept().is_some() {
-        let (open, unreadable) = deletion::list_open_deletions(folder, identity)?;
-        report.doubt = unreadable.map(|error| error.to_string());
-        retention.is_in_doubt = report.doubt.is_some();
-        retention.awaited_run = open.iter().map(|deletion| deletion.first_run).min();
+    if report.doubt.is_some() {
+        return Ok(KEEP_ALL);
     }
-    Ok(retention.find_oldest_kept().unwrap_or(0))
+    let Some(oldest_by_age) = retention.find_oldest_kept() else { return Ok(KEEP_ALL) };
+    let deletions = deletion::list_open_deletions(folder, identity)?;
+    if let Some(error) = deletions.unreadable {
+        report.doubt = Some(error.to_string());
+        return Ok(KEEP_ALL);
+    }
+    let awaited_runs = deletions.found.iter().map(|deletion| deletion.first_run);
+    Ok(awaited_runs.fold(oldest_by_age, u64::min))
 }
 
-/// Needs no free space before it has deleted the contents. Also takes damaged lines out of the catalog, and without
-/// `now` does only that.
-pub fn expire_runs(
-    folder: &Folder,
-    identity: &Identity,
-    now: Option<Timestamp>,
-    report: &mut RunReport,
-) -> Result<(), BackupError> {
-    let oldest = now.map_or(Ok(0), |now| choose_oldest_kept(folder, identity, now, report))?;
-    for pair in folder.list_runs()?.windows(2).take_while(|pair| pair[0] < oldest) {
-        folder.remove_run(pair[0], pair[1])?;
-        report.expired.runs += 1;
-    }
-    folder.root.sync_folder(RUNS_DIR)?;
-    for bucket in catalog::list_buckets(folder)? {
-        let expired = expire_bucket(folder, &bucket, oldest, report);
-        report.contain_error(&bucket, expired)?;
-    }
-    Ok(())
-}
-
+/// Deletes the versions of a bucket that were gone by the run `oldest_kept`. The folder of its
+/// catalog is removed once nothing is left in it.
 fn expire_bucket(
     folder: &Folder,
     bucket: &str,
-    oldest: u64,
+    oldest_kept: u64,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
     for file in Catalog::open(folder, bucket)?.list_files() {
-        expire_segment(folder, &file, oldest, report)?;
+        expire_segment(folder, &file, oldest_kept, report)?;
     }
     folder.root.remove_empty_folder(&format!("{CATALOG_DIR}/{bucket}")).map(drop)
 }
 
+/// Rewrites a *segment*, one file of a catalog, without its expired entries and its damaged lines.
 fn expire_segment(
     folder: &Folder,
     file: &str,
-    oldest: u64,
+    oldest_kept: u64,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
-    let root = &folder.root;
-    // No segment is empty, so such a file counts as one damaged line.
-    let text =
-        root.read_file(file)?.filter(|text| !text.is_empty()).unwrap_or_else(|| b"\n".to_vec());
-    // Much faster than parsing, which most segments do not need.
-    let has_no_history = std::str::from_utf8(&text).is_ok_and(|it| !it.contains("\"goneInRun\""));
-    if has_no_history && catalog::split_lines(&text).all(format::is_sealed) {
+    let mut text = folder.root.read_file(file)?.unwrap_or_default();
+    if text.is_empty() {
+        // No run writes an empty segment, so the file has lost its lines. It counts as one damaged
+        // line.
+        text.push(b'\n');
+    }
+    if is_sound_and_current(&text) {
         return Ok(());
     }
     let Segment { entries, damaged } = Segment::parse(&text);
-    let is_expired = |entry: &Entry| entry.gone_in_run.is_some_and(|gone| gone <= oldest);
+    let is_expired = |entry: &Entry| entry.gone_in_run.is_some_and(|gone| gone <= oldest_kept);
     let (expired, kept): (Vec<_>, Vec<_>) = entries.into_iter().partition(is_expired);
-    if expired.is_empty() && damaged.is_empty() {
-        return Ok(());
-    }
-    let used: BTreeSet<&str> = kept.iter().filter_map(Entry::content_file).collect();
-    let contents = expired.iter().filter_map(|it| Some((it.content_file()?, it.object.size)));
-    let unused: BTreeSet<_> = contents.filter(|(file, _)| !used.contains(file)).collect();
-    // A damaged line may refer to any of them.
-    for (content, size) in unused {
-        if damaged.is_empty() && !format::is_in_tree(content) {
-            root.remove_file(content)?;
-            report.expired.objects += 1;
-            report.expired.bytes += size;
-        }
-    }
     if !damaged.is_empty() {
-        root.attempt("write", DAMAGED_LINES_FILE, |path| {
-            let mut saved = OpenOptions::new().append(true).create(true).open(path)?;
-            saved.write_all(&damaged.concat())?;
-            saved.sync_all()
-        })?;
-        report.omissions.add(format!(
-            "{}: check its disk. Versions that the store still has are copied again. The damaged \
-             lines are in {DAMAGED_LINES_FILE}",
-            folder.build_damage_error(file)
-        ));
-    }
-    let mut text = Vec::new();
-    kept.iter().for_each(|entry| format::push_line(&mut text, entry));
-    if kept.is_empty() {
-        root.remove_file(file)
+        // No content is deleted here, because a damaged line may refer to any of them.
+        save_damaged_lines(folder, file, &damaged, report)?;
+    } else if expired.is_empty() {
+        return Ok(());
     } else {
-        root.replace_file(file, &text, Access::Usual)
+        delete_contents(folder, &expired, &kept, report)?;
     }
+    if kept.is_empty() {
+        return folder.root.remove_file(file);
+    }
+    let mut new_text = Vec::new();
+    for entry in &kept {
+        format::push_line(&mut new_text, entry);
+    }
+    folder.root.replace_file(file, &new_text, Access::Usual)
+}
+
+/// Whether a segment has no deleted version and no damaged line. That is true for most segments,
+/// and this check is much faster than parsing them.
+fn is_sound_and_current(segment: &[u8]) -> bool {
+    let Ok(text) = std::str::from_utf8(segment) else { return false };
+    !text.contains("\"goneInRun\"") && catalog::split_lines(segment).all(format::is_sealed)
+}
+
+/// Deletes the files of the `expired` entries. A file stays if a `kept` entry shares it, or if it
+/// is outside `.mews`, where only current versions are.
+fn delete_contents(
+    folder: &Folder,
+    expired: &[Entry],
+    kept: &[Entry],
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    let used: BTreeSet<&str> = kept.iter().filter_map(Entry::content_file).collect();
+    let mut deleted = BTreeSet::new();
+    for entry in expired {
+        let Some(file) = entry.content_file() else { continue };
+        if used.contains(file) || format::is_in_tree(file) || deleted.contains(file) {
+            continue;
+        }
+        folder.root.remove_file(file)?;
+        deleted.insert(file);
+        report.expired.objects += 1;
+        report.expired.bytes += entry.object.size;
+    }
+    Ok(())
+}
+
+/// Appends the damaged lines of a segment to a file where a person can examine them, and reports
+/// the damage.
+fn save_damaged_lines(
+    folder: &Folder,
+    segment: &str,
+    lines: &[Vec<u8>],
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    folder.root.attempt("write", DAMAGED_LINES_FILE, |path| {
+        let mut saved = OpenOptions::new().append(true).create(true).open(path)?;
+        saved.write_all(&lines.concat())?;
+        saved.sync_all()
+    })?;
+    report.omissions.add(format!(
+        "{}: check its disk. Versions that the store still has are copied again. The damaged lines \
+         are in {DAMAGED_LINES_FILE}",
+        folder.build_damage_error(segment)
+    ));
+    Ok(())
 }

@@ -1,207 +1,186 @@
-//! Brings one key up to date: stages the contents that the backup lacks, and plans the renames.
+//! Fetches the contents of one key that the backup lacks. Each thread of a run does that.
+//!
+//! A content is fetched only if the backup has no intact file with the same bytes, so new tags cost
+//! no transfer. A fetched content is *staged*: it is verified, and waits in a temporary file until
+//! a commit renames it. A version that cannot be read costs only itself: its entry in the catalog
+//! records the reason, and the next run tries again.
 
 use std::{
-    collections::HashMap,
     fs::{File, Metadata},
     io::{self, ErrorKind, Write},
-    sync::{
-        Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, SystemTime},
 };
 
 use mews_admin_api::api::{BucketRecord, ObjectRecord};
 
 use crate::{
     content::{ContentFacts, ContentVerifier},
-    durable::{Root, parent_of},
+    context::Transfer,
+    durable::Root,
     error::BackupError,
-    format::{self, Entry, MissingReason, STAGING_DIR, has_content, identify_content, is_in_tree},
-    history::merge_history,
-    journal::Journal,
+    format::{self, Entry, MissingReason, STAGING_DIR, has_content, identify_content},
+    merge::merge_listing,
     names::mirror_file,
+    placement::{Content, Contents, KeyOutcome, KeyPlacer, KeyTask},
     source::{ObjectReader, ReadError},
 };
 
-/// How often to list a key again that changes during each copy.
+/// How often a key is listed again because it has changed during its copy.
 const SOURCE_CHANGES_MAX: u32 = 5;
 
-/// FAT stores times in steps of two seconds.
+/// By how much the time of a file may be off. FAT stores times in steps of two seconds.
 const TIME_SLACK: Duration = Duration::from_secs(2);
 
-pub struct KeyTask {
-    pub key: String,
-    pub old: Vec<Entry>,
-    pub listed: Vec<ObjectRecord>,
-    /// The path for the current version, if it is no delete marker.
-    pub place: Option<String>,
-    /// Whether the mirror has reserved `place`, because the key does not have that file yet.
-    pub is_reserved: bool,
-    pub decrypts: bool,
-}
-
-#[derive(Default)]
-pub struct KeyOutcome {
-    pub entries: Vec<Entry>,
-    /// Whether they differ from the old ones.
-    pub is_changed: bool,
-    pub renames: Journal,
-    /// The folders that may be empty after the renames.
-    pub vacated: Vec<String>,
-    pub copied: u64,
-    pub repaired: u64,
-}
-
-/// What the threads of a run share.
-#[derive(Default)]
-pub struct Transfer {
-    pub copied_bytes: AtomicU64,
-    /// Why the work on the present bucket ends early.
-    pub abort: OnceLock<BackupError>,
-    /// In bytes per second.
-    pub rate: Option<u64>,
-    /// When the rate allows the next byte.
-    pub next_slot: Mutex<Option<Instant>>,
-}
-
-impl Transfer {
-    fn admit_bytes(&self, len: u64) {
-        self.copied_bytes.fetch_add(len, Ordering::Relaxed);
-        let Some(rate) = self.rate else { return };
-        let now = Instant::now();
-        let mut slot = self.next_slot.lock().unwrap_or_else(PoisonError::into_inner);
-        // Time that was spent elsewhere counts only briefly, so that no burst follows a pause.
-        let earliest = now.checked_sub(Duration::from_millis(100)).unwrap_or(now);
-        let until =
-            slot.unwrap_or(now).max(earliest) + Duration::from_secs_f64(len as f64 / rate as f64);
-        *slot = Some(until);
-        drop(slot);
-        std::thread::sleep(until.saturating_duration_since(now));
-    }
-}
-
-/// The time that the file of a version has.
+/// The modification time that the file of a version gets: its `Last-Modified`.
 fn file_time(object: &ObjectRecord) -> SystemTime {
     let shown = mews_base::date::round_to_second(format::parse_time(&object.modified));
     SystemTime::UNIX_EPOCH + Duration::from_millis(shown.0)
 }
 
-/// Whether a file has the size of a version, and with `is_current` also its time.
-pub fn looks_intact(found: &Metadata, object: &ObjectRecord, is_current: bool) -> bool {
-    let has_time = |time: SystemTime| {
-        time.duration_since(file_time(object)).unwrap_or_else(|it| it.duration()) <= TIME_SLACK
-    };
-    found.is_file()
-        && found.len() == object.size
-        && (!is_current || found.modified().is_ok_and(has_time))
+/// Whether `found` is an ordinary file with the size of this version.
+pub fn has_size_of(found: &Metadata, object: &ObjectRecord) -> bool {
+    found.is_file() && found.len() == object.size
 }
 
-/// Where the bytes of a content are before the commit.
-#[derive(Default)]
-struct Content {
-    /// The file that the catalog names.
-    stored: Option<String>,
-    staged: Option<String>,
-    facts: ContentFacts,
-    /// Whether one of the files is known to be right.
-    is_intact: bool,
+/// Whether `found` has the modification time of this version. An edited file has another one.
+pub fn has_time_of(found: &Metadata, object: &ObjectRecord) -> bool {
+    let Ok(time) = found.modified() else { return false };
+    let distance = match time.duration_since(file_time(object)) {
+        Ok(later) => later,
+        Err(earlier) => earlier.duration(),
+    };
+    distance <= TIME_SLACK
 }
 
 /// Why a content was not staged.
 enum StageError {
-    Read(ReadError),
-    /// Ends the work on the bucket.
-    Write(BackupError),
+    /// The version was deleted or replaced after the listing.
+    Changed,
+    /// The backup goes on without this version.
+    Skipped(MissingReason),
+    /// The error ends the work on the bucket.
+    Fatal(BackupError),
 }
 
+impl StageError {
+    fn skip(reason: &str) -> Self {
+        Self::Skipped(MissingReason::NotCopied(reason.to_owned()))
+    }
+}
+
+impl From<ReadError> for StageError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Changed => Self::Changed,
+            ReadError::Failed(reason) => Self::Skipped(MissingReason::NotCopied(reason)),
+            ReadError::Unreachable(reason) => Self::Fatal(BackupError::SourceUnreachable(reason)),
+        }
+    }
+}
+
+/// The state of one copying thread.
 pub struct KeyFetcher<'a> {
     pub root: &'a Root,
+    /// The name of the bucket's folder.
     pub folder: &'a str,
     pub bucket: &'a BucketRecord,
     pub reader: Box<dyn ObjectReader + 'a>,
     pub transfer: &'a Transfer,
+    /// The number of this run.
     pub run: u64,
-    /// Whether to verify the files that the backup has.
+    /// Whether to read the files that the backup has, instead of trusting their size and time.
     pub repairs: bool,
 }
 
 impl KeyFetcher<'_> {
-    /// An error ends the work on the bucket.
+    /// Stages the missing contents of a key, and returns its new entries and renames. If the key
+    /// changes meanwhile, it is listed again. An error ends the work on the whole bucket.
     pub fn fetch_key(&mut self, mut task: KeyTask) -> Result<KeyOutcome, BackupError> {
-        let mut contents: HashMap<String, Content> = HashMap::new();
-        for entry in &task.old {
-            let Some(file) = entry.content_file() else { continue };
-            let stored = Some(file.to_owned());
-            let facts = ContentFacts::of(entry);
-            let content = Content { stored, facts, ..Content::default() };
-            contents.insert(identify_content(self.folder, &entry.object), content);
-        }
-        let mut changes = 0;
-        let entries = loop {
-            let mut entries = merge_history(&task.old, &task.listed, self.run);
-            if self.stage_contents(&task, &mut entries, &mut contents)?
-                || changes == SOURCE_CHANGES_MAX
-            {
-                break entries;
+        let mut contents = self.list_stored_contents(&task.old);
+        let mut source_changes = 0;
+        loop {
+            let mut entries = merge_listing(&task.old, &task.listed, self.run);
+            let is_listing_valid = self.stage_contents(&task, &mut entries, &mut contents)?;
+            if is_listing_valid || source_changes == SOURCE_CHANGES_MAX {
+                let Self { root, folder, run, .. } = *self;
+                return KeyPlacer { root, folder, run, task: &task }
+                    .place_entries(entries, contents);
             }
-            changes += 1;
+            source_changes += 1;
             let listed = self.reader.look_up_key(self.bucket, &task.key);
             task.listed = listed.map_err(BackupError::SourceUnreachable)?;
-        };
-        self.plan_renames(&task, entries, contents)
+        }
     }
 
-    /// Returns false if the source has changed, so that the listing is outdated.
+    /// The contents for which these entries of the catalog name a file.
+    fn list_stored_contents(&self, entries: &[Entry]) -> Contents {
+        let mut contents = Contents::new();
+        for entry in entries {
+            let Some(file) = entry.content_file() else { continue };
+            let stored = Some(file.to_owned());
+            let content = Content { stored, facts: ContentFacts::of(entry), ..Content::default() };
+            contents.insert(identify_content(self.folder, &entry.object), content);
+        }
+        contents
+    }
+
+    /// Ensures that each listed version has an intact content, or a reason why it is missing.
+    /// Returns false if a version has disappeared from the store, so that the listing is outdated.
     fn stage_contents(
         &mut self,
         task: &KeyTask,
         entries: &mut [Entry],
-        contents: &mut HashMap<String, Content>,
+        contents: &mut Contents,
     ) -> Result<bool, BackupError> {
-        let mut is_listed_right = true;
-        let present = entries.iter_mut().filter(|entry| entry.gone_in_run.is_none());
-        // The current version first, because its content gets its time.
-        for (age, entry) in present.rev().enumerate().filter(|(_, it)| has_content(&it.object)) {
-            let id = identify_content(self.folder, &entry.object);
-            let content = contents.entry(id.clone()).or_default();
-            if content.is_intact || self.check_stored(content, entry, age == 0)? {
-                content.is_intact = true;
-                entry.missing = None;
+        let mut is_listing_valid = true;
+        // The newest version comes first. If older ones share its file, the file gets the newest
+        // time.
+        let newest_first = entries.iter_mut().filter(|entry| entry.is_present()).rev();
+        for (position, entry) in newest_first.enumerate() {
+            if !has_content(&entry.object) {
                 continue;
             }
-            let reserved = task.place.as_ref().filter(|_| task.is_reserved && age == 0);
-            let reserved = reserved.map(|place| mirror_file(place));
-            // After a new listing, the reserved file may hold an earlier version.
-            let is_free =
-                |file: &String| contents.values().all(|it| it.staged.as_ref() != Some(file));
-            let staged = reserved.filter(is_free).unwrap_or_else(|| format!("{STAGING_DIR}/{id}"));
-            entry.missing = match self.stage_content(&entry.object, &staged, task.decrypts) {
-                Ok(facts) => {
-                    let content = contents.entry(id).or_default();
-                    content.staged = Some(staged);
-                    content.facts = facts;
-                    content.is_intact = true;
-                    None
-                }
-                Err(StageError::Read(ReadError::Changed)) => {
-                    is_listed_right = false;
+            entry.missing = match self.ensure_content(task, entry, position == 0, contents) {
+                Ok(()) => None,
+                Err(StageError::Changed) => {
+                    is_listing_valid = false;
                     Some(MissingReason::NotCopied("it changes during each copy".to_owned()))
                 }
-                Err(StageError::Read(ReadError::Failed(reason))) => {
-                    Some(MissingReason::NotCopied(reason))
-                }
-                Err(StageError::Read(ReadError::Unreachable(reason))) => {
-                    return Err(BackupError::SourceUnreachable(reason));
-                }
-                Err(StageError::Write(error)) => return Err(error),
+                Err(StageError::Skipped(reason)) => Some(reason),
+                Err(StageError::Fatal(error)) => return Err(error),
             };
         }
-        Ok(is_listed_right)
+        Ok(is_listing_valid)
     }
 
-    /// Whether the backup has the content. A file with another time is read, and gets its time if it is right.
-    fn check_stored(
+    /// Stages the content of one version, unless the backup has an intact file with these bytes.
+    fn ensure_content(
+        &mut self,
+        task: &KeyTask,
+        entry: &Entry,
+        is_current: bool,
+        contents: &mut Contents,
+    ) -> Result<(), StageError> {
+        let id = identify_content(self.folder, &entry.object);
+        let staged = choose_staging_file(task, &id, is_current, contents);
+        let content = contents.entry(id).or_default();
+        let is_intact = content.is_intact
+            || self.check_stored_file(content, entry, is_current).map_err(StageError::Fatal)?;
+        if !is_intact {
+            check_encryption(&entry.object, task.decrypts)?;
+            content.facts = self.stage_content(&entry.object, &staged)?;
+            content.staged = Some(staged);
+        }
+        content.is_intact = true;
+        Ok(())
+    }
+
+    /// Whether the file that the catalog names for a content is intact.
+    ///
+    /// Usually, the right size is enough, and for the current version also the right time.
+    /// Otherwise the file is read. If only its time was wrong, as after `touch`, the time is
+    /// corrected.
+    fn check_stored_file(
         &self,
         content: &Content,
         entry: &Entry,
@@ -209,175 +188,136 @@ impl KeyFetcher<'_> {
     ) -> Result<bool, BackupError> {
         let object = &entry.object;
         let Some(file) = &content.stored else { return Ok(false) };
-        let found = self.root.examine(file)?.filter(|found| looks_intact(found, object, false));
-        let Some(found) = found else { return Ok(false) };
-        let has_time = looks_intact(&found, object, is_current);
-        if has_time && !self.repairs && entry.missing.is_none() {
+        let Some(found) = self.root.examine(file)? else { return Ok(false) };
+        if !has_size_of(&found, object) {
+            return Ok(false);
+        }
+        let has_wrong_time = is_current && !has_time_of(&found, object);
+        let must_read = has_wrong_time || self.repairs || entry.missing.is_some();
+        if !must_read {
             return Ok(true);
         }
         let verifier = ContentVerifier::new(object, &content.facts);
-        // A file that cannot be read is replaced like a wrong one.
+        // A file that cannot be read is replaced like a file with wrong bytes.
         let is_right = verifier.matches_file(&self.root.join(file), drop).unwrap_or(false);
-        if is_right && !has_time {
-            self.root
-                .attempt("write", file, |it| File::open(it)?.set_modified(file_time(object)))?;
+        if is_right && has_wrong_time {
+            let time = file_time(object);
+            self.root.attempt("write", file, |path| File::open(path)?.set_modified(time))?;
         }
         Ok(is_right)
     }
 
-    /// Writes and verifies a content.
+    /// Copies a version into the temporary file `staged`, and gives the file the version's time.
+    /// Returns what later verifications need to know.
     fn stage_content(
         &mut self,
         object: &ObjectRecord,
         staged: &str,
-        decrypts: bool,
     ) -> Result<ContentFacts, StageError> {
-        let omit = |reason: &str| StageError::Read(ReadError::Failed(reason.to_owned()));
-        match object.encryption.as_deref() {
-            Some(ObjectRecord::SSE_C) => {
-                return Err(omit("encrypted with a key of its client (SSE-C)"));
-            }
-            Some(_) if !decrypts => {
-                return Err(omit(
-                    "encrypted (SSE-S3). To store such objects decrypted, add --yes once",
-                ));
-            }
-            Some(_) | None => {}
+        let mut facts = ContentFacts::default();
+        let has_multipart_etag = object.etag.contains('-');
+        if has_multipart_etag {
+            facts.parts = self.reader.list_parts(self.bucket, object)?;
         }
-        let has_parts = object.etag.contains('-');
-        let parts = if has_parts {
-            self.reader.list_parts(self.bucket, object).map_err(StageError::Read)?
-        } else {
-            Vec::new()
-        };
         let root = self.root;
-        let to_error = |error: io::Error| match error.kind() == ErrorKind::FileTooLarge {
-            true => omit("too large for this file system"),
-            false => StageError::Write(root.build_error("write", staged, error)),
+        let write_error = |error| classify_write_error(root, staged, error);
+        let file = File::create(root.join(staged)).map_err(write_error)?;
+        facts.crc64nvme = match self.download_content(object, &facts, &file, staged) {
+            Ok(new_checksum) => new_checksum,
+            Err(error) => {
+                // The file is emptied and not deleted, because it may reserve the name of the key.
+                file.set_len(0).map_err(write_error)?;
+                return Err(error);
+            }
         };
-        let file = File::create(root.join(staged)).map_err(to_error)?;
-        let facts = ContentFacts { parts, crc64nvme: None };
-        let verifier = ContentVerifier::new(object, &facts);
-        let mut sink = ContentSink { file: &file, verifier, transfer: self.transfer, error: None };
+        match file.set_modified(file_time(object)) {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                return Err(StageError::Fatal(BackupError::NoFileTimes(root.path.clone())));
+            }
+            result => result.map_err(write_error)?,
+        }
+        root.sync_staged_file(&file).map_err(write_error)?;
+        Ok(facts)
+    }
+
+    /// Writes a version to `file`, whose path is `staged`, and verifies the bytes. Returns a new
+    /// checksum if the store has none that could verify them.
+    fn download_content(
+        &mut self,
+        object: &ObjectRecord,
+        facts: &ContentFacts,
+        file: &File,
+        staged: &str,
+    ) -> Result<Option<String>, StageError> {
+        let verifier = ContentVerifier::new(object, facts);
+        let mut sink = ContentSink { file, verifier, transfer: self.transfer, error: None };
         let read = self.reader.read_content(self.bucket, object, &mut sink);
-        let (is_match, crc64nvme) = sink.verifier.finish();
-        let result = match (sink.error, read) {
-            (Some(error), _) => Err(to_error(error)),
-            (None, Ok(())) if !is_match => Err(omit("its content does not match its checksum")),
-            (None, read) => read.map_err(StageError::Read),
-        };
-        match result {
-            Ok(()) => match file.set_modified(file_time(object)) {
-                Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                    return Err(StageError::Write(BackupError::NoFileTimes(root.path.clone())));
-                }
-                set => set.and_then(|()| root.sync_staged_file(&file)),
-            },
-            // Frees the space, and keeps a reservation.
-            Err(_) => file.set_len(0),
+        // A failed write also fails the read, so the error of the write is the real cause.
+        if let Some(error) = sink.error {
+            return Err(classify_write_error(self.root, staged, error));
         }
-        .map_err(to_error)?;
-        result.map(|()| ContentFacts { crc64nvme, ..facts })
-    }
-
-    fn plan_renames(
-        &self,
-        task: &KeyTask,
-        mut entries: Vec<Entry>,
-        mut contents: HashMap<String, Content>,
-    ) -> Result<KeyOutcome, BackupError> {
-        let current = task.listed.last();
-        let current_id =
-            current.filter(|it| has_content(it)).map(|it| identify_content(self.folder, it));
-        // A new listing may have changed the kind of the current version. Then the next run places it.
-        let (folder_place, file_place) = match task.place.as_ref() {
-            Some(place) if place.ends_with('/') => (Some(place), None),
-            place => (None, place),
-        };
-        let mut outcome = KeyOutcome::default();
-        let mut files = HashMap::new();
-        // An earlier pass of this run has counted its entries.
-        let is_first_change = task.old.iter().all(|entry| entry.first_run != self.run);
-        for entry in &mut entries {
-            if !has_content(&entry.object) {
-                outcome.copied += u64::from(is_first_change && entry.first_run == self.run);
-                let is_current = entry.gone_in_run.is_none() && Some(&entry.object) == current;
-                let folder = folder_place.filter(|_| is_current && !entry.object.delete_marker);
-                let before = std::mem::replace(&mut entry.file, folder.cloned());
-                let left = before.filter(|before| Some(before) != folder_place);
-                outcome.vacated.extend(left.map(|it| parent_of(&it).to_owned()));
-                continue;
-            }
-            let id = identify_content(self.folder, &entry.object);
-            if let Some(content) = contents.remove(&id) {
-                let place =
-                    file_place.filter(|_| content.is_intact && Some(&id) == current_id.as_ref());
-                let file = place.cloned().unwrap_or_else(|| format::version_file(&id));
-                if self.move_content((&entry.object, &content), (&id, &file), &mut outcome)? {
-                    files.insert(id.clone(), (file, content.facts, content.is_intact));
-                }
-            }
-            match files.get(&id) {
-                Some((file, facts, is_intact)) => {
-                    entry.file = Some(file.clone());
-                    ContentFacts { parts: entry.parts, crc64nvme: entry.crc64nvme } = facts.clone();
-                    entry.missing.take_if(|_| *is_intact);
-                }
-                None if entry.file.take().is_some() => {
-                    entry.missing.get_or_insert(MissingReason::LostFile);
-                }
-                None => {}
-            }
+        read?;
+        let verdict = sink.verifier.finish();
+        if !verdict.is_right {
+            return Err(StageError::skip("its content does not match its checksum"));
         }
-        Ok(KeyOutcome { is_changed: entries != task.old, entries, ..outcome })
-    }
-
-    /// Plans the renames that put a content into `file`. Returns false if the backup does not have it.
-    fn move_content(
-        &self,
-        (object, content): (&ObjectRecord, &Content),
-        (id, file): (&str, &str),
-        outcome: &mut KeyOutcome,
-    ) -> Result<bool, BackupError> {
-        let Journal { leave, enter, .. } = &mut outcome.renames;
-        let mut stored = content.stored.as_deref();
-        if let Some(old) = stored.filter(|old| *old != file) {
-            outcome.vacated.extend(is_in_tree(old).then(|| parent_of(old).to_owned()));
-            // After the loss of a journal, it may have moved already, and `old` may be its successor.
-            let verifier = ContentVerifier::new(object, &content.facts);
-            let is_there = !is_in_tree(file)
-                && verifier.matches_file(&self.root.join(file), drop).unwrap_or(false);
-            if !self.root.examine(old)?.is_some_and(|found| found.is_file()) {
-                stored = stored.filter(|_| is_there);
-            } else if content.staged.is_some() || is_there {
-                leave.push((old.to_owned(), format!("{STAGING_DIR}/{id}.damaged")));
-            } else if is_in_tree(file) {
-                enter.push((old.to_owned(), file.to_owned()));
-            } else {
-                // A wrong file there would make the journal skip this move.
-                self.root.remove_file(file)?;
-                leave.push((old.to_owned(), file.to_owned()));
-            }
-        }
-        if let Some(staged) = &content.staged {
-            enter.push((staged.clone(), file.to_owned()));
-            outcome.copied += 1;
-            outcome.repaired += u64::from(content.stored.is_some());
-        }
-        Ok(stored.is_some() || content.staged.is_some())
+        Ok(verdict.new_checksum)
     }
 }
 
+/// The temporary file for the content with this ID. If an empty file reserves the key's new name,
+/// the current version is written into that file, which saves creating another one.
+fn choose_staging_file(task: &KeyTask, id: &str, is_current: bool, contents: &Contents) -> String {
+    if let Some(place) = &task.place
+        && task.is_reserved
+        && is_current
+    {
+        let reservation = mirror_file(place);
+        // If the key has changed during its copy, the previous current version is in that file.
+        let is_used = contents.values().any(|other| other.staged.as_ref() == Some(&reservation));
+        if !is_used {
+            return reservation;
+        }
+    }
+    format!("{STAGING_DIR}/{id}")
+}
+
+/// Fails for an encrypted version that the backup cannot, or may not, store decrypted.
+fn check_encryption(object: &ObjectRecord, decrypts: bool) -> Result<(), StageError> {
+    match object.encryption.as_deref() {
+        Some(ObjectRecord::SSE_C) => {
+            Err(StageError::skip("encrypted with a key of its client (SSE-C)"))
+        }
+        Some(_) if !decrypts => Err(StageError::skip(
+            "encrypted (SSE-S3). To store such objects decrypted, add --yes once",
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+/// An object that exceeds the file system's limit, such as 4 GiB on FAT, costs only itself. Any
+/// other failed write ends the work on the bucket.
+fn classify_write_error(root: &Root, staged: &str, error: io::Error) -> StageError {
+    if error.kind() == ErrorKind::FileTooLarge {
+        StageError::skip("too large for this file system")
+    } else {
+        StageError::Fatal(root.build_error("write", staged, error))
+    }
+}
+
+/// Receives a content from the source: writes it to a file, hashes it, and obeys the rate limit.
 struct ContentSink<'a> {
     file: &'a File,
     verifier: ContentVerifier<'a>,
     transfer: &'a Transfer,
+    /// Why a write has failed. The source only learns that it must stop.
     error: Option<io::Error>,
 }
 
 impl Write for ContentSink<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = match self.transfer.abort.get() {
+            // Another thread has failed, so this one must not finish a large object first.
             Some(reason) => Err(io::Error::other(reason.clone())),
             None => self.file.write_all(bytes),
         };

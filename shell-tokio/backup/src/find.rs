@@ -1,4 +1,4 @@
-//! Searches the catalog for the versions of some keys.
+//! Searches the catalogs of a backup for all versions of some keys, also deleted ones.
 
 use std::{collections::BTreeMap, path::PathBuf};
 
@@ -11,18 +11,22 @@ use crate::{
 };
 
 pub struct FoundVersion {
+    /// The name of the bucket's folder.
     pub bucket: String,
     pub entry: Entry,
-    /// Whether it is the newest version of its key in the last run.
+    /// Whether this was the current version of its key in the last run.
     pub is_current: bool,
-    /// The start of the run that has found it deleted or changed, if that is still known.
+    /// The start of the run that has found the version deleted or changed. `None` if the store
+    /// still has the version, or if the file of that run is gone.
     pub gone_since: Option<String>,
-    /// The last run that has it.
+    /// The last run that has this version, for `mews restore --at`.
     pub last_run: u64,
+    /// The file with the content.
     pub file: Option<PathBuf>,
 }
 
-/// Passes on the versions of each key that `is_wanted` by its bucket and name, the newest first. Returns the damage that may hide others.
+/// Calls `take` for each version of each key for which `is_wanted(bucket, key)` holds. The versions
+/// of a key come together, the newest first. Returns the damage that may hide further versions.
 pub fn find_versions(
     folder: &Folder,
     is_wanted: &dyn Fn(&str, &str) -> bool,
@@ -30,35 +34,16 @@ pub fn find_versions(
 ) -> Result<Findings, BackupError> {
     let numbers = folder.list_runs()?;
     let runs = numbers.iter().filter_map(|number| folder.read_run(*number).ok());
-    let starts: BTreeMap<u64, String> = runs.map(|run| (run.number, run.started)).collect();
-    let last_run = numbers.last().copied().unwrap_or(0);
-    let mut search_bucket = |bucket: &str| {
-        let mut reader = Catalog::open(folder, bucket)?.read_keys("");
-        while let Some(mut entries) = reader.next_key()? {
-            if !entries.first().is_some_and(|first| is_wanted(bucket, &first.object.key)) {
-                continue;
-            }
-            let current = entries.iter().rfind(|entry| entry.gone_in_run.is_none()).cloned();
-            entries.sort_by(|one, other| {
-                (&one.object.modified, one.first_run)
-                    .cmp(&(&other.object.modified, other.first_run))
-            });
-            for entry in entries.into_iter().rev() {
-                take(FoundVersion {
-                    bucket: bucket.to_owned(),
-                    is_current: current.as_ref() == Some(&entry),
-                    gone_since: entry.gone_in_run.and_then(|run| starts.get(&run).cloned()),
-                    last_run: entry.gone_in_run.map_or(last_run, |run| run.saturating_sub(1)),
-                    file: entry.file.as_deref().map(|file| folder.locate_file(file)),
-                    entry,
-                });
-            }
-        }
-        Ok::<_, BackupError>(reader.damaged_lines)
+    let mut search = Search {
+        folder,
+        starts: runs.map(|run| (run.number, run.started)).collect(),
+        last_run: numbers.last().copied().unwrap_or(0),
+        is_wanted,
+        take,
     };
     let mut damage = Findings::default();
     for bucket in catalog::list_buckets(folder)? {
-        match search_bucket(&bucket) {
+        match search.search_bucket(&bucket) {
             Ok(0) => {}
             Ok(lines) => {
                 damage.add(format!("bucket {bucket}: damaged lines in its catalog: {lines}"))
@@ -67,4 +52,43 @@ pub fn find_versions(
         }
     }
     Ok(damage)
+}
+
+/// The state of one call of [`find_versions`].
+struct Search<'a> {
+    folder: &'a Folder,
+    /// The start time of each run, by its number.
+    starts: BTreeMap<u64, String>,
+    last_run: u64,
+    is_wanted: &'a dyn Fn(&str, &str) -> bool,
+    take: &'a mut dyn FnMut(FoundVersion),
+}
+
+impl Search<'_> {
+    /// Passes on the wanted keys of one bucket. Returns the number of damaged lines in its catalog.
+    fn search_bucket(&mut self, bucket: &str) -> Result<u64, BackupError> {
+        let mut reader = Catalog::open(self.folder, bucket)?.read_keys("");
+        while let Some(entries) = reader.next_key()? {
+            if entries.first().is_some_and(|first| (self.is_wanted)(bucket, &first.object.key)) {
+                self.take_key(bucket, entries);
+            }
+        }
+        Ok(reader.damaged_lines)
+    }
+
+    /// Passes on all versions of one key, the newest first.
+    fn take_key(&mut self, bucket: &str, mut entries: Vec<Entry>) {
+        let current = entries.iter().rfind(|entry| entry.is_present()).cloned();
+        entries.sort_by_key(|entry| (entry.object.modified.clone(), entry.first_run));
+        for entry in entries.into_iter().rev() {
+            (self.take)(FoundVersion {
+                bucket: bucket.to_owned(),
+                is_current: current.as_ref() == Some(&entry),
+                gone_since: entry.gone_in_run.and_then(|run| self.starts.get(&run).cloned()),
+                last_run: entry.gone_in_run.map_or(self.last_run, |run| run.saturating_sub(1)),
+                file: entry.file.as_deref().map(|file| self.folder.locate_file(file)),
+                entry,
+            });
+        }
+    }
 }

@@ -1,4 +1,11 @@
-//! Opens the folder of a backup, and refuses one that is not mounted, foreign or in use.
+//! Opens the folder of a backup, and reads and writes the files that describe its runs.
+//!
+//! Opening decides whether the folder may be used. A run must not fill the system's disk because a
+//! USB disk is not mounted, mix two stores in one backup, or work beside another run.
+//!
+//! The *identity* is the file `backup.json`, which names the store. Each *run*, one execution of
+//! the backup, has a numbered file with the settings of the buckets, and may have one with access
+//! keys.
 
 use std::{
     collections::BTreeMap,
@@ -24,10 +31,12 @@ use crate::{
 
 pub const DEFAULT_KEEP: Duration = Duration::from_secs(30 * 86_400);
 
-/// Deleting it makes room to finish a transaction on a full disk.
+/// A run fills this file with a few megabytes before it copies objects. If the disk becomes full,
+/// deleting the file makes room to commit the finished copies.
 pub const RESERVE_FILE: &str = ".mews/incoming/reserve";
 
-/// Names that systems put on an empty disk. Hidden files count as such, too.
+/// Names that operating systems put on an empty disk. A folder with only these still counts as
+/// empty.
 const SYSTEM_NAMES: [&str; 5] =
     ["lost+found", "System Volume Information", "$RECYCLE.BIN", "@eaDir", "#recycle"];
 
@@ -36,14 +45,15 @@ struct KeysDocument {
     keys: Vec<KeyRecord>,
 }
 
-/// An open backup. Its lock keeps runs out, and also readers if it was opened for a run.
+/// An open backup. It is locked: either by one run, or by any number of readers.
 pub struct Folder {
     pub(crate) root: Root,
-    /// `None` if its file is damaged.
+    /// `None` if `backup.json` is damaged.
     pub(crate) identity: Option<Identity>,
-    /// For a reader: the renames that an interrupted run has committed, but not performed.
+    /// Only for a reader: the renames that an interrupted run has committed, but not performed. The
+    /// map leads from the path in the catalog to the path where the file still is.
     pub(crate) pending: BTreeMap<String, String>,
-    /// Whether the identity is the copy in the last run, because its file was damaged.
+    /// Whether `backup.json` was damaged, and was replaced by the copy that each run's file has.
     pub(crate) is_identity_replaced: bool,
     _lock: Option<File>,
 }
@@ -61,13 +71,17 @@ impl Folder {
         }
         let root = Root::open(dir)?;
         let lock = root.attempt_if_present("open", LOCK_FILE, |path| File::open(path))?;
-        lock.as_ref().map(|file| check_lock(&root, file.try_lock_shared())).transpose()?;
+        if let Some(file) = &lock {
+            check_lock(&root, file.try_lock_shared())?;
+        }
         let identity = read_identity(&root)?;
         let pending = Journal::read(&root)?.unwrap_or_default().list_pending(&root)?;
         Ok(Self { root, identity, pending, is_identity_replaced: false, _lock: lock })
     }
 
-    /// Opens or creates the backup of a cluster. With `adopts`, it may continue that of another cluster.
+    /// Opens or creates the backup of a cluster, and finishes the commit of an interrupted run.
+    ///
+    /// The backup of another cluster is refused, unless `adopts` is set (`--adopt`).
     pub fn open_for_run(dir: &Path, cluster_id: &str, adopts: bool) -> Result<Self, BackupError> {
         let is_new = !Self::is_backup(dir);
         if is_new {
@@ -87,6 +101,7 @@ impl Folder {
             is_identity_replaced: false,
             _lock: Some(lock),
         };
+        // The file of each run has a copy of the identity, in case `backup.json` is damaged.
         let copy = if stored.is_none() { folder.read_last_run()?.backup } else { None };
         folder.is_identity_replaced = copy.is_some();
         let identity = match stored.or(copy) {
@@ -113,14 +128,18 @@ impl Folder {
         &self.root.path
     }
 
-    /// Finishes the committed transaction, if there is one, and discards all other staged files.
+    /// Performs the renames that were committed but not finished, if there are any. Then deletes
+    /// the temporary files that were never committed.
     pub(crate) fn recover(&self) -> Result<(), BackupError> {
         self.root.remove_file(RESERVE_FILE)?;
-        Journal::read(&self.root)?.map(|journal| journal.replay(&self.root)).transpose()?;
+        if let Some(journal) = Journal::read(&self.root)? {
+            journal.replay(&self.root)?;
+        }
         let remove = |path: &Path| std::fs::remove_dir_all(path);
         self.root.attempt_if_present("delete", STAGING_DIR, remove).map(drop)
     }
 
+    /// Writes `backup.json`, unless it has this content already.
     pub(crate) fn update_identity(&mut self, identity: Identity) -> Result<(), BackupError> {
         if self.identity.as_ref() != Some(&identity) {
             self.root.write_document(IDENTITY_FILE, &identity, Access::Usual)?;
@@ -129,12 +148,12 @@ impl Folder {
         Ok(())
     }
 
-    /// The present place of a file that the catalog names.
+    /// The absolute path of a file that the catalog names, even if its rename is still pending.
     pub fn locate_file(&self, file: &str) -> PathBuf {
         self.root.join(self.pending.get(file).map_or(file, String::as_str))
     }
 
-    /// The numbers of the kept runs, the oldest first.
+    /// The numbers of the runs that have not expired, the oldest first.
     pub fn list_runs(&self) -> Result<Vec<u64>, BackupError> {
         let names = self.root.list_names(RUNS_DIR)?;
         let parse = |name: &String| name.strip_suffix(".json")?.parse().ok();
@@ -147,40 +166,53 @@ impl Folder {
         self.read_run_file(&run_file(number, "json"), number)
     }
 
-    /// The second copy of a run's file. Only the last run has one, and none of earlier releases.
+    /// Reads the second copy of a run's file. Returns `None` if there is no sound one: only the
+    /// last run has a copy, and release 0.4.0 wrote none.
     pub fn read_spare_run(&self, number: u64) -> Option<RunRecord> {
         self.read_run_file(SPARE_RUN_FILE, number).ok()
     }
 
-    /// It may be absent or older, after an interruption or a run of an earlier release.
-    pub(crate) fn check_spare_run(&self) -> Result<(), BackupError> {
-        let Some(line) = self.root.read_file(SPARE_RUN_FILE)? else { return Ok(()) };
-        let run: Option<RunRecord> = format::parse_line(&line);
-        run.map(drop).ok_or_else(|| self.build_damage_error(SPARE_RUN_FILE))
+    /// Reads a run from its file, or else from the second copy. `None` if neither is sound.
+    pub fn read_run_or_spare(&self, number: u64) -> Option<RunRecord> {
+        self.read_run(number).ok().or_else(|| self.read_spare_run(number))
     }
 
+    /// Fails if the second copy of the last run is damaged. A missing or outdated copy is no
+    /// damage: an interrupted run or release 0.4.0 leaves it so.
+    pub(crate) fn check_spare_run(&self) -> Result<(), BackupError> {
+        let Some(line) = self.root.read_file(SPARE_RUN_FILE)? else { return Ok(()) };
+        match format::parse_line::<RunRecord>(&line) {
+            Some(_) => Ok(()),
+            None => Err(self.build_damage_error(SPARE_RUN_FILE)),
+        }
+    }
+
+    /// Reads a file that must have the run with this number, and no path that leaves the backup.
     fn read_run_file(&self, file: &str, number: u64) -> Result<RunRecord, BackupError> {
         let is_valid = |run: &RunRecord| {
-            run.number == number && run.buckets.iter().all(|it| format::is_contained(&it.folder))
+            let mut folders = run.buckets.iter().map(|state| state.folder.as_str());
+            run.number == number && folders.all(format::is_contained)
         };
         let run = self.root.read_file(file)?.and_then(|line| format::parse_line(&line));
         run.filter(is_valid).ok_or_else(|| self.build_damage_error(file))
     }
 
-    /// The last one that is not damaged; an empty one if there is none.
+    /// Reads the last run whose file is sound. Without one, returns a run that has no buckets.
     pub(crate) fn read_last_run(&self) -> Result<RunRecord, BackupError> {
         let mut numbers = self.list_runs()?.into_iter().rev();
         Ok(numbers.find_map(|number| self.read_run(number).ok()).unwrap_or_default())
     }
 
+    /// Writes the file of the newest run, and its second copy.
     pub(crate) fn write_run(&self, run: &RunRecord) -> Result<(), BackupError> {
         self.root.create_folders(RUNS_DIR)?;
         self.root.write_document(&run_file(run.number, "json"), run, Access::Usual)?;
-        // This also makes the folder of the runs durable.
+        // This write syncs `.mews`, which also makes a newly created `.mews/runs` durable.
         self.root.write_document(SPARE_RUN_FILE, run, Access::Usual)
     }
 
-    /// Its access keys pass to the next run, unless that has its own.
+    /// Deletes the files of an expired run. If the `next` run has stored no access keys, it
+    /// inherits those of the expired run, so that the backup never loses its last keys.
     pub(crate) fn remove_run(&self, number: u64, next: u64) -> Result<(), BackupError> {
         let keys = run_file(number, "keys.json");
         let next_keys = run_file(next, "keys.json");
@@ -192,15 +224,17 @@ impl Folder {
         self.root.remove_file(&run_file(number, "json"))
     }
 
-    /// `None` if this run has not stored the access keys.
+    /// Reads the access keys of a run. Returns `None` if this run has not stored them.
     pub fn read_keys(&self, number: u64) -> Result<Option<Vec<KeyRecord>>, BackupError> {
         let file = run_file(number, "keys.json");
         let Some(line) = self.root.read_file(&file)? else { return Ok(None) };
-        let document = format::parse_line::<KeysDocument>(&line);
-        document.map(|it| Some(it.keys)).ok_or_else(|| self.build_damage_error(&file))
+        match format::parse_line::<KeysDocument>(&line) {
+            Some(document) => Ok(Some(document.keys)),
+            None => Err(self.build_damage_error(&file)),
+        }
     }
 
-    /// Whether some run has stored the access keys. Later runs then keep them up to date.
+    /// Whether any run has stored the access keys.
     pub fn has_keys(&self) -> Result<bool, BackupError> {
         Ok(!self.list_key_files()?.is_empty())
     }
@@ -211,6 +245,7 @@ impl Folder {
         self.root.sync_folder(RUNS_DIR)
     }
 
+    /// The files with access keys. Hidden files, such as those that macOS adds, are left out.
     fn list_key_files(&self) -> Result<Vec<String>, BackupError> {
         let names = self.root.list_names(RUNS_DIR)?.into_iter();
         let names = names.filter(|name| name.ends_with(".keys.json") && !name.starts_with('.'));
@@ -231,7 +266,8 @@ fn run_file(number: u64, extension: &str) -> String {
     format!("{RUNS_DIR}/{number:06}.{extension}")
 }
 
-/// `None` if it is missing or damaged. Fails for a later format, whose other documents may differ.
+/// Reads `backup.json`. Returns `None` if the file is missing or damaged. Fails if a later release
+/// has written a format that this one would misread.
 fn read_identity(root: &Root) -> Result<Option<Identity>, BackupError> {
     let line = root.read_file(IDENTITY_FILE)?.unwrap_or_default();
     let document = format::parse_line::<serde_json::Value>(&line).unwrap_or_default();
@@ -243,6 +279,7 @@ fn read_identity(root: &Root) -> Result<Option<Identity>, BackupError> {
     }
 }
 
+/// Converts the result of an attempt to lock the backup.
 fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), BackupError> {
     result.map_err(|error| match error {
         TryLockError::WouldBlock => BackupError::InUse(root.path.clone()),
@@ -250,13 +287,15 @@ fn check_lock(root: &Root, result: Result<(), TryLockError>) -> Result<(), Backu
     })
 }
 
+/// Prepares `dir` for a new backup: creates it, or accepts an existing folder that is empty.
+/// Parents are not created, because a missing parent usually means that a disk is not mounted.
 fn create_folder(dir: &Path) -> Result<(), BackupError> {
     let absolute =
         std::path::absolute(dir).map_err(|error| BackupError::inaccessible(dir, error))?;
     if let Some(mount_point) = fstab::find_missing_mount(&absolute) {
         return Err(BackupError::NotMounted { dir: dir.to_owned(), mount_point });
     }
-    // The objects are as private here as in the store.
+    // Only the owner may enter the folder, because it will have all private objects of the store.
     match DirBuilder::new().mode(0o700).create(dir) {
         Ok(()) => return Root::open(absolute.parent().unwrap_or(dir))?.sync_folder(""),
         Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}

@@ -1,4 +1,10 @@
-//! The documents in `.mews`. Each is a line of JSON that ends with its own checksum, so rot costs only that line.
+//! The paths and documents in `.mews`, the hidden folder of a backup.
+//!
+//! Each document is one line of JSON that ends with a *seal*: a checksum of the line. So a flipped
+//! bit is detected, and costs only that line.
+//!
+//! A *run* is one execution of the backup. Runs are numbered from 1. The *catalog* has an [`Entry`]
+//! for each version of each object, which says in which runs the store had that version.
 
 use std::collections::BTreeMap;
 
@@ -7,64 +13,76 @@ use mews_base::{checksum::Algorithm, date, time::Timestamp};
 use mews_domain::digest;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// Raised only by a change that earlier releases would misread. They ignore new fields.
+/// The version of this format. Only a change that earlier releases would misread raises the number.
+/// A new field does not, because earlier releases ignore unknown fields.
 pub const FORMAT: u32 = 1;
 
-// Relative to the folder of the backup.
+// All these paths are relative to the folder of the backup.
 pub const META_DIR: &str = ".mews";
 pub const IDENTITY_FILE: &str = ".mews/backup.json";
 pub const LOCK_FILE: &str = ".mews/lock";
 pub const JOURNAL_FILE: &str = ".mews/journal.json";
 pub const DAMAGED_LINES_FILE: &str = ".mews/damaged-lines.txt";
 pub const RUNS_DIR: &str = ".mews/runs";
-/// A second copy of the last file in [`RUNS_DIR`], which may be the only one with the settings and permissions.
+/// A second copy of the last run's file. If the backup has only one run, damage to that file would
+/// otherwise cost all settings and permissions of the buckets.
 pub const SPARE_RUN_FILE: &str = ".mews/last-run.json";
 pub const CATALOG_DIR: &str = ".mews/catalog";
+/// The contents of deleted objects, and of versions that are not the current ones.
 pub const VERSIONS_DIR: &str = ".mews/versions";
+/// Unknown files that a run has moved out of the place of an object.
 pub const FOUND_DIR: &str = ".mews/found";
+/// New files wait here until a commit renames them into place.
 pub const STAGING_DIR: &str = ".mews/incoming";
 
+/// The file `backup.json`: the store that this backup belongs to, and the options that it
+/// remembers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Identity {
     pub format: u32,
     pub cluster_id: String,
-    /// The catalog may refer to it even if the files of all runs are lost.
+    /// The number of the last run that has begun. Entries of the catalog refer to runs by their
+    /// numbers, so no number may be used twice, even if the files of all runs are lost.
     pub last_run: u64,
+    /// How long deleted and replaced objects stay in the backup (`--keep`).
     pub keep_secs: u64,
-    /// Whether the operator has agreed to decrypted copies.
+    /// Whether the operator has agreed that objects with SSE-S3 are stored decrypted.
     pub decrypts: bool,
-    /// By the folder of a bucket.
+    /// The owner's answers about large deletions, by the name of the bucket's folder.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub consents: BTreeMap<String, Consent>,
 }
 
-/// What the owner has said about the deletions in a bucket.
+/// The state of the question "Most of this bucket was deleted. Was that meant?" for one bucket. The
+/// deleted objects stay in the backup until the owner agrees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Consent {
-    /// A run has asked about the deletions up to this run.
+    /// The owner has been asked about the deletions that runs up to this number have noticed.
     pub shown_run: u64,
-    /// The deletions up to this run may expire.
+    /// The owner has agreed to the deletions that runs up to this number have noticed.
     pub agreed_run: u64,
-    /// Whether all may expire.
+    /// Whether the owner has agreed to all future deletions, too (`--turns-over`).
     pub turns_over: bool,
 }
 
+/// The file `runs/N.json`: the outcome of one run, and the settings of all buckets at that time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RunRecord {
     pub number: u64,
     pub started: String,
-    /// `None` if it was interrupted. Keys that it did not reach are as before.
+    /// `None` if the run was interrupted. The keys that it did not reach are as in the previous
+    /// run.
     pub finished: Option<String>,
-    /// The number of things that it has left out.
+    /// The number of objects, buckets and other items that the run could not copy.
     pub omissions: u64,
-    /// The first of them, in words.
+    /// Descriptions of the first omissions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<String>,
     pub buckets: Vec<BucketState>,
-    /// A copy of `backup.json`.
+    /// A copy of `backup.json`, which replaces that file if it is damaged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Identity>,
 }
@@ -75,26 +93,29 @@ impl RunRecord {
     }
 }
 
+/// One bucket, as a run has recorded it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct BucketState {
-    /// Its name in the backup.
+    /// The name of the bucket's folder in the backup. Usually, this is the bucket's global alias.
     pub folder: String,
     pub bucket: BucketRecord,
-    /// The last run that has selected it.
+    /// The last run that has copied this bucket. A run with `--bucket` leaves the others as they
+    /// are.
     pub copied_in_run: u64,
-    /// The number of its entries in the catalog. `None` if the run has not listed them all.
+    /// The number of versions that the bucket had. `None` if the run has not listed them all.
     pub objects: Option<u64>,
     pub bytes: u64,
 }
 
 impl BucketState {
-    /// Its folder and its ID are names, too.
+    /// Whether a name on the command line means this bucket: its folder, its ID or a global alias.
     pub fn is_named(&self, name: &String) -> bool {
         *name == self.folder || *name == self.bucket.id || self.bucket.global_aliases.contains(name)
     }
 }
 
+/// An access key with its secret, as `--keys` stores it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyRecord {
@@ -112,35 +133,39 @@ pub struct KeyRecord {
 /// The stored text of [`MissingReason::LostFile`]. Existing backups have it, so it must not change.
 const LOST_FILE: &str = "its file is gone from the backup, and the store no longer has it";
 
-/// A line of the catalog: a version as some consecutive runs have seen it.
+/// A line of the catalog: one version of an object, and the range of runs in which the store had
+/// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Entry {
     pub object: ObjectRecord,
+    /// The run that has first seen this version.
     pub first_run: u64,
-    /// The first run that has found it deleted or changed.
+    /// The first run that has found this version deleted or changed. `None` while the store has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gone_in_run: Option<u64>,
-    /// Its content, which other entries of the key may share. Ends with a slash for a folder.
+    /// The path of the content, relative to the backup. Entries of one key share a file if their
+    /// bytes are equal. For a folder marker, this is the folder, with a final slash.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub file: Option<String>,
-    /// The lengths of its parts, if it was uploaded in parts.
+    /// The lengths of the parts, if the version was a multipart upload. Its ETag depends on them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<u64>,
-    /// Computed at the copy, if nothing else can verify the content.
+    /// The backup's own checksum, for a version that has no usable checksum or ETag in the store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crc64nvme: Option<String>,
-    /// Why the backup lacks its content.
+    /// Why the backup lacks the content. `None` if nothing is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing: Option<MissingReason>,
 }
 
-/// Why the backup lacks the content of a version. The catalog stores its text.
+/// Why the backup lacks the content of a version. The catalog stores the reason as text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
 pub enum MissingReason {
-    /// The backup had a file for it.
+    /// The backup once had the file, but the file has disappeared.
     LostFile,
+    /// No run could copy the content, for this reason.
     NotCopied(String),
 }
 
@@ -166,27 +191,34 @@ impl From<MissingReason> for String {
 }
 
 impl Entry {
-    /// Whether it belongs to the state after this run.
+    /// Whether the store had this version at the end of the run with this number.
     pub fn is_in_run(&self, run: u64) -> bool {
         self.first_run <= run && self.gone_in_run.is_none_or(|gone| run < gone)
     }
 
-    /// Its file, unless it needs none.
+    /// Whether the store still had this version in the last run.
+    pub fn is_present(&self) -> bool {
+        self.gone_in_run.is_none()
+    }
+
+    /// The file with the bytes of this version. Delete markers and folder markers have none.
     pub fn content_file(&self) -> Option<&str> {
-        self.file.as_deref().filter(|_| has_content(&self.object))
+        if has_content(&self.object) { self.file.as_deref() } else { None }
     }
 }
 
-/// Whether it is one of the empty objects with which clients create folders.
+/// Whether this is one of the empty objects with which clients create folders, such as `photos/`.
 pub fn is_folder_marker(object: &ObjectRecord) -> bool {
     !object.delete_marker && object.size == 0 && object.key.ends_with('/')
 }
 
+/// Whether a version needs a file in the backup.
 pub fn has_content(object: &ObjectRecord) -> bool {
     !object.delete_marker && !is_folder_marker(object)
 }
 
-/// Equal for the versions of a key that have the same bytes. The checksum separates collisions of MD5.
+/// An ID that is equal for all versions of one key that have the same bytes. The ETag alone would
+/// not do, because two contents can have one MD5 sum.
 pub fn identify_content(folder: &str, object: &ObjectRecord) -> String {
     let ObjectRecord { key, etag, size, checksum, .. } = object;
     let checksum = checksum.as_ref().map_or("", |checksum| &checksum.value);
@@ -194,27 +226,29 @@ pub fn identify_content(folder: &str, object: &ObjectRecord) -> String {
     digest::sha256_hex(text.as_bytes())[..32].to_owned()
 }
 
-/// The file of a content that is not the current one.
+/// The path for a content that is not the current version of its key, such as
+/// `.mews/versions/4f/4f07…`.
 pub fn version_file(content_id: &str) -> String {
     format!("{VERSIONS_DIR}/{}/{content_id}", &content_id[..2])
 }
 
-/// Whether a path is one of the ordinary files, outside `.mews`.
+/// Whether a path is in the *tree*: the ordinary folders of the buckets, outside `.mews`.
 pub fn is_in_tree(path: &str) -> bool {
     path.split('/').next() != Some(META_DIR)
 }
 
-/// Whether a path from a document stays inside the backup.
+/// Whether a path that was read from a document stays inside the backup. `../x` and `/x` do not.
 pub fn is_contained(path: &str) -> bool {
     let path = path.strip_suffix('/').unwrap_or(path);
     path.split('/').all(|name| !matches!(name, "" | "." | ".."))
 }
 
-/// The beginning of time if the text is invalid.
+/// Parses a time in ISO 8601. An invalid text gives the beginning of 1970.
 pub fn parse_time(text: &str) -> Timestamp {
     date::parse_iso8601(text.as_bytes()).unwrap_or_default()
 }
 
+/// The end of a line whose JSON begins with `content`: the field `crc32`, and the closing brace.
 fn format_seal(content: &[u8]) -> String {
     let checksum = digest::compute_checksum(Algorithm::Crc32, content);
     format!(",\"crc32\":\"{}\"}}", digest::to_hex(&checksum.value))
@@ -222,23 +256,37 @@ fn format_seal(content: &[u8]) -> String {
 
 const SEAL_LEN: usize = r#","crc32":"00000000"}"#.len();
 
-/// Appends a document, which must be an object, as a line.
+/// Appends a document to `text`, as a sealed line. The document must be a JSON object.
 pub fn push_line(text: &mut Vec<u8>, document: &impl Serialize) {
     let start = text.len();
     serde_json::to_writer(&mut *text, document).expect("documents have only strings as keys");
+    // The seal has its own closing brace.
     text.pop();
     let seal = format_seal(&text[start..]);
     text.extend(seal.bytes().chain([b'\n']));
 }
 
+/// Whether a line ends with the right checksum.
 pub fn is_sealed(line: &[u8]) -> bool {
     let line = line.trim_ascii_end();
-    let parts = line.len().checked_sub(SEAL_LEN).map(|len| line.split_at(len));
-    parts.is_some_and(|(content, seal)| seal == format_seal(content).as_bytes())
+    let Some(content_len) = line.len().checked_sub(SEAL_LEN) else { return false };
+    let (content, seal) = line.split_at(content_len);
+    seal == format_seal(content).as_bytes()
 }
 
-/// `None` if the line is damaged.
+/// Parses a sealed line. Returns `None` if the line is damaged.
 pub fn parse_line<T: DeserializeOwned>(line: &[u8]) -> Option<T> {
-    // Checking the whole line for UTF-8 is faster than checking each string.
-    serde_json::from_str(std::str::from_utf8(line).ok().filter(|_| is_sealed(line))?).ok()
+    if !is_sealed(line) {
+        return None;
+    }
+    // Checking the whole line for UTF-8 is faster than letting the parser check each string.
+    serde_json::from_str(std::str::from_utf8(line).ok()?).ok()
+}
+
+/// Names a version in a message, such as `photos/cat.jpg (version 3f)`.
+pub fn format_version(bucket: &str, object: &ObjectRecord) -> String {
+    match &object.version_id {
+        Some(id) => format!("{bucket}/{} (version {id})", object.key),
+        None => format!("{bucket}/{}", object.key),
+    }
 }

@@ -1,8 +1,12 @@
-//! Finds a disk that belongs above a path, but is not mounted. Its folder would fill the system's disk unnoticed.
+//! Detects that the disk for a backup is not mounted.
+//!
+//! If `/mnt/usb` is in `/etc/fstab` but not mounted, it is an ordinary folder. A backup below it
+//! would fill the system's disk, and nobody would notice.
 
 use std::{fs, path::Path};
 
-/// `None` also on systems without these files.
+/// The mount point above `path` that is in `/etc/fstab`, but not mounted. Returns `None` if there
+/// is none, or if the system lacks these tables.
 pub fn find_missing_mount(path: &Path) -> Option<String> {
     let existing = path.ancestors().find_map(|folder| folder.canonicalize().ok())?;
     let fstab = fs::read_to_string("/etc/fstab").ok()?;
@@ -10,12 +14,14 @@ pub fn find_missing_mount(path: &Path) -> Option<String> {
     find_in_tables(&existing, &fstab, &mounts)
 }
 
+/// Like [`find_missing_mount`], with the texts of `/etc/fstab` and `/proc/self/mounts`.
 fn find_in_tables(path: &Path, fstab: &str, mounts: &str) -> Option<String> {
-    let is_mounted = |point: &str| list_points(mounts).any(|it| Path::new(&it) == Path::new(point));
+    let is_mounted =
+        |point: &str| list_points(mounts).any(|mounted| Path::new(&mounted) == Path::new(point));
     list_points(fstab).find(|point| point != "/" && path.starts_with(point) && !is_mounted(point))
 }
 
-/// The second field of each line, as in fstab(5).
+/// The mount points of a table: the second field of each line. Spaces and tabs are escaped there.
 fn list_points(table: &str) -> impl Iterator<Item = String> {
     let lines = table.lines().filter(|line| !line.trim_start().starts_with('#'));
     let points = lines.filter_map(|line| line.split_whitespace().nth(1));

@@ -1,15 +1,27 @@
 //! Backups as plain files. `core/architecture/backups.md` describes the format of the folder.
 //!
-//! A [run](run_backup) compares the listing of a [`Source`] with the *catalog*, fetches the missing contents into a staging
-//! folder, and commits them by renames. A [`Folder`] also reads the state after any kept run.
+//! A [run](run_backup) is one execution of `mews backup` or `mewsd export`. It compares the listing
+//! of a [`Source`] with the [`Catalog`], which is the backup's index of all versions. It fetches
+//! the missing contents into a staging folder, and commits them by renames. A [`Folder`] can also
+//! read the state after each earlier run that has not expired.
 //!
-//! **Invariant:** the catalog names only verified, durable files, whenever a run is interrupted (`journal`).
+//! | layer, from the top | modules |
+//! |---|---|
+//! | commands | `run`, `verify`, `find`, `recall` |
+//! | deciding what to delete | `expiry`, `retention`, `deletion` |
+//! | copying a bucket | `buckets`, `walk`, `fetch`, `placement`, `merge`, `names`, `context` |
+//! | the folder | `catalog`, `folder`, `journal`, `durable`, `format` |
 //!
-//! **Invariant:** only `expiry` deletes contents, and only those that no kept run refers to. `retention` decides which
-//! runs are kept.
+//! **Invariant:** the catalog names only verified, durable files, even after an interrupted run.
+//! The module `journal` ensures this.
+//!
+//! **Invariant:** only the module `expiry` deletes contents, and only contents that no kept run
+//! refers to.
 
+mod buckets;
 mod catalog;
 mod content;
+mod context;
 mod deletion;
 mod durable;
 mod error;
@@ -19,9 +31,10 @@ mod find;
 mod folder;
 mod format;
 mod fstab;
-mod history;
 mod journal;
+mod merge;
 mod names;
+mod placement;
 mod recall;
 mod report;
 mod retention;
@@ -33,12 +46,13 @@ mod verify;
 mod walk;
 
 pub use catalog::{Catalog, CatalogReader};
+pub use context::Operator;
 pub use deletion::Answer;
 pub use error::BackupError;
 pub use find::{FoundVersion, find_versions};
 pub use folder::{DEFAULT_KEEP, Folder};
 pub use format::{BucketState, Entry, KeyRecord, MissingReason, RunRecord};
 pub use report::{Expired, Findings, RunProgress, RunReport};
-pub use run::{Operator, RunOptions, run_backup};
-pub use source::{KeyListing, ObjectReader, ReadError, Source};
+pub use run::{RunOptions, run_backup};
+pub use source::{Coverage, KeyListing, ObjectReader, ReadError, Source};
 pub use verify::{VerifyReport, verify_backup};

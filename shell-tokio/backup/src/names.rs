@@ -1,7 +1,12 @@
-//! Chooses the file for a key: the key itself wherever the file system can hold it.
+//! Chooses the path of the file for an object key.
 //!
-//! Only the file system knows which names it refuses, and which it takes for equal. So each name is first created in the
-//! *mirror*, a tree in the staging folder, which also reserves it until the commit.
+//! The path is `BUCKET/KEY` wherever possible. But a key may have a part that no file can be
+//! called, such as `..`. Two keys may also need one name: `a` and `a/b`, or `readme` and `README`
+//! on exFAT. Such a part gets a *substitute* with a hash, such as `readme~711a6108`.
+//!
+//! Only the file system knows which names it refuses, and which it takes for equal. So each name is
+//! first created as an empty file or folder in the *mirror*, a temporary tree on the same disk.
+//! That tests the name, and reserves it until the real file is committed.
 
 use std::{
     fs::{self, File},
@@ -20,103 +25,137 @@ use crate::{
 
 const MIRROR_DIR: &str = ".mews/incoming/tree";
 
+/// The longest name of a file, in bytes.
 const NAME_MAX: usize = 255;
 
-/// Leaves half of `PATH_MAX` to the folder of the backup.
+/// The longest path below the backup. Linux allows 4096 bytes; the rest is for the backup's own
+/// path.
 const PATH_MAX: usize = 2048;
 
-/// What a substitute keeps of a name. It then fits into the 143 bytes of eCryptfs.
+/// A substitute keeps at most this many bytes of the name. With the hash and the extension, it then
+/// fits into the 143 bytes that eCryptfs allows.
 const STEM_MAX: usize = 100;
 const EXTENSION_MAX: usize = 10;
 
-/// More substitutes than keys can plausibly compete for.
+/// How many substitutes are tried for one name before the key counts as a failure.
 const SUBSTITUTES_MAX: u32 = 100;
 
-/// The folder of a bucket. One that has several aliases keeps its folder of the previous run.
+/// From this attempt on, a substitute has only ASCII characters.
+const ASCII_ATTEMPT: u32 = 2;
+
+/// From this attempt on, a substitute has no dot before its extension. Windows refuses every name
+/// that begins with a device and a dot, such as `aux.min.js`.
+const DOTLESS_ATTEMPT: u32 = 3;
+
+/// Chooses the name of a bucket's folder. `previous` has the buckets of the previous run.
+///
+/// The name is a global alias. Among several, the one that is a folder already wins, so that a new
+/// alias does not copy the bucket again. Without a global alias, the name is `LOCAL_ALIAS~ID`.
 pub fn name_bucket(bucket: &BucketRecord, previous: &[BucketState]) -> String {
-    let is_plain = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
-    let aliases = || bucket.global_aliases.iter().filter(is_plain);
-    let is_known = |name: &&String| previous.iter().any(|state| state.folder == **name);
-    let known = aliases().nth(1).and_then(|_| aliases().find(is_known));
-    if let Some(alias) = known.or_else(|| aliases().next()) {
+    let is_valid = |alias: &&String| mews_domain::bucket::name::check(alias).is_ok();
+    let is_folder = |alias: &&String| previous.iter().any(|state| state.folder == **alias);
+    let aliases = || bucket.global_aliases.iter().filter(is_valid);
+    if let Some(alias) = aliases().find(is_folder).or_else(|| aliases().next()) {
         return alias.clone();
     }
-    let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases).find(is_plain);
+    let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases).find(is_valid);
     let id: String = bucket.id.chars().filter(char::is_ascii_alphanumeric).take(16).collect();
     format!("{}~{id}", local.map_or("bucket", String::as_str))
 }
 
-/// Replaces the name of a bucket's folder if the file system refuses it, such as `aux.example.org`.
+/// Returns `name`, or a substitute if the file system refuses a folder of that name, as NTFS does
+/// for `aux.example.org`. A bucket that had the substitute in the previous run keeps it.
 pub fn fit_bucket_name(root: &Root, name: String, previous: &[BucketState]) -> String {
-    let substitute = build_substitute(&name, 3);
-    // The expiry removes that folder while it is empty. Other errors recur when the bucket is copied.
-    let is_refused = || {
-        fs::create_dir_all(root.join(&format!("{CATALOG_DIR}/{name}")))
-            .is_err_and(|error| is_refusal(&error) && error.kind() != ErrorKind::AlreadyExists)
-    };
-    let is_replaced = previous.iter().any(|state| state.folder == substitute) || is_refused();
-    if is_replaced { substitute } else { name }
+    let substitute = build_substitute(&name, DOTLESS_ATTEMPT);
+    if previous.iter().any(|state| state.folder == substitute) {
+        return substitute;
+    }
+    // The folder of the bucket's catalog serves as the test. If it stays empty, the expiry of a run
+    // removes it.
+    match fs::create_dir_all(root.join(&format!("{CATALOG_DIR}/{name}"))) {
+        Err(error) if is_refusal(&error) && error.kind() != ErrorKind::AlreadyExists => substitute,
+        // Any other error occurs again, and is reported, when the bucket is copied.
+        Ok(()) | Err(_) => name,
+    }
 }
 
-/// The names to try for a part of a key, in order.
+/// Whether a part of a key can be the name of a file on some file system.
+fn is_possible_name(name: &str) -> bool {
+    !matches!(name, "" | "." | "..") && name.len() <= NAME_MAX && !name.contains(['\0', '/'])
+}
+
+/// The names to try for one part of a key: the part itself if possible, then its substitutes.
 fn list_candidates(name: &str) -> impl Iterator<Item = String> {
-    let is_possible =
-        !matches!(name, "" | "." | "..") && name.len() <= NAME_MAX && !name.contains(['\0', '/']);
+    let original = if is_possible_name(name) { Some(name.to_owned()) } else { None };
     let substitutes = (1..=SUBSTITUTES_MAX).map(move |attempt| build_substitute(name, attempt));
-    is_possible.then(|| name.to_owned()).into_iter().chain(substitutes)
+    original.into_iter().chain(substitutes)
 }
 
-/// A name that every file system accepts. Later attempts use ASCII alone, and then no dot in the stem: Windows
-/// refuses `aux` or `con` before the first one.
+/// Builds a substitute: `12:30.jpg` becomes `12_30~581be28f.jpg`, and at the second attempt
+/// `12_30~581be28f-2.jpg`. Attempts are counted from 1, and later ones replace more characters.
 fn build_substitute(name: &str, attempt: u32) -> String {
-    let is_extension = |text: &str| {
-        (1..=EXTENSION_MAX).contains(&text.len())
-            && text.bytes().all(|it| it.is_ascii_alphanumeric())
+    let (stem, extension) = split_extension(name);
+    let is_replaced = |letter: char| {
+        letter.is_control()
+            || "\"*/:<>?\\|".contains(letter)
+            || (attempt >= ASCII_ATTEMPT && !letter.is_ascii())
+            || (attempt >= DOTLESS_ATTEMPT && letter == '.')
     };
-    let dot = name.rfind('.').filter(|at| is_extension(&name[at + 1..]));
-    let (stem, extension) = name.split_at(dot.unwrap_or(name.len()));
-    let is_refused = |c: char| {
-        c.is_control()
-            || "\"*/:<>?\\|".contains(c)
-            || (attempt > 1 && !c.is_ascii())
-            || (attempt > 2 && c == '.')
-    };
-    let stem = stem[..stem.floor_char_boundary(STEM_MAX)].replace(is_refused, "_");
+    let stem = stem[..stem.floor_char_boundary(STEM_MAX)].replace(is_replaced, "_");
     let number = if attempt > 1 { format!("-{attempt}") } else { String::new() };
     format!("{stem}~{}{number}{extension}", &digest::sha256_hex(name.as_bytes())[..8])
 }
 
-/// The folders of a key, and its last name. A key with too long a path is one name.
-fn split_key(key: &str) -> (Option<&str>, &str) {
-    let substitute_len = "~12345678-100".len();
-    let is_short = key.len() + key.matches('/').count() * substitute_len < PATH_MAX - 2 * NAME_MAX;
-    match key.rsplit_once('/').filter(|_| is_short) {
-        Some((folders, name)) => (Some(folders), name),
-        None => (None, key),
+/// Splits `cat.jpg` into `cat` and `.jpg`. Only a few letters or digits count as an extension.
+fn split_extension(name: &str) -> (&str, &str) {
+    let is_extension = |text: &str| {
+        (1..=EXTENSION_MAX).contains(&text.len())
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+    match name.rfind('.') {
+        Some(dot) if is_extension(&name[dot + 1..]) => name.split_at(dot),
+        Some(_) | None => (name, ""),
     }
 }
 
-/// Whether the file system has refused a name, and not failed. FUSE drivers differ in their errors for that.
+/// Splits `a/b/c` into the folders `a/b` and the name `c`. A key whose path could become too long
+/// is not split. It is then one name with slashes, which gets a short substitute.
+fn split_key(key: &str) -> (Option<&str>, &str) {
+    // At worst, each folder gets a substitute. The bucket and the last name also need room.
+    let longest_path = key.len() + key.matches('/').count() * "~12345678-100".len();
+    let fits = longest_path < PATH_MAX - 2 * NAME_MAX;
+    match key.rsplit_once('/') {
+        Some((folders, name)) if fits => (Some(folders), name),
+        Some(_) | None => (None, key),
+    }
+}
+
+/// Whether an error means that the file system does not accept a name, and not that the disk has
+/// failed. The list is long, because each FUSE driver uses another error for an invalid name.
 fn is_refusal(error: &io::Error) -> bool {
     use ErrorKind::{AlreadyExists, InvalidFilename, InvalidInput, IsADirectory, NotFound};
     matches!(error.kind(), AlreadyExists | InvalidFilename | InvalidInput | IsADirectory | NotFound)
         || error.raw_os_error() == Some(rustix::io::Errno::ILSEQ.raw_os_error())
 }
 
-/// The file in the mirror that reserves a path.
+/// The file in the mirror that reserves this path.
 pub fn mirror_file(path: &str) -> String {
     format!("{MIRROR_DIR}/{path}")
 }
 
-/// Hands out the paths for the keys of a bucket.
+/// Chooses and reserves the paths for the keys of one bucket, during one run.
 pub struct PathChooser<'a> {
     root: &'a Root,
+    /// The name of the bucket's folder.
     bucket: &'a str,
     run: u64,
+    /// The disk of the backup. A folder on another device is a mount point, and is not used.
     device: u64,
-    /// The number of files that it has moved away.
+    /// The number of unknown files that were moved out of the place of an object.
     pub set_aside: u64,
-    /// The folders of the last key: each name, and the path that it has got.
+    /// The folders of the previous key, from the bucket downwards: each as a part of the key, with
+    /// the path chosen for it. Keys come in sorted order, so the next key usually shares most of
+    /// them.
     folders: Vec<(String, String)>,
 }
 
@@ -126,39 +165,53 @@ impl<'a> PathChooser<'a> {
         Ok(Self { root, bucket, run, device, set_aside: 0, folders: Vec::new() })
     }
 
-    /// Whether a path is the key itself, so that no better one exists.
+    /// Whether a path is exactly `BUCKET/KEY`, without a substitute.
     pub fn is_plain(&self, key: &str, path: &str) -> bool {
         path.split_once('/') == Some((self.bucket, key))
     }
 
-    /// Reserves the path for a key. Returns `own`, its present path, if no better one is free.
+    /// Chooses and reserves the best free path for a key. `own` is the path that the key has from
+    /// an earlier run. That path is returned, without a reservation, if no better one has become
+    /// free.
     pub fn choose_file(&mut self, key: &str, own: Option<&str>) -> Result<String, BackupError> {
         let (folders, name) = split_key(key);
         let parent = self.choose_parent(folders)?;
-        let plain = format!("{parent}/{name}");
-        if self.is_plain(key, &plain) && list_candidates(name).next().is_some_and(|it| it == name) {
-            self.clear_place(&plain)?;
+        let best = format!("{parent}/{name}");
+        if self.is_plain(key, &best) && is_possible_name(name) {
+            self.set_aside_unknown_file(&best)?;
         }
         self.find_path(&parent, name, |path| {
-            if Some(path) == own {
-                return Ok(true);
-            }
-            let mirror = mirror_file(path);
-            match File::create_new(self.root.join(&mirror)) {
-                Err(error) if is_refusal(&error) => Ok(false),
-                Err(error) => Err(self.root.build_error("create", &mirror, error)),
-                Ok(_) if self.root.examine(path)?.is_none() => Ok(true),
-                Ok(_) => self.root.remove_file(&mirror).map(|()| false),
-            }
+            if Some(path) == own { Ok(true) } else { self.reserve_file(path) }
         })
     }
 
-    /// Moves a file away that no entry can own, such as one whose line was damaged. It would pass for the current version.
-    fn clear_place(&mut self, path: &str) -> Result<(), BackupError> {
-        // An invalid name has no file.
+    /// Tries to reserve a path for a file. Returns false if the name is refused or taken.
+    fn reserve_file(&self, path: &str) -> Result<bool, BackupError> {
+        let mirror = mirror_file(path);
+        match File::create_new(self.root.join(&mirror)) {
+            Ok(_) => {}
+            Err(error) if is_refusal(&error) => return Ok(false),
+            Err(error) => return Err(self.root.build_error("create", &mirror, error)),
+        }
+        // The mirror has only the names of this run, so the real tree must be checked, too.
+        let is_free = self.root.examine(path)?.is_none();
+        if !is_free {
+            self.root.remove_file(&mirror)?;
+        }
+        Ok(is_free)
+    }
+
+    /// Frees the path `BUCKET/KEY` for a key that has no file there according to the catalog.
+    ///
+    /// A file at this path may be left from a damaged line of the catalog. If it stayed, people
+    /// would take it for the current version. So it moves to `.mews/found`, unless it may belong to
+    /// another key: as that key's substitute, or under a name that the file system takes for equal.
+    fn set_aside_unknown_file(&mut self, path: &str) -> Result<(), BackupError> {
+        // An error means that the file system refuses the name, so no such file exists.
         let is_taken =
             fs::symlink_metadata(self.root.join(path)).is_ok_and(|found| found.is_file());
-        if is_taken && !path.contains('~') && self.has_exact_names()? {
+        let may_be_substitute = path.contains('~');
+        if is_taken && !may_be_substitute && self.has_exact_names()? {
             let found = format!("{FOUND_DIR}/{}/{path}", self.run);
             self.root.create_folders(parent_of(&found))?;
             self.root.attempt("move", path, |path| fs::rename(path, self.root.join(&found)))?;
@@ -167,40 +220,49 @@ impl<'a> PathChooser<'a> {
         Ok(())
     }
 
-    /// Whether the file system tells all names apart, so that no file there belongs to a similar key.
+    /// Whether the file system tells all names apart. The test creates the folder `.Café`, and
+    /// looks for it in lower case, with a combining accent, and with a final dot.
     fn has_exact_names(&self) -> Result<bool, BackupError> {
         self.root.create_folders(&format!("{MIRROR_DIR}/.Caf\u{e9}"))?;
         let exists = |name: &&str| self.root.join(&format!("{MIRROR_DIR}/{name}")).exists();
         Ok(![".caf\u{e9}", ".Cafe\u{301}", ".Caf\u{e9}."].iter().any(exists))
     }
 
-    /// Fails if a folder above a file has become a way out of the backup.
+    /// Fails if somebody has replaced a folder above this file by a symbolic link or a mount point.
+    /// A rename of the file would then change files outside the backup.
     pub fn check_parents(&self, file: &str) -> Result<(), BackupError> {
-        for (at, _) in file.match_indices('/') {
-            let found = self.root.examine(&file[..at])?;
-            if found.is_some_and(|it| it.is_symlink() || (it.is_dir() && it.dev() != self.device)) {
-                return Err(BackupError::ReplacedFolder(self.root.join(&file[..at])));
+        for (slash, _) in file.match_indices('/') {
+            let folder = &file[..slash];
+            let Some(found) = self.root.examine(folder)? else { continue };
+            if found.is_symlink() || (found.is_dir() && found.dev() != self.device) {
+                return Err(BackupError::ReplacedFolder(self.root.join(folder)));
             }
         }
         Ok(())
     }
 
-    /// Creates the folder for a key that ends with a slash, or for the bucket if the key is empty.
+    /// Creates the folder for a key that ends with a slash, or the bucket's folder for the empty
+    /// key. Returns the path, with a final slash.
     pub fn create_folder(&mut self, key: &str) -> Result<String, BackupError> {
-        let path = self.choose_parent(split_key(key).0)?;
+        let (folders, _) = split_key(key);
+        let path = self.choose_parent(folders)?;
         self.root.create_folders(&path)?;
         Ok(format!("{path}/"))
     }
 
+    /// Chooses and reserves the path for the folders of a key, such as `a/b`, below the bucket.
     fn choose_parent(&mut self, folders: Option<&str>) -> Result<String, BackupError> {
         if self.folders.is_empty() {
             self.root.create_folders(MIRROR_DIR)?;
         }
-        let names =
-            [self.bucket].into_iter().chain(folders.into_iter().flat_map(|it| it.split('/')));
+        let mut names = vec![self.bucket];
+        if let Some(folders) = folders {
+            names.extend(folders.split('/'));
+        }
         let mut parent = String::new();
-        for (depth, name) in names.enumerate() {
-            if self.folders.get(depth).is_none_or(|(known, _)| known != name) {
+        for (depth, name) in names.into_iter().enumerate() {
+            let is_known = self.folders.get(depth).is_some_and(|(known, _)| known == name);
+            if !is_known {
                 let path = self.find_path(&parent, name, |path| self.reserve_folder(path))?;
                 self.folders.truncate(depth);
                 self.folders.push((name.to_owned(), path));
@@ -210,6 +272,8 @@ impl<'a> PathChooser<'a> {
         Ok(parent)
     }
 
+    /// Tries to reserve a path for a folder. Keys may share a folder. Returns false if the name is
+    /// refused, or taken by anything other than an ordinary folder.
     fn reserve_folder(&self, path: &str) -> Result<bool, BackupError> {
         let mirror = mirror_file(path);
         match fs::create_dir(self.root.join(&mirror)) {
@@ -225,9 +289,12 @@ impl<'a> PathChooser<'a> {
         if self.root.examine(path)?.is_none_or(is_usable) {
             return Ok(true);
         }
-        self.root.remove_empty_folder(&mirror).map(|_| false)
+        self.root.remove_empty_folder(&mirror)?;
+        Ok(false)
     }
 
+    /// Tries `name` and then its substitutes below `parent`. Returns the first path that `reserve`
+    /// accepts.
     fn find_path(
         &self,
         parent: &str,

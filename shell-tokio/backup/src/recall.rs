@@ -1,4 +1,9 @@
-//! What the catalog tells about a run, beside or instead of the run's own file.
+//! Answers questions about a run from the catalogs, when the run's own file cannot.
+//!
+//! The file of a run has the settings of the buckets, and counts the *omissions*: things that the
+//! run could not copy. The catalog of each bucket says independently which versions belong to which
+//! run, and which of them lack their content. So objects can be restored even if a run's file is
+//! damaged.
 
 use mews_admin_api::api::BucketRecord;
 use mews_domain::bucket::name;
@@ -16,14 +21,17 @@ const OBJECT_LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</
      </ObjectLockConfiguration>";
 
 impl Folder {
-    /// The number of the last run, even if the files of all runs are lost.
+    /// The number of the last run. If the files of all runs are lost, `backup.json` still has it.
     pub fn find_last_run(&self) -> Result<Option<u64>, BackupError> {
-        let begun = self.identity.as_ref().map(|it| it.last_run).filter(|number| *number > 0);
-        Ok(self.list_runs()?.pop().or(begun))
+        let last_begun = self.identity.as_ref().map(|identity| identity.last_run);
+        Ok(self.list_runs()?.pop().or(last_begun.filter(|number| *number > 0)))
     }
 
-    /// Stands in for the damaged file of a run. Its buckets have names, and only the settings that their versions need.
+    /// Builds a stand-in for the damaged file of a run. It has each bucket that had objects in that
+    /// run, but no permissions, and only the settings without which the versions cannot be
+    /// restored.
     pub fn rebuild_run(&self, number: u64) -> Result<RunRecord, BackupError> {
+        // The catalogs lack the IDs of the buckets. Those come from the nearest sound run.
         let mut others = self.list_runs()?;
         others.sort_by_key(|other| other.abs_diff(number));
         let nearest = others.into_iter().find_map(|other| self.read_run(other).ok());
@@ -38,41 +46,50 @@ impl Folder {
                     add_needed_settings(&mut bucket, entry);
                 }
             });
-            // The restore of this bucket meets the error again, and names it.
-            if has_objects || read.is_err() {
-                let same = known.iter().find(|state| state.folder == folder);
-                bucket.id = same.map(|state| state.bucket.id.clone()).unwrap_or_default();
-                bucket.global_aliases.extend(name::check(&folder).is_ok().then(|| folder.clone()));
-                let state = BucketState { folder, bucket, ..BucketState::default() };
-                buckets.push(BucketState { copied_in_run: number, ..state });
+            // A bucket with an unreadable catalog is included, so that its restore reports the
+            // error.
+            if !has_objects && read.is_ok() {
+                continue;
             }
+            if let Some(same) = known.iter().find(|state| state.folder == folder) {
+                bucket.id.clone_from(&same.bucket.id);
+            }
+            if name::check(&folder).is_ok() {
+                bucket.global_aliases.push(folder.clone());
+            }
+            buckets.push(BucketState {
+                folder,
+                bucket,
+                copied_in_run: number,
+                ..Default::default()
+            });
         }
         Ok(RunRecord { number, buckets, ..RunRecord::default() })
     }
 
-    /// Whether the catalog and the states of the buckets account for each omission of a run. Otherwise, any object may be
-    /// missing.
+    /// Whether each omission of a run can be traced to a certain version or bucket. A restore of
+    /// other objects is then complete. Otherwise, as after an export without some nodes, any object
+    /// may be missing.
     pub fn locates_all_gaps(&self, run: &RunRecord) -> Result<bool, BackupError> {
         let mut located = 0;
         for state in run.buckets.iter().filter(|state| state.copied_in_run == run.number) {
             if located >= run.omissions {
                 break;
             }
-            // An interruption is no omission.
-            located += u64::from(state.objects.is_none() && run.finished.is_some());
+            // A finished run has counted one omission for each bucket that it could not list.
+            if run.finished.is_some() && state.objects.is_none() {
+                located += 1;
+            }
             self.visit_entries(&state.folder, |entry| {
-                let has_left = entry.gone_in_run == Some(run.number);
-                let is_gap = match entry.missing {
-                    Some(MissingReason::LostFile) => has_left || entry.is_in_run(run.number),
-                    Some(MissingReason::NotCopied(_)) => entry.is_in_run(run.number),
-                    None => false,
-                };
-                located += u64::from(is_gap);
+                if is_omission_of_run(entry, run.number) {
+                    located += 1;
+                }
             })?;
         }
         Ok(located >= run.omissions)
     }
 
+    /// Calls `visit` for each entry in the catalog of a bucket.
     fn visit_entries(
         &self,
         bucket: &str,
@@ -86,6 +103,17 @@ impl Folder {
     }
 }
 
+/// Whether a run has reported this version as an omission. A lost file is also reported by the run
+/// that finds its version deleted.
+fn is_omission_of_run(entry: &Entry, run: u64) -> bool {
+    match entry.missing {
+        Some(MissingReason::LostFile) => entry.is_in_run(run) || entry.gone_in_run == Some(run),
+        Some(_) => entry.is_in_run(run),
+        None => false,
+    }
+}
+
+/// Enables versioning and object lock for a bucket, as far as this version needs them.
 fn add_needed_settings(bucket: &mut BucketRecord, Entry { object, .. }: &Entry) {
     let is_locked = object.retention.is_some() || object.legal_hold;
     if is_locked || object.version_id.is_some() || object.delete_marker {

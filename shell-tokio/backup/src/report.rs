@@ -1,19 +1,27 @@
-//! What a run has done, and what it has left out.
+//! Counts what one run of a backup has done and left out, and puts that into words.
+//!
+//! An *omission* is something that the backup should have but lacks, such as an unreadable object.
+//! Any omission makes the run incomplete, and the exit code 1.
 
 use std::time::Duration;
 
 use mews_admin_api::api::BackupDeletion;
 use mews_cluster::placement::explain::BinarySize;
 
-use crate::{error::BackupError, format::FOUND_DIR};
+use crate::{
+    error::BackupError,
+    format::{Entry, FOUND_DIR, MissingReason, format_version},
+};
 
+/// Further findings are only counted, so that memory stays bounded.
 const LISTED_FINDINGS_MAX: usize = 1000;
 
-/// Things that are missing or damaged. Each makes the exit code 1. The texts contain keys, which must be escaped.
+/// A list of things that are missing or damaged. The texts contain object keys, so they must be
+/// escaped before they are printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     pub count: u64,
-    /// The first ones.
+    /// The descriptions of the first findings.
     pub texts: Vec<String>,
 }
 
@@ -25,25 +33,29 @@ impl Findings {
         }
     }
 
-    /// Goes back to an earlier count.
+    /// Forgets all findings after the first `count`.
     pub(crate) fn truncate(&mut self, count: u64) {
         self.count = count;
         self.texts.truncate(usize::try_from(count).unwrap_or(usize::MAX));
     }
 
-    /// A line for each finding, and one for the unlisted ones.
+    /// A line for each described finding, and a last line that counts the others.
     pub fn to_lines(&self) -> Vec<String> {
+        let mut lines = self.texts.clone();
         let more = self.count - self.texts.len() as u64;
-        let rest = (more > 0).then(|| format!("and {more} more"));
-        self.texts.iter().cloned().chain(rest).collect()
+        if more > 0 {
+            lines.push(format!("and {more} more"));
+        }
+        lines
     }
 }
 
-/// Each version and delete marker counts as an object.
+/// How far a run is. Each version and each delete marker counts as one object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunProgress {
-    /// The objects that were compared, and their size.
+    /// The number of objects that were compared with the backup.
     pub objects: u64,
+    /// The size of the compared objects.
     pub bytes: u64,
     pub copied: u64,
     pub copied_bytes: u64,
@@ -63,34 +75,47 @@ impl RunProgress {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expired {
     pub runs: u64,
-    /// Deleted and replaced contents, and their size.
+    /// The number of deleted or replaced contents whose files were removed.
     pub objects: u64,
     pub bytes: u64,
 }
 
+/// The counters of a report at one moment. A run may list a bucket several times, and returns to a
+/// checkpoint before each listing, so that no object counts twice.
+#[derive(Clone, Copy)]
+pub(crate) struct Checkpoint {
+    pub objects: u64,
+    pub bytes: u64,
+    pub retired: u64,
+    pub omissions: u64,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct RunReport {
+    /// The number of the run.
     pub run: u64,
     pub progress: RunProgress,
-    /// The versions that were deleted or changed at the source since the last run.
+    /// The number of versions that were deleted or changed in the store since the last run.
     pub retired: u64,
-    /// The files that were missing or damaged in the backup, and were copied again.
+    /// The number of files that were missing or damaged in the backup, and were copied again.
     pub repaired: u64,
-    /// The files of no entry that were in the place of an object.
+    /// The number of unknown files that were moved away, because an object needed their path.
     pub set_aside: u64,
-    /// Whether the run was for some buckets only.
+    /// Whether the run was for some buckets only (`--bucket`).
     pub is_selective: bool,
+    /// How long deleted objects stay in the backup.
     pub keep: Duration,
     pub expired: Expired,
-    /// Why nothing could expire.
+    /// Why nothing was allowed to expire, such as a wrong clock.
     pub doubt: Option<String>,
-    /// They stay until the owner answers.
+    /// Large deletions. Their objects stay in the backup until the owner agrees.
     pub deletions: Vec<BackupDeletion>,
-    /// The buckets in which the last pass still found changes.
+    /// The buckets that clients still changed while the run listed them for the last time.
     pub changing: Vec<String>,
-    /// The keys of which a partial source lacks versions that the backup has.
+    /// The number of keys that the backup has kept as they were, although the source lacks some of
+    /// their versions. That happens only with a source that may be incomplete.
     pub retained: u64,
-    /// Sentences about things that are no failure.
+    /// Remarks that do not make the run fail.
     pub notes: Vec<String>,
     pub omissions: Findings,
     /// Why the run has ended early.
@@ -98,33 +123,72 @@ pub struct RunReport {
 }
 
 impl RunReport {
-    /// Makes an omission of an error that concerns only this bucket, and passes on any other.
-    pub(crate) fn contain_error<T>(
-        &mut self,
-        bucket: &str,
-        result: Result<T, BackupError>,
-    ) -> Result<Option<T>, BackupError> {
-        match result {
-            Err(error) if error.is_local() => {
-                self.omissions.add(format!("bucket {bucket}: {error}"));
-                Ok(None)
-            }
-            result => result.map(Some),
+    pub(crate) fn take_checkpoint(&self) -> Checkpoint {
+        Checkpoint {
+            objects: self.progress.objects,
+            bytes: self.progress.bytes,
+            retired: self.retired,
+            omissions: self.omissions.count,
         }
     }
 
-    /// Why the backup is not complete.
-    pub fn describe_failure(&self) -> Option<String> {
-        let omission = self.omissions.texts.first().map(|first| match self.omissions.count {
-            1 => format!("incomplete: {first}"),
-            count => format!("incomplete in {count} places, such as {first}"),
-        });
-        self.abort.as_ref().map(BackupError::to_string).or(omission)
+    /// Forgets what was compared since the checkpoint. What was copied since stays counted.
+    pub(crate) fn return_to(&mut self, checkpoint: Checkpoint) {
+        self.progress.objects = checkpoint.objects;
+        self.progress.bytes = checkpoint.bytes;
+        self.retired = checkpoint.retired;
+        self.omissions.truncate(checkpoint.omissions);
     }
 
-    /// The lines after the omissions.
+    /// Counts the entries that one key has in the catalog after this run, and names the versions
+    /// whose content the backup lacks.
+    pub(crate) fn count_entries(&mut self, bucket: &str, entries: &[Entry]) {
+        for entry in entries {
+            let is_newly_gone = entry.gone_in_run == Some(self.run) && entry.first_run < self.run;
+            if entry.is_present() {
+                self.progress.objects += 1;
+                self.progress.bytes += entry.object.size;
+            } else if is_newly_gone {
+                self.retired += 1;
+            }
+            let Some(reason) = &entry.missing else { continue };
+            // A deleted version is an omission only once, and only if the backup has lost its file.
+            if entry.is_present() || (is_newly_gone && *reason == MissingReason::LostFile) {
+                self.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
+            }
+        }
+    }
+
+    /// Turns an error that concerns only this bucket into an omission, so that the run can go on.
+    /// Returns any other error.
+    pub(crate) fn contain_error(
+        &mut self,
+        bucket: &str,
+        result: Result<(), BackupError>,
+    ) -> Result<(), BackupError> {
+        match result {
+            Err(error) if error.is_local() => {
+                self.omissions.add(format!("bucket {bucket}: {error}"));
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// Why the backup is not complete, in one line. `None` after a successful run.
+    pub fn describe_failure(&self) -> Option<String> {
+        if let Some(error) = &self.abort {
+            return Some(error.to_string());
+        }
+        let first = self.omissions.texts.first()?;
+        Some(match self.omissions.count {
+            1 => format!("incomplete: {first}"),
+            count => format!("incomplete in {count} places, such as {first}"),
+        })
+    }
+
+    /// The last lines that a run prints. The caller prints the omissions before them.
     pub fn summarize(&self) -> Vec<String> {
-        let RunProgress { objects, bytes, copied, copied_bytes } = self.progress;
         let mut lines = self.notes.clone();
         lines.extend(self.changing.iter().map(|bucket| {
             format!(
@@ -164,17 +228,23 @@ impl RunReport {
             let keep = if self.deletions.is_empty() { keep } else { format!("at least {keep}") };
             lines.push(format!("Deleted or changed in the store, and kept for {keep}: {retired}."));
         }
+        lines.push(self.format_result());
+        lines
+    }
+
+    /// The very last line: how much was copied, and whether the backup is complete.
+    fn format_result(&self) -> String {
+        let RunProgress { objects, bytes, copied, copied_bytes } = self.progress;
         let copied = format!("{}, {}", format_objects(copied), BinarySize(copied_bytes));
         let all = format!("{}, {}", format_objects(objects), BinarySize(bytes));
-        lines.push(match self.describe_failure() {
-            None if self.is_selective => format!(
-                "Run {} copied {copied}. The selected buckets are complete: {all}.",
-                self.run
-            ),
-            None => format!("Run {} copied {copied}. The backup is complete: {all}.", self.run),
-            Some(_) => format!("Run {} copied {copied}. The backup is incomplete.", self.run),
-        });
-        lines
+        let state = if self.describe_failure().is_some() {
+            "The backup is incomplete".to_owned()
+        } else if self.is_selective {
+            format!("The selected buckets are complete: {all}")
+        } else {
+            format!("The backup is complete: {all}")
+        };
+        format!("Run {} copied {copied}. {state}.", self.run)
     }
 }
 
@@ -182,6 +252,7 @@ pub fn format_objects(count: u64) -> String {
     format!("{count} object{}", if count == 1 { "" } else { "s" })
 }
 
+/// Formats the time between two runs: in hours below three days, and otherwise in days.
 pub fn format_pause(pause: Duration) -> String {
     match pause.as_secs() / 3600 {
         hours @ ..72 => format!("{hours} hours"),
@@ -189,6 +260,7 @@ pub fn format_pause(pause: Duration) -> String {
     }
 }
 
+/// Formats `--keep`: as "30 days" for two or more whole days, and otherwise like any duration.
 fn format_keep(keep: Duration) -> String {
     match (keep.as_secs() / 86_400, keep.as_secs() % 86_400) {
         (days @ 2.., 0) => format!("{days} days"),

@@ -1,68 +1,78 @@
-//! Decides which runs may expire. Pure: `expiry` acts on it.
+//! Decides which runs of a backup are older than `--keep`. This module deletes nothing.
+//!
+//! The age of a run is not the difference of two dates. If all clocks jumped ahead by a year, every
+//! run would look old, and all deleted objects would expire at once. So the age is the sum of the
+//! *pauses* between the later runs, and an unusually long pause counts as zero.
+//!
+//! For example, after runs on the days 100, 101, 102 and 467, the first run is two days old.
 
 use std::time::Duration;
 
 use mews_base::time::Timestamp;
 
-/// A pause between two runs up to this length always counts. It covers a daily timer.
+/// A pause of up to this length always counts. A daily timer stays below it.
 const USUAL_PAUSE: Duration = Duration::from_secs(36 * 3600);
 
-/// A longer pause counts once the backup has had this many of about its length.
-const PAUSES_OF_A_HABIT: usize = 3;
+/// After this many long pauses, they are the backup's schedule, as with a weekly run. From then on,
+/// pauses of a similar length count for `--keep`.
+const PAUSES_OF_A_SCHEDULE: usize = 3;
 
-/// What is known when a run begins.
+/// The facts on which the expiry depends, at the beginning of a run.
 #[derive(Clone, Copy)]
 pub struct Retention<'a> {
-    /// The numbers and times of the kept runs, the oldest first.
+    /// The number and the start of each earlier run, the oldest first.
     pub starts: &'a [(u64, Timestamp)],
     pub now: Timestamp,
+    /// How long deleted objects must stay in the backup.
     pub keep: Duration,
-    /// Whether the source may have lost data, or have a wrong clock.
-    pub is_in_doubt: bool,
-    /// The oldest run with objects whose deletion awaits the owner's answer.
-    pub awaited_run: Option<u64>,
 }
 
 impl Retention<'_> {
-    /// The oldest run to keep: the one whose state was in force `keep` ago. `None` if nothing expires.
+    /// The newest run that is at least `keep` old. That run must stay, because it shows the store
+    /// as it was `keep` ago. All runs before it may expire. Returns `None` if no run is so old.
     pub fn find_oldest_kept(&self) -> Option<u64> {
-        if self.is_in_doubt {
-            return None;
-        }
         let pauses = self.list_pauses();
         let limit = find_pause_limit(&pauses);
         let mut age = Duration::ZERO;
-        let (due, _) = self.starts.iter().rev().zip(pauses).find_map(|(start, pause)| {
-            age += if pause <= limit { pause } else { Duration::ZERO };
-            (age >= self.keep).then_some(*start)
-        })?;
-        Some(self.awaited_run.map_or(due, |awaited| awaited.min(due)))
+        for ((run, _), pause) in self.starts.iter().rev().zip(pauses) {
+            if pause <= limit {
+                age += pause;
+            }
+            if age >= self.keep {
+                return Some(*run);
+            }
+        }
+        None
     }
 
-    /// The time since the last run, if it does not count. Nothing tells a disk in a drawer from clocks that have jumped.
+    /// The time since the last run, if that pause is too long to count. The backup's disk may have
+    /// been in a drawer, but a jump of the clocks would look the same.
     pub fn find_uncounted_pause(&self) -> Option<Duration> {
         let pauses = self.list_pauses();
-        pauses.first().copied().filter(|last| *last > find_pause_limit(&pauses))
+        let last = *pauses.first()?;
+        if last > find_pause_limit(&pauses) { Some(last) } else { None }
     }
 
-    /// The time after each run, the newest first. A run with a date after that of a later one counts as no older than that.
+    /// The pause after each run, beginning with the newest run. If a run has a later date than one
+    /// of its successors, a clock was wrong, and the pause after that run is zero.
     fn list_pauses(&self) -> Vec<Duration> {
-        let mut next = self.now;
-        let measure = |(_, started): &(u64, Timestamp)| {
-            let pause = Duration::from_millis(next.0.saturating_sub(started.0));
-            next = next.min(*started);
-            pause
-        };
-        self.starts.iter().rev().map(measure).collect()
+        let mut pauses = Vec::new();
+        let mut next_start = self.now;
+        for (_, start) in self.starts.iter().rev() {
+            pauses.push(Duration::from_millis(next_start.0.saturating_sub(start.0)));
+            next_start = next_start.min(*start);
+        }
+        pauses
     }
 }
 
-/// The longest pause that counts.
+/// The longest pause that counts. The third longest pause is taken as the backup's schedule, and a
+/// pause may exceed the schedule by half. So weekly runs give a limit of ten and a half days.
 fn find_pause_limit(pauses: &[Duration]) -> Duration {
     let mut sorted = pauses.to_vec();
     sorted.sort_unstable();
-    let habit = sorted.iter().rev().nth(PAUSES_OF_A_HABIT - 1).copied().unwrap_or_default();
-    USUAL_PAUSE.max(habit + habit / 2)
+    let schedule = sorted.iter().rev().nth(PAUSES_OF_A_SCHEDULE - 1).copied().unwrap_or_default();
+    USUAL_PAUSE.max(schedule + schedule / 2)
 }
 
 #[cfg(test)]
@@ -71,51 +81,55 @@ mod tests {
 
     const DAY: u64 = 86_400_000;
 
-    /// The last day is today.
-    fn decide(days: &[u64], is_in_doubt: bool, awaited_run: Option<u64>) -> Option<u64> {
-        let mut starts: Vec<_> = (1..).zip(days.iter().map(|day| Timestamp(day * DAY))).collect();
-        let (_, now) = starts.pop().unwrap();
-        let keep = Duration::from_millis(3 * DAY);
-        Retention { starts: &starts, now, keep, is_in_doubt, awaited_run }.find_oldest_kept()
-    }
-
-    fn find_oldest(days: &[u64]) -> Option<u64> {
-        decide(days, false, None)
+    /// Each row has the days of the runs 1, 2, 3 and so on, followed by today. Its second value is
+    /// the oldest run that must stay with `--keep 3d`.
+    fn assert_oldest_kept(rows: &[(&[u64], Option<u64>)]) {
+        for (days, expected) in rows {
+            let times = days.iter().map(|day| Timestamp(day * DAY));
+            let mut starts: Vec<_> = (1..).zip(times).collect();
+            let (_, now) = starts.pop().unwrap();
+            let retention =
+                Retention { starts: &starts, now, keep: Duration::from_millis(3 * DAY) };
+            assert_eq!(retention.find_oldest_kept(), *expected, "{days:?}");
+        }
     }
 
     #[test]
     fn run_stays_until_the_next_one_is_older_than_the_limit() {
-        assert_eq!(find_oldest(&[100, 101, 102]), None);
-        assert_eq!(find_oldest(&[100, 101, 102, 103]), Some(1));
-        assert_eq!(find_oldest(&[100, 101, 102, 103, 104]), Some(2));
+        assert_oldest_kept(&[
+            (&[100, 101, 102], None),
+            (&[100, 101, 102, 103], Some(1)),
+            (&[100, 101, 102, 103, 104], Some(2)),
+        ]);
     }
 
     #[test]
     fn jump_of_the_clocks_shortens_nothing_and_expiry_goes_on_after_it() {
-        assert_eq!(find_oldest(&[100, 101, 102, 467]), None);
-        assert_eq!(find_oldest(&[100, 100, 465, 830]), None);
-        assert_eq!(find_oldest(&[100, 101, 102, 467, 468, 469]), Some(2));
+        assert_oldest_kept(&[
+            (&[100, 101, 102, 467], None),
+            (&[100, 100, 465, 830], None),
+            // Run 2 is three days old: one day before the jump, and two days after the jump.
+            (&[100, 101, 102, 467, 468, 469], Some(2)),
+        ]);
     }
 
     #[test]
     fn clock_that_returns_neither_hastens_nor_stops_the_expiry() {
-        assert_eq!(find_oldest(&[100, 0, 102, 103]), None);
-        assert_eq!(find_oldest(&[100, 465, 100, 465, 100, 465, 100, 465]), None);
-        assert_eq!(find_oldest(&[100, 9000, 101, 102, 103, 104]), Some(3));
-        assert_eq!(find_oldest(&[100, 101, 102, 103, 0]), None);
+        assert_oldest_kept(&[
+            (&[100, 0, 102, 103], None),
+            (&[100, 465, 100, 465, 100, 465, 100, 465], None),
+            (&[100, 9000, 101, 102, 103, 104], Some(3)),
+            (&[100, 101, 102, 103, 0], None),
+        ]);
     }
 
     #[test]
-    fn long_pauses_count_once_they_are_a_habit() {
-        assert_eq!(find_oldest(&[100, 160, 220]), None);
-        assert_eq!(find_oldest(&[100, 160, 220, 290]), Some(3));
-        assert_eq!(find_oldest(&[100, 107, 114, 121, 486]), Some(3));
-    }
-
-    #[test]
-    fn doubt_stops_the_expiry_and_an_open_question_keeps_its_run() {
-        let days = [100, 101, 102, 103, 104, 105];
-        assert_eq!(decide(&days, true, None), None);
-        assert_eq!([2, 5].map(|run| decide(&days, false, Some(run))), [Some(2), Some(3)]);
+    fn long_pauses_count_once_they_are_the_schedule() {
+        assert_oldest_kept(&[
+            (&[100, 160, 220], None),
+            (&[100, 160, 220, 290], Some(3)),
+            // The weeks count, but the year after run 4 does not.
+            (&[100, 107, 114, 121, 486], Some(3)),
+        ]);
     }
 }

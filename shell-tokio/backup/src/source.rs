@@ -1,22 +1,36 @@
-//! The store that a run reads: a running cluster, or the directories of stopped nodes.
+//! The interface to the store that a run copies: a running cluster for `mews backup`, or the
+//! directories of stopped nodes for `mewsd export`.
 
 use std::io::Write;
 
 use mews_admin_api::api::{BucketRecord, ObjectRecord};
 
-/// The versions of each key, the oldest first. The keys ascend by their bytes.
+/// The keys of a bucket, in ascending order of their bytes. Each item has all versions of one key,
+/// the oldest first.
 pub type KeyListing<'a> = Box<dyn Iterator<Item = Result<Vec<ObjectRecord>, String>> + 'a>;
 
+/// What a run may conclude if the source does not list an object that the backup has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Coverage {
+    /// The source is the whole store, so the object was deleted.
+    Whole,
+    /// The source may be older than the backup, or only a part of the store, as in an export from
+    /// some nodes. The run concludes nothing: it only adds later writes, and expires nothing.
+    Partial,
+}
+
 pub trait Source: Sync {
-    /// An error ends the work on this bucket. The backup keeps the keys that were not listed.
+    /// Lists a bucket. An error in the listing ends the work on this bucket, and the keys after the
+    /// error stay in the backup as they are.
     fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a>;
 
-    /// Each thread of a run has a reader of its own.
+    /// Opens a reader of contents. Each thread of a run has its own.
     fn open_reader(&self) -> Box<dyn ObjectReader + '_>;
 }
 
 pub trait ObjectReader {
-    /// The present versions of a key, the oldest first. Only called after [`ReadError::Changed`].
+    /// Lists one key again, after a read has failed with [`ReadError::Changed`]. Returns the
+    /// versions that the key has now, the oldest first.
     fn look_up_key(
         &mut self,
         bucket: &BucketRecord,
@@ -30,7 +44,8 @@ pub trait ObjectReader {
         version: &ObjectRecord,
     ) -> Result<Vec<u64>, ReadError>;
 
-    /// Writes the decrypted content. The run verifies it, and knows the errors of `into` itself.
+    /// Writes the decrypted content of a version to `into`. The caller verifies the bytes. If
+    /// `into` fails, any error may be returned, because the caller has recorded the cause.
     fn read_content(
         &mut self,
         bucket: &BucketRecord,
@@ -43,7 +58,7 @@ pub trait ObjectReader {
 pub enum ReadError {
     /// The version was deleted or replaced after the listing.
     Changed,
-    /// The backup lacks this version, for this reason.
+    /// This version cannot be read, for the given reason. The run goes on without it.
     Failed(String),
     /// The source has stopped answering, which ends the run.
     Unreachable(String),

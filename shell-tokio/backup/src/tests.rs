@@ -23,7 +23,8 @@ mod decisions;
 
 const DAY: u64 = 86_400_000;
 
-/// Lets all accesses to the folder fail from some step on, as if the process had ended.
+/// Lets all accesses to the backup's folder fail after `last_step`, as if the process had been
+/// killed.
 #[derive(Default)]
 pub struct KillSwitch {
     steps: AtomicU64,
@@ -44,12 +45,13 @@ impl KillSwitch {
 /// The contents of the versions of each key, the oldest first. `-` is a delete marker.
 type Objects = BTreeMap<String, Vec<String>>;
 
-/// From words such as `key=old,new`.
+/// Parses a bucket such as `a=old,new b=x`: the key `a` with two versions, and `b` with one.
 fn parse_objects(words: &str) -> Objects {
     let pairs = words.split_whitespace().map(|word| word.rsplit_once('=').unwrap());
     pairs.map(|(key, all)| (key.to_owned(), all.split(',').map(str::to_owned).collect())).collect()
 }
 
+/// The listing of one key. Each content is also the ID of its version.
 fn to_records(key: &str, contents: &[String]) -> Vec<ObjectRecord> {
     let to_record = |content: &String| ObjectRecord {
         key: key.to_owned(),
@@ -64,11 +66,11 @@ fn to_records(key: &str, contents: &[String]) -> Vec<ObjectRecord> {
     contents.iter().map(to_record).collect()
 }
 
-/// The bucket `files`. A content that begins with `wrong` arrives damaged.
+/// A store with the one bucket `files`. A content that begins with `wrong` arrives damaged.
 #[derive(Default)]
 struct MemoryStore {
     listed: Objects,
-    /// The state after the listing, if it has changed.
+    /// The objects after the first listing, if a test lets the store change during a run.
     later: Option<Objects>,
     reads: Mutex<Vec<String>>,
     listings: AtomicU64,
@@ -126,6 +128,7 @@ impl Operator for Unattended {
     }
 }
 
+/// A backup in a temporary folder, with a clock that counts days.
 struct Bench {
     _parent: tempfile::TempDir,
     dir: PathBuf,
@@ -133,7 +136,7 @@ struct Bench {
 }
 
 impl Bench {
-    /// Memory is the fastest disk for the thousands of syncs.
+    /// Prefers a folder in memory, because the tests make thousands of syncs.
     fn new() -> Self {
         let parent = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         Self { dir: parent.path().join("backup"), _parent: parent, day: 100 }
@@ -157,7 +160,7 @@ impl Bench {
             decrypts: false,
             omissions: Vec::new(),
             doubt: None,
-            is_partial: false,
+            coverage: Coverage::Whole,
             answers: Vec::new(),
         }
     }
@@ -167,7 +170,8 @@ impl Bench {
         run_backup(&mut folder, store, options, &Unattended).unwrap()
     }
 
-    /// A run that must be complete. Returns the contents that it has read.
+    /// Backs up the objects in `words`, which must succeed. Returns the contents that the run has
+    /// fetched.
     fn back_up(&self, words: &str) -> String {
         let store = MemoryStore { listed: parse_objects(words), ..MemoryStore::default() };
         assert_eq!(self.run_with(&store, self.options()).describe_failure(), None);
@@ -176,7 +180,7 @@ impl Bench {
         reads.join(" ")
     }
 
-    /// A run on each of the next days. Returns the last report.
+    /// Backs up the same objects on each of the next `days`. Returns the last report.
     fn back_up_daily(&mut self, words: &str, days: u64) -> RunReport {
         let store = MemoryStore { listed: parse_objects(words), ..MemoryStore::default() };
         let mut report = RunReport::default();
@@ -197,6 +201,7 @@ impl Bench {
         bench
     }
 
+    /// The objects that a restore of this run would find.
     fn read_state(&self, run: u64) -> Objects {
         let folder = Folder::open_for_reading(&self.dir).unwrap();
         let mut objects = Objects::new();

@@ -1,4 +1,10 @@
-//! Reads a whole backup, and compares it with its own checksums.
+//! `mews backup verify`: reads a whole backup, and compares it with its own checksums and counts.
+//!
+//! The result has two lists. *Damage* is what has happened to the backup's disk: flipped bits and
+//! lost files. *Omissions* are what the runs could not copy from the store in the first place.
+//!
+//! The *catalog* of a bucket has an entry for each version. Each run also records how many versions
+//! the bucket had, which reveals a catalog that has lost a whole file.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,25 +16,27 @@ use crate::{
     content::{ContentFacts, ContentVerifier},
     error::BackupError,
     folder::Folder,
-    format::{CATALOG_DIR, Entry, IDENTITY_FILE, MissingReason, RunRecord},
+    format::{CATALOG_DIR, Entry, IDENTITY_FILE, MissingReason, RunRecord, format_version},
     report::Findings,
-    walk::format_version,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VerifyReport {
+    /// The number of files that were read.
     pub files: u64,
     pub bytes: u64,
-    /// Rot and lost files.
+    /// Files and lines that have a wrong checksum, or are missing.
     pub damage: Findings,
-    /// What the last run has not copied, and lost files that runs have named already.
+    /// What the last run could not copy. A lost file is listed here once a run has noticed its
+    /// loss.
     pub omissions: Findings,
 }
 
-/// For each bucket, the number of entries that each run has recorded.
+/// By the folder of a bucket and the number of a run: how many versions that run has recorded.
 type RecordedCounts = BTreeMap<String, BTreeMap<u64, u64>>;
 
-/// Covers the contents of all kept runs. Calls `show_progress` after each piece that it has read.
+/// Verifies all runs that have not expired. Calls `show_progress` after each piece that it has
+/// read.
 pub fn verify_backup(
     folder: &Folder,
     show_progress: &mut dyn FnMut(&VerifyReport),
@@ -52,6 +60,8 @@ pub fn verify_backup(
     Ok(report)
 }
 
+/// Verifies the files of one bucket, and that its catalog has as many versions as each run has
+/// `recorded`. `oldest` is the oldest run that has not expired.
 fn verify_bucket(
     folder: &Folder,
     bucket: &str,
@@ -61,47 +71,53 @@ fn verify_bucket(
     show_progress: &mut dyn FnMut(&VerifyReport),
 ) -> Result<(), BackupError> {
     let mut reader = Catalog::open(folder, bucket)?.read_keys("");
-    // By how much each run has changed the number of entries.
-    let mut steps: BTreeMap<u64, i64> = BTreeMap::new();
+    // For each run, the versions that it has added minus those that it has found gone.
+    let mut growth: BTreeMap<u64, i64> = BTreeMap::new();
     while let Some(mut entries) = reader.next_key()? {
-        // An interrupted expiry has deleted the files of the others.
+        // An interrupted expiry may leave expired entries whose files it has deleted. That is no
+        // damage.
         entries.retain(|entry| entry.gone_in_run.is_none_or(|gone| gone > oldest));
         for entry in &entries {
-            *steps.entry(entry.first_run).or_default() += 1;
-            *steps.entry(entry.gone_in_run.unwrap_or(u64::MAX)).or_default() -= 1;
+            *growth.entry(entry.first_run).or_default() += 1;
+            if let Some(gone) = entry.gone_in_run {
+                *growth.entry(gone).or_default() -= 1;
+            }
         }
         verify_key(folder, bucket, &entries, report, show_progress);
     }
-    let count_entries = |run: u64| steps.range(..=run).map(|(_, step)| step).sum::<i64>();
-    let is_short = |(run, count): &(&u64, &u64)| count_entries(**run) < count.cast_signed();
-    let short = recorded.iter().rfind(is_short);
-    if reader.damaged_lines > 0 || short.is_some() {
-        let which = short.map(|(run, _)| format!(": it lacks objects of run {run}"));
-        let damage = folder.build_damage_error(&format!("{CATALOG_DIR}/{bucket}"));
-        report.damage.add(format!("{damage}{}", which.unwrap_or_default()));
+    let count_versions = |run: u64| growth.range(..=run).map(|(_, added)| added).sum::<i64>();
+    let short_run =
+        recorded.iter().rfind(|(run, count)| count_versions(**run) < count.cast_signed());
+    let damage = folder.build_damage_error(&format!("{CATALOG_DIR}/{bucket}"));
+    if let Some((run, _)) = short_run {
+        report.damage.add(format!("{damage}: it lacks objects of run {run}"));
+    } else if reader.damaged_lines > 0 {
+        report.damage.add(damage.to_string());
     }
     Ok(())
 }
 
-/// Adds the omissions of a run that the catalog does not show.
+/// Adds the omissions that the file of a run describes, unless the catalogs have revealed them
+/// already.
 fn repeat_gaps(run: &RunRecord, omissions: &mut Findings) {
     for gap in &run.gaps {
         if !omissions.texts.contains(gap) {
             omissions.add(gap.clone());
         }
     }
-    // Release 0.4.0 has recorded only their number.
+    // Release 0.4.0 has recorded the number of omissions, but no descriptions.
     if omissions.count < run.omissions {
         let RunRecord { number, omissions: count, .. } = run;
         omissions.add(format!("run {number} has ended with omissions: {count}"));
     }
 }
 
-/// A bucket that the last run has left out is as incomplete as the run that has copied it.
+/// Adds the omissions of earlier runs that still matter. If the last run was only for some buckets,
+/// each other bucket is as incomplete as the earlier run that has copied it.
 fn repeat_earlier_gaps(folder: &Folder, last: &RunRecord, omissions: &mut Findings) {
     let mut numbers: BTreeSet<_> = last.buckets.iter().map(|state| state.copied_in_run).collect();
     numbers.remove(&last.number);
-    // A damaged run or catalog is named already.
+    // Errors are ignored here, because `verify_runs` and `verify_bucket` have reported them.
     for run in numbers.into_iter().filter_map(|number| folder.read_run(number).ok()) {
         if !folder.locates_all_gaps(&run).unwrap_or(false) {
             let number = run.number;
@@ -111,6 +127,8 @@ fn repeat_earlier_gaps(folder: &Folder, last: &RunRecord, omissions: &mut Findin
     }
 }
 
+/// Verifies `backup.json` and the files of all runs, and that the last run has listed each bucket
+/// to its end. Returns the numbers of versions that the runs have recorded.
 fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCounts, BackupError> {
     if folder.identity.is_none() {
         report.damage.add(folder.build_damage_error(IDENTITY_FILE).to_string());
@@ -139,12 +157,16 @@ fn verify_runs(folder: &Folder, report: &mut VerifyReport) -> Result<RecordedCou
             if is_last && run.finished.is_some() && state.objects.is_none() {
                 report.omissions.add(format!("bucket {}: not listed to its end", state.folder));
             }
-            counts.entry(state.folder).or_default().extend(state.objects.map(|it| (*number, it)));
+            let counts_of_bucket = counts.entry(state.folder).or_default();
+            if let Some(objects) = state.objects {
+                counts_of_bucket.insert(*number, objects);
+            }
         }
     }
     Ok(counts)
 }
 
+/// Reads the files of all versions of one key, and names the versions that have no content.
 fn verify_key(
     folder: &Folder,
     bucket: &str,
@@ -152,13 +174,16 @@ fn verify_key(
     report: &mut VerifyReport,
     show_progress: &mut dyn FnMut(&VerifyReport),
 ) {
+    // Versions with equal bytes share a file, which is read only once.
     let mut files = BTreeMap::new();
     for entry in entries {
-        files.extend(entry.content_file().map(|file| (file, entry)));
-        let matters = |reason: &&MissingReason| {
-            entry.gone_in_run.is_none() || **reason == MissingReason::LostFile
-        };
-        if let Some(reason) = entry.missing.as_ref().filter(matters) {
+        if let Some(file) = entry.content_file() {
+            files.insert(file, entry);
+        }
+        // A version that was never copied stops being an omission when the store deletes it.
+        if let Some(reason) = &entry.missing
+            && (entry.is_present() || *reason == MissingReason::LostFile)
+        {
             report.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
         }
     }

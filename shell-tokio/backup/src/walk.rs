@@ -1,6 +1,15 @@
-//! Compares the keys of one bucket with its catalog, hands those that differ to threads, and commits their results.
+//! One *pass* over a bucket: compares the store's listing with the backup's catalog, key by key.
+//!
+//! The calling thread decides which keys need work. Most need none, which costs only a look at the
+//! size and the time of a file. The others go to copying threads, which fetch the new contents into
+//! temporary files. The calling thread then commits the results in batches, so an interrupted run
+//! keeps most of its work.
+//!
+//! The *tree* is the ordinary folders of the backup, which have the current versions. A *folder
+//! marker* is an empty object whose key ends with a slash; in the tree, it is a folder.
 
 use std::{
+    fs::Metadata,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
         Mutex, PoisonError,
@@ -14,44 +23,76 @@ use mews_admin_api::api::ObjectRecord;
 
 use crate::{
     catalog::{Catalog, KeyChanges},
+    context::RunContext,
     durable::parent_of,
     error::BackupError,
-    fetch::{KeyFetcher, KeyOutcome, KeyTask, looks_intact},
+    fetch::{KeyFetcher, has_size_of, has_time_of},
     folder::RESERVE_FILE,
-    format::{
-        BucketState, Entry, MissingReason, STAGING_DIR, has_content, is_folder_marker, is_in_tree,
-    },
-    history::unite_versions,
+    format::{BucketState, Entry, STAGING_DIR, has_content, is_folder_marker, is_in_tree},
     journal::Journal,
+    merge::{list_present_versions, unite_versions},
     names::PathChooser,
+    placement::{KeyOutcome, KeyTask},
     report::RunReport,
-    run::Run,
-    source::KeyListing,
+    source::{Coverage, KeyListing},
 };
 
-/// The entries that wait for a thread, and again those that wait for a commit. So the threads have work during a commit.
+/// A batch is committed once it has this many entries. As many may wait for the copying threads, so
+/// that these have work during a commit.
 const BATCH_ENTRIES: usize = if cfg!(test) { 8 } else { 2000 };
 
-/// A kill loses the finished copies of this time at most.
+/// A batch is also committed after this time. A killed run loses only the copies since that commit.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(10);
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Room for a few segments, the journal, and new folders.
+/// The disk space that a pass reserves for its last commit, in case the disk becomes full. It is
+/// enough for a few files of the catalog, the journal, and new folders.
 const RESERVE_LEN: usize = if cfg!(test) { 1 << 10 } else { 4 << 20 };
 
-/// What stays with the walk while a thread works on a key.
+/// Whether this run has passed over the bucket before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PassKind {
+    /// Also checks the files of unchanged keys, and tries again to copy what earlier runs could
+    /// not.
+    First,
+    /// Only looks for keys that have changed since the previous pass.
+    Repeated,
+}
+
+/// How a pass over a bucket has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PassEnd {
+    /// The catalog had exactly the listed versions already.
+    Unchanged,
+    Changed,
+    /// The listing was not read to its end.
+    Incomplete,
+}
+
+/// Travels with a task to a copying thread and back, so that the result can be committed.
 struct Ticket {
     key: String,
+    /// The number of old entries and listed versions, as a measure of the task's memory.
     entries: usize,
-    /// The folder above the key that stays even if it becomes empty.
+    /// The deepest folder above the key that must stay even if it becomes empty: the folder of a
+    /// folder marker, or else that of the bucket.
     kept_folder: String,
 }
 
-/// The fields of a [`KeyTask`] with these names.
-struct Placement {
-    place: Option<String>,
-    is_reserved: bool,
+type TaskQueue = Mutex<Receiver<(Ticket, KeyTask)>>;
+type TaskResult = (Ticket, Result<KeyOutcome, BackupError>);
+
+/// What a pass does with one key.
+enum KeyPlan {
+    /// The backup is up to date.
+    Skip,
+    Fetch {
+        /// The path in the tree for the current version. `None` if the key has no current object.
+        place: Option<String>,
+        /// Whether the key has no file at that path yet, so that the name had to be reserved.
+        is_reserved: bool,
+    },
 }
 
 /// The results that are not committed yet.
@@ -59,84 +100,68 @@ struct Placement {
 struct Batch {
     changes: KeyChanges,
     journal: Journal,
+    /// The sum of [`Ticket::entries`].
     entries: usize,
 }
 
 struct BucketWalk<'a> {
-    run: &'a Run<'a>,
+    run: &'a RunContext<'a>,
     report: &'a mut RunReport,
+    /// The name of the bucket's folder.
     name: &'a str,
+    kind: PassKind,
     catalog: Catalog<'a>,
     paths: PathChooser<'a>,
     tasks: Sender<(Ticket, KeyTask)>,
-    results: Receiver<(Ticket, Result<KeyOutcome, BackupError>)>,
+    results: Receiver<TaskResult>,
+    /// The sum of [`Ticket::entries`] for the tasks that have not returned yet.
     queued_entries: usize,
     batch: Batch,
     last_commit: Instant,
     last_progress: Instant,
-    /// The keys and paths of the folder markers above the present key.
+    /// The key and the folder of each folder marker above the present key, the outermost first.
     markers: Vec<(String, String)>,
+    /// Whether the disk space for the last commit is reserved. A pass without work writes nothing.
     has_reserve: bool,
-    /// Whether an earlier pass of this run has tried all that the catalog lacks.
-    is_repeated: bool,
+    /// Whether any key differed from the catalog.
     has_changes: bool,
 }
 
-/// How a pass over a bucket has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pass {
-    Unchanged,
-    Changed,
-    /// The listing was not read to its end.
-    Incomplete,
-}
-
-/// Brings the catalog and the files of a bucket to this listing.
+/// Updates the catalog and the files of a bucket, so that they match this listing.
 pub fn walk_bucket(
-    run: &Run<'_>,
+    run: &RunContext<'_>,
     state: &BucketState,
     listing: KeyListing<'_>,
-    is_repeated: bool,
+    kind: PassKind,
     report: &mut RunReport,
-) -> Result<Pass, BackupError> {
+) -> Result<PassEnd, BackupError> {
+    let RunContext { source, transfer, repairs, .. } = run;
     let root = &run.folder.root;
     let name = state.folder.as_str();
+    let number = report.run;
     let (tasks, queue) = mpsc::channel();
     let (finished, results) = mpsc::channel();
-    let queue: Mutex<Receiver<(Ticket, KeyTask)>> = Mutex::new(queue);
-    let source = run.source;
-    let transfer = &run.transfer;
-    let number = report.run;
-    let repairs = run.repairs;
+    let queue = &Mutex::new(queue);
     std::thread::scope(|scope| {
         for finished in std::iter::repeat_n(finished, run.threads) {
-            let queue = &queue;
             scope.spawn(move || {
-                let take = || queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
-                let folder = name;
-                let bucket = &state.bucket;
-                let reader = source.open_reader();
-                let mut fetcher =
-                    KeyFetcher { root, folder, bucket, reader, transfer, run: number, repairs };
-                while let Ok((ticket, task)) = take() {
-                    let abort = transfer.abort.get().cloned();
-                    // The walk would wait for ever for the result of a thread that has ended.
-                    let fetch =
-                        AssertUnwindSafe(|| abort.map_or_else(|| fetcher.fetch_key(task), Err));
-                    let result = catch_unwind(fetch).unwrap_or(Err(BackupError::ThreadsEnded));
-                    if let Err(reason) = &result {
-                        transfer.abort.get_or_init(|| reason.clone());
-                    }
-                    if finished.send((ticket, result)).is_err() {
-                        return;
-                    }
-                }
+                let fetcher = KeyFetcher {
+                    root,
+                    folder: name,
+                    bucket: &state.bucket,
+                    reader: source.open_reader(),
+                    transfer,
+                    run: number,
+                    repairs: *repairs,
+                };
+                serve_tasks(fetcher, queue, &finished);
             });
         }
         let mut walk = BucketWalk {
             run,
             report,
             name,
+            kind,
             catalog: Catalog::open(run.folder, name)?,
             paths: PathChooser::new(root, name, number)?,
             tasks,
@@ -147,47 +172,76 @@ pub fn walk_bucket(
             last_progress: Instant::now(),
             markers: Vec::new(),
             has_reserve: false,
-            is_repeated,
             has_changes: false,
         };
-        let result = walk.compare_keys(listing).and_then(|is_whole| {
-            walk.finish()?;
-            Ok(match (is_whole, walk.has_changes) {
-                (false, _) => Pass::Incomplete,
-                (true, true) => Pass::Changed,
-                (true, false) => Pass::Unchanged,
-            })
-        });
-        // The threads then skip their queue.
-        result.map_err(|reason| transfer.abort.get_or_init(|| reason).clone())
+        // Once an error is stored in `abort`, the copying threads skip their remaining tasks.
+        walk.run_pass(listing).map_err(|error| transfer.abort.get_or_init(|| error).clone())
     })
 }
 
+/// The loop of a copying thread. It answers each task, until the pass closes the queue. The first
+/// error of any thread aborts all later tasks.
+fn serve_tasks(mut fetcher: KeyFetcher<'_>, queue: &TaskQueue, finished: &Sender<TaskResult>) {
+    let abort = &fetcher.transfer.abort;
+    loop {
+        let received = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let Ok((ticket, task)) = received else { return };
+        let result = match abort.get() {
+            Some(error) => Err(error.clone()),
+            // A panic must become a result, or the pass would wait for this task for ever.
+            None => catch_unwind(AssertUnwindSafe(|| fetcher.fetch_key(task)))
+                .unwrap_or(Err(BackupError::ThreadsEnded)),
+        };
+        if let Err(error) = &result {
+            abort.get_or_init(|| error.clone());
+        }
+        if finished.send((ticket, result)).is_err() {
+            return;
+        }
+    }
+}
+
 impl BucketWalk<'_> {
+    /// Compares all keys, waits for the copying threads, and commits the last batch. If a thread
+    /// has failed, the keys that were finished before are still committed.
+    fn run_pass(&mut self, listing: KeyListing<'_>) -> Result<PassEnd, BackupError> {
+        let is_complete = self.compare_keys(listing)?;
+        self.report.set_aside += self.paths.set_aside;
+        self.collect_results(0)?;
+        self.run.folder.root.remove_file(RESERVE_FILE)?;
+        self.commit_batch()?;
+        if let Some(error) = self.run.transfer.abort.get() {
+            return Err(error.clone());
+        }
+        Ok(match (is_complete, self.has_changes) {
+            (false, _) => PassEnd::Incomplete,
+            (true, true) => PassEnd::Changed,
+            (true, false) => PassEnd::Unchanged,
+        })
+    }
+
+    /// Reads the listing and the catalog side by side; both are sorted by key. Returns false if the
+    /// listing was not read to its end. The remaining keys of the catalog then stay as they are.
     fn compare_keys(&mut self, listing: KeyListing<'_>) -> Result<bool, BackupError> {
         let mut stored = self.catalog.read_keys("");
-        let mut last_key = None;
+        let mut previous_key: Option<String> = None;
         for listed in listing {
-            let listed = listed.and_then(|versions| match versions.first() {
-                Some(first) if last_key.as_ref() < Some(&first.key) => Ok(versions),
-                Some(_) | None => Err("its keys are out of order".to_owned()),
-            });
-            let listed = match listed {
+            let listed = match listed.and_then(|listed| check_order(listed, &previous_key)) {
                 Ok(listed) => listed,
                 Err(reason) => {
-                    self.report
-                        .omissions
-                        .add(format!("bucket {}: cannot list it: {reason}", self.name));
+                    let name = self.name;
+                    self.report.omissions.add(format!("bucket {name}: cannot list it: {reason}"));
                     return Ok(false);
                 }
             };
-            let key = last_key.insert(listed[0].key.clone()).as_str();
-            while stored.peek_key()?.is_some_and(|next| next < key) {
+            let key = previous_key.insert(listed[0].key.clone()).as_str();
+            // The store no longer has the keys that come before this one in the catalog.
+            while stored.peek_key()?.is_some_and(|stored_key| stored_key < key) {
                 self.compare_key(stored.next_key()?.unwrap_or_default(), Vec::new())?;
             }
             let old = if stored.peek_key()? == Some(key) { stored.next_key()? } else { None };
             self.compare_key(old.unwrap_or_default(), listed)?;
-            if self.run.transfer.abort.get().is_some() {
+            if self.run.transfer.is_aborted() {
                 return Ok(false);
             }
         }
@@ -197,114 +251,146 @@ impl BucketWalk<'_> {
         Ok(true)
     }
 
+    /// Compares one key, and hands it to a copying thread if it needs work. `old` has its entries
+    /// in the catalog, and `listed` its versions in the store. Either may be empty.
     fn compare_key(
         &mut self,
         old: Vec<Entry>,
-        mut listed: Vec<ObjectRecord>,
+        listed: Vec<ObjectRecord>,
     ) -> Result<(), BackupError> {
-        if self.run.is_partial && !old.is_empty() {
-            let united = unite_versions(&old, listed.clone());
-            self.report.retained += u64::from(united != listed);
-            listed = united;
-        }
+        let listed = self.add_retained_versions(&old, listed);
         let Some(object) = listed.first().or(old.first().map(|entry| &entry.object)) else {
             return Ok(());
         };
         let key = object.key.clone();
         match self.plan_key(&key, &old, &listed) {
-            Ok(None) => self.count_entries(&old),
-            Ok(Some(Placement { place, is_reserved })) => {
+            Ok(KeyPlan::Skip) => self.report.count_entries(self.name, &old),
+            Ok(KeyPlan::Fetch { place, is_reserved }) => {
                 self.has_changes |= !has_versions(&old, &listed);
                 let decrypts = self.run.allows_decryption(&listed);
                 self.queue_task(KeyTask { key, old, listed, place, is_reserved, decrypts })?;
             }
             Err(error) if error.is_local() => {
                 self.report.omissions.add(format!("{}/{key}: {error}", self.name));
-                self.count_entries(&old);
+                self.report.count_entries(self.name, &old);
             }
             Err(error) => return Err(error),
         }
         self.collect_results(BATCH_ENTRIES)
     }
 
-    /// `None` if the key needs no work.
+    /// The versions that a key shall have in the backup. If the source may lack versions, the
+    /// backup retains its own ones in addition to the listed ones.
+    fn add_retained_versions(
+        &mut self,
+        old: &[Entry],
+        listed: Vec<ObjectRecord>,
+    ) -> Vec<ObjectRecord> {
+        let wanted = match self.run.coverage {
+            Coverage::Partial if !old.is_empty() => unite_versions(old, listed.clone()),
+            Coverage::Whole | Coverage::Partial => return listed,
+        };
+        if wanted != listed {
+            self.report.retained += 1;
+        }
+        wanted
+    }
+
+    /// Decides whether a key needs work, and chooses the path for its current version.
     fn plan_key(
         &mut self,
         key: &str,
         old: &[Entry],
         listed: &[ObjectRecord],
-    ) -> Result<Option<Placement>, BackupError> {
-        while self.markers.pop_if(|(marker, _)| !key.starts_with(&**marker)).is_some() {}
-        let own = old.iter().filter_map(|entry| entry.file.as_deref()).find(|it| is_in_tree(it));
-        let found = own.map(|file| self.run.folder.root.examine(file)).transpose()?.flatten();
-        let place = match listed.last().filter(|current| !current.delete_marker) {
-            None => None,
-            Some(current) if is_folder_marker(current) => {
-                let is_in_place = |own: &&str| found.is_some() && self.paths.is_plain(key, own);
-                let own = own.filter(is_in_place).map(str::to_owned);
-                let place = own.map_or_else(|| self.paths.create_folder(key), Ok)?;
-                self.markers.push((key.to_owned(), parent_of(&place).to_owned()));
-                Some(place)
-            }
-            Some(_) => match own.filter(|_| found.as_ref().is_some_and(|it| it.is_file())) {
-                Some(own) if self.paths.is_plain(key, own) => Some(own.to_owned()),
-                own => Some(self.paths.choose_file(key, own)?),
-            },
-        };
-        let is_in_place = place.as_deref() == own && (own.is_none() || found.is_some());
-        let is_current_intact = listed.last().zip(found.as_ref()).is_none_or(|(current, found)| {
-            !has_content(current) || looks_intact(found, current, true)
-        });
-        if (self.is_repeated && has_versions(old, listed))
-            || (is_in_place && is_current_intact && self.is_unchanged(old, listed)?)
-        {
-            return Ok(None);
+    ) -> Result<KeyPlan, BackupError> {
+        // Forgets the folder markers that are not above this key.
+        while self.markers.last().is_some_and(|(marker, _)| !key.starts_with(marker.as_str())) {
+            self.markers.pop();
         }
-        own.map(|file| self.paths.check_parents(file)).transpose()?;
-        Ok(Some(Placement { place, is_reserved: !is_in_place }))
+        let mut files = old.iter().filter_map(|entry| entry.file.as_deref());
+        let old_place = files.find(|file| is_in_tree(file));
+        let found = match old_place {
+            Some(path) => self.run.folder.root.examine(path)?,
+            None => None,
+        };
+        let place = match listed.last() {
+            Some(current) if !current.delete_marker => {
+                Some(self.choose_place(current, old_place.zip(found.as_ref()))?)
+            }
+            Some(_) | None => None,
+        };
+        let has_disappeared = old_place.is_some() && found.is_none();
+        let is_in_place = place.as_deref() == old_place && !has_disappeared;
+        let looks_edited = match (listed.last(), &found) {
+            (Some(current), Some(found)) if has_content(current) => {
+                !has_size_of(found, current) || !has_time_of(found, current)
+            }
+            _ => false,
+        };
+
+        if has_versions(old, listed) {
+            if self.kind == PassKind::Repeated {
+                return Ok(KeyPlan::Skip);
+            }
+            let must_read_files = self.run.repairs && !listed.is_empty();
+            if is_in_place && !looks_edited && !must_read_files && self.has_all_files(old)? {
+                return Ok(KeyPlan::Skip);
+            }
+        }
+        if let Some(path) = old_place {
+            self.paths.check_parents(path)?;
+        }
+        Ok(KeyPlan::Fetch { place, is_reserved: !is_in_place })
     }
 
-    /// Whether the catalog has these versions, and the older ones have their files.
-    fn is_unchanged(&self, old: &[Entry], listed: &[ObjectRecord]) -> Result<bool, BackupError> {
-        if (self.run.repairs && !listed.is_empty()) || !has_versions(old, listed) {
-            return Ok(false);
-        }
-        for entry in old.iter().filter(|it| it.gone_in_run.is_none() && has_content(&it.object)) {
-            let Some(file) = entry.file.as_deref().filter(|_| entry.missing.is_none()) else {
-                return Ok(false);
+    /// Chooses the path in the tree for the current version of a key. `existing` is the path that
+    /// the key has there already, with its metadata. A key keeps the path `BUCKET/KEY`. With any
+    /// other path, it tries again to get that one.
+    fn choose_place(
+        &mut self,
+        current: &ObjectRecord,
+        existing: Option<(&str, &Metadata)>,
+    ) -> Result<String, BackupError> {
+        let key = current.key.as_str();
+        if is_folder_marker(current) {
+            let place = match existing {
+                Some((path, _)) if self.paths.is_plain(key, path) => path.to_owned(),
+                Some(_) | None => self.paths.create_folder(key)?,
             };
-            let is_intact = |found| looks_intact(&found, &entry.object, false);
-            if !is_in_tree(file) && !self.run.folder.root.examine(file)?.is_some_and(is_intact) {
+            self.markers.push((key.to_owned(), parent_of(&place).to_owned()));
+            return Ok(place);
+        }
+        let own_file = existing.filter(|(_, found)| found.is_file()).map(|(path, _)| path);
+        match own_file {
+            Some(path) if self.paths.is_plain(key, path) => Ok(path.to_owned()),
+            Some(_) | None => self.paths.choose_file(key, own_file),
+        }
+    }
+
+    /// Whether each version that the store still has is in the backup. Files outside the tree must
+    /// have the right size; the caller has examined the file in the tree.
+    fn has_all_files(&self, entries: &[Entry]) -> Result<bool, BackupError> {
+        for entry in entries {
+            if !entry.is_present() || !has_content(&entry.object) {
+                continue;
+            }
+            let (Some(file), None) = (&entry.file, &entry.missing) else { return Ok(false) };
+            if is_in_tree(file) {
+                continue;
+            }
+            let found = self.run.folder.root.examine(file)?;
+            if !found.is_some_and(|found| has_size_of(&found, &entry.object)) {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    fn count_entries(&mut self, entries: &[Entry]) {
-        let report = &mut *self.report;
-        for Entry { object, first_run, gone_in_run, missing, .. } in entries {
-            if *gone_in_run == Some(report.run) && *first_run < report.run {
-                report.retired += 1;
-                if let Some(reason @ MissingReason::LostFile) = missing {
-                    report
-                        .omissions
-                        .add(format!("{}: {reason}", format_version(self.name, object)));
-                }
-            }
-            if gone_in_run.is_some() {
-                continue;
-            }
-            report.progress.objects += 1;
-            report.progress.bytes += object.size;
-            if let Some(reason) = missing {
-                report.omissions.add(format!("{}: {reason}", format_version(self.name, object)));
-            }
-        }
-    }
-
+    /// Hands a key to the copying threads. Before the first one, it reserves disk space for a
+    /// commit.
     fn queue_task(&mut self, task: KeyTask) -> Result<(), BackupError> {
-        if !std::mem::replace(&mut self.has_reserve, true) {
+        if !self.has_reserve {
+            self.has_reserve = true;
             self.run.folder.root.create_folders(STAGING_DIR)?;
             self.run.folder.root.stage_file(RESERVE_FILE, &vec![0xff; RESERVE_LEN])?;
         }
@@ -315,30 +401,24 @@ impl BucketWalk<'_> {
         self.tasks.send((ticket, task)).map_err(|_| BackupError::ThreadsEnded)
     }
 
-    /// Takes the finished results, and waits until no more than `queued_max` entries are left.
+    /// Takes the results that the copying threads have finished, and commits a batch when it is
+    /// due. Waits for further results while the threads have more than `queued_max` entries to do.
     fn collect_results(&mut self, queued_max: usize) -> Result<(), BackupError> {
         loop {
-            if self.last_progress.elapsed() >= PROGRESS_INTERVAL {
-                self.last_progress = Instant::now();
-                let copied_bytes = self.run.transfer.copied_bytes.load(Ordering::Relaxed);
-                self.report.progress.copied_bytes = copied_bytes;
-                self.run.operator.show_progress(&self.report.progress);
-            }
-            let is_due = self.batch.entries >= BATCH_ENTRIES
+            self.show_progress_if_due();
+            let is_commit_due = self.batch.entries >= BATCH_ENTRIES
                 || self.last_commit.elapsed() >= COMMIT_INTERVAL;
-            // After an abort, the disk may be full until the threads have ended.
-            if is_due && self.run.transfer.abort.get().is_none() {
+            // An abort may mean a full disk. Then the commit must wait until the reserve is
+            // deleted.
+            if is_commit_due && !self.run.transfer.is_aborted() {
                 self.commit_batch()?;
             }
             let must_wait = self.queued_entries > queued_max;
-            match self.results.recv_timeout(if must_wait {
-                PROGRESS_INTERVAL
-            } else {
-                Duration::ZERO
-            }) {
+            let timeout = if must_wait { PROGRESS_INTERVAL } else { Duration::ZERO };
+            match self.results.recv_timeout(timeout) {
                 Ok((ticket, result)) => {
                     self.queued_entries -= ticket.entries;
-                    // The thread has stored its error as the reason of the abort.
+                    // An error is in `transfer.abort`, too. `run_pass` returns it from there.
                     if let Ok(outcome) = result {
                         self.add_outcome(ticket, outcome);
                     }
@@ -350,9 +430,19 @@ impl BucketWalk<'_> {
         }
     }
 
+    fn show_progress_if_due(&mut self) {
+        if self.last_progress.elapsed() < PROGRESS_INTERVAL {
+            return;
+        }
+        self.last_progress = Instant::now();
+        self.report.progress.copied_bytes = self.run.transfer.copied_bytes.load(Ordering::Relaxed);
+        self.run.operator.show_progress(&self.report.progress);
+    }
+
+    /// Counts the result for one key in the report, and adds it to the next commit.
     fn add_outcome(&mut self, ticket: Ticket, outcome: KeyOutcome) {
         let KeyOutcome { entries, is_changed, renames, vacated, copied, repaired } = outcome;
-        self.count_entries(&entries);
+        self.report.count_entries(self.name, &entries);
         self.report.progress.copied += copied;
         self.report.repaired += repaired;
         self.has_changes |= is_changed;
@@ -360,15 +450,15 @@ impl BucketWalk<'_> {
         batch.entries += ticket.entries;
         batch.journal.leave.extend(renames.leave);
         batch.journal.enter.extend(renames.enter);
-        batch
-            .journal
-            .vacated
-            .extend(vacated.into_iter().map(|folder| (folder, ticket.kept_folder.clone())));
+        for folder in vacated {
+            batch.journal.vacated.insert(folder, ticket.kept_folder.clone());
+        }
         if is_changed && !entries.is_empty() {
             batch.changes.insert(ticket.key, entries);
         }
     }
 
+    /// Puts the new files and the changed parts of the catalog into place, as one transaction.
     fn commit_batch(&mut self) -> Result<(), BackupError> {
         let Batch { changes, mut journal, .. } = std::mem::take(&mut self.batch);
         journal.enter.extend(self.catalog.stage_changes(changes)?);
@@ -378,24 +468,21 @@ impl BucketWalk<'_> {
         self.last_commit = Instant::now();
         Ok(())
     }
+}
 
-    /// Also commits the finished keys of an aborted run.
-    fn finish(&mut self) -> Result<(), BackupError> {
-        self.report.set_aside += self.paths.set_aside;
-        self.collect_results(0)?;
-        self.run.folder.root.remove_file(RESERVE_FILE)?;
-        self.commit_batch()?;
-        self.run.transfer.abort.get().cloned().map_or(Ok(()), Err)
+/// Passes on the versions of a key, if that key sorts after the previous one. In a listing that is
+/// out of order, existing keys would look deleted.
+fn check_order(
+    versions: Vec<ObjectRecord>,
+    previous_key: &Option<String>,
+) -> Result<Vec<ObjectRecord>, String> {
+    match versions.first() {
+        Some(first) if previous_key.as_ref() < Some(&first.key) => Ok(versions),
+        Some(_) | None => Err("its keys are out of order".to_owned()),
     }
 }
 
-/// Whether the present entries are these versions.
+/// Whether the catalog says that the store has exactly these versions of a key.
 fn has_versions(entries: &[Entry], listed: &[ObjectRecord]) -> bool {
-    entries.iter().filter(|entry| entry.gone_in_run.is_none()).map(|it| &it.object).eq(listed)
-}
-
-/// Names a version for people.
-pub fn format_version(bucket: &str, object: &ObjectRecord) -> String {
-    let version = object.version_id.as_ref().map(|id| format!(" (version {id})"));
-    format!("{bucket}/{}{}", object.key, version.unwrap_or_default())
+    list_present_versions(entries).eq(listed)
 }

@@ -86,13 +86,14 @@ fn partial_source_only_adds_and_its_gaps_are_verified() {
     let bench = Bench::new();
     let export = |words: &str, omissions: &[&str]| {
         let omissions = omissions.iter().map(|text| (*text).to_owned()).collect();
-        let options = RunOptions { is_partial: true, omissions, ..bench.options() };
+        let options = RunOptions { coverage: Coverage::Partial, omissions, ..bench.options() };
         bench.run_with(&build_store(words), options)
     };
     export("a=1,2 b=3", &[]);
     assert_eq!(export("a=1 c=4", &["a node is missing"]).retained, 2);
     assert_eq!(verify_omissions(&bench), ["a node is missing"]);
-    let options = RunOptions { is_partial: true, buckets: Vec::new(), ..bench.options() };
+    let options =
+        RunOptions { coverage: Coverage::Partial, buckets: Vec::new(), ..bench.options() };
     bench.run_with(&MemoryStore::default(), options);
     assert_eq!(bench.list_files("files"), ["/a=2", "/b=3", "/c=4"]);
     let earlier = ["run 2 is incomplete; repeat it for all buckets", "a node is missing"];

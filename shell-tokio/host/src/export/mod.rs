@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use mews_backup::{Folder, Operator, RunOptions, RunProgress, run_backup};
+use mews_backup::{Coverage, Folder, Operator, RunOptions, RunProgress, run_backup};
 use mews_core::{
     daemon::{
         export::{args::ExportArgs, coverage::find_cluster, moment::HOLD_ADVICE},
@@ -59,7 +59,7 @@ pub fn run_export(args: &ExportArgs, setups: &[Setup]) -> Result<String, String>
         omissions: Vec::from_iter(source.take_gap()),
         doubt: None,
         // After a disaster, an earlier run in the folder may have the last copies.
-        is_partial: true,
+        coverage: Coverage::Partial,
         answers: Vec::new(),
     };
     let cluster = cluster.map_or_else(|| "unknown".to_owned(), |id| id.to_string());

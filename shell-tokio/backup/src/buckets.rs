@@ -1,0 +1,188 @@
+//! Decides which buckets a run copies, and how often it lists each of them.
+//!
+//! A listing is no snapshot. If a client renames `z` to `a` while the listing is at `m`, the
+//! listing has neither key, and the backup would take the object for deleted. So a run repeats its
+//! *pass* over a bucket until one pass finds no change. An object can also move to another bucket,
+//! so a change in one bucket makes the run pass over the earlier buckets again.
+
+use std::collections::BTreeSet;
+
+use mews_admin_api::api::BucketRecord;
+
+use crate::{
+    catalog,
+    context::RunContext,
+    durable::Root,
+    error::BackupError,
+    format::BucketState,
+    names::{PathChooser, fit_bucket_name, name_bucket},
+    report::RunReport,
+    source::Coverage,
+    walk::{PassEnd, PassKind, walk_bucket},
+};
+
+/// After this many passes over a bucket that keeps changing, the run names the bucket and goes on.
+const PASSES_MAX: u32 = 4;
+
+/// The buckets of one run.
+pub struct BucketPlan {
+    /// All buckets that the backup has after the run, sorted by the names of their folders.
+    pub states: Vec<BucketState>,
+    /// The folders of the buckets that the run copies. The others stay as an earlier run left them.
+    pub selected: BTreeSet<String>,
+}
+
+/// Gives each selected bucket of the store a folder, and decides which other buckets stay.
+///
+/// `selection` has the names from `--bucket`; an empty one selects all. `previous` has the buckets
+/// of the previous run.
+pub fn plan_buckets(
+    root: &Root,
+    buckets: &[BucketRecord],
+    selection: &[String],
+    coverage: Coverage,
+    previous: Vec<BucketState>,
+) -> Result<BucketPlan, BackupError> {
+    let to_state = |bucket: &BucketRecord| BucketState {
+        folder: fit_bucket_name(root, name_bucket(bucket, &previous), &previous),
+        bucket: bucket.clone(),
+        ..BucketState::default()
+    };
+    let mut states: Vec<_> = buckets.iter().map(to_state).collect();
+    for name in selection {
+        if !states.iter().any(|state| state.is_named(name)) {
+            return Err(BackupError::UnknownBucket(name.clone()));
+        }
+    }
+    if !selection.is_empty() {
+        states.retain(|state| selection.iter().any(|name| state.is_named(name)));
+    }
+    let mut selected = BTreeSet::new();
+    for state in &mut states {
+        // While an alias moves between two buckets, both may have it. The second is named by its
+        // ID.
+        if selected.contains(&state.folder) {
+            let nameless = BucketRecord { global_aliases: Vec::new(), ..state.bucket.clone() };
+            state.folder = name_bucket(&nameless, &[]);
+        }
+        selected.insert(state.folder.clone());
+    }
+    // Only a run over the whole store may conclude that a bucket was deleted.
+    if coverage == Coverage::Partial || !selection.is_empty() {
+        states.extend(previous.into_iter().filter(|state| !selected.contains(&state.folder)));
+    }
+    states.sort_by(|one, other| one.folder.cmp(&other.folder));
+    Ok(BucketPlan { states, selected })
+}
+
+/// A bucket whose last pass has found no change, and has left nothing out.
+struct FinishedBucket<'a> {
+    state: &'a mut BucketState,
+    /// The number of its versions that the report counts as deleted or changed.
+    retired: u64,
+}
+
+/// Copies the `selected` buckets, and records their sizes in `states`. Then marks the objects of
+/// all buckets that are not in `states` as deleted.
+pub fn copy_buckets(
+    run: &mut RunContext<'_>,
+    states: &mut [BucketState],
+    selected: &BTreeSet<String>,
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    let mut finished = Vec::new();
+    // The number of buckets that were finished before the last bucket with a change.
+    let mut finished_too_early = 0;
+    for state in states.iter_mut().filter(|state| selected.contains(&state.folder)) {
+        let before = report.take_checkpoint();
+        let copied = copy_bucket(run, state, PassKind::First, report);
+        if matches!(copied, Ok(PassEnd::Changed)) && run.coverage != Coverage::Partial {
+            finished_too_early = finished.len();
+        }
+        end_bucket(run, &state.folder, copied.map(drop), report)?;
+        if report.omissions.count == before.omissions && !report.changing.contains(&state.folder) {
+            finished.push(FinishedBucket { state, retired: report.retired - before.retired });
+        }
+    }
+    // An object that has left the changed bucket may have moved into one of these.
+    for FinishedBucket { state, retired } in finished.into_iter().take(finished_too_early) {
+        // The new pass counts the whole bucket again.
+        report.progress.objects -= state.objects.take().unwrap_or(0);
+        report.progress.bytes -= state.bytes;
+        report.retired -= retired;
+        let copied = copy_bucket(run, state, PassKind::Repeated, report);
+        end_bucket(run, &state.folder, copied.map(drop), report)?;
+    }
+    if run.coverage == Coverage::Partial {
+        return Ok(());
+    }
+    for folder in catalog::list_buckets(run.folder)? {
+        if !states.iter().any(|state| state.folder == folder) {
+            let retired = retire_bucket(run, &folder, report);
+            end_bucket(run, &folder, retired, report)?;
+        }
+    }
+    Ok(())
+}
+
+/// Passes over a bucket until a pass finds no change, and records its size in `state`. Returns
+/// `Changed` if any pass has found a change.
+fn copy_bucket(
+    run: &RunContext<'_>,
+    state: &mut BucketState,
+    mut kind: PassKind,
+    report: &mut RunReport,
+) -> Result<PassEnd, BackupError> {
+    // Even an empty bucket gets its folder.
+    PathChooser::new(&run.folder.root, &state.folder, report.run)?.create_folder("")?;
+    let before = report.take_checkpoint();
+    let mut end = PassEnd::Unchanged;
+    for pass in 1..=PASSES_MAX {
+        // Each pass counts the whole bucket, so only the counts of the last pass may stay.
+        report.return_to(before);
+        let listing = run.source.list_keys(&state.bucket);
+        match walk_bucket(run, state, listing, kind, report)? {
+            PassEnd::Incomplete => return Ok(PassEnd::Incomplete),
+            PassEnd::Unchanged => break,
+            PassEnd::Changed => end = PassEnd::Changed,
+        }
+        if run.coverage == Coverage::Partial {
+            // Such a source is the disks of stopped nodes, which no client changes.
+            break;
+        } else if pass == PASSES_MAX {
+            report.changing.push(state.folder.clone());
+        } else {
+            // Deletes the temporary files of this pass, which would block their names in the next.
+            run.folder.recover()?;
+        }
+        kind = PassKind::Repeated;
+    }
+    state.objects = Some(report.progress.objects - before.objects);
+    state.bytes = report.progress.bytes - before.bytes;
+    Ok(end)
+}
+
+/// Handles a bucket that the store no longer has, like a bucket with an empty listing. Its contents
+/// stay in the backup until they expire.
+fn retire_bucket(
+    run: &RunContext<'_>,
+    folder: &str,
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    let state = BucketState { folder: folder.to_owned(), ..BucketState::default() };
+    walk_bucket(run, &state, Box::new(std::iter::empty()), PassKind::First, report)?;
+    run.folder.root.remove_empty_folder(folder).map(drop)
+}
+
+/// Cleans up after a bucket, so that the next one can begin. An error that concerns only this
+/// bucket is noted in the report. Any other error is returned, and ends the run.
+fn end_bucket(
+    run: &mut RunContext<'_>,
+    name: &str,
+    result: Result<(), BackupError>,
+    report: &mut RunReport,
+) -> Result<(), BackupError> {
+    report.contain_error(name, result)?;
+    run.transfer.abort.take();
+    run.folder.recover()
+}

@@ -1,0 +1,101 @@
+//! Protects the last copies after an accident: if most of a bucket has vanished, the backup asks
+//! the owner, and the vanished objects do not expire until the owner agrees.
+//!
+//! Each run derives its questions anew from the catalog, the backup's index of versions. So neither
+//! an interrupted run nor a lost file can make the backup forget a deletion. Only the owner's
+//! answers are stored.
+
+mod answer;
+mod spans;
+mod survey;
+
+pub use answer::{Answer, apply_answers};
+use mews_admin_api::api::BackupDeletion;
+use survey::Survey;
+
+use crate::{
+    catalog::{self, Catalog},
+    error::BackupError,
+    folder::Folder,
+    format::{Consent, Identity},
+};
+
+/// A deletion that awaits the owner's answer.
+pub struct OpenDeletion {
+    /// The question, as the owner sees it.
+    pub shown: BackupDeletion,
+    /// The oldest run that has lost most of its objects. It must not expire.
+    pub first_run: u64,
+}
+
+/// The result of a search through all buckets.
+#[derive(Default)]
+pub struct OpenDeletions {
+    pub found: Vec<OpenDeletion>,
+    /// Why the catalog of some bucket could not be read. That bucket may have a deletion, too.
+    pub unreadable: Option<BackupError>,
+}
+
+/// Searches all buckets for deletions that the owner has not agreed to.
+pub fn list_open_deletions(
+    folder: &Folder,
+    identity: &Identity,
+) -> Result<OpenDeletions, BackupError> {
+    let first_kept = folder.list_runs()?.first().copied().unwrap_or(0);
+    let mut deletions = OpenDeletions::default();
+    for bucket in catalog::list_buckets(folder)? {
+        let consent = identity.consents.get(&bucket).copied().unwrap_or_default();
+        match survey_bucket(folder, &bucket, consent, first_kept) {
+            Ok(found) => deletions.found.extend(found),
+            Err(error) => deletions.unreadable = Some(error),
+        }
+    }
+    Ok(deletions)
+}
+
+/// Returns the questions for the report of a run, and notes in `identity` that they were shown. A
+/// later `--confirm-deletion` then covers these deletions, but none that the owner has not seen.
+pub fn ask_about_deletions(
+    folder: &Folder,
+    identity: &mut Identity,
+) -> Result<Vec<BackupDeletion>, BackupError> {
+    let mut questions = Vec::new();
+    // An unreadable catalog needs no report here: the same run has met and reported it before.
+    for OpenDeletion { shown, .. } in list_open_deletions(folder, identity)?.found {
+        identity.consents.entry(shown.bucket.clone()).or_default().shown_run = shown.run;
+        questions.push(shown);
+    }
+    Ok(questions)
+}
+
+/// Reads the catalog of one bucket, and returns its open deletion, if it has one. `first_kept` is
+/// the oldest run that has not expired.
+fn survey_bucket(
+    folder: &Folder,
+    bucket: &str,
+    consent: Consent,
+    first_kept: u64,
+) -> Result<Option<OpenDeletion>, BackupError> {
+    if consent.turns_over {
+        return Ok(None);
+    }
+    let catalog = Catalog::open(folder, bucket)?;
+    if !catalog.may_have_old_versions()? {
+        return Ok(None);
+    }
+    let mut survey = Survey::new(consent);
+    let mut reader = catalog.read_keys("");
+    while let Some(entries) = reader.next_key()? {
+        survey.add_key(&entries);
+    }
+    let Some(loss) = survey.find_loss(first_kept) else { return Ok(None) };
+    let shown = BackupDeletion {
+        bucket: bucket.to_owned(),
+        objects: loss.keys,
+        run: loss.noticed_in_run,
+        noticed: answer::read_run_start(folder, loss.noticed_in_run),
+        restore_run: loss.restore_run,
+        dir: None,
+    };
+    Ok(Some(OpenDeletion { shown, first_run: loss.first_run }))
+}

@@ -1,0 +1,253 @@
+//! Decides whether so much of a bucket has vanished that the backup must ask the owner.
+//!
+//! An object has *vanished* if it was deleted or overwritten; ransomware does either. The present
+//! state is compared with each earlier run, and not only with the last one, because one slow `rm`
+//! may span several runs. For example, a bucket has 40 objects in run 1, and loses 8 before each of
+//! the next three runs. No run sees a large deletion, but most objects of run 1 have vanished.
+
+use std::collections::BTreeMap;
+
+use super::spans::{Span, list_spans};
+use crate::format::{Consent, Entry};
+
+/// A loss is *small* if it is below both of these limits. In a small loss, overwritten objects do
+/// not count, because a tiny bucket with a status file or a lock file is overwritten all the time.
+const LARGE_LOSS_OBJECTS: i64 = 10;
+const LARGE_LOSS_BYTES: i64 = 100 << 20;
+
+/// The objects that a bucket had in one run, and what has become of them since. The numbers are
+/// signed, because this type also describes the difference between two runs.
+#[derive(Clone, Copy, Default)]
+struct Counts {
+    objects: i64,
+    /// The objects that have vanished, unless the owner has agreed to that.
+    vanished: i64,
+    vanished_bytes: i64,
+    /// The vanished objects that were deleted, and not overwritten.
+    deleted: i64,
+    /// The vanished objects that nobody has restored.
+    missing: i64,
+    /// The objects that only the next run has seen, because they were deleted during that run.
+    fleeting: i64,
+}
+
+impl Counts {
+    /// Adds `other` if `sign` is 1, and subtracts it if `sign` is -1.
+    fn add(&mut self, other: Self, sign: i64) {
+        self.objects += other.objects * sign;
+        self.vanished += other.vanished * sign;
+        self.vanished_bytes += other.vanished_bytes * sign;
+        self.deleted += other.deleted * sign;
+        self.missing += other.missing * sign;
+        self.fleeting += other.fleeting * sign;
+    }
+}
+
+/// Whether the owner must be asked about the objects of one run. `next` has the counts of the run
+/// after it.
+fn needs_answer(run: &Counts, next: &Counts) -> bool {
+    // Only a complete restore ends the question. After a partial one, the rest is still at stake.
+    if run.missing == 0 {
+        return false;
+    }
+    // If all objects are fleeting, the next run was the bucket's first. The bucket then also had
+    // the objects that have survived that run.
+    let survivors = if run.fleeting == run.objects { next.objects } else { 0 };
+    let is_large = run.vanished >= LARGE_LOSS_OBJECTS || run.vanished_bytes >= LARGE_LOSS_BYTES;
+    let lost = if is_large { run.vanished } else { run.deleted };
+    lost * 2 > run.objects + survivors
+}
+
+/// A loss that needs the owner's answer.
+pub struct Loss {
+    /// The number of keys that have lost a content since `first_run`.
+    pub keys: u64,
+    /// The last run that has noticed a vanished object.
+    pub noticed_in_run: u64,
+    /// The oldest run that has lost most of its objects.
+    pub first_run: u64,
+    /// The run that has most of the missing objects, and so is the best one to restore.
+    pub restore_run: u64,
+}
+
+/// Adds up the keys of one bucket. Its memory grows with the number of runs, not of keys.
+#[derive(Default)]
+pub struct Survey {
+    consent: Consent,
+    /// For each run, by how much its counts differ from those of the run before. An object is added
+    /// at its first run and subtracted after its last, so a running sum gives the counts of each
+    /// run.
+    steps: BTreeMap<u64, Counts>,
+    /// For each run, the number of keys whose latest missing content has vanished in that run.
+    keys_by_run: BTreeMap<u64, u64>,
+    /// The oldest run for which the catalog has a deleted version. The file of that run may be
+    /// lost.
+    oldest_run: Option<u64>,
+}
+
+impl Survey {
+    pub fn new(consent: Consent) -> Self {
+        Self { consent, ..Self::default() }
+    }
+
+    /// Counts one key. `entries` are all its versions in the catalog, also the deleted ones.
+    pub fn add_key(&mut self, entries: &[Entry]) {
+        for gone in entries.iter().filter_map(|entry| entry.gone_in_run) {
+            let last_run = gone.saturating_sub(1);
+            self.oldest_run = Some(self.oldest_run.map_or(last_run, |oldest| oldest.min(last_run)));
+        }
+        let mut latest_loss: Option<u64> = None;
+        for span in list_spans(entries) {
+            // The backup has no copy of this version, so there is nothing to protect.
+            if span.entry.content_file().is_none() {
+                continue;
+            }
+            let counts = self.count_span(&span);
+            if counts.missing > 0 {
+                latest_loss = latest_loss.max(span.vanishing.map(|vanishing| vanishing.run));
+            }
+            self.add_to_runs(counts, span.from, span.until);
+        }
+        if let Some(run) = latest_loss {
+            *self.keys_by_run.entry(run).or_default() += 1;
+        }
+    }
+
+    /// What one version adds to the counts of each run in which it was the current one.
+    fn count_span(&self, span: &Span<'_>) -> Counts {
+        let mut counts =
+            Counts { objects: 1, fleeting: span.is_fleeting().into(), ..Counts::default() };
+        if let Some(vanishing) = span.vanishing
+            && vanishing.run > self.consent.agreed_run
+        {
+            counts.vanished = 1;
+            counts.vanished_bytes = span.entry.object.size.cast_signed();
+            counts.deleted = vanishing.is_deleted.into();
+            counts.missing = (!vanishing.is_back).into();
+        }
+        counts
+    }
+
+    /// Adds `counts` to each run that is at least `from`, and before `until`.
+    fn add_to_runs(&mut self, counts: Counts, from: u64, until: Option<u64>) {
+        self.steps.entry(from).or_default().add(counts, 1);
+        if let Some(until) = until {
+            self.steps.entry(until).or_default().add(counts, -1);
+        }
+    }
+
+    /// The counts of each run that differs from the run before, the oldest first.
+    fn list_counts(&self) -> Vec<(u64, Counts)> {
+        let mut sum = Counts::default();
+        let mut counts = Vec::new();
+        for (run, step) in &self.steps {
+            sum.add(*step, 1);
+            counts.push((*run, sum));
+        }
+        counts
+    }
+
+    /// The verdict, once all keys are added. `first_kept` is the oldest run that has not expired.
+    pub fn find_loss(&self, first_kept: u64) -> Option<Loss> {
+        let (&noticed_in_run, _) = self.keys_by_run.last_key_value()?;
+        // Of older runs, the catalog has only the surviving objects, so their counts would mislead.
+        let oldest_complete = self.oldest_run.map_or(first_kept, |oldest| oldest.min(first_kept));
+        // Each run that has lost most of its objects, with the number that are still missing.
+        let mut affected: Vec<(u64, i64)> = Vec::new();
+        for pair in self.list_counts().windows(2) {
+            let (_, counts) = pair[0];
+            let (next_run, next_counts) = pair[1];
+            // All runs before `next_run` have the same counts. The last one stands for them.
+            let run = next_run - 1;
+            if run >= oldest_complete && needs_answer(&counts, &next_counts) {
+                affected.push((run, counts.missing));
+            }
+        }
+        let &(first_run, _) = affected.first()?;
+        let &(restore_run, _) = affected.iter().max_by_key(|(_, missing)| *missing)?;
+        let keys = self.keys_by_run.range(first_run + 1..).map(|(_, keys)| keys).sum();
+        Some(Loss { keys, noticed_in_run, first_run, restore_run })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mews_admin_api::api::ObjectRecord;
+
+    use super::*;
+
+    /// The content, the first run, and the run that has found it gone. The content `-` is a delete
+    /// marker, and the last number is 0 for a version that the store still has.
+    type Version = (&'static str, u64, u64);
+
+    /// Surveys a bucket with groups of keys. Each group has a number of keys, and the versions that
+    /// each of them has. Returns the number of lost keys, the run to restore, and the oldest run to
+    /// keep.
+    fn survey_keys(groups: &[(usize, &[Version])], agreed_run: u64) -> Option<[u64; 3]> {
+        let to_entry = |&(content, first_run, end): &Version| Entry {
+            object: ObjectRecord {
+                etag: content.to_owned(),
+                delete_marker: content == "-",
+                size: if content == "huge" { 1 << 30 } else { 1 },
+                ..ObjectRecord::default()
+            },
+            first_run,
+            gone_in_run: (end > 0).then_some(end),
+            file: Some("file".to_owned()),
+            ..Entry::default()
+        };
+        let mut survey = Survey::new(Consent { agreed_run, ..Consent::default() });
+        for (count, versions) in groups {
+            let entries: Vec<_> = versions.iter().map(to_entry).collect();
+            (0..*count).for_each(|_| survey.add_key(&entries));
+        }
+        survey.find_loss(1).map(|loss| [loss.keys, loss.restore_run, loss.first_run])
+    }
+
+    #[test]
+    fn deletion_overwriting_and_delete_markers_of_most_objects_need_an_answer() {
+        let deleted: &[Version] = &[("a", 1, 5)];
+        for versions in [deleted, &[("b", 5, 0), ("a", 1, 5)], &[("a", 1, 0), ("-", 5, 0)]] {
+            assert_eq!(survey_keys(&[(11, versions), (10, &[("a", 1, 0)])], 0), Some([11, 4, 4]));
+            assert_eq!(survey_keys(&[(11, versions), (11, &[("a", 1, 0)])], 0), None);
+        }
+    }
+
+    #[test]
+    fn deletion_that_spans_runs_counts_as_one() {
+        let groups: [(usize, &[Version]); 4] =
+            [(8, &[("a", 1, 2)]), (8, &[("a", 1, 3)]), (8, &[("a", 1, 4)]), (16, &[("a", 1, 0)])];
+        assert_eq!(survey_keys(&groups, 0), Some([24, 1, 1]));
+    }
+
+    #[test]
+    fn bucket_that_is_emptied_during_its_first_run_needs_an_answer() {
+        assert_eq!(survey_keys(&[(20, &[("a", 1, 1)])], 0), Some([20, 0, 0]));
+        assert_eq!(survey_keys(&[(20, &[("a", 1, 1)]), (20, &[("a", 1, 0)])], 0), None);
+    }
+
+    #[test]
+    fn tiny_bucket_needs_an_answer_if_it_is_emptied_but_not_if_it_is_overwritten() {
+        assert_eq!(survey_keys(&[(1, &[("a", 1, 2)])], 0), Some([1, 1, 1]));
+        assert_eq!(survey_keys(&[(1, &[("a", 1, 0), ("-", 2, 0)])], 0), Some([1, 1, 1]));
+        assert_eq!(survey_keys(&[(1, &[("new", 3, 0), ("a", 1, 2)])], 0), Some([1, 1, 1]));
+        assert_eq!(survey_keys(&[(1, &[("b", 2, 0), ("huge", 1, 2)])], 0), Some([1, 1, 1]));
+        assert_eq!(survey_keys(&[(9, &[("b", 2, 0), ("a", 1, 2)])], 0), None);
+        assert_eq!(survey_keys(&[(1, &[("a", 1, 1)]), (5, &[("a", 1, 0)])], 0), None);
+    }
+
+    #[test]
+    fn question_stays_until_the_last_object_is_back() {
+        let restored: &[Version] = &[("a", 3, 0), ("a", 1, 2)];
+        assert_eq!(survey_keys(&[(11, restored), (1, &[("a", 1, 2)])], 0), Some([1, 1, 1]));
+        assert_eq!(survey_keys(&[(11, restored), (1, &[("a", 3, 5), ("a", 1, 2)])], 0), None);
+    }
+
+    #[test]
+    fn retagged_restored_and_agreed_objects_need_no_answer() {
+        assert_eq!(survey_keys(&[(20, &[("a", 2, 0), ("a", 1, 2)]), (1, &[("a", 1, 2)])], 0), None);
+        assert_eq!(survey_keys(&[(20, &[("a", 3, 0), ("a", 1, 2)])], 0), None);
+        assert_eq!(survey_keys(&[(20, &[("a", 1, 2)])], 2), None);
+        assert_eq!(survey_keys(&[(90, &[("a", 1, 2)]), (10, &[("a", 1, 3)])], 2), Some([10, 2, 2]));
+    }
+}

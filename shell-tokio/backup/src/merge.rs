@@ -1,0 +1,129 @@
+//! Decides what the catalog says about one key, after a run has listed the key's versions.
+//!
+//! The catalog never forgets a version here. A version that the store no longer lists is *retired*:
+//! its entry gets the number of the run that has noticed that. For example:
+//!
+//! | run | the store lists | the entries afterwards |
+//! |---|---|---|
+//! | 1 | a, b | a (from run 1), b (from run 1) |
+//! | 2 | b, c | a (from run 1, gone in run 2), b (from run 1), c (from run 2) |
+
+use std::collections::{HashMap, HashSet};
+
+use mews_admin_api::api::ObjectRecord;
+
+use crate::format::Entry;
+
+/// The entries of a key after the run with the number `run`, which has listed these versions.
+/// New entries have no file yet.
+///
+/// **Invariant:** the entries that belong to any one run are in the order of that run's listing. So
+/// a version whose tags or position have changed is retired, and gets a new entry.
+pub fn merge_listing(old: &[Entry], listed: &[ObjectRecord], run: u64) -> Vec<Entry> {
+    let present = old.iter().enumerate().filter(|(_, entry)| entry.is_present());
+    let positions: HashMap<_, usize> =
+        present.map(|(position, entry)| (&entry.object.version_id, position)).collect();
+    let retire =
+        |entry: &Entry| Entry { gone_in_run: entry.gone_in_run.or(Some(run)), ..entry.clone() };
+    let mut entries = Vec::new();
+    // All old entries before this position are in `entries` already.
+    let mut next_old = 0;
+    for object in listed {
+        match positions.get(&object.version_id) {
+            Some(&position) if position >= next_old && old[position].object == *object => {
+                entries.extend(old[next_old..position].iter().map(retire));
+                entries.push(old[position].clone());
+                next_old = position + 1;
+            }
+            Some(_) | None => {
+                entries.push(Entry { object: object.clone(), first_run: run, ..Entry::default() });
+            }
+        }
+    }
+    entries.extend(old[next_old..].iter().map(retire));
+    entries
+}
+
+/// The versions that the store had in the last run, the oldest first.
+pub fn list_present_versions(entries: &[Entry]) -> impl Iterator<Item = &ObjectRecord> {
+    entries.iter().filter(|entry| entry.is_present()).map(|entry| &entry.object)
+}
+
+/// Completes the listing of a source that may lack versions, so that nothing is retired by mistake.
+///
+/// The result has the listed versions, and those of the backup that the listing lacks. If both have
+/// a version ID, as with an overwritten key without versioning, the later write wins.
+pub fn unite_versions(old: &[Entry], listed: Vec<ObjectRecord>) -> Vec<ObjectRecord> {
+    let mut versions: Vec<ObjectRecord> = list_present_versions(old).cloned().collect();
+    let ids = versions.iter().map(|version| version.version_id.clone());
+    let positions: HashMap<_, usize> = ids.zip(0..).collect();
+
+    let listed_ids: HashSet<_> = listed.iter().map(|version| &version.version_id).collect();
+    let lacks_version = versions.iter().any(|version| !listed_ids.contains(&version.version_id));
+    let has_older_write = listed.iter().any(|version| {
+        let position = positions.get(&version.version_id);
+        position.is_some_and(|position| versions[*position].modified > version.modified)
+    });
+    if !lacks_version && !has_older_write {
+        // The listing has the true order. Sorting by dates, as below, is only a guess.
+        return listed;
+    }
+
+    let mut is_changed = false;
+    for version in listed {
+        match positions.get(&version.version_id) {
+            Some(&position) if version.modified > versions[position].modified => {
+                versions[position] = version;
+            }
+            Some(_) => continue,
+            None => versions.push(version),
+        }
+        is_changed = true;
+    }
+    if is_changed {
+        versions.sort_by(|one, other| one.modified.cmp(&other.modified));
+    }
+    versions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Builds a version for each letter. `B` is the version `b` with a legal hold.
+    fn list_versions(letters: &str) -> Vec<ObjectRecord> {
+        let build = |letter: char| ObjectRecord {
+            version_id: Some(letter.to_ascii_lowercase().to_string()),
+            legal_hold: letter.is_ascii_uppercase(),
+            ..ObjectRecord::default()
+        };
+        letters.chars().map(build).collect()
+    }
+
+    #[test]
+    fn each_run_keeps_its_versions_in_order() {
+        let listings = ["ab", "abc", "aBc", "c", "dca", "acd", "", "a"];
+        let mut entries = Vec::new();
+        for (run, letters) in (1..).zip(listings) {
+            entries = merge_listing(&entries, &list_versions(letters), run);
+        }
+        for (run, letters) in (1..).zip(listings) {
+            let seen = entries.iter().filter(|it| it.is_in_run(run)).map(|it| it.object.clone());
+            assert_eq!(seen.collect::<Vec<_>>(), list_versions(letters), "run {run}");
+        }
+    }
+
+    #[test]
+    fn united_versions_have_the_later_write_of_an_unversioned_key() {
+        let write = |at: &str| vec![ObjectRecord { modified: at.to_owned(), ..Default::default() }];
+        let entries = merge_listing(&[], &write("2"), 1);
+        assert_eq!(unite_versions(&entries, write("1")), write("2"));
+        assert_eq!(unite_versions(&entries, write("3")), write("3"));
+    }
+
+    #[test]
+    fn expiry_of_the_oldest_version_adds_no_entry() {
+        let entries = merge_listing(&[], &list_versions("abc"), 1);
+        assert_eq!(merge_listing(&entries, &list_versions("bc"), 2).len(), 3);
+    }
+}
