@@ -8,7 +8,7 @@ use crate::{
     },
     backup, bench, doctor,
     failure::Failure,
-    import, manual, metrics,
+    import, manual, metrics, restore,
 };
 
 /// Manage a Mews cluster: buckets, access keys, nodes and backups.
@@ -76,7 +76,7 @@ pub enum Command {
     Tls(admin::tls::TlsArgs),
     Apply(apply::ApplyArgs),
     Backup(backup::BackupArgs),
-    Restore(import::RestoreArgs),
+    Restore(restore::RestoreArgs),
     Import(import::ImportArgs),
     JsonApi(admin::json_api::JsonApiArgs),
     Metrics(metrics::MetricsArgs),
@@ -125,7 +125,7 @@ pub fn run_command(
         Command::Tls(args) => admin::tls::run_tls(&client()?, args),
         Command::Apply(args) => run_with_node_names(&client()?, apply::run_apply, &args),
         Command::Backup(args) => backup::run_backup(client, args, as_json),
-        Command::Restore(args) => import::run_restore(client()?, args),
+        Command::Restore(args) => restore::run_restore(client()?, args),
         Command::Import(args) => import::run_import(client()?, args),
         Command::JsonApi(args) => admin::json_api::run_json_api(&client()?, &args),
         Command::Metrics(args) => Ok(Output::text(metrics::run_metrics(&args))),

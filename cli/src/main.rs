@@ -17,7 +17,9 @@ mod import;
 mod manual;
 mod metrics;
 mod page;
+mod restore;
 mod terminal;
+mod transfer;
 mod words;
 
 use std::{io, process::ExitCode};

@@ -1,4 +1,9 @@
-//! Reads buckets and objects from a running cluster, through its Admin API.
+//! A running cluster as the source of a backup. Everything is read through the Admin API.
+//!
+//! A backup runs unattended, so it waits for a node that restarts. But it must not wait as long for
+//! each of a million lost objects. So after a failure, this module decides whether the cluster is
+//! down, which ends the run, or whether only one object is unreadable, which costs only that
+//! object.
 
 use std::{
     io::Write,
@@ -17,14 +22,17 @@ use crate::{
     admin::{Client, LIST_PAGE_SIZE},
     client::{ATTEMPTS_MAX, HttpResponse, S3Bucket, S3Connection, S3Request, back_off},
     failure::Failure,
-    import::{matches_pattern, select_version},
     terminal,
+    transfer::{model::glob, read::inspect::select_version},
 };
 
-/// The attempts for an object that seems lost, or once another one has used up all of its own. Full patience would take days for a lost disk.
+/// How often an object is tried if the cluster says that its data is lost. Once any object has
+/// failed for good, this limit applies to all others. The usual half minute for each would take
+/// days.
 const ATTEMPTS_AFTER_LOSS: u32 = 3;
 
-/// A read-only call, repeated while the cluster restarts or is busy. `None` if its subject does not exist.
+/// Makes a read-only call, and repeats it for half a minute while the cluster restarts or is busy.
+/// Returns `None` if the bucket, key or object of the call does not exist.
 fn fetch_patiently<C: TypedCall<Body = NoBody, Answer: DeserializeOwned>>(
     client: &Client,
     call: C,
@@ -46,24 +54,28 @@ fn fetch_patiently<C: TypedCall<Body = NoBody, Answer: DeserializeOwned>>(
     if response.status == 404 {
         return Ok(None);
     }
-    // Pages of objects are too large for the detour through a tree of values.
+    // `parse_as` has the better errors, but builds a JSON tree first, which is slow for large
+    // pages.
     match serde_json::from_slice(&response.body) {
         Ok(answer) if response.is_success() => Ok(Some(answer)),
         Ok(_) | Err(_) => client.parse_as(call, &response).map(Some),
     }
 }
 
-/// Like [`fetch_patiently`], for a call without a subject.
+/// Like [`fetch_patiently`], for a call whose answer always exists, such as a list of buckets.
 pub fn fetch_list<C: TypedCall<Body = NoBody, Answer: DeserializeOwned> + Copy>(
     client: &Client,
     call: C,
     query: &[(&str, &str)],
 ) -> Result<C::Answer, Failure> {
-    // The plain call has the error for a daemon that lacks it.
-    fetch_patiently(client, call, query)?.map_or_else(|| client.fetch(call, query), Ok)
+    match fetch_patiently(client, call, query)? {
+        Some(answer) => Ok(answer),
+        // Here, 404 means that the daemon is too old for the call. `fetch` has the error for that.
+        None => client.fetch(call, query),
+    }
 }
 
-/// All pages as one.
+/// Fetches all pages of the cluster's buckets, and joins them into one answer.
 pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, Failure> {
     let mut all = fetch_list(client, call::ListBucketRecords, &[])?;
     while let Some(after) = all.next.take() {
@@ -74,20 +86,29 @@ pub fn fetch_buckets(client: &Client) -> Result<api::ListBucketRecordsResponse, 
     Ok(all)
 }
 
-/// Why the store may have lost data, or have a wrong clock.
-pub fn find_doubt(client: &Client, store: &api::ListBucketRecordsResponse) -> Option<String> {
-    // A node of 0.4.0 tells that only to a token that may read the status. The checks of the backup itself remain.
-    let read_status = || {
-        let problems = client.fetch(call::GetClusterStatus, &[]).ok()?.problems;
-        let doubts = code::ALL.iter().filter(|code| code.data != DataState::Sound);
-        let names = doubts.map(|code| code.name.to_owned());
-        Some(names.filter(|name| problems.iter().any(|it| it.code == *name)).collect())
-    };
-    let codes: Vec<String> = store.doubts.clone().or_else(read_status)?;
-    (!codes.is_empty())
-        .then(|| format!("the store reports {}; see `mews status`", codes.join(", ")))
+/// The codes of the cluster's problems that mean lost data or a wrong clock, such as `data-loss`.
+/// `store` is the cluster's answer to [`fetch_buckets`].
+pub fn list_doubts(client: &Client, store: &api::ListBucketRecordsResponse) -> Vec<String> {
+    if let Some(codes) = &store.doubts {
+        return codes.clone();
+    }
+    // A node of 0.4.0 has these codes only in its status, which a token for backups may not read.
+    // The backup then relies on its own guards against large deletions and jumping clocks.
+    let Ok(status) = client.fetch(call::GetClusterStatus, &[]) else { return Vec::new() };
+    let doubts = code::ALL.iter().filter(|code| code.data != DataState::Sound);
+    let names = doubts.map(|code| code.name.to_owned());
+    names.filter(|name| status.problems.iter().any(|problem| problem.code == *name)).collect()
 }
 
+/// Puts the codes from [`list_doubts`] into words. `None` if there are none.
+pub fn describe_doubts(codes: &[String]) -> Option<String> {
+    if codes.is_empty() {
+        return None;
+    }
+    Some(format!("the store reports {}; see `mews status`", codes.join(", ")))
+}
+
+/// Fetches all access keys with their secrets. A key that is deleted meanwhile is left out.
 pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
     let listed = client.get_all(call::ListKeys, LIST_PAGE_SIZE)?.parse()?;
     let mut keys = Vec::new();
@@ -111,9 +132,9 @@ pub fn fetch_keys(client: &Client) -> Result<Vec<KeyRecord>, Failure> {
 
 pub struct ClusterSource<'a> {
     client: &'a Client,
-    /// Patterns of `BUCKET/KEY`.
+    /// The patterns of `--exclude`. They match the name of a bucket, or `BUCKET/KEY`.
     exclude: &'a [String],
-    /// Whether an object was unreadable although the cluster answered.
+    /// Whether some object has stayed unreadable although the cluster was up.
     has_met_loss: AtomicBool,
 }
 
@@ -122,28 +143,56 @@ impl<'a> ClusterSource<'a> {
         Self { client, exclude, has_met_loss: AtomicBool::new(false) }
     }
 
-    /// Whether a pattern matches a name of the bucket, followed by `rest`.
-    pub fn is_excluded(&self, bucket: &BucketRecord, rest: &str) -> bool {
-        let local = bucket.grants.iter().flat_map(|grant| &grant.local_aliases);
-        let local = local.filter(|_| bucket.global_aliases.is_empty());
-        let mut names = bucket.global_aliases.iter().chain(local).chain([&bucket.id]);
-        !self.exclude.is_empty()
-            && names.any(|name| {
-                self.exclude
-                    .iter()
-                    .any(|pattern| matches_pattern(pattern, &format!("{name}{rest}")))
-            })
+    /// Whether `--exclude` matches a whole bucket.
+    pub fn excludes_bucket(&self, bucket: &BucketRecord) -> bool {
+        list_bucket_names(bucket).into_iter().any(|name| self.excludes_path(name))
     }
+
+    /// Whether `--exclude` matches an object, under any name of its bucket.
+    fn excludes_key(&self, bucket: &BucketRecord, key: &str) -> bool {
+        if self.exclude.is_empty() {
+            return false;
+        }
+        let names = list_bucket_names(bucket);
+        names.into_iter().any(|name| self.excludes_path(&format!("{name}/{key}")))
+    }
+
+    fn excludes_path(&self, path: &str) -> bool {
+        self.exclude.iter().any(|pattern| glob::matches(pattern, path))
+    }
+
+    /// Decides what it means that an object has failed for `reason`. If its bucket can still be
+    /// listed, only the object is unreadable. Otherwise, the cluster is down.
+    fn judge_failure(&self, bucket: &BucketRecord, reason: String) -> ReadError {
+        let query = [("bucketId", &*bucket.id), ("limit", "1")];
+        if let Err(failure) = fetch_patiently(self.client, call::ListObjectRecords, &query) {
+            return ReadError::Unreachable(failure.to_string());
+        }
+        self.has_met_loss.store(true, Ordering::Relaxed);
+        ReadError::Failed(reason)
+    }
+}
+
+/// The names by which a pattern can mean a bucket: its ID, and its global aliases. Without a global
+/// alias, its local aliases count instead.
+fn list_bucket_names(bucket: &BucketRecord) -> Vec<&String> {
+    let mut names = vec![&bucket.id];
+    if bucket.global_aliases.is_empty() {
+        names.extend(bucket.grants.iter().flat_map(|grant| &grant.local_aliases));
+    } else {
+        names.extend(&bucket.global_aliases);
+    }
+    names
 }
 
 impl Source for ClusterSource<'_> {
     fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a> {
         let mut pages = VersionPages::new(self.client, bucket, "");
         let keys = std::iter::from_fn(move || pages.read_key().transpose());
-        let is_excluded = |versions: &Vec<ObjectRecord>| {
-            !self.exclude.is_empty() && self.is_excluded(bucket, &format!("/{}", versions[0].key))
-        };
-        Box::new(keys.filter(move |listed| !listed.as_ref().is_ok_and(is_excluded)))
+        Box::new(keys.filter(move |listed| match listed {
+            Ok(versions) => !self.excludes_key(bucket, &versions[0].key),
+            Err(_) => true,
+        }))
     }
 
     fn open_reader(&self) -> Box<dyn ObjectReader + '_> {
@@ -151,13 +200,15 @@ impl Source for ClusterSource<'_> {
     }
 }
 
-/// The versions of the keys with a prefix.
+/// Lists the keys with a prefix, page by page. The versions of one key may span several pages.
 struct VersionPages<'a> {
     client: &'a Client,
     bucket: &'a BucketRecord,
     prefix: &'a str,
+    /// The rest of the last page. The cluster lists the newest version of a key first.
     page: std::iter::Peekable<std::vec::IntoIter<ObjectRecord>>,
-    /// The parameter of the next page: empty for the first one, and `None` after the last one.
+    /// Where the next page begins: empty for the first page, and `None` if there is no further
+    /// page.
     after: Option<String>,
 }
 
@@ -167,7 +218,7 @@ impl<'a> VersionPages<'a> {
         Self { client, bucket, prefix, page, after: Some(String::new()) }
     }
 
-    /// The versions of the next key, the oldest first.
+    /// The versions of the next key, the oldest first. `None` at the end of the listing.
     fn read_key(&mut self) -> Result<Option<Vec<ObjectRecord>>, String> {
         let mut versions: Vec<ObjectRecord> = Vec::new();
         loop {
@@ -175,13 +226,13 @@ impl<'a> VersionPages<'a> {
                 self.fetch_page()?;
             }
             let key = versions.first().map(|first| &first.key);
-            let Some(next) = self.page.next_if(|next| key.is_none_or(|key| *key == next.key))
-            else {
-                versions.reverse();
-                return Ok((!versions.is_empty()).then_some(versions));
-            };
-            versions.push(next);
+            match self.page.next_if(|next| key.is_none_or(|key| *key == next.key)) {
+                Some(next) => versions.push(next),
+                None => break,
+            }
         }
+        versions.reverse();
+        Ok(if versions.is_empty() { None } else { Some(versions) })
     }
 
     fn fetch_page(&mut self) -> Result<(), String> {
@@ -197,61 +248,64 @@ impl<'a> VersionPages<'a> {
     }
 }
 
+/// Downloads the objects of one bucket, for one thread of the backup.
 struct ClusterReader<'a> {
     source: &'a ClusterSource<'a>,
-    /// Opened for the first object. A reader serves one bucket.
+    /// The bucket and the connection to it. They are opened for the first object.
     open: Option<(S3Bucket, S3Connection)>,
 }
 
 /// Why one request has not delivered the rest of an object.
 enum Interruption {
+    /// Another attempt would not help.
     Final(ReadError),
-    /// The error if further attempts fail, too.
+    /// Another attempt may help. If none does, this is the error.
     Transient(ReadError),
-    /// The cluster answers, but finds no sound copy of the data. An outage has another status.
+    /// The status 500: the cluster is up, but finds no sound copy of the data. An outage gives 503.
     Lost(String),
 }
 
 impl ClusterReader<'_> {
-    /// Writes the bytes from `offset` on, and advances that.
+    /// Downloads a version from `offset` on, and advances `offset` by each byte that is written to
+    /// `into`. So after a broken connection, the next call continues where this one has ended.
     async fn read_rest(
         (bucket, connection): &mut (S3Bucket, S3Connection),
         version: &ObjectRecord,
         offset: &mut u64,
         into: &mut dyn Write,
     ) -> Result<(), Interruption> {
-        let range = (*offset > 0).then(|| ("range".to_owned(), format!("bytes={offset}-")));
-        let request = S3Request::object("GET", &version.key)
+        let mut request = S3Request::object("GET", &version.key)
             .query(select_version("", Some(version.version_id.as_deref().unwrap_or("null"))))
-            .header("if-match", format!("\"{}\"", version.etag))
-            .headers(range);
+            .header("if-match", format!("\"{}\"", version.etag));
+        if *offset > 0 {
+            request = request.header("range", format!("bytes={offset}-"));
+        }
         let head = connection.open_response(bucket, &request).await.map_err(|error| {
-            Interruption::Transient(ReadError::Unreachable(format!(
-                "{}: {error}",
-                bucket.store.url
-            )))
+            let reason = format!("{}: {error}", bucket.store.url);
+            Interruption::Transient(ReadError::Unreachable(reason))
         })?;
         check_response(&head)?;
-        let cut = |error| {
-            Interruption::Transient(ReadError::Failed(format!(
-                "cannot read it to its end: {error}"
-            )))
+        let cut_off = |error| {
+            let reason = format!("cannot read it to its end: {error}");
+            Interruption::Transient(ReadError::Failed(reason))
         };
-        while let Some(piece) = connection.read_chunk().await.map_err(cut)? {
-            let written = into.write_all(piece);
-            written
-                .map_err(|error| Interruption::Final(ReadError::Unreachable(error.to_string())))?;
+        while let Some(piece) = connection.read_chunk().await.map_err(cut_off)? {
+            if let Err(error) = into.write_all(piece) {
+                return Err(Interruption::Final(ReadError::Unreachable(error.to_string())));
+            }
             *offset += piece.len() as u64;
         }
         Ok(())
     }
 }
 
+/// Classifies the status of a download.
 fn check_response(head: &HttpResponse) -> Result<(), Interruption> {
     let reason = || format!("cannot read it: {}", head.error_text());
     Err(match head.status {
         200 | 206 => return Ok(()),
-        // 405: the null version has become a delete marker. 400: or one with SSE-C.
+        // The version was replaced after the listing: by one with SSE-C (400), by nothing (404), by
+        // a delete marker (405), or by another content (412).
         400 | 404 | 405 | 412 => Interruption::Final(ReadError::Changed),
         401 | 403 => Interruption::Final(ReadError::Unreachable(head.error_text())),
         500 => Interruption::Lost(reason()),
@@ -266,6 +320,7 @@ impl ObjectReader for ClusterReader<'_> {
         bucket: &BucketRecord,
         key: &str,
     ) -> Result<Vec<ObjectRecord>, String> {
+        // If the key exists, it is the first one that has itself as a prefix.
         let first = VersionPages::new(self.source.client, bucket, key).read_key()?;
         Ok(first.filter(|versions| versions[0].key == key).unwrap_or_default())
     }
@@ -277,15 +332,17 @@ impl ObjectReader for ClusterReader<'_> {
     ) -> Result<Vec<u64>, ReadError> {
         let id = version.version_id.as_deref().unwrap_or("null");
         let query = [("bucketId", &*bucket.id), ("key", &version.key), ("versionId", id)];
-        let parts: Option<api::ListObjectPartsResponse> =
-            fetch_patiently(self.source.client, call::ListObjectParts, &query).map_err(
-                |failure| {
-                    self.source.judge_failure(bucket, format!("cannot list its parts: {failure}"))
-                },
-            )?;
-        parts.filter(|it| it.etag == version.etag).map(|it| it.sizes).ok_or(ReadError::Changed)
+        match fetch_patiently(self.source.client, call::ListObjectParts, &query) {
+            Ok(Some(parts)) if parts.etag == version.etag => Ok(parts.sizes),
+            Ok(Some(_) | None) => Err(ReadError::Changed),
+            Err(failure) => {
+                Err(self.source.judge_failure(bucket, format!("cannot list its parts: {failure}")))
+            }
+        }
     }
 
+    /// Downloads a version. After an interruption, it continues at the same byte, with growing
+    /// pauses.
     fn read_content(
         &mut self,
         bucket: &BucketRecord,
@@ -313,11 +370,13 @@ impl ObjectReader for ClusterReader<'_> {
                 }
                 Err(Interruption::Lost(reason)) => ReadError::Failed(reason),
             };
+            // An attempt that has delivered some bytes begins the count anew.
             attempts = if offset > before { 1 } else { attempts + 1 };
             let has_met_loss = self.source.has_met_loss.load(Ordering::Relaxed);
             let attempts_max = if has_met_loss { ATTEMPTS_AFTER_LOSS } else { ATTEMPTS_MAX };
             match (attempts, error) {
-                // The server has closed an idle or slow connection.
+                // The first retry needs no pause: the server may only have closed an idle
+                // connection.
                 (1, _) => {}
                 (_, ReadError::Failed(reason)) if attempts >= attempts_max => {
                     return Err(self.source.judge_failure(bucket, reason));
@@ -330,18 +389,6 @@ impl ObjectReader for ClusterReader<'_> {
     }
 }
 
-impl ClusterSource<'_> {
-    /// An object that fails while its bucket can be listed costs only itself.
-    fn judge_failure(&self, bucket: &BucketRecord, reason: String) -> ReadError {
-        let query = [("bucketId", &*bucket.id), ("limit", "1")];
-        if let Err(failure) = fetch_patiently(self.client, call::ListObjectRecords, &query) {
-            return ReadError::Unreachable(failure.to_string());
-        }
-        self.has_met_loss.store(true, Ordering::Relaxed);
-        ReadError::Failed(reason)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -350,7 +397,7 @@ mod tests {
     const UNAVAILABLE: &str = "HTTP/1.1 503 Service Unavailable\r\ncontent-length: 0\r\n\r\n";
     const FORBIDDEN: &str = "HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n";
 
-    /// Each answer is for a connection of its own.
+    /// A client of a fake cluster that gives these answers, each on a new connection.
     fn connect_to(answers: Vec<&'static str>) -> Client {
         let (addr, _server) = start_server(answers.into_iter().map(|it| vec![it]).collect());
         Client::for_import_source(&format!("http://{addr}"), "t0ken".to_owned()).unwrap()
@@ -361,7 +408,7 @@ mod tests {
         let page = r#"{"clusterId":"c","time":"","buckets":[],"doubts":["clock-jump"]}"#;
         let client = connect_to(vec![UNAVAILABLE, response_with_body(page)]);
         let store = fetch_buckets(&client).unwrap();
-        assert!(find_doubt(&client, &store).unwrap().contains("clock-jump"));
+        assert_eq!(list_doubts(&client, &store), ["clock-jump"]);
     }
 
     #[test]

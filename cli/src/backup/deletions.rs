@@ -1,4 +1,5 @@
-//! The deletions that a backup keeps until the owner answers: the question, and the answers for the next run.
+//! If most of a bucket has vanished, the backup keeps those objects until the owner agrees. This
+//! module prints that question, and collects the owner's answers for the next run.
 
 use std::path::Path;
 
@@ -6,15 +7,18 @@ use mews_admin_api::api::{BackupDeletion, BackupResp};
 use mews_backup::Answer;
 use mews_base::shell::quote;
 
-use super::BackupArgs;
+use super::args::BackupArgs;
 use crate::{admin::value::format_count, page::Page};
 
-/// The answers from `mews fix`, then those of the command. Only its first run confirms a deletion.
-pub fn list_answers(args: &BackupArgs, reports: &[BackupResp], is_first: bool) -> Vec<Answer> {
+/// The answers that the cluster has in its `reports` from `mews fix`, followed by those on the
+/// command line. With `--every`, only the first run obeys `--confirm-deletion`: later runs would
+/// confirm deletions that the owner has never seen.
+pub fn list_answers(args: &BackupArgs, reports: &[BackupResp], is_first_run: bool) -> Vec<Answer> {
     let reported = reports.iter().flat_map(|report| &report.answers);
-    let confirmed = args.confirm_deletion.iter().filter(|_| is_first);
     let mut answers: Vec<_> = reported.cloned().map(Answer::Reported).collect();
-    answers.extend(confirmed.cloned().map(Answer::ConfirmDeletion));
+    if is_first_run {
+        answers.extend(args.confirm_deletion.iter().cloned().map(Answer::ConfirmDeletion));
+    }
     answers.extend(args.turns_over.iter().cloned().map(Answer::TurnsOver));
     answers.extend(args.protect.iter().cloned().map(Answer::Protect));
     answers
@@ -29,6 +33,7 @@ pub fn describe_deletion(deletion: &BackupDeletion) -> String {
     )
 }
 
+/// A warning for each deletion in the backup at `dir`, with the command for each possible answer.
 pub fn show_deletions(deletions: &[BackupDeletion], dir: &Path) -> Page {
     let path = dir.display().to_string();
     let dir = quote(&path);

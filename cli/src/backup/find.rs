@@ -4,21 +4,26 @@ use mews_backup::{Folder, FoundVersion, find_versions};
 use mews_cluster::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
-use super::{append_findings, args::FindArgs};
+use super::{args::FindArgs, report::append_findings};
 use crate::{
     admin::{Output, value::format_time},
     failure::Failure,
-    import::matches_pattern,
     page::Page,
+    transfer::model::glob,
 };
 
-/// Whether `BUCKET/KEY` contains a plain text, or matches a pattern from its beginning or from a slash on.
+/// Whether the search finds `BUCKET/KEY`. Any part of the path is found as plain text. A pattern
+/// with `*` or `?` must match the whole path, or all that follows some slash: `cat.*` finds
+/// `a/cat.jpg`.
 fn matches_path(pattern: &str, path: &str) -> bool {
-    path.contains(pattern)
-        || (pattern.contains(['*', '?'])
-            && (matches_pattern(pattern, path) || matches_pattern(&format!("*/{pattern}"), path)))
+    if path.contains(pattern) {
+        return true;
+    }
+    pattern.contains(['*', '?'])
+        && (glob::matches(pattern, path) || glob::matches(&format!("*/{pattern}"), path))
 }
 
+/// Lists the matching versions, grouped by key. Fails if none matches, or if damage may hide some.
 pub fn run_find(args: &FindArgs) -> Result<Output, Failure> {
     if args.limit == 0 {
         return Err(Failure::usage("--limit must be at least 1"));
@@ -28,16 +33,21 @@ pub fn run_find(args: &FindArgs) -> Result<Output, Failure> {
     let mut more = 0_u64;
     let is_wanted =
         |bucket: &str, key: &str| matches_path(&args.pattern, &format!("{bucket}/{key}"));
-    let mut take = |version: FoundVersion| match found.len() < args.limit {
-        true => found.push(version),
-        false => more += 1,
+    let mut take = |version: FoundVersion| {
+        if found.len() < args.limit {
+            found.push(version);
+        } else {
+            more += 1;
+        }
     };
     let damage = find_versions(&folder, &is_wanted, &mut take).map_err(Failure::failed)?;
     let mut page = append_findings(Page::new(), &damage);
     for versions in found.chunk_by(|one, other| format_path(one) == format_path(other)) {
         page = page.line(format_path(&versions[0])).lines(versions.iter().flat_map(format_version));
     }
-    let rest = (more > 0).then(|| format!("Versions left out: {more}. Raise --limit for them."));
+    if more > 0 {
+        page = page.line(format!("Versions left out: {more}. Raise --limit for them."));
+    }
     let failure = match (damage.count, found.len()) {
         (1.., _) => Some("the backup is damaged, so versions may be missing here".to_owned()),
         (0, 0) => Some(format!("no object in the backup matches {}", args.pattern)),
@@ -45,14 +55,15 @@ pub fn run_find(args: &FindArgs) -> Result<Output, Failure> {
     };
     let versions: Vec<Value> = found.iter().map(describe_version).collect();
     let json = json!({ "versions": versions, "more": more, "damage": damage.texts });
-    Ok(Output::with_page(json, page.lines(rest)).with_failure(failure))
+    Ok(Output::with_page(json, page).with_failure(failure))
 }
 
 fn format_path(version: &FoundVersion) -> String {
     format!("{}/{}", version.bucket, version.entry.object.key)
 }
 
-/// No table, which would cut the path of the file on a narrow screen.
+/// The lines for one version. They are no table, because a table cuts long paths on a narrow
+/// screen.
 fn format_version(version: &FoundVersion) -> Vec<String> {
     let FoundVersion { entry, gone_since, last_run, file, .. } = version;
     let state = match (entry.gone_in_run, gone_since) {
@@ -63,9 +74,10 @@ fn format_version(version: &FoundVersion) -> Vec<String> {
         (None, _) if version.is_current => "current".to_owned(),
         (None, _) => "older version".to_owned(),
     };
-    let size = match entry.object.delete_marker {
-        true => "delete marker".to_owned(),
-        false => BinarySize(entry.object.size).to_string(),
+    let size = if entry.object.delete_marker {
+        "delete marker".to_owned()
+    } else {
+        BinarySize(entry.object.size).to_string()
     };
     let mut lines = vec![format!("  {}  {size}  {state}", format_time(&entry.object.modified))];
     lines.extend(file.iter().map(|file| format!("    {}", file.display())));
@@ -73,6 +85,7 @@ fn format_version(version: &FoundVersion) -> Vec<String> {
     lines
 }
 
+/// One version in the output of `--json`.
 fn describe_version(version: &FoundVersion) -> Value {
     let entry = &version.entry;
     json!({

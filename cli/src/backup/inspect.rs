@@ -6,7 +6,7 @@ use mews_backup::{Folder, RunRecord, VerifyReport, verify_backup};
 use mews_cluster::placement::explain::BinarySize;
 use serde_json::{Value, json};
 
-use super::append_findings;
+use super::report::append_findings;
 use crate::{
     admin::{
         Output,
@@ -17,6 +17,7 @@ use crate::{
     terminal::{self, StatusLine},
 };
 
+/// Reads all files of a backup. Fails if one is damaged, or if the last run has left something out.
 pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
     let folder = Folder::open_for_reading(dir).map_err(Failure::failed)?;
     let status = StatusLine::new();
@@ -55,6 +56,7 @@ pub fn run_verify(dir: &Path) -> Result<Output, Failure> {
     Ok(Output::with_page(json, page).with_failure(failure))
 }
 
+/// Lists the runs that have not expired. Fails if the file of a run is damaged.
 pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
     let folder = Folder::open_for_reading(dir).map_err(Failure::failed)?;
     let mut rows = Vec::new();
@@ -69,6 +71,7 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
                 continue;
             }
         };
+        // The totals are unknown if the run has not listed some bucket to its end.
         let objects: Option<u64> = buckets.iter().map(|state| state.objects).sum();
         let bytes = objects.map(|_| buckets.iter().map(|state| state.bytes).sum::<u64>());
         let result = match (&finished, omissions) {
@@ -97,6 +100,6 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
         }));
     }
     let page = Page::new().table(["run", "started", "buckets", "objects", "size", "result"], rows);
-    let failure = (!damage.is_empty()).then(|| damage.join("\n"));
+    let failure = if damage.is_empty() { None } else { Some(damage.join("\n")) };
     Ok(Output::with_page(Value::Array(json), page).with_failure(failure))
 }

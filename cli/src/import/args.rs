@@ -2,8 +2,7 @@
 
 use argh::{ArgsInfo, FromArgs};
 
-use super::{glob, inventory::InventoryBucket};
-use crate::failure::Failure;
+use crate::{failure::Failure, transfer::model::options::TransferOptions};
 
 /// Import keys, buckets and objects from another S3 store. Repeated, it copies only what has changed since.
 #[derive(FromArgs, ArgsInfo, Debug)]
@@ -36,65 +35,29 @@ pub enum Source {
 }
 
 impl Source {
-    pub fn common(&self) -> CommonArgs {
+    /// The options that all kinds of sources have.
+    pub fn to_options(&self) -> TransferOptions {
         match self {
-            Self::Garage(args) => args.common(),
-            Self::Minio(args) => args.common(),
-            Self::S3(args) => args.common(),
+            Self::Garage(args) => args.to_options(),
+            Self::Minio(args) => args.to_options(),
+            Self::S3(args) => args.to_options(),
         }
     }
 }
 
-/// The options of all sources.
-#[derive(Clone, Debug)]
-pub struct CommonArgs {
-    pub bucket: Vec<String>,
-    pub exclude: Vec<String>,
-    pub endpoint: Option<String>,
-    pub connections: usize,
-    pub diff: bool,
-    pub verify: bool,
-    pub overwrite: bool,
-    pub ignore_etags: bool,
-    pub yes: bool,
+/// Refuses options that are out of range, or contradict each other.
+pub fn check_usage(options: &TransferOptions) -> Result<(), Failure> {
+    if !(1..=1024).contains(&options.connections) {
+        return Err(Failure::usage("--connections must be from 1 to 1024"));
+    }
+    if options.verify && (options.diff || options.overwrite) {
+        return Err(Failure::usage("--verify cannot be used with --diff or --overwrite"));
+    }
+    Ok(())
 }
 
-impl CommonArgs {
-    pub fn check_usage(&self) -> Result<(), Failure> {
-        if !(1..=1024).contains(&self.connections) {
-            return Err(Failure::usage("--connections must be from 1 to 1024"));
-        }
-        if self.verify && (self.diff || self.overwrite) {
-            return Err(Failure::usage("--verify cannot be used with --diff or --overwrite"));
-        }
-        Ok(())
-    }
-
-    /// Whether `--exclude` matches the name of a bucket, or `BUCKET/KEY`.
-    pub fn excludes(&self, path: &str) -> bool {
-        self.exclude.iter().any(|pattern| glob::matches(pattern, path))
-    }
-
-    /// Fails if `--bucket` has a name that is not among these.
-    pub fn check_bucket_names(&self, names: &[String]) -> Result<(), Failure> {
-        match self.bucket.iter().find(|name| !names.contains(name)) {
-            Some(name) => Err(Failure::Failed(format!("the source has no bucket {name}"))),
-            None => Ok(()),
-        }
-    }
-
-    pub fn selects_name(&self, name: &str) -> bool {
-        !self.excludes(name) && (self.bucket.is_empty() || self.bucket.iter().any(|it| it == name))
-    }
-
-    /// The same for a bucket with several names.
-    pub fn selects_bucket(&self, bucket: &InventoryBucket) -> bool {
-        !bucket.list_names().iter().any(|name| self.excludes(name))
-            && bucket.list_names().iter().any(|name| self.selects_name(name))
-    }
-}
-
-/// Defines the arguments of a source, followed by those of all sources.
+/// Defines the arguments for one kind of source: its own fields, followed by those that all sources
+/// have. A macro is needed, because `argh` cannot include one struct of arguments in another.
 macro_rules! source {
     ($(#[$about:meta])* $name:ident { $($(#[$doc:meta])* $field:ident: $type:ident $(<$inner:ident>)?,)* }) => {
         #[derive(FromArgs, ArgsInfo, Debug)]
@@ -131,8 +94,9 @@ macro_rules! source {
         }
 
         impl $name {
-            pub fn common(&self) -> CommonArgs {
-                CommonArgs {
+            /// The options that all kinds of sources have.
+            pub fn to_options(&self) -> TransferOptions {
+                TransferOptions {
                     exclude: self.exclude.clone(),
                     verify: self.verify,
                     bucket: self.bucket.clone(),

@@ -1,4 +1,8 @@
-//! Reads keys and buckets through the Admin API of Garage, which Mews has, too.
+//! `mews import garage`: reads the keys and buckets of Garage, or of another Mews cluster.
+//!
+//! Both have the same Admin API, and the same permissions: read, write and owner. But some of these
+//! permissions allow more in Mews than in Garage. For such a key, this module adds statements to
+//! the bucket's policy, so that the key can do no more than before.
 
 use std::rc::Rc;
 
@@ -7,22 +11,35 @@ use serde_json::{Value, json};
 
 use super::{
     args::Garage,
-    bucket_policy::ARN_PREFIX,
-    inventory::{Grant, Inventory, InventoryBucket, InventoryKey, KeyStatement, Permissions},
-    s3::Credentials,
-    settings::{self, CORS, KINDS, LIFECYCLE, WEBSITE},
-    source::ObjectSource,
+    store::{Credentials, skip_bucket},
 };
 use crate::{
     admin::{
-        Client, LIST_PAGE_SIZE,
+        Client,
         value::{as_list, to_text},
     },
-    client::{S3Bucket, S3Store, read_env},
+    client::{S3Store, read_env},
     failure::Failure,
+    transfer::{
+        model::{
+            grant::{Grant, Permissions},
+            inventory::{Inventory, InventoryBucket, KeyStatement},
+            setting::{CORS, KINDS, LIFECYCLE, SettingKind, WEBSITE},
+            source::ObjectSource,
+            statement::ARN_PREFIX,
+        },
+        read::{
+            admin::{UnreadableItem, fetch_readable, parse_listed_bucket},
+            settings::read_from_source,
+        },
+    },
 };
 
-/// Actions that need the permission to read in Garage, and only some permission in Mews.
+/// The only settings that Garage has.
+const GARAGE_KINDS: [SettingKind; 3] = [CORS, LIFECYCLE, WEBSITE];
+
+/// In Garage, only a key that may read can do these. In Mews, a key that may only write can do
+/// some, too.
 const READ_ACTIONS: [&str; 6] = [
     "s3:GetBucketAcl",
     "s3:GetBucketLocation",
@@ -32,7 +49,7 @@ const READ_ACTIONS: [&str; 6] = [
     "s3:ListMultipartUploadParts",
 ];
 
-/// Actions that need the permission `owner` in each release of Garage.
+/// What the owner of a bucket may do in every release of Garage.
 const OWNER_ACTIONS: [&str; 6] = [
     "s3:DeleteBucket",
     "s3:DeleteBucketWebsite",
@@ -42,15 +59,16 @@ const OWNER_ACTIONS: [&str; 6] = [
     "s3:PutBucketWebsite",
 ];
 
-/// `mews import garage`.
+/// Reads all keys, and the selected buckets. A key or bucket that cannot be read costs only itself.
 pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
-    let common = args.common();
+    let options = args.to_options();
     let token = args.token.or_else(|| read_env("GARAGE_ADMIN_TOKEN")).ok_or_else(|| {
         Failure::usage("missing admin token of Garage. Set --token or GARAGE_ADMIN_TOKEN")
     })?;
     let client = Client::for_import_source(&args.url, token)?;
     let endpoint = args.s3.unwrap_or_else(|| client.default_s3_endpoint());
     let store = S3Store::resolve(&endpoint, "garage")?.bucket("");
+    // An unsigned request is enough to learn the region of Garage, and that the endpoint is right.
     let store = Credentials::default().follow_region(store, "").map_err(|reason| {
         Failure::Failed(format!("{reason}. Set --s3 to the S3 endpoint of Garage"))
     })?;
@@ -68,21 +86,21 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
         } else {
             let bucket = parse_listed_bucket(&listed);
             names.extend(bucket.list_names());
-            if common.selects_bucket(&bucket) {
+            if options.selects_bucket(&bucket) {
                 inventory.notes.omit(format!("bucket {}: {error}", bucket.name()));
             }
         }
     }
-    common.check_bucket_names(&names)?;
+    options.check_bucket_names(&names)?;
     let unreadable_keys: Rc<[String]> = unreadable_keys.into();
     for (mut bucket, info) in
         std::mem::take(&mut inventory.buckets).into_iter().zip(&answers.buckets)
     {
         bucket.unreadable_keys = Rc::clone(&unreadable_keys);
-        if common.selects_bucket(&bucket)
+        if options.selects_bucket(&bucket)
             && let Err(reason) = read_settings(&mut bucket, info)
         {
-            inventory.skip_bucket(&store, &bucket.name(), &reason)?;
+            skip_bucket(&mut inventory, &store, &bucket.name(), &reason)?;
         } else {
             inventory.buckets.push(bucket);
         }
@@ -95,30 +113,24 @@ pub fn read_source(args: Garage) -> Result<Inventory, Failure> {
     Ok(inventory)
 }
 
-/// Whether an answer of `GetBucketInfo` lacks the field that only Mews has.
+/// Whether an answer to `GetBucketInfo` comes from Garage. Only Mews has the field `publicRead`.
 fn is_garage(info: &Value) -> bool {
     info["publicRead"].is_null()
 }
 
+/// Reads the settings of a bucket, and limits its access where Mews would allow more than the
+/// source. `info` is the answer to `GetBucketInfo`.
 fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), String> {
     let is_garage = is_garage(info);
-    let kinds = if is_garage { &[CORS, LIFECYCLE, WEBSITE][..] } else { &KINDS };
-    let access = bucket.access.as_ref().and_then(ObjectSource::as_store).cloned();
-    if let Some(access) = access.filter(|_| bucket.has_owner_access) {
-        settings::read_from_source(bucket, &access, kinds)?;
-    } else {
-        bucket.unknown_settings.extend(kinds.iter().filter(|kind| **kind != WEBSITE));
-        let is_unset = |name| info.get(name).is_some_and(|rules| as_list(rules).is_empty());
-        let has_routes = !as_list(&info["websiteConfig"]["routingRules"]).is_empty();
-        if !(is_garage && is_unset("corsRules") && is_unset("lifecycleRules")) || has_routes {
-            bucket.notes.omit(
-                "cannot read its settings, such as lifecycle rules. Allow a key to read and own \
-                 it, and repeat the command",
-            );
-        }
+    let kinds: &[SettingKind] = if is_garage { &GARAGE_KINDS } else { &KINDS };
+    // The settings are read through the S3 API, which shows them only to an owner of the bucket.
+    match bucket.access.as_ref().and_then(ObjectSource::as_store).cloned() {
+        Some(access) if bucket.has_owner_access => read_from_source(bucket, &access, kinds)?,
+        Some(_) | None => note_unread_settings(bucket, info, kinds),
     }
+    // Garage has no tags, locks or ACLs. Mews has them, and tells of tags and locks in each HEAD
+    // response.
     bucket.features.has_attributes = !is_garage;
-    // Mews sends the number of tags and the lock to every key with the permission to read.
     bucket.features.hides_tags = false;
     bucket.features.hides_locks = false;
     if is_garage {
@@ -132,8 +144,26 @@ fn read_settings(bucket: &mut InventoryBucket, info: &Value) -> Result<(), Strin
     Ok(())
 }
 
-/// Limits the keys that would have more access in Mews: one that only writes could list uploads, and an owner could allow
-/// itself to read and write by a policy.
+/// Handles a bucket whose settings no key may read. Only its website is known, from the Admin API's
+/// answer `info`. There is no note if that answer proves that the bucket has no other settings.
+fn note_unread_settings(bucket: &mut InventoryBucket, info: &Value, kinds: &[SettingKind]) {
+    bucket.unknown_settings.extend(kinds.iter().filter(|kind| **kind != WEBSITE));
+    // Older releases of Garage lack these fields, which proves nothing.
+    let is_unset = |field| info.get(field).is_some_and(|rules| as_list(rules).is_empty());
+    let has_no_rules = is_garage(info) && is_unset("corsRules") && is_unset("lifecycleRules");
+    let has_redirects = !as_list(&info["websiteConfig"]["routingRules"]).is_empty();
+    if !has_no_rules || has_redirects {
+        bucket.notes.omit(
+            "cannot read its settings, such as lifecycle rules. Allow a key to read and own it, and \
+             repeat the command",
+        );
+    }
+}
+
+/// Adds policy statements for the two kinds of keys that would have more access in Mews than in
+/// Garage. A key that may only write could list uploads, so it gets a `Deny`. An owner that may not
+/// both read and write could allow itself that by a policy, so it gets single actions instead of
+/// the ownership.
 fn limit_partial_grants(bucket: &mut InventoryBucket) {
     let Some(name) = bucket.list_policy_names().into_iter().next() else { return };
     let resources = [format!("{ARN_PREFIX}{name}"), format!("{ARN_PREFIX}{name}/*")];
@@ -148,8 +178,12 @@ fn limit_partial_grants(bucket: &mut InventoryBucket) {
         }
         if *owner && !(*read && *write) {
             let mut actions = OWNER_ACTIONS.to_vec();
-            actions.extend(read.then_some("s3:GetLifecycleConfiguration"));
-            actions.extend(write.then_some("s3:PutLifecycleConfiguration"));
+            if *read {
+                actions.push("s3:GetLifecycleConfiguration");
+            }
+            if *write {
+                actions.push("s3:PutLifecycleConfiguration");
+            }
             add_statement("Allow", &actions);
             bucket.notes.hint(format!("key {key} gets statements of its policy instead of owner"));
             *owner = false;
@@ -157,172 +191,16 @@ fn limit_partial_grants(bucket: &mut InventoryBucket) {
     }
 }
 
-/// Reads the keys and buckets from the Admin API.
-pub fn fetch_responses(client: &Client) -> Result<AdminResponses, Failure> {
-    let (answers, failures) = fetch_readable(client)?;
-    failures.into_iter().next().map_or(Ok(answers), |first| Err(Failure::Failed(first.error)))
-}
-
-struct UnreadableItem {
-    call: Call,
-    /// Its entry in `ListKeys` or `ListBuckets`.
-    listed: Value,
-    error: String,
-}
-
-/// An entry of `ListBuckets` has only the names.
-fn parse_listed_bucket(listed: &Value) -> InventoryBucket {
-    let to_grant = |local: &Value| Grant {
-        key: to_text(&local["accessKeyId"]),
-        aliases: vec![to_text(&local["alias"])],
-        ..Grant::default()
-    };
-    InventoryBucket {
-        id: to_text(&listed["id"]),
-        aliases: to_strings(&listed["globalAliases"]),
-        grants: as_list(&listed["localAliases"]).iter().map(to_grant).collect(),
-        ..InventoryBucket::default()
-    }
-}
-
-/// Also returns the errors that the API has answered for single keys and buckets.
-fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<UnreadableItem>), Failure> {
-    let mut failures = Vec::new();
-    let mut fetch_all = |noun: &str, list, call, more: &[(&str, &str)]| {
-        let mut answers = Vec::new();
-        for item in as_list(&client.send_for_pages(list, LIST_PAGE_SIZE)?) {
-            let id = to_text(&item["id"]);
-            let response = client.get_response(call, &[&[("id", &*id)], more].concat())?;
-            match client.parse_response(&response) {
-                Ok(answer) => answers.push(answer),
-                Err(failure) => failures.push(UnreadableItem {
-                    call,
-                    listed: item.clone(),
-                    error: format!("cannot read {noun} {id}: {failure}"),
-                }),
-            }
-        }
-        Ok::<_, Failure>(answers)
-    };
-    let keys = fetch_all("key", Call::ListKeys, Call::GetKeyInfo, &[("showSecretKey", "true")])?;
-    let buckets = fetch_all("bucket", Call::ListBuckets, Call::GetBucketInfo, &[])?;
-    Ok((AdminResponses { keys, buckets }, failures))
-}
-
-/// The answers of `GetKeyInfo` and `GetBucketInfo`.
-#[derive(Default)]
-pub struct AdminResponses {
-    pub keys: Vec<Value>,
-    pub buckets: Vec<Value>,
-}
-
-impl AdminResponses {
-    /// `store` is the S3 API.
-    pub fn to_inventory(&self, store: &S3Store) -> Inventory {
-        let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
-        for key in &self.keys {
-            if key["secretAccessKey"].is_null() {
-                let reason = "the token may not read its secret";
-                inventory.notes.omit(format!("key {}: {reason}", format_id_and_name(key)));
-            } else {
-                inventory.keys.push(parse_key(key));
-            }
-        }
-        inventory.buckets = self.buckets.iter().map(|it| self.parse_bucket(it, store)).collect();
-        inventory
-    }
-
-    fn parse_bucket(&self, info: &Value, store: &S3Store) -> InventoryBucket {
-        let public = &info["publicRead"];
-        let mut bucket = InventoryBucket {
-            id: to_text(&info["id"]),
-            aliases: to_strings(&info["globalAliases"]),
-            grants: as_list(&info["keys"]).iter().map(parse_grant).collect(),
-            max_size: info["quotas"]["maxSize"].as_u64(),
-            max_objects: info["quotas"]["maxObjects"].as_u64(),
-            objects: info["objects"].as_u64(),
-            public_prefixes: (public["enabled"] == true).then(|| to_strings(&public["prefixes"])),
-            ..InventoryBucket::default()
-        };
-        bucket.replace_setting(WEBSITE, settings::website_from_config(&info["websiteConfig"]));
-        if let Some((access, is_owner)) = self.find_access(&bucket, store) {
-            bucket.access = Some(ObjectSource::Store(access.into()));
-            bucket.has_owner_access = is_owner;
-        }
-        bucket
-    }
-
-    /// A key that may read the bucket, and whether it is an owner. Owners come first, because they may read the settings.
-    fn find_access(&self, bucket: &InventoryBucket, store: &S3Store) -> Option<(S3Bucket, bool)> {
-        let usable = |grant: &&Grant| grant.permissions.read;
-        let mut grants: Vec<&Grant> = bucket.grants.iter().filter(usable).collect();
-        grants.sort_by_key(|grant| !grant.permissions.owner);
-        grants.into_iter().find_map(|grant| {
-            let key = self
-                .keys
-                .iter()
-                .find(|key| key["accessKeyId"] == grant.key.as_str() && key["expired"] != true)?;
-            let secret = key["secretAccessKey"].as_str()?;
-            // A key's local alias for another bucket hides the global alias.
-            let hidden = |name: &&String| {
-                as_list(&key["buckets"]).iter().any(|other| {
-                    other["id"] != bucket.id.as_str()
-                        && to_strings(&other["localAliases"]).contains(name)
-                })
-            };
-            let shared = bucket.aliases.iter().filter(|name| !hidden(name));
-            let name = grant.aliases.iter().chain(shared).next()?;
-            Some((store.with_key(&grant.key, secret).bucket(name), grant.permissions.owner))
-        })
-    }
-}
-
-fn format_id_and_name(key: &Value) -> String {
-    format!("{} ({})", to_text(&key["accessKeyId"]), to_text(&key["name"]))
-}
-
-fn parse_key(key: &Value) -> InventoryKey {
-    InventoryKey {
-        id: to_text(&key["accessKeyId"]),
-        name: to_text(&key["name"]),
-        secret: to_text(&key["secretAccessKey"]),
-        creates_buckets: key["permissions"]["createBucket"] == true,
-        quotas: (key["quotas"]["maxSize"].as_u64(), key["quotas"]["maxObjects"].as_u64()),
-        expiration: key["expiration"].as_str().map(str::to_owned),
-        disabled_reason: (key["expired"] == true).then(|| "it has expired".to_owned()),
-        ..InventoryKey::default()
-    }
-}
-
-fn parse_permissions(flags: &Value) -> Permissions {
-    Permissions {
-        read: flags["read"] == true,
-        write: flags["write"] == true,
-        owner: flags["owner"] == true,
-    }
-}
-
-fn parse_grant(key: &Value) -> Grant {
-    let prefix = |part: &Value| {
-        (to_text(&part["prefix"]), Permissions { owner: false, ..parse_permissions(part) })
-    };
-    Grant {
-        key: to_text(&key["accessKeyId"]),
-        permissions: parse_permissions(&key["permissions"]),
-        prefixes: as_list(&key["prefixes"]).iter().map(prefix).collect(),
-        aliases: to_strings(&key["bucketLocalAliases"]),
-    }
-}
-
-fn to_strings(value: &Value) -> Vec<String> {
-    as_list(value).iter().map(to_text).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::settings::{ACCESS_BLOCK, POLICY};
+    use crate::transfer::{
+        model::setting::{ACCESS_BLOCK, POLICY},
+        plan::policy::finish_policy,
+    };
 
+    /// Imports a bucket whose only key may write and own it, but not read. `info` is its
+    /// `GetBucketInfo`.
     fn read_bucket(info: &Value) -> InventoryBucket {
         let permissions = Permissions { read: false, ..Permissions::ALL };
         let writer = Grant { permissions, ..Grant::full("writer") };
@@ -330,7 +208,7 @@ mod tests {
         let grants = vec![writer];
         let mut bucket = InventoryBucket { aliases, grants, ..InventoryBucket::default() };
         read_settings(&mut bucket, info).expect("no request is needed");
-        bucket.finish_policy(&["writer"]);
+        finish_policy(&mut bucket, &["writer"]);
         bucket
     }
 

@@ -1,24 +1,35 @@
-//! Settings that MinIO has for the whole server, so that no bucket shows them.
+//! Imitates behaviour that MinIO has for the whole server, by settings of each imported bucket.
+//!
+//! MinIO lets browsers of all origins use every bucket, and can encrypt all uploads. No setting of
+//! a bucket shows either. Without this module, web applications would stop working after the
+//! import, and new objects would be stored unencrypted.
 
 use mews_s3::bucket::document::normalize_setting;
 use serde_json::Value;
 
-use super::{
-    inventory::{InventoryBucket, Notes},
-    settings::{CORS, ENCRYPTION},
-    xml::escape_xml,
+use crate::{
+    client::{S3Bucket, S3Connection, S3Request},
+    transfer::model::{
+        inventory::InventoryBucket,
+        notes::Notes,
+        setting::{CORS, ENCRYPTION},
+        xml::escape_xml,
+    },
 };
-use crate::client::{S3Bucket, S3Connection, S3Request};
 
-/// Like MinIO, the first two patterns allow requests with credentials, which `*` does not.
+/// The patterns for "any origin". `*` alone would not do: browsers send no credentials to it, but
+/// they do to MinIO. The first two patterns allow credentials.
 const ALL_ORIGINS: &str = "https://*,http://*,*";
 
-/// MinIO exposes all header fields, but a rule must name each.
+/// The response headers that scripts may read. MinIO exposes all, but a CORS rule must name each
+/// one.
 const EXPOSED_HEADERS: &str = "ETag,Date,Accept-Ranges,Content-Range,Content-Encoding,\
      Content-Disposition,x-amz-request-id,x-amz-version-id,x-amz-delete-marker,\
      x-amz-server-side-encryption,x-amz-checksum-crc32";
 
-/// Turns them into settings of a bucket. `info` is the answer to `mc admin info`, or null.
+/// Gives a bucket a CORS rule and a default encryption like those of the server, unless the bucket
+/// has its own. `info` is MinIO's description of the server, as for `mc admin info`; null if it is
+/// unknown.
 pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Value) {
     let variables = &info["servers"][0]["minio_env_vars"];
     let [lacks_cors, lacks_encryption] = [CORS, ENCRYPTION].map(|kind| {
@@ -28,7 +39,7 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Va
         let mut notes = Notes::default();
         if let Err(reason) = add_cors_rule(bucket, access, variables) {
             let note = format!("{reason}. If browsers use the bucket, add a CORS rule");
-            // The missing `info` has its own note, which decides the exit code.
+            // Without `info`, the origins are expected to be unknown, so that is no failure.
             if info.is_null() { notes.hint(note) } else { notes.omit(note) }
         }
         bucket.default_settings.push((CORS, notes));
@@ -44,12 +55,15 @@ pub fn apply_defaults(bucket: &mut InventoryBucket, access: &S3Bucket, info: &Va
     }
 }
 
+/// Gives a bucket a CORS rule for the origins that MinIO allows. `variables` is the server's
+/// environment.
 fn add_cors_rule(
     bucket: &mut InventoryBucket,
     access: &S3Bucket,
     variables: &Value,
 ) -> Result<(), String> {
-    // MinIO sends its stored configuration only encrypted, but a preflight shows the effect.
+    // MinIO's configuration cannot be read, because it is sent encrypted. But if a preflight
+    // request from an invented origin is allowed, then all origins are.
     let preflight = S3Request::bucket("OPTIONS")
         .header("origin", "other://any-origin.invalid")
         .header("access-control-request-method", "PUT");

@@ -1,7 +1,7 @@
 //! ZIP archives, as `mews import` reads them from MinIO. None makes it panic, or exceed the fuzzer's limit of memory.
 
 // `mews` is a program without a library.
-#[path = "../../../cli/src/import/zip.rs"]
+#[path = "../../../cli/src/import/minio/zip.rs"]
 mod reader;
 
 pub fn check_input(input: &[u8]) {

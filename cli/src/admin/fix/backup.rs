@@ -7,7 +7,7 @@ use mews_backup::Folder;
 
 use crate::{
     admin::{Client, Failure, Output},
-    import,
+    restore,
 };
 
 /// The folder of a backup with this name, if it is on this machine and mounted.
@@ -33,5 +33,5 @@ pub(super) fn restore_lost_objects(
             "the backup {name} is not mounted on this machine. Where its folder is, run: {command}"
         )));
     };
-    import::restore_lost_objects(client.clone(), folder, yes)
+    restore::restore_lost_objects(client.clone(), folder, yes)
 }

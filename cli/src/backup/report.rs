@@ -1,0 +1,146 @@
+//! Tells the outcome of a run to the user, and to the cluster.
+//!
+//! The cluster stores the last report of each backup. `mews status` then warns about a failed or
+//! overdue backup, and `mews fix` asks the backup's questions about large deletions.
+
+use std::path::Path;
+
+use mews_admin_api::{
+    api::{self, ReportBackupRequest},
+    call,
+};
+use mews_backup::{Findings, RunProgress, RunReport};
+use mews_base::span;
+use serde_json::json;
+
+use super::{args::BackupArgs, deletions};
+use crate::{
+    admin::{Client, Output},
+    failure::Failure,
+    page::Page,
+    terminal,
+};
+
+/// Adds a line that begins with `!` for each missing or damaged item.
+pub fn append_findings(page: Page, findings: &Findings) -> Page {
+    findings.to_lines().iter().fold(page, |page, line| page.warning(format!("! {line}")))
+}
+
+/// The output of a run into the folder `dir`, as text and as JSON. `name` is the backup's name in
+/// the cluster. The output is a failure if the run has ended early, or has left something out.
+pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
+    let RunProgress { objects, bytes, copied, copied_bytes } = report.progress;
+    let json = json!({
+        "name": name,
+        "run": report.run,
+        "complete": report.describe_failure().is_none(),
+        "objects": objects,
+        "bytes": bytes,
+        "copied": copied,
+        "copiedBytes": copied_bytes,
+        "retired": report.retired,
+        "repaired": report.repaired,
+        "keep": span::format_duration(report.keep),
+        "expired": {
+            "runs": report.expired.runs,
+            "objects": report.expired.objects,
+            "bytes": report.expired.bytes,
+        },
+        "doubt": report.doubt,
+        "deletions": report.deletions,
+        "changing": report.changing,
+        "notes": report.notes,
+        "omitted": report.omissions.count,
+        "omissions": report.omissions.texts,
+    });
+    let page = deletions::show_deletions(&report.deletions, dir);
+    let page = append_findings(page, &report.omissions).lines(report.summarize());
+    let failure = match (&report.abort, report.omissions.count) {
+        (Some(error), _) => Some(error.to_string()),
+        (None, 1..) => Some("see the lines with an exclamation mark".to_owned()),
+        (None, 0) => None,
+    };
+    Output::with_page(json, page).with_failure(failure)
+}
+
+/// Builds the report for the cluster. `result` is an error if the run could not begin. `earlier` is
+/// the previous report with this name.
+pub fn build_request(
+    args: &BackupArgs,
+    dir: &Path,
+    name: String,
+    result: &Result<RunReport, Failure>,
+    earlier: Option<&api::BackupResp>,
+) -> ReportBackupRequest {
+    let (failure, progress) = match result {
+        Ok(report) => (report.describe_failure(), report.progress),
+        Err(failure) => (Some(failure.to_string()), RunProgress::default()),
+    };
+    let had_deletions = earlier.is_some_and(|earlier| !earlier.deletions.is_empty());
+    // `None` leaves the cluster's list of deletions as it is.
+    let deletions = match result {
+        // Nodes of 0.4.0 refuse even an empty list, so it is only sent to clear an earlier one.
+        Ok(report) if report.deletions.is_empty() && !had_deletions => None,
+        Ok(report) if report.abort.is_none() => Some(list_reported_deletions(report, dir)),
+        // A run that has ended early may not have looked for deletions.
+        Ok(_) | Err(_) => None,
+    };
+    let two_intervals = args.every.map(|interval| interval.saturating_mul(2));
+    ReportBackupRequest {
+        name,
+        deletions,
+        failure: failure.as_deref().map(shorten_failure),
+        objects: progress.objects,
+        bytes: progress.bytes,
+        overdue_after_secs: args.overdue_after.or(two_intervals).map(|after| after.as_secs()),
+    }
+}
+
+/// Escapes control characters, and cuts the text to the length that the cluster accepts.
+fn shorten_failure(text: &str) -> String {
+    let text = terminal::escape(text);
+    text[..text.floor_char_boundary(ReportBackupRequest::FAILURE_MAX)].to_owned()
+}
+
+/// As many open deletions as a report may have. Later reports bring the others, once these are
+/// answered. Each names the folder of the backup, if `mews status` can print that in a command.
+fn list_reported_deletions(report: &RunReport, dir: &Path) -> Vec<api::BackupDeletion> {
+    let is_printable = |dir: &String| {
+        dir.len() <= ReportBackupRequest::NAME_MAX
+            && !dir.contains(|letter: char| letter.is_control() || letter == '`')
+    };
+    let dir = std::path::absolute(dir).ok().map(|dir| dir.display().to_string());
+    let dir = dir.filter(is_printable);
+    let first = report.deletions.iter().take(ReportBackupRequest::DELETIONS_MAX);
+    first.map(|deletion| api::BackupDeletion { dir: dir.clone(), ..deletion.clone() }).collect()
+}
+
+/// Sends a report to the cluster. A failure is only a warning, because the backup itself is done.
+/// `is_new` tells that the cluster has not heard of this backup before.
+pub fn send_report(client: &Client, request: ReportBackupRequest, is_new: bool) {
+    let warns_when_overdue = request.overdue_after_secs.is_some();
+    if let Err(failure) = post_report(client, request) {
+        terminal::print_warning(&format!("`mews status` will not show this run: {failure}"));
+    } else if is_new && !warns_when_overdue {
+        terminal::print_message(
+            "note: for a warning in `mews status` when this backup is overdue, add \
+             --overdue-after 2d",
+        );
+    }
+}
+
+/// Posts a report. A cluster with nodes of 0.4.0 refuses a list of deletions. It then gets the
+/// first deletion as the failure of the run, so that its status still shows a warning.
+fn post_report(client: &Client, mut request: ReportBackupRequest) -> Result<(), Failure> {
+    match client.post(call::ReportBackup, &request) {
+        Err(Failure::Api { status: 400, .. }) if request.deletions.is_some() => {
+            let open = request.deletions.take().unwrap_or_default();
+            if let (None, Some(first)) = (&request.failure, open.first()) {
+                let question = deletions::describe_deletion(first);
+                request.failure = Some(format!("{question} See --confirm-deletion"));
+            }
+            client.post(call::ReportBackup, &request).map(drop)
+        }
+        result => result.map(drop),
+    }
+}

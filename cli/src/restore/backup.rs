@@ -1,0 +1,330 @@
+//! A backup as the source of a restore: describes the buckets and keys of one run as an inventory.
+//!
+//! A *run* is one execution of `mews backup`. Its file has a *state* for each bucket: the settings
+//! and permissions, and the name of the bucket's folder in the backup.
+
+use std::{collections::BTreeMap, rc::Rc};
+
+use mews_admin_api::api::{GrantRecord, PrefixGrantRecord};
+use mews_backup::{BucketState, Folder, RunRecord};
+use mews_base::shell::quote;
+
+use super::{
+    args::RestoreArgs,
+    keys::select_keys,
+    placement::{FolderContents, FolderKind},
+    run::{SelectedRun, advise_runs, note_gaps, select_run},
+};
+use crate::{
+    admin::value::format_count,
+    failure::Failure,
+    transfer::{
+        model::{
+            glob,
+            grant::{Grant, Permissions},
+            inventory::{Inventory, InventoryBucket, InventoryKey},
+            notes::Notes,
+            setting::{LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, Setting, list_cluster_kinds},
+            source::{FileBucket, FileOrigin, ObjectSource},
+            version::ObjectFeatures,
+        },
+        plan::{changes::find_target_bucket, marks::is_mark},
+        read::folder::list_keys,
+    },
+};
+
+/// Opens the backup, and describes what the arguments select from it. `target` is the cluster's
+/// inventory.
+pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderContents, Failure> {
+    let folder = Rc::new(Folder::open_for_reading(&args.dir).map_err(Failure::failed)?);
+    let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
+    let mut run_notes = Notes::default();
+    let run = select_run(&folder, args.at.as_deref(), &mut run_notes)?;
+    let states = select_states(&run.record, args)?;
+    // `--lost` takes contents from any run, so the flaws of this one do not matter to it.
+    if !args.lost {
+        note_gaps(&folder, &states, &mut run_notes);
+        inventory.notes = run_notes;
+    }
+    let number = run.record.number;
+    if args.keys {
+        inventory.keys =
+            select_keys(&folder, number, target, args.overwrite, &mut inventory.notes)?;
+    }
+    let reader = RunReader { folder: &folder, run: &run, args, target };
+    for state in states {
+        reader.add_bucket(state, &mut inventory);
+    }
+    if !args.bucket.is_empty() {
+        let buckets = &inventory.buckets;
+        inventory.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
+    }
+    Ok(FolderContents {
+        kind: if run.is_rebuilt { FolderKind::DamagedBackup } else { FolderKind::Backup },
+        inventory,
+        // A copy under another name gets no access, so none needs to be withheld from it.
+        later_states: if args.to.is_some() {
+            BTreeMap::new()
+        } else {
+            read_later_states(&folder, number)?
+        },
+    })
+}
+
+/// Converts the buckets of the selected run.
+struct RunReader<'a> {
+    folder: &'a Rc<Folder>,
+    run: &'a SelectedRun,
+    args: &'a RestoreArgs,
+    /// The inventory of the cluster.
+    target: &'a Inventory,
+}
+
+impl RunReader<'_> {
+    /// Adds one bucket to the inventory, unless it is excluded, or would go into the wrong bucket.
+    fn add_bucket(&self, state: &BucketState, inventory: &mut Inventory) {
+        let args = self.args;
+        let files = Rc::new(self.locate_files(state));
+        let mut bucket = convert_state(state);
+        bucket.access = Some(ObjectSource::Files(files.clone()));
+        bucket.audience = Some(bucket.find_audience());
+        // Without the bucket's settings, it is unknown whether the ACLs of its objects had any
+        // effect.
+        bucket.features.has_acls = !self.run.is_rebuilt;
+        if let Some(name) = &args.to {
+            rename_bucket(&mut bucket, name);
+        }
+        if !args.lost {
+            resolve_grants(&mut bucket, &mut inventory.keys, self.target);
+        }
+        if !has_usable_name(&bucket, &inventory.keys) {
+            bucket.aliases.push(state.folder.replace('~', "-"));
+            bucket.notes.hint("it gets this name, because it has no other in the cluster");
+        }
+        let is_excluded =
+            |name: &String| args.exclude.iter().any(|pattern| glob::matches(pattern, name));
+        if bucket.list_names().iter().any(is_excluded) {
+            return;
+        }
+        if args.to.is_none()
+            && let Some(heir) = self.find_heir_of_name(&bucket)
+        {
+            return inventory.notes.omit(format!(
+                "bucket {}: the former bucket {} has this name now. Restore it with --bucket and --to",
+                state.folder, heir.folder
+            ));
+        }
+        if !args.lost {
+            inventory
+                .notes
+                .append(format_args!("bucket {}", bucket.name()), &self.note_state(state, &files));
+        }
+        inventory.buckets.push(bucket);
+    }
+
+    /// Where the objects of a bucket are to be read.
+    fn locate_files(&self, state: &BucketState) -> FileBucket {
+        let origin = FileOrigin::Backup {
+            folder: self.folder.clone(),
+            run: self.run.record.number,
+            state: state.clone().into(),
+        };
+        FileBucket { origin, prefix: self.args.prefix.clone().unwrap_or_default() }
+    }
+
+    /// Another bucket of the run that has taken over the name of `bucket` in the cluster. For
+    /// example, `photos` was deleted, and `public` was renamed to `photos`. The objects of the two
+    /// must not be mixed.
+    fn find_heir_of_name(&self, bucket: &InventoryBucket) -> Option<&BucketState> {
+        let existing = &self.target.buckets[find_target_bucket(bucket, self.target)?];
+        if existing.id == bucket.id {
+            return None;
+        }
+        self.run.record.buckets.iter().find(|other| other.bucket.id == existing.id)
+    }
+
+    /// Notes where a bucket is not what the user may expect of this run: incomplete, older, or
+    /// empty.
+    fn note_state(&self, state: &BucketState, files: &FileBucket) -> Notes {
+        let args = self.args;
+        let run = self.run.record.number;
+        let mut notes = Notes::default();
+        if state.objects.is_none() && !self.run.is_rebuilt {
+            notes
+                .omit("this run has not seen all its objects. The others are as in the run before");
+        }
+        if state.copied_in_run < run {
+            let copied = state.copied_in_run;
+            notes.hint(format!("as of run {copied}, because later runs have left it out"));
+        }
+        let is_named_by_user = args.prefix.is_some() || !args.bucket.is_empty();
+        // An error of the listing is ignored here. The comparison of the objects meets and reports
+        // it.
+        if is_named_by_user && list_keys(files).is_ok_and(|mut keys| keys.next().is_none()) {
+            let path = format!("{}/{}", state.folder, files.prefix);
+            let text = format!(
+                "run {run} has no objects in {path}. Find their run for --at with: mews backup find {} {}",
+                quote(&args.dir.to_string_lossy()),
+                quote(&path)
+            );
+            // An empty bucket is worth restoring. An empty prefix means that the user gets nothing
+            // back.
+            if args.prefix.is_some() { notes.omit(text) } else { notes.hint(text) }
+        }
+        notes
+    }
+}
+
+/// Whether the bucket gets any name in the cluster: a global alias, or a local alias of a key that
+/// is not withheld as outdated. `keys` are those of the restore.
+fn has_usable_name(bucket: &InventoryBucket, keys: &[InventoryKey]) -> bool {
+    let is_withheld = |id: &String| keys.iter().any(|key| key.id == *id && key.doubt.is_some());
+    let gives_name = |grant: &Grant| !grant.aliases.is_empty() && !is_withheld(&grant.key);
+    !bucket.aliases.is_empty() || bucket.grants.iter().any(gives_name)
+}
+
+/// The last state of each bucket in the runs after `run`, by the bucket's ID. Damaged runs are
+/// skipped.
+fn read_later_states(
+    folder: &Folder,
+    run: u64,
+) -> Result<BTreeMap<String, InventoryBucket>, Failure> {
+    let numbers = folder.list_runs().map_err(Failure::failed)?;
+    let mut states = BTreeMap::new();
+    for number in numbers.into_iter().filter(|number| *number > run) {
+        let Some(RunRecord { mut buckets, .. }) = folder.read_run_or_spare(number) else {
+            continue;
+        };
+        // A run may have a renamed bucket twice, under both names. The newer state must be inserted
+        // last.
+        buckets.sort_by_key(|state| state.copied_in_run);
+        for state in buckets.iter().filter(|state| state.copied_in_run > run) {
+            states.insert(state.bucket.id.clone(), convert_state(state));
+        }
+    }
+    Ok(states)
+}
+
+/// The buckets of a run that `--bucket` selects. Fails if the run lacks one of them.
+fn select_states<'a>(
+    run: &'a RunRecord,
+    args: &RestoreArgs,
+) -> Result<Vec<&'a BucketState>, Failure> {
+    let lacks = |what: &str| {
+        let number = run.number;
+        let advice = advise_runs(&args.dir);
+        Failure::Failed(format!(
+            "run {number} has {what}. Choose an earlier one with --at. {advice}"
+        ))
+    };
+    for name in &args.bucket {
+        if !run.buckets.iter().any(|state| state.is_named(name)) {
+            return Err(lacks(&format!("no bucket {name}")));
+        }
+    }
+    if run.buckets.is_empty() {
+        return Err(lacks("no buckets"));
+    }
+    let is_selected = |state: &&BucketState| {
+        args.bucket.is_empty() || args.bucket.iter().any(|name| state.is_named(name))
+    };
+    let selected: Vec<_> = run.buckets.iter().filter(is_selected).collect();
+    // A run with `--bucket` keeps the states of all other folders. So after a bucket was renamed,
+    // the run also has an outdated state of that bucket, under the old name.
+    let is_outdated = |state: &BucketState| {
+        selected.iter().any(|other| {
+            other.bucket.id == state.bucket.id && other.copied_in_run > state.copied_in_run
+        })
+    };
+    let states: Vec<_> = selected.iter().copied().filter(|state| !is_outdated(state)).collect();
+    if (args.to.is_some() || args.prefix.is_some()) && states.len() > 1 {
+        return Err(Failure::usage("--to and --prefix need one bucket. Name it with --bucket"));
+    }
+    Ok(states)
+}
+
+/// Converts the state of a bucket in the backup into the form that a transfer works with.
+fn convert_state(state: &BucketState) -> InventoryBucket {
+    let record = &state.bucket;
+    let mut bucket = InventoryBucket {
+        id: record.id.clone(),
+        aliases: record.global_aliases.clone(),
+        grants: record.grants.iter().map(convert_grant).collect(),
+        max_size: record.max_size,
+        max_objects: record.max_objects,
+        public_prefixes: record.public_prefixes.clone(),
+        features: ObjectFeatures { has_attributes: true, has_acls: true, ..Default::default() },
+        ..InventoryBucket::default()
+    };
+    // A backup during a restore may have recorded the aliases that mark an unfinished bucket.
+    bucket.aliases.retain(|alias| !is_mark(alias));
+    // Messages use the first alias. That should be the name which the user sees in the backup.
+    bucket.aliases.sort_by_key(|alias| *alias != state.folder);
+    for (parameter, document) in &record.settings {
+        match list_cluster_kinds().find(|kind| kind.parameter == parameter) {
+            Some(kind) => bucket.settings.push(Setting { kind, document: document.clone() }),
+            None => {
+                bucket.notes.omit(format!("this release does not know its setting {parameter}"))
+            }
+        }
+    }
+    bucket
+}
+
+fn convert_grant(grant: &GrantRecord) -> Grant {
+    let convert_prefix = |part: &PrefixGrantRecord| {
+        (part.prefix.clone(), Permissions { read: part.read, write: part.write, owner: false })
+    };
+    Grant {
+        key: grant.access_key_id.clone(),
+        permissions: Permissions { read: grant.read, write: grant.write, owner: grant.owner },
+        prefixes: grant.prefixes.iter().map(convert_prefix).collect(),
+        aliases: grant.local_aliases.clone(),
+    }
+}
+
+/// Turns a bucket into a harmless copy with another name, for `--to`. Nobody has access to the
+/// copy, no rule deletes its objects, it sends no events, and no lock keeps the user from deleting
+/// it again.
+fn rename_bucket(bucket: &mut InventoryBucket, name: &str) {
+    // With its ID, the transfer would find the original bucket, and restore into that.
+    bucket.id = String::new();
+    bucket.aliases = vec![name.to_owned()];
+    bucket.grants = Vec::new();
+    bucket.close_public_access();
+    bucket.features.drops_locks = true;
+    for kind in [LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK] {
+        bucket.skip_setting(kind);
+    }
+}
+
+/// Drops the grants of keys that neither the restore nor the cluster has, with a hint.
+///
+/// The plan gives permissions only to the restore's `keys`. So each valid key of the cluster that
+/// has a grant is added to those, as it is; the plan then finds nothing to change about the key
+/// itself.
+fn resolve_grants(bucket: &mut InventoryBucket, keys: &mut Vec<InventoryKey>, target: &Inventory) {
+    let mut lacking = 0;
+    for grant in std::mem::take(&mut bucket.grants) {
+        if !keys.iter().any(|key| key.id == grant.key) {
+            let Some(existing) = target.keys.iter().find(|key| key.id == grant.key) else {
+                lacking += 1;
+                continue;
+            };
+            if existing.disabled_reason.is_none() {
+                keys.push(existing.clone());
+            }
+        }
+        bucket.grants.push(grant);
+    }
+    if lacking > 0 {
+        let lacking = format_count(
+            lacking,
+            "access key that had permissions",
+            "access keys that had permissions",
+        );
+        bucket
+            .notes
+            .hint(format!("the cluster lacks {lacking}. See --keys, or `mews bucket allow`"));
+    }
+}

@@ -1,0 +1,105 @@
+//! Chooses the access keys that `mews restore --keys` brings back.
+//!
+//! The owner may have replaced a secret because it had leaked, and an old run of the backup still
+//! has that secret. So a key is restored only if the backup's *last* run confirms it, or with
+//! `--overwrite`.
+
+use mews_backup::{Folder, KeyRecord};
+use mews_base::date;
+
+use crate::{
+    client::wall_clock,
+    failure::Failure,
+    transfer::model::{
+        inventory::{Inventory, InventoryKey},
+        notes::Notes,
+    },
+};
+
+/// The access keys as of a run. A key that may be outdated gets a `doubt`, which keeps the plan
+/// from restoring it. `target` is the inventory of the cluster.
+pub fn select_keys(
+    folder: &Folder,
+    run: u64,
+    target: &Inventory,
+    overwrites: bool,
+    notes: &mut Notes,
+) -> Result<Vec<InventoryKey>, Failure> {
+    let Some((number, keys)) = find_keys(folder, run, notes)? else { return Ok(Vec::new()) };
+    if number == run {
+        notes.hint(format!("access keys as of run {number}"));
+    } else {
+        // They may be even older, because a run inherits the keys of an expired one.
+        notes.hint(format!("access keys as of run {number} or earlier; later runs lack them"));
+    }
+    let last_run = folder.find_last_run().map_err(Failure::failed)?.unwrap_or(run);
+    // If the last run's keys are missing or damaged, it confirms no key.
+    let latest = folder.read_keys(last_run).ok().flatten();
+    let doubt = match latest {
+        Some(_) => format!("it was changed or deleted before run {last_run}"),
+        None => format!("it may have been changed or deleted since run {number}"),
+    };
+    let mut selected = Vec::new();
+    for record in keys {
+        let is_confirmed = latest.iter().flatten().any(|latest| gives_same_access(latest, &record));
+        // Such a key needs no doubt, because a transfer never replaces a secret in the cluster.
+        let is_in_cluster = target.keys.iter().any(|key| key.id == record.access_key_id);
+        let mut key = convert_key(record);
+        if !(is_confirmed || is_in_cluster || overwrites) {
+            key.doubt = Some(doubt.clone());
+        }
+        selected.push(key);
+    }
+    Ok(selected)
+}
+
+/// Whether two records are the same key, with the same secret, expiry and right to create buckets.
+fn gives_same_access(one: &KeyRecord, other: &KeyRecord) -> bool {
+    one.access_key_id == other.access_key_id
+        && one.secret_access_key == other.secret_access_key
+        && one.expiration == other.expiration
+        && one.create_bucket == other.create_bucket
+}
+
+/// Searches backwards from `run` for a run that has stored the keys. Returns its number and the
+/// keys, or `None` if only damaged files were found. Fails if the backup never had keys.
+fn find_keys(
+    folder: &Folder,
+    run: u64,
+    notes: &mut Notes,
+) -> Result<Option<(u64, Vec<KeyRecord>)>, Failure> {
+    let mut numbers = folder.list_runs().map_err(Failure::failed)?;
+    numbers.retain(|number| *number < run);
+    // The keys have a file of their own, which may exist even if the run's main file is lost.
+    numbers.push(run);
+    let mut is_damaged = false;
+    for number in numbers.into_iter().rev() {
+        match folder.read_keys(number) {
+            Ok(Some(keys)) => return Ok(Some((number, keys))),
+            Ok(None) => {}
+            Err(error) => {
+                is_damaged = true;
+                notes.omit(format!("access keys of run {number}: {error}"));
+            }
+        }
+    }
+    let missing = "the backup has no access keys, because it was made without --keys. Restore \
+         without --keys, and create new ones";
+    if is_damaged { Ok(None) } else { Err(Failure::failed(missing)) }
+}
+
+/// Converts a key of the backup. If it has expired meanwhile, it counts as disabled.
+fn convert_key(key: KeyRecord) -> InventoryKey {
+    let has_passed = |time: &String| date::parse_iso8601(time.as_bytes()) < Some(wall_clock());
+    let has_expired = key.expiration.as_ref().is_some_and(has_passed);
+    InventoryKey {
+        id: key.access_key_id,
+        name: key.name,
+        secret: key.secret_access_key,
+        creates_buckets: key.create_bucket,
+        quotas: (key.max_size, key.max_objects),
+        disabled_reason: if has_expired { Some("it has expired".to_owned()) } else { None },
+        expiration: key.expiration,
+        ..InventoryKey::default()
+    }
+}

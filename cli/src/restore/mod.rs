@@ -1,0 +1,61 @@
+//! `mews restore`: brings buckets and objects back from a backup, or uploads an ordinary folder.
+//!
+//! This module decides *what* is restored, and describes that as an *inventory* of keys and
+//! buckets. The module `transfer` then compares the inventory with the cluster, and copies what is
+//! missing.
+//!
+//! | module | decides |
+//! |---|---|
+//! | `backup`, `plain` | which buckets the folder has |
+//! | `run`, `keys` | which run of a backup is used, and which of its access keys |
+//! | `placement` | how much of each bucket in the cluster the restore may change |
+//! | `withdrawn` | which access a deleted bucket does not get back |
+
+mod args;
+mod backup;
+mod keys;
+mod placement;
+mod plain;
+mod run;
+mod withdrawn;
+
+use std::path::PathBuf;
+
+pub use args::RestoreArgs;
+use mews_backup::Folder;
+
+use crate::{
+    admin::{Client, Output},
+    failure::Failure,
+    transfer::{self, Session, model::inventory::Purpose, read::admin::fetch_inventory},
+};
+
+/// `mews restore DIR --lost`, for `mews fix`.
+pub fn restore_lost_objects(client: Client, dir: PathBuf, yes: bool) -> Result<Output, Failure> {
+    let connections = args::DEFAULT_CONNECTIONS;
+    run_restore(client, RestoreArgs { dir, lost: true, connections, yes, ..Default::default() })
+}
+
+/// `mews restore`.
+pub fn run_restore(client: Client, args: RestoreArgs) -> Result<Output, Failure> {
+    args.check_usage()?;
+    let mut session = plan_restore(&client, &args)?;
+    let findings = transfer::compare_stores(&mut session)?;
+    transfer::carry_out(&mut session, findings)
+}
+
+/// Reads the folder and the cluster, and plans the changes to keys and buckets. Changes nothing.
+fn plan_restore<'a>(client: &'a Client, args: &RestoreArgs) -> Result<Session<'a>, Failure> {
+    let cluster = client.open_store()?;
+    let mut target = fetch_inventory(client, &cluster)?;
+    let mut contents = if Folder::is_backup(&args.dir) {
+        backup::read_backup(args, &target)?
+    } else {
+        plain::read_plain_folder(args)?
+    };
+    let is_selection = !args.bucket.is_empty() || !args.exclude.is_empty() || args.to.is_some();
+    contents.inventory.purpose =
+        if args.lost { Purpose::HealLost { is_selection } } else { Purpose::Restore };
+    let source = placement::place_buckets(contents, &mut target, &cluster, args);
+    Ok(Session::new(client, cluster, source, target, args.to_options()))
+}

@@ -1,0 +1,176 @@
+//! Chooses the *run* that a restore uses: the state of the store after one execution of
+//! `mews backup`.
+//!
+//! By default, that is the last run. `--at` names another one by its number or by a time. If the
+//! file of the chosen run is damaged, its objects can still be restored, but not its settings and
+//! permissions.
+
+use std::{collections::BTreeSet, path::Path};
+
+use mews_backup::{BucketState, Folder, RunRecord};
+use mews_base::{date, span, time::Timestamp};
+
+use crate::{
+    admin::value::{format_count, format_time},
+    client::wall_clock,
+    failure::Failure,
+    transfer::model::notes::Notes,
+};
+
+pub struct SelectedRun {
+    pub record: RunRecord,
+    /// Whether the run's file is damaged, so that `record` was rebuilt from the backup's index of
+    /// objects.
+    pub is_rebuilt: bool,
+}
+
+/// The run that `--at` names.
+enum RunChoice {
+    Number(u64),
+    /// The last run that has started at or before this time.
+    Before(Timestamp),
+}
+
+/// Parses `--at`: the number of a run, a time, or an age such as `2d` or `2 days ago`.
+fn parse_choice(text: &str, now: Timestamp) -> Option<RunChoice> {
+    let text = text.trim();
+    if let Ok(number) = text.parse() {
+        return Some(RunChoice::Number(number));
+    }
+    if let Some(time) = parse_time(text) {
+        return Some(RunChoice::Before(time));
+    }
+    let age = span::parse(text.trim_end_matches("ago"))?;
+    Some(RunChoice::Before(now.before(age)))
+}
+
+/// Parses a time in ISO 8601, which may lack its last parts. It then means the end of that second,
+/// minute or day. So `2026-12-24` includes a run of that evening.
+fn parse_time(text: &str) -> Option<Timestamp> {
+    let written = text.replacen(' ', "T", 1);
+    if let Some(time) = date::parse_iso8601(written.as_bytes()) {
+        let has_millis = text.contains('.');
+        return Some(if has_millis { time } else { Timestamp(time.0 + 999) });
+    }
+    let endings = [".999Z", ":59.999Z", "T23:59:59.999Z"];
+    endings
+        .into_iter()
+        .find_map(|ending| date::parse_iso8601(format!("{written}{ending}").as_bytes()))
+}
+
+/// Reads the run that `at` names, or else the last one. The notes tell the user which run that is.
+pub fn select_run(
+    folder: &Folder,
+    at: Option<&str>,
+    notes: &mut Notes,
+) -> Result<SelectedRun, Failure> {
+    let invalid = || {
+        Failure::usage(
+            "--at: invalid run or time; examples: 12, 2026-12-24, 2026-12-24T18:00:00Z, 2d",
+        )
+    };
+    let choice = at.map(|text| parse_choice(text, wall_clock()).ok_or_else(invalid)).transpose()?;
+    let mut numbers = folder.list_runs().map_err(Failure::failed)?;
+    if numbers.is_empty() {
+        // The files of all runs are lost, but the objects of the last one can still be restored.
+        numbers.extend(folder.find_last_run().map_err(Failure::failed)?);
+    }
+    if let Some(RunChoice::Number(wanted)) = choice {
+        numbers.retain(|number| *number == wanted);
+    }
+    let advice = if at.is_none() && numbers.len() > 1 {
+        "; --at selects an earlier one, and `mews backup find` shows the runs of a file"
+    } else {
+        ""
+    };
+    for number in numbers.into_iter().rev() {
+        let read = folder.read_run(number).or_else(|error| {
+            let Some(spare) = folder.read_spare_run(number) else { return Err(error) };
+            notes.hint(format!("{error}, but its second copy is sound. Check the disk"));
+            Ok(spare)
+        });
+        match (read, &choice) {
+            // The time of a damaged run is unknown, so the search by time goes on with the run
+            // before.
+            (Err(error), Some(RunChoice::Before(_))) => {
+                notes.omit(format!("{error}; --at {number} restores its objects"));
+            }
+            (Err(error), _) => {
+                notes.omit(format!(
+                    "{error}, so the settings and permissions of run {number} are unknown. No key \
+                     can use a new bucket before `mews bucket allow`{advice}"
+                ));
+                let record = folder.rebuild_run(number).map_err(Failure::failed)?;
+                return Ok(SelectedRun { record, is_rebuilt: true });
+            }
+            (Ok(run), Some(RunChoice::Before(time))) if run.start_time() > *time => {}
+            (Ok(record), _) => {
+                notes.hint(format!(
+                    "as of run {number}, of {}{advice}",
+                    format_time(&record.started)
+                ));
+                return Ok(SelectedRun { record, is_rebuilt: false });
+            }
+        }
+    }
+    let damage = notes.omissions.iter().map(|reason| format!("{reason}. ")).collect::<String>();
+    Err(Failure::Failed(format!(
+        "{damage}the backup has no such run. {}",
+        advise_runs(folder.path())
+    )))
+}
+
+/// Notes what the runs that have copied these buckets had to leave out, such as the objects of a
+/// missing node. There is no note if each gap is a known version: the comparison of the objects
+/// then names those versions, as far as the user has selected them.
+pub fn note_gaps(folder: &Folder, states: &[&BucketState], notes: &mut Notes) {
+    let numbers: BTreeSet<u64> = states.iter().map(|state| state.copied_in_run).collect();
+    // If later runs have left a bucket out, the run that has copied it may have expired. It is
+    // skipped.
+    for run in numbers.into_iter().filter_map(|number| folder.read_run_or_spare(number)) {
+        if folder.locates_all_gaps(&run).is_ok_and(|is_located| is_located) {
+            continue;
+        }
+        let gaps = format_count(run.omissions, "gap", "gaps");
+        notes.omit(format!("run {} is incomplete: it has {gaps}", run.number));
+        for gap in &run.gaps {
+            notes.omit(format!("run {}: {gap}", run.number));
+        }
+    }
+}
+
+/// The sentence that tells the user how to list the runs of the backup in `dir`.
+pub fn advise_runs(dir: &Path) -> String {
+    format!(
+        "See its runs with: mews backup runs {}",
+        mews_base::shell::quote(&dir.to_string_lossy())
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_is_chosen_by_number_time_or_age() {
+        let now = date::parse_iso8601(b"2026-12-28T12:00:00Z").unwrap();
+        let parse = |text| match parse_choice(text, now) {
+            Some(RunChoice::Number(number)) => number.to_string(),
+            Some(RunChoice::Before(time)) => date::to_iso8601(time),
+            None => "invalid".to_owned(),
+        };
+        for (text, expected) in [
+            ("12", "12"),
+            ("2026-12-24", "2026-12-24T23:59:59.999Z"),
+            ("2026-12-24 18:00", "2026-12-24T18:00:59.999Z"),
+            ("2026-12-24T18:00:05Z", "2026-12-24T18:00:05.999Z"),
+            ("2026-12-24T18:00:05+01:00", "2026-12-24T17:00:05.999Z"),
+            ("2026-12-24T18:00:05.250Z", "2026-12-24T18:00:05.250Z"),
+            ("2d", "2026-12-26T12:00:00.000Z"),
+            ("2 days ago", "2026-12-26T12:00:00.000Z"),
+            ("24.12.2026", "invalid"),
+        ] {
+            assert_eq!(parse(text), expected, "{text}");
+        }
+    }
+}

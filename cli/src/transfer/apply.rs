@@ -1,0 +1,231 @@
+//! Carries out a confirmed plan, in an order that is safe wherever the command is interrupted:
+//!
+//! 1. Create the access keys and the buckets. Nobody has access to a new bucket yet.
+//! 2. For each bucket, write its settings, and only then its permissions and public access. So a
+//!    `Deny` in its policy is in force before anybody can use the bucket.
+//! 3. Copy the objects, and then write the settings that would have hindered the copy.
+//! 4. For a restore, set the quotas. They come last, because a bucket may have exceeded its quota.
+//!
+//! A restore gives its new buckets two *marks*, aliases that tell a repeated restore what is left
+//! to do. One is removed after step 2, and the other after step 4. A bucket that fails costs only
+//! itself.
+
+use std::cell::Cell;
+
+use mews_admin_api::call;
+
+use super::{
+    copy::{
+        pair::SyncMode,
+        progress::Progress,
+        settings::{write_deferred_settings, write_settings},
+        walk::{BucketDiff, BucketWalk, WalkEnd},
+    },
+    model::{inventory::Treatment, version::KeyPair},
+    plan::{marks, settings::SettingsPlan},
+    read::settings::read_from_cluster,
+    report::Summary,
+    session::Session,
+    survey::BucketSurvey,
+};
+use crate::{
+    admin::{
+        bucket::build_alias_request,
+        change::{Change, ChangeApplier},
+    },
+    client::S3Bucket,
+};
+
+/// A bucket that has its settings and permissions, and is ready for its objects.
+struct ReadyBucket {
+    /// Its position in the inventory of the source.
+    position: usize,
+    /// Its ID in the cluster.
+    id: String,
+    target: S3Bucket,
+    settings: SettingsPlan,
+    /// The keys that need work, if the preview has found them all. Otherwise, all keys are
+    /// compared.
+    pending: Option<Vec<KeyPair>>,
+}
+
+/// Performs the four steps. `surveys` are the preview's findings for each bucket. `total` is the
+/// number and the size of the objects to copy, if the preview knows them.
+pub fn apply_plan(
+    session: &mut Session<'_>,
+    surveys: Vec<Option<BucketSurvey>>,
+    total: Option<(u64, u64)>,
+) -> Summary {
+    let progress = Progress::new("", total);
+    let mut summary = Summary::new(session.plan.notes.clone());
+    let mut applier = ChangeApplier::new(session.client);
+    create_keys_and_buckets(session, &mut applier);
+
+    let mut ready = Vec::new();
+    for (position, survey) in surveys.into_iter().enumerate() {
+        let name = session.name_bucket(position);
+        // A bucket has no ID if its creation has failed. The applier reports that.
+        let (Some(id), Some(survey)) = (applier.bucket_ids.get(&name).cloned(), survey) else {
+            continue;
+        };
+        match configure_bucket(session, position, id, survey) {
+            Ok(bucket) => {
+                summary.notes.append(format_args!("bucket {name}"), &bucket.settings.notes);
+                give_access(session, &bucket, &mut applier, &mut summary);
+                ready.push(bucket);
+            }
+            Err(reason) => summary.record_failure(format!("bucket {name}: {reason}")),
+        }
+    }
+
+    let filled = fill_buckets(session, ready, &progress, &mut summary);
+    applier
+        .apply_each(session.plan.changes.iter().filter(|change| is_last_change(session, change)));
+    for bucket in filled {
+        if session.source.buckets[bucket.position].treatment.is_unfinished() {
+            let mark = marks::build_mark(&session.name_bucket(bucket.position));
+            remove_mark(session, &bucket, &mark, &mut summary);
+        }
+    }
+    for failure in applier.failures {
+        summary.record_failure(failure);
+    }
+    summary
+}
+
+/// Whether a change must wait until the objects are copied. That holds for the quotas of a restore.
+fn is_last_change(session: &Session<'_>, change: &Change) -> bool {
+    session.source.purpose.is_restore()
+        && matches!(change, Change::Quotas { .. } | Change::KeyQuotas { .. })
+}
+
+/// Step 1: applies all changes that give no access to a bucket, and need not wait for the objects.
+/// Afterwards, `applier` knows the ID of each bucket.
+fn create_keys_and_buckets(session: &Session<'_>, applier: &mut ChangeApplier<'_>) {
+    for (position, bucket) in session.source.buckets.iter().enumerate() {
+        let Some(existing) = session.find_target_bucket(position) else { continue };
+        let name = bucket.name();
+        applier.bucket_ids.insert(name.clone(), existing.id.clone());
+        // A restore may take over an unused bucket, which then needs the marks of a new one.
+        let due_marks = match bucket.treatment {
+            Treatment::Create => vec![marks::build_access_mark(&name), marks::build_mark(&name)],
+            Treatment::Finish => vec![marks::build_mark(&name)],
+            Treatment::Compare | Treatment::ObjectsOnly => Vec::new(),
+        };
+        for mark in due_marks.into_iter().filter(|mark| !existing.aliases.contains(mark)) {
+            applier.apply_each([marks::add_mark(&name, mark)].iter());
+        }
+    }
+    // Only a restore from a backup has unfinished buckets, and there each new bucket is one of
+    // them.
+    let marks_new_buckets = session.source.buckets.iter().any(|it| it.treatment.is_unfinished());
+    for change in &session.plan.changes {
+        if change.find_opened_bucket().is_some() || is_last_change(session, change) {
+            continue;
+        }
+        if marks_new_buckets {
+            applier.apply_each(marks::mark_creation(change).iter());
+        } else {
+            applier.apply_each([change].into_iter());
+        }
+    }
+}
+
+/// Step 2, first half: writes the settings of the bucket with this ID. They are planned anew,
+/// because the preview may not have been allowed to read them. Fails if the bucket must not get
+/// objects.
+fn configure_bucket(
+    session: &mut Session<'_>,
+    position: usize,
+    id: String,
+    survey: BucketSurvey,
+) -> Result<ReadyBucket, String> {
+    let target = session.open_target(position, &id).map_err(|failure| failure.to_string())?;
+    let existing = read_from_cluster(&target, session.source.purpose)?;
+    let mut settings = session.plan_settings(position, &existing);
+    write_settings(&mut settings, &target)?;
+    // The preview's list of differing keys holds only if the bucket behaves as the preview has
+    // assumed.
+    let pending = match (survey.settings, survey.objects) {
+        (Some(assumed), Some(diff)) if assumed.features == settings.features => diff.pending,
+        _ => None,
+    };
+    Ok(ReadyBucket { position, id, target, settings, pending })
+}
+
+/// Step 2, second half: gives a bucket its permissions and public access, unless it lacks a `Deny`
+/// that limits them at the source.
+fn give_access(
+    session: &Session<'_>,
+    bucket: &ReadyBucket,
+    applier: &mut ChangeApplier<'_>,
+    summary: &mut Summary,
+) {
+    let name = session.name_bucket(bucket.position);
+    if !bucket.settings.features.lacks_denial {
+        let changes = session.plan.changes.iter();
+        applier.apply_each(changes.filter(|change| change.find_opened_bucket() == Some(&name)));
+    }
+    if session.source.buckets[bucket.position].treatment == Treatment::Create {
+        remove_mark(session, bucket, &marks::build_access_mark(&name), summary);
+    }
+}
+
+/// Step 3: copies the objects of each bucket. Returns the buckets that need no repetition of the
+/// command.
+fn fill_buckets(
+    session: &Session<'_>,
+    ready: Vec<ReadyBucket>,
+    progress: &Progress,
+    summary: &mut Summary,
+) -> Vec<ReadyBucket> {
+    let mut filled = Vec::new();
+    for mut bucket in ready {
+        let name = session.name_bucket(bucket.position);
+        let diff = copy_objects(session, &mut bucket, progress);
+        summary.add_tally(&name, diff.tally);
+        match diff.end {
+            WalkEnd::StoreDown => break,
+            // The last settings must wait. If versioning were suspended now, the repeated command
+            // could not copy the remaining older versions.
+            WalkEnd::Aborted => {}
+            WalkEnd::Complete => match write_deferred_settings(&bucket.settings, &bucket.target) {
+                Ok(()) => filled.push(bucket),
+                Err(reason) => summary.record_failure(format!("bucket {name}: {reason}")),
+            },
+        }
+    }
+    filled
+}
+
+/// Copies the objects of one bucket. `--lost` copies none here; it heals its objects afterwards.
+fn copy_objects(
+    session: &Session<'_>,
+    bucket: &mut ReadyBucket,
+    progress: &Progress,
+) -> BucketDiff {
+    if session.source.purpose.only_heals() {
+        return BucketDiff::default();
+    }
+    let target = Some(bucket.target.clone());
+    let Some(pair) = session.pair_buckets(bucket.position, target, bucket.settings.features) else {
+        return BucketDiff::default();
+    };
+    let walk = BucketWalk {
+        pair: &pair,
+        options: &session.options,
+        mode: SyncMode::Copy,
+        progress,
+        cache_space: &Cell::new(0),
+    };
+    walk.walk_keys(bucket.pending.take())
+}
+
+/// Removes the alias `mark` from a bucket. A failure goes into the summary.
+fn remove_mark(session: &Session<'_>, bucket: &ReadyBucket, mark: &str, summary: &mut Summary) {
+    let request = build_alias_request(&bucket.id, mark, None);
+    if let Err(failure) = session.client.post(call::RemoveBucketAlias, &request) {
+        summary
+            .record_failure(format!("bucket {}: {failure}", session.name_bucket(bucket.position)));
+    }
+}

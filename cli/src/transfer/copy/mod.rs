@@ -1,0 +1,21 @@
+//! Compares and copies the objects of one bucket, and writes its settings.
+//!
+//! | layer, from the top | modules |
+//! |---|---|
+//! | all keys of a bucket | `walk` |
+//! | one key | `sync` for a transfer, `refill` for lost data; both are steps of a `worker` |
+//! | one version | `object`, `parts`, `content`; all use the connections of a `copier` |
+//! | shared state | `pair`, `tally`, `progress` |
+
+mod content;
+mod copier;
+mod object;
+pub mod pair;
+mod parts;
+pub mod progress;
+mod refill;
+pub mod settings;
+mod sync;
+pub mod tally;
+pub mod walk;
+mod worker;

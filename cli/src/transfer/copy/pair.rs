@@ -1,0 +1,55 @@
+//! Describes the work on the objects of one bucket: from where to where, and how far it goes.
+
+use crate::{
+    client::{S3Bucket, S3Store},
+    transfer::{
+        model::{source::ObjectSource, version::ObjectFeatures},
+        plan::{access::AccessReview, settings::TargetFeatures},
+    },
+};
+
+/// A bucket of the source, and the bucket of the cluster that receives its objects.
+#[derive(Clone)]
+pub struct BucketPair {
+    /// The name of the bucket in messages.
+    pub name: String,
+    pub source: ObjectSource,
+    /// The S3 API of the cluster.
+    pub cluster: S3Store,
+    /// The cluster's bucket. It may be `None` in a preview, if that bucket is new or empty.
+    pub target: Option<S3Bucket>,
+    /// Whether all versions are listed, and not only the current objects.
+    pub lists_versions: bool,
+    pub source_features: ObjectFeatures,
+    pub target_features: TargetFeatures,
+    /// Whether this restore or an interrupted one has created the bucket, and so has written its
+    /// versions.
+    pub is_unfinished: bool,
+    /// Whether the cluster has a key for SSE-S3.
+    pub can_encrypt: bool,
+    /// How public a restore may make the objects.
+    pub access: AccessReview,
+}
+
+/// What is done with each key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncMode {
+    /// Count what would be copied, and change nothing.
+    Preview,
+    /// Like `Preview`, but also read and compare the contents that both sides have.
+    Verify,
+    Copy,
+    /// Work only on versions whose data the cluster has lost.
+    Heal(HealStep),
+}
+
+/// The steps that give lost versions their data back, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HealStep {
+    /// For the preview: count the lost versions whose content the folder has.
+    Find,
+    /// Upload the data again without creating an object, which heals most versions in place.
+    Refill,
+    /// Replace each current version that is still lost by a new one.
+    Rewrite,
+}

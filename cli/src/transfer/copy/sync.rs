@@ -1,0 +1,382 @@
+//! Makes one key in the cluster equal to the source, or in a preview counts what that would take.
+//!
+//! 1. Read the metadata of all versions on both sides. The *target* is the cluster.
+//! 2. Match the versions, and update the tags, locks and ACLs of those that are copied already.
+//! 3. Append the missing versions, unless that would hide a newer write, or publish the object.
+
+use super::{
+    content::{compare_plain_file, has_equal_content},
+    object::copy_version,
+    pair::SyncMode,
+    worker::KeyWorker,
+};
+use crate::transfer::{
+    model::version::{KeyPair, ListedVersion, ObjectFeatures, VersionInfo},
+    plan::{
+        attributes::{AttributePlan, plan_updates},
+        versions::{Conflict, VersionMatch, find_conflict, match_versions},
+    },
+    read::{
+        error::CopyError,
+        inspect::{Inspection, Inspector},
+        listing::look_up_key,
+    },
+};
+
+/// A copy must be this much younger than its original to count as later. The clocks of two stores
+/// differ, and some stores round times to seconds.
+const CLOCK_SLACK_MS: u64 = 2000;
+
+/// How often the work on a key begins anew because the source has changed it meanwhile.
+const SOURCE_CHANGES_MAX: u32 = 5;
+
+/// Handles one key, whose versions in both listings are given.
+pub async fn sync_key(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), CopyError> {
+    let pair = worker.pair;
+    if is_equal_in_listings(worker, listed) {
+        worker.count_equal_version();
+        return Ok(());
+    }
+    // A store may list its keys out of order. If it has this key after all, its listing will bring
+    // the key later, and the key is handled then.
+    let seems_deleted = listed.source.is_empty() && pair.source.as_store().is_some();
+    if seems_deleted && !look_up_source(worker, &listed.key).await?.is_empty() {
+        return Ok(());
+    }
+    let mut listed = listed.clone();
+    for _ in 0..SOURCE_CHANGES_MAX {
+        match try_sync(worker, &listed).await {
+            Err(CopyError::SourceChanged) => {}
+            result => return result,
+        }
+        listed.source = look_up_source(worker, &listed.key).await?;
+        if let Some(target) = &pair.target {
+            let connection = &mut worker.copier.target;
+            listed.target =
+                look_up_key(connection, target, &listed.key, pair.lists_versions).await?;
+        }
+    }
+    Err(CopyError::SourceChanged)
+}
+
+/// Whether the listings alone prove that a key is up to date, which saves two requests. That needs
+/// a source without tags, locks and ACLs: there, each change of an object gives it a new ETag or
+/// time.
+fn is_equal_in_listings(worker: &KeyWorker<'_>, listed: &KeyPair) -> bool {
+    let ([source], [target]) = (&listed.source[..], &listed.target[..]) else { return false };
+    worker.mode != SyncMode::Verify
+        && !worker.pair.source_features.has_attributes
+        && (source.size, &source.etag) == (target.size, &target.etag)
+        && source.modified.0.saturating_add(CLOCK_SLACK_MS) < target.modified.0
+}
+
+/// The versions that the source has for a key right now.
+async fn look_up_source(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+) -> Result<Vec<ListedVersion>, String> {
+    worker.copier.source.look_up_key(key, worker.pair.lists_versions).await
+}
+
+/// One attempt at the three steps of this module.
+async fn try_sync(worker: &mut KeyWorker<'_>, listed: &KeyPair) -> Result<(), CopyError> {
+    let key = &listed.key;
+    let Some(mut source) = inspect_source(worker, listed).await? else { return Ok(()) };
+    let target = inspect_target(worker, listed).await?;
+    if let (Some(file), Some(current)) = (source.last_mut(), target.last()) {
+        compare_plain_file(&mut worker.copier, key, file, &current.listed).await?;
+    }
+
+    let mut found = match_versions(&source, &target);
+    let missing = &source[found.first_missing..];
+    let needs_versioning = missing.len() > 1 || missing.iter().any(|it| it.listed.is_marker);
+    if needs_versioning && !worker.pair.target_features.keeps_versions {
+        worker.omit_object("without older versions, because versioning is not enabled", key);
+        let current = source.pop().filter(|current| !current.listed.is_marker);
+        source = Vec::from_iter(current);
+        found = match_versions(&source, &target);
+    }
+    for loss in source.iter().flat_map(|version| &version.losses) {
+        worker.omit_object(loss, key);
+    }
+    for (original, copy) in &found.matched {
+        worker.tally.borrow_mut().has_met_copies = true;
+        sync_copy(worker, key, &source[*original], &target[*copy]).await?;
+    }
+
+    if admit_missing_versions(worker, key, &source, &target, &found) {
+        let missing = source.split_off(found.first_missing);
+        count_extra_versions(worker, key, &found, &target, !missing.is_empty());
+        append_versions(worker, key, missing, &target).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether the versions that the target lacks may be appended. If not, the tally gets the
+/// reason.
+fn admit_missing_versions(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    source: &[VersionInfo],
+    target: &[VersionInfo],
+    found: &VersionMatch,
+) -> bool {
+    let conflict = find_conflict(source, target, found, worker.pair.is_unfinished);
+    if let Some(conflict) = conflict
+        && !worker.options.overwrite
+    {
+        match conflict {
+            Conflict::NewerInCluster => worker.record_finding(|tally| tally.newer.add(key)),
+            Conflict::LacksOlderVersions => {
+                worker.omit_object("without older versions; --overwrite appends them all", key);
+            }
+        }
+        return false;
+    }
+    let missing = &source[found.first_missing..];
+    if missing.iter().any(|version| worker.pair.access.withholds_version(key, version)) {
+        worker.omit_object(
+            "not copied, because it would become public; see --to and --overwrite",
+            key,
+        );
+        return false;
+    }
+    if conflict.is_some() && !missing.is_empty() {
+        worker.record_finding(|tally| tally.overwritten.add(key));
+    }
+    true
+}
+
+/// Copies the `missing` versions on top of the `target`'s versions, the oldest first.
+async fn append_versions(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    missing: Vec<VersionInfo>,
+    target: &[VersionInfo],
+) -> Result<(), CopyError> {
+    // Each write is conditional on the ETag of the key's current object; `None` if it has none.
+    let current = target.last().filter(|current| !current.listed.is_marker);
+    let mut current_etag = current.map(|current| current.listed.etag.clone());
+    let count = missing.len();
+    for (number, mut version) in (1..).zip(missing) {
+        remove_forbidden_acl(worker, key, &mut version, target);
+        if worker.mode == SyncMode::Copy {
+            match copy_version(&mut worker.copier, key, &version, current_etag.as_deref()).await {
+                Ok(etag) => current_etag = etag,
+                // A damaged older version must not keep the later ones from being restored.
+                Err(error @ CopyError::BadFile(_)) if number < count => {
+                    let text = format!("{}/{key}: an older version: {error}", worker.pair.name);
+                    worker.record_finding(|tally| tally.record_failure(text));
+                    continue;
+                }
+                Err(error) => return Err(error),
+            }
+            let has_new_etag =
+                current_etag.as_ref().is_some_and(|etag| *etag != version.listed.etag);
+            if has_new_etag && !version.is_plain_file() {
+                worker.record_finding(|tally| tally.new_etags.add(key));
+            }
+        }
+        worker.record_finding(|tally| {
+            tally.copied.add(key);
+            tally.bytes += version.listed.size;
+        });
+        count_publication(worker, key, &version);
+    }
+    Ok(())
+}
+
+/// Makes a version private before it is copied, if the bucket would refuse its ACL, or if a restore
+/// must not give that access. `target` has the versions of the key in the cluster.
+fn remove_forbidden_acl(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    version: &mut VersionInfo,
+    target: &[VersionInfo],
+) {
+    if version.attributes.acl.is_none() {
+        return;
+    }
+    // If the cluster has the same data with the same ACL, as behind a delete marker, nobody gains
+    // access.
+    let is_shared_already = target.iter().any(|present| {
+        present.attributes.acl == version.attributes.acl && version.has_data_of(present)
+    });
+    let reason = if worker.pair.target_features.refuses_acls {
+        "without its ACL, which the bucket's settings refuse"
+    } else if worker.pair.access.withholds_acls && !is_shared_already {
+        "without its public ACL; see --overwrite"
+    } else {
+        return;
+    };
+    version.attributes.acl = None;
+    worker.omit_object(reason, key);
+}
+
+/// Counts a restored version if the public has access to it, so that the preview can name it.
+fn count_publication(worker: &mut KeyWorker<'_>, key: &str, version: &VersionInfo) {
+    if worker.pair.access.publishes_version(key, version) {
+        worker.record_finding(|tally| tally.published.add(key));
+    }
+}
+
+/// Counts the versions that only the cluster has. A transfer never deletes them. `appends` tells
+/// whether the key gets a new version; without versioning, that replaces the current one, which
+/// then does not count.
+fn count_extra_versions(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    found: &VersionMatch,
+    target: &[VersionInfo],
+    appends: bool,
+) {
+    let pair = worker.pair;
+    let keeps_versions = pair.lists_versions && pair.target_features.keeps_versions;
+    for &position in &found.extra {
+        let is_current = position + 1 == target.len();
+        if is_current && appends && !keeps_versions {
+            continue;
+        }
+        // If an earlier import has written this version, the source has deleted it since.
+        if target[position].origin.is_some() && pair.source.as_store().is_some() {
+            worker.record_finding(|tally| tally.orphaned.add(key));
+        } else {
+            worker.record_finding(|tally| tally.added.add(key));
+        }
+    }
+}
+
+/// Reads the source's versions of a key, and leaves out those that cannot be copied. Returns `None`
+/// if the current version is among these, because an older one must not take its place.
+async fn inspect_source(
+    worker: &mut KeyWorker<'_>,
+    listed: &KeyPair,
+) -> Result<Option<Vec<VersionInfo>>, CopyError> {
+    let pair = worker.pair;
+    let key = &listed.key;
+    let mut versions = Vec::new();
+    for (number, version) in (1..).zip(&listed.source) {
+        let inspected = worker.copier.source.inspect_version(key, version, pair.source_features);
+        let obstacle = match inspected.await? {
+            Inspection::Found(info) => match find_obstacle(&info, pair.can_encrypt) {
+                Some(obstacle) => obstacle,
+                None => {
+                    versions
+                        .push(remove_unsupported_lock(*info, pair.target_features.has_object_lock));
+                    continue;
+                }
+            },
+            Inspection::Missing => {
+                let is_still_listed =
+                    look_up_source(worker, key).await?.iter().any(|it| it.id == version.id);
+                if !is_still_listed {
+                    return Err(CopyError::SourceChanged);
+                }
+                "listed, but not found".to_owned()
+            }
+            Inspection::Unreadable(reason) => reason,
+        };
+        worker.omit_object(format!("not copied: {obstacle}"), key);
+        if number == listed.source.len() {
+            return Ok(None);
+        }
+    }
+    Ok(Some(versions))
+}
+
+/// Why the cluster cannot store a version. `can_encrypt` tells whether it has a key for SSE-S3.
+fn find_obstacle(version: &VersionInfo, can_encrypt: bool) -> Option<String> {
+    if version.encryption.is_some() && !can_encrypt {
+        Some("encrypted, but the cluster has no encryption_key".to_owned())
+    } else if version.is_backed_up() {
+        // Mews has stored this metadata before.
+        None
+    } else {
+        version.find_obstacle()
+    }
+}
+
+/// Removes the lock of a version that goes into a bucket without object lock, and notes that loss.
+fn remove_unsupported_lock(mut version: VersionInfo, has_object_lock: bool) -> VersionInfo {
+    let attributes = &mut version.attributes;
+    let is_locked = attributes.retention.is_some() || attributes.has_legal_hold;
+    if is_locked && !has_object_lock {
+        attributes.retention = None;
+        attributes.has_legal_hold = false;
+        version.losses.push("without a lock, because object lock is not enabled".to_owned());
+    }
+    version
+}
+
+/// Reads the cluster's versions of a key. Their ACLs are only read if there are ACLs to compare
+/// with.
+async fn inspect_target(
+    worker: &mut KeyWorker<'_>,
+    listed: &KeyPair,
+) -> Result<Vec<VersionInfo>, CopyError> {
+    let pair = worker.pair;
+    let mut versions = Vec::new();
+    let Some(bucket) = &pair.target else { return Ok(versions) };
+    let has_acls = pair.source_features.has_acls && !listed.source.is_empty();
+    let features = ObjectFeatures { has_acls, ..Default::default() };
+    let connection = &mut worker.copier.target;
+    let mut inspector = Inspector { connection, bucket, features, key: &listed.key };
+    for version in &listed.target {
+        match inspector.inspect_version(version).await? {
+            Inspection::Found(info) => versions.push(*info),
+            Inspection::Missing => {}
+            // An unreadable version, such as one with SSE-C, is known only by its listing.
+            Inspection::Unreadable(_) => {
+                versions.push(VersionInfo { listed: version.clone(), ..Default::default() });
+            }
+        }
+    }
+    Ok(versions)
+}
+
+/// Handles a version that the cluster has already: updates the tags, the lock and the ACL of its
+/// `copy`. With `--verify`, it also compares the contents.
+async fn sync_copy(
+    worker: &mut KeyWorker<'_>,
+    key: &str,
+    source: &VersionInfo,
+    copy: &VersionInfo,
+) -> Result<(), CopyError> {
+    let pair = worker.pair;
+    // An interrupted restore may have left a placeholder lock on a copy, which must be corrected.
+    // But an upload sets the ACL at once. So a copy with another ACL was changed by its owner, and
+    // is left alone.
+    let is_half_restored = pair.is_unfinished && source.attributes.acl == copy.attributes.acl;
+    let overwrites = worker.options.overwrite || is_half_restored;
+    if source.is_backed_up() && !overwrites && source.attributes != copy.attributes {
+        // A backup shows the past, so the attributes in the cluster are the later decision.
+        worker.omit_object("with other tags, locks or ACL in the cluster; see --overwrite", key);
+        return Ok(());
+    }
+    let mut plan = AttributePlan::default();
+    if pair.source_features.has_attributes && !source.lacks_attributes {
+        plan = plan_updates(&source.attributes, &copy.attributes, overwrites);
+    }
+    if plan.stays_different {
+        let reason = "with more tags or locks in the cluster, or another ACL; see --overwrite";
+        worker.omit_object(reason, key);
+    }
+    if worker.mode == SyncMode::Copy {
+        for update in &plan.updates {
+            worker.copier.update_attribute(key, copy.listed.id.as_deref(), update).await?;
+        }
+    }
+    let updates_acl = plan.updates.iter().any(|update| update.parameter == "acl");
+    if updates_acl && source.attributes.acl.is_some() {
+        count_publication(worker, key, source);
+    }
+    let reads_content = worker.mode == SyncMode::Verify && !source.listed.is_marker;
+    if reads_content && !has_equal_content(&mut worker.copier, key, source, copy).await? {
+        worker.omit_object("with another content in the cluster", key);
+    } else if !plan.updates.is_empty() {
+        worker.record_finding(|tally| tally.updated.add(key));
+    } else if !plan.stays_different {
+        worker.count_equal_version();
+    }
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Counts what an import or a restore finds and does in one bucket, in bounded memory.
+//!
+//! A preview fills the same counts as the copy that follows it. So in a preview, "copied" means
+//! "would be copied". Each version counts as one object.
+
+use std::{collections::BTreeMap, fmt};
+
+use crate::{admin::value::format_count, transfer::model::notes::Notes};
+
+const SAMPLE_KEYS_MAX: usize = 10;
+const LISTED_FAILURES_MAX: usize = 1000;
+
+/// A number of objects, with the keys of the first few as examples.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeySample {
+    pub count: u64,
+    keys: Vec<String>,
+}
+
+impl KeySample {
+    /// Counts one object. Several versions of a key count separately, but the key is listed once.
+    pub fn add(&mut self, key: &str) {
+        self.count += 1;
+        if self.keys.len() < SAMPLE_KEYS_MAX && !self.keys.iter().any(|each| each == key) {
+            self.keys.push(key.to_owned());
+            self.keys.sort();
+        }
+    }
+
+    /// The example keys, followed by `...` if there are more.
+    pub fn format_keys(&self) -> String {
+        let is_cut = self.keys.len() == SAMPLE_KEYS_MAX && self.count > SAMPLE_KEYS_MAX as u64;
+        format!("{}{}", self.keys.join(", "), if is_cut { ", ..." } else { "" })
+    }
+}
+
+impl fmt::Display for KeySample {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", format_count(self.count, "object", "objects"), self.format_keys())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Tally {
+    /// The number of objects that are equal on both sides.
+    pub same: u64,
+    /// The number of objects that `--exclude` has skipped.
+    pub excluded: u64,
+    /// The objects that are copied.
+    pub copied: KeySample,
+    /// The size of the copied objects.
+    pub bytes: u64,
+    /// The objects that the cluster has already, and that only get other tags, locks or ACLs.
+    pub updated: KeySample,
+    /// The copied and updated objects to which the public has access afterwards.
+    pub published: KeySample,
+    /// The objects whose data the cluster had lost, and gets back.
+    pub healed: KeySample,
+    /// Whether the cluster already has any version of the source. Only then does a restore ask the
+    /// cluster for lost data, because an object with lost data looks equal in a comparison.
+    pub has_met_copies: bool,
+    /// The objects that stay, because a client has written them in the cluster later than the
+    /// source has.
+    pub newer: KeySample,
+    /// The objects that are newer in the cluster, but are replaced because of `--overwrite`.
+    pub overwritten: KeySample,
+    /// Objects that a client has written in the cluster during their copy.
+    pub written_meanwhile: u64,
+    /// Objects that only the cluster has, because a client has written them.
+    pub added: KeySample,
+    /// The objects that an earlier import has copied, and that the source has deleted since.
+    pub orphaned: KeySample,
+    /// Copies whose ETag differs from that of the source.
+    pub new_etags: KeySample,
+    /// The objects that stay different from the source, by the reason. No reason contains a key, so
+    /// the map stays small.
+    pub omitted: BTreeMap<String, KeySample>,
+    pub failed: u64,
+    /// The descriptions of the first failures. `failed` counts all.
+    pub failures: Vec<String>,
+}
+
+impl Tally {
+    /// Counts an object that stays different from the source, for this reason.
+    pub fn omit(&mut self, reason: impl Into<String>, key: &str) {
+        self.omitted.entry(reason.into()).or_default().add(key);
+    }
+
+    pub fn record_failure(&mut self, text: String) {
+        self.failed += 1;
+        if self.failures.len() < LISTED_FAILURES_MAX {
+            self.failures.push(text);
+        }
+    }
+
+    /// Puts the remaining differences into words. Failures are not included.
+    pub fn to_notes(&self) -> Notes {
+        let mut notes = Notes::default();
+        for (reason, objects) in &self.omitted {
+            notes.omit(format!("{reason}: {objects}"));
+        }
+        if self.newer.count > 0 {
+            notes.omit(format!("newer in the cluster, not replaced: {}", self.newer));
+            notes.hint("if you no longer need the newer objects, --overwrite replaces them");
+        }
+        if self.orphaned.count > 0 {
+            let objects = &self.orphaned;
+            notes.omit(format!(
+                "deleted at the source, only in the cluster, not deleted: {objects}"
+            ));
+        }
+        if self.added.count > 0 {
+            notes.hint(format!("only in the cluster, not deleted: {}", self.added));
+        }
+        if self.new_etags.count > 0 {
+            notes.hint(format!("same content with another ETag: {}", self.new_etags));
+        }
+        if self.excluded > 0 {
+            notes.hint(format!("excluded: {}", format_count(self.excluded, "object", "objects")));
+        }
+        notes
+    }
+}

@@ -1,0 +1,40 @@
+//! The state of one of the tasks that work through the keys of a bucket at the same time.
+
+use std::cell::RefCell;
+
+use super::{
+    copier::Copier,
+    pair::{BucketPair, SyncMode},
+    tally::Tally,
+};
+use crate::transfer::model::options::TransferOptions;
+
+pub struct KeyWorker<'a> {
+    pub pair: &'a BucketPair,
+    pub options: &'a TransferOptions,
+    pub mode: SyncMode,
+    /// The counts for the whole bucket, which all workers share.
+    pub tally: &'a RefCell<Tally>,
+    pub copier: Copier<'a>,
+    /// Whether the present key differs in any way. A preview remembers such keys, so that the copy
+    /// need not compare the whole bucket again.
+    pub has_finding: bool,
+}
+
+impl KeyWorker<'_> {
+    /// Counts something about the present key that needs work or a note.
+    pub fn record_finding(&mut self, count: impl FnOnce(&mut Tally)) {
+        self.has_finding = true;
+        count(&mut self.tally.borrow_mut());
+    }
+
+    /// Counts a key that stays different from the source, for this reason.
+    pub fn omit_object(&mut self, reason: impl Into<String>, key: &str) {
+        self.record_finding(|tally| tally.omit(reason, key));
+    }
+
+    /// Counts a version that is equal on both sides.
+    pub fn count_equal_version(&self) {
+        self.tally.borrow_mut().same += 1;
+    }
+}

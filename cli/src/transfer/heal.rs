@@ -1,0 +1,313 @@
+//! Finds the objects whose data the cluster has lost, and lets a restore heal them.
+//!
+//! A *lost* object is still listed with the right size and ETag, so the usual comparison takes it
+//! for equal. Only the cluster can tell that its data is gone, by checking the files of all its
+//! objects.
+//!
+//! Healing has two steps. *Refill* uploads the data again, which heals most versions in place. Then
+//! the cluster is asked once more, and *Rewrite* replaces the versions that are still lost.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use mews_admin_api::{api, call};
+
+use super::{
+    copy::{
+        pair::{HealStep, SyncMode},
+        progress::Progress,
+        tally::{KeySample, Tally},
+        walk::BucketWalk,
+    },
+    model::{
+        inventory::Purpose,
+        notes::Notes,
+        source::ObjectSource,
+        version::{KeyPair, ListedVersion},
+    },
+    plan::settings::find_features,
+    read::{folder::list_contents, settings::read_from_cluster},
+    report::Summary,
+    session::Session,
+    survey::BucketSurvey,
+};
+use crate::{
+    admin::lost::PAGE_TIMEOUT,
+    failure::Failure,
+    terminal::{self, StatusLine},
+};
+
+/// The most lost versions that one restore handles. Each takes about 1 kB of memory.
+const LOST_MAX: usize = 100_000;
+
+const ALL_NODES: &[(&str, &str)] = &[("node", "*")];
+
+/// For each key of a bucket, the IDs of its lost versions. `None` stands for the current version.
+type LostKeys = BTreeMap<String, Vec<Option<String>>>;
+
+/// The lost versions among the objects that the restore has selected.
+#[derive(Default)]
+pub struct LostObjects {
+    /// By the position of the bucket in the inventory of the source.
+    buckets: BTreeMap<usize, LostKeys>,
+    /// The number of these versions whose content the folder has.
+    found: u64,
+    /// The lost objects in buckets that the restore does not cover.
+    elsewhere: KeySample,
+    /// Why the cluster may have missed some lost objects, for example because a node is down.
+    doubts: BTreeSet<String>,
+    /// Whether more versions are lost than [`LOST_MAX`].
+    is_cut_off: bool,
+}
+
+impl LostObjects {
+    /// Tells the user how to reach the lost objects beyond [`LOST_MAX`], if there are any. The
+    /// cluster always lists in the same order, so repeating the command helps only if this one
+    /// heals some.
+    fn advise_rest(&self) -> Option<String> {
+        if !self.is_cut_off {
+            return None;
+        }
+        let repeat = match self.found {
+            0 => "This folder has none of the first ones",
+            _ => "Repeat the command while it heals some",
+        };
+        Some(format!(
+            "too many objects are lost for one restore. {repeat}. To reach the others, select them \
+             with --bucket, --prefix or --exclude"
+        ))
+    }
+
+    /// Notes what may stay lost. With `--lost`, the user has asked for exactly these objects, so
+    /// that makes the command fail. In an ordinary restore, it is only a hint.
+    fn note_limits(&self, purpose: Purpose, notes: &mut Notes) {
+        for doubt in &self.doubts {
+            if purpose.only_heals() { notes.omit(doubt) } else { notes.hint(doubt) }
+        }
+        if purpose.only_heals() && !self.doubts.is_empty() {
+            notes.hint(
+                "objects that have vanished from the listings come back only with `mews restore` \
+                 without --lost, like the deleted ones",
+            );
+        }
+        if self.elsewhere.count > 0 {
+            let text = format!("lost in other buckets: {}. See `mews lost`", self.elsewhere);
+            let must_heal_all = purpose == Purpose::HealLost { is_selection: false };
+            if must_heal_all { notes.omit(text) } else { notes.hint(text) }
+        }
+    }
+}
+
+/// Finds the lost objects that the folder can heal, and adds them to the `surveys` of the preview.
+///
+/// The cluster's check is slow. So an ordinary restore asks for it only if the cluster has any of
+/// the folder's objects already, and an import never does.
+pub fn survey_losses(
+    session: &mut Session<'_>,
+    surveys: &mut [Option<BucketSurvey>],
+) -> LostObjects {
+    let purpose = session.source.purpose;
+    let mut diffs = surveys.iter().flatten().filter_map(|survey| survey.objects.as_ref());
+    let is_needed = match purpose {
+        Purpose::Import => false,
+        Purpose::Restore => diffs.any(|diff| diff.tally.has_met_copies),
+        Purpose::HealLost { .. } => true,
+    };
+    if !is_needed {
+        return LostObjects::default();
+    }
+    let mut lost = list_lost(session).unwrap_or_else(|failure| {
+        session.plan.notes.omit(format!("cannot check whether objects are lost: {failure}"));
+        LostObjects::default()
+    });
+    lost.note_limits(purpose, &mut session.plan.notes);
+    for (position, keys) in &lost.buckets {
+        let tally = walk_lost(session, *position, keys, HealStep::Find);
+        let mut notes = tally.to_notes();
+        if !purpose.only_heals() {
+            // A lost object that the folder lacks is not among those that the user wants restored.
+            notes.hints.append(&mut notes.omissions);
+        }
+        notes.omissions.extend(tally.failures);
+        let name = session.name_bucket(*position);
+        session.plan.notes.append(format_args!("bucket {name}"), &notes);
+        lost.found += tally.healed.count;
+        if let Some(diff) = surveys[*position].as_mut().and_then(|survey| survey.objects.as_mut()) {
+            diff.tally.healed = tally.healed;
+        }
+    }
+    session.plan.notes.omissions.extend(lost.advise_rest());
+    lost
+}
+
+/// Asks the cluster for its lost versions, and keeps those that the restore has selected.
+fn list_lost(session: &Session<'_>) -> Result<LostObjects, Failure> {
+    // The cluster calls a bucket by one of its aliases, or by its ID.
+    let mut positions = BTreeMap::new();
+    for position in 0..session.source.buckets.len() {
+        if let Some(existing) = session.find_target_bucket(position) {
+            positions
+                .extend(existing.aliases.iter().chain([&existing.id]).map(|name| (name, position)));
+        }
+    }
+    let client = session.client.clone().with_timeout(PAGE_TIMEOUT);
+    let status = StatusLine::new();
+    let mut lost = LostObjects::default();
+    let mut count = 0;
+    let mut request = api::LostListRequest::default();
+    loop {
+        let page = client.post(call::ListLostObjects, &request)?.parse()?;
+        for api::LostObject { bucket, key, version_id, .. } in page.objects {
+            match positions.get(&bucket) {
+                None => lost.elsewhere.add(&format!("{bucket}/{key}")),
+                Some(&position) if is_selected(session, position, &key) => {
+                    lost.buckets
+                        .entry(position)
+                        .or_default()
+                        .entry(key)
+                        .or_default()
+                        .push(version_id);
+                    count += 1;
+                }
+                Some(_) => {}
+            }
+        }
+        lost.doubts.extend(page.doubts);
+        request.after = page.next;
+        if request.after.is_none() {
+            break;
+        } else if count >= LOST_MAX {
+            lost.is_cut_off = true;
+            break;
+        }
+        status.update(|| format!("looking for lost objects: {} %", page.thousandths / 10));
+    }
+    terminal::clear_status_line();
+    Ok(lost)
+}
+
+/// Whether `--prefix` and `--exclude` select a key of the source's bucket at `position`.
+fn is_selected(session: &Session<'_>, position: usize, key: &str) -> bool {
+    let bucket = &session.source.buckets[position];
+    let prefix = bucket.access.as_ref().map_or("", ObjectSource::prefix);
+    key.starts_with(prefix) && !session.options.excludes(&format!("{}/{key}", bucket.name()))
+}
+
+/// Performs one step for the lost versions of one bucket. The tally has the result, and any
+/// failure.
+fn walk_lost(session: &Session<'_>, position: usize, lost: &LostKeys, step: HealStep) -> Tally {
+    try_walk_lost(session, position, lost, step).unwrap_or_else(|reason| {
+        let mut tally = Tally::default();
+        tally.record_failure(format!("cannot heal its lost objects: {reason}"));
+        tally
+    })
+}
+
+/// Like [`walk_lost`], but fails if the bucket or the folder cannot be read at all.
+fn try_walk_lost(
+    session: &Session<'_>,
+    position: usize,
+    lost: &LostKeys,
+    step: HealStep,
+) -> Result<Tally, String> {
+    let existing = session.find_target_bucket(position).ok_or("the cluster lacks the bucket")?;
+    let target = session.cluster.bucket(&existing.id);
+    let features = find_features(&read_from_cluster(&target, session.source.purpose)?);
+    let pair = &session.pair_buckets(position, Some(target), features).ok_or("it has no folder")?;
+    let ObjectSource::Files(files) = &pair.source else {
+        return Err("it has no folder".into());
+    };
+    let mut contents = list_contents(files, |key| lost.contains_key(key))?;
+    // Each key is paired with all its contents in the folder, and with the IDs of its lost
+    // versions.
+    let to_listed = |id: &Option<String>| ListedVersion { id: id.clone(), ..Default::default() };
+    let keys = lost.iter().map(|(key, ids)| KeyPair {
+        key: key.clone(),
+        source: contents.remove(key).unwrap_or_default(),
+        target: ids.iter().map(to_listed).collect(),
+    });
+    let walk = BucketWalk {
+        pair,
+        options: &session.options,
+        mode: SyncMode::Heal(step),
+        progress: &Progress::new("lost: ", None),
+        cache_space: &Cell::new(0),
+    };
+    Ok(walk.walk_keys(Some(keys.collect())).tally)
+}
+
+/// Heals the `lost` objects, and adds the outcome to the summary. An object counts as healed only
+/// if the cluster no longer lists it as lost, or if it was rewritten.
+pub fn heal_objects(session: &Session<'_>, lost: &LostObjects, summary: &mut Summary) {
+    if lost.found == 0 {
+        return;
+    }
+    // A node keeps a block only while it knows of an object that uses it. A node that has lost this
+    // knowledge, too, would delete the refilled blocks again. This repair restores the knowledge.
+    launch_repair(session, api::RepairType::BlockRefs, summary);
+    for (position, keys) in &lost.buckets {
+        // A failure here is only a hint, because the next step may still heal the object.
+        summary.notes.hints.extend(walk_lost(session, *position, keys, HealStep::Refill).failures);
+    }
+    let still_lost = match list_lost(session) {
+        Ok(still_lost) => still_lost,
+        Err(failure) => {
+            return summary.record_failure(format!("cannot check the lost objects: {failure}"));
+        }
+    };
+    for doubt in still_lost.doubts.difference(&lost.doubts) {
+        summary.record_failure(format!("cannot confirm that all objects are healed: {doubt}"));
+    }
+    summary.healed = lost.found;
+    let mut has_rewritten = false;
+    for (position, mut keys) in still_lost.buckets {
+        // The user has confirmed only the keys of the first list.
+        keys.retain(|key, _| {
+            lost.buckets.get(&position).is_some_and(|first| first.contains_key(key))
+        });
+        let tally = walk_lost(session, position, &keys, HealStep::Rewrite);
+        let omitted: u64 = tally.omitted.values().map(|keys| keys.count).sum();
+        summary.healed = summary.healed.saturating_sub(omitted + tally.failed);
+        has_rewritten |= tally.healed.count > 0;
+        summary.add_tally(&session.name_bucket(position), tally);
+    }
+    // The nodes are asked to look again at once. By themselves, they would go on reporting the
+    // healed objects in `mews status` until their next retry, or even until the monthly repair.
+    if has_rewritten {
+        launch_repair(session, api::RepairType::Objects, summary);
+    }
+    let retry = api::RetryRequest { all: true, block_hashes: Vec::new() };
+    if let Err(failure) = session.client.post_with_query(call::RetryBlockResync, ALL_NODES, &retry)
+    {
+        summary.notes.hint(format!("the nodes notice the healed objects later: {failure}"));
+    }
+}
+
+/// Starts a repair on all nodes. It is no failure if the repair is running already.
+fn launch_repair(session: &Session<'_>, repair_type: api::RepairType, summary: &mut Summary) {
+    let request = api::RepairRequest { repair_type, cancel: false, pause_secs: None };
+    let launched = session.client.post_with_query(call::LaunchRepairOperation, ALL_NODES, &request);
+    if let Err(failure) = launched
+        && !failure.is_refusal(api::Refusal::RepairRunning)
+    {
+        summary.record_failure(format!("cannot let the nodes check the objects: {failure}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repetition_is_advised_only_if_it_makes_progress() {
+        assert_eq!(LostObjects::default().advise_rest(), None);
+        for found in [0, 1] {
+            let lost = LostObjects { found, is_cut_off: true, ..LostObjects::default() };
+            let advice = lost.advise_rest().unwrap();
+            assert!(advice.contains("--prefix"));
+            assert_eq!(advice.contains("Repeat"), found > 0);
+        }
+    }
+}

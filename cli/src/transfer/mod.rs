@@ -1,0 +1,73 @@
+//! Gives the cluster what a source has: access keys, buckets, settings and objects.
+//!
+//! This is the common part of `mews import`, whose source is another store, and `mews restore`,
+//! whose source is a folder. Each command describes its source as an *inventory* of keys and
+//! buckets. A transfer then plans the changes, shows them, asks, and carries them out.
+//!
+//! **Invariant:** after exit code 0, each object is as at the source, and nobody may do more than
+//! there. Each difference that remains is an *omission*: the output names it, and the exit code is
+//! 1.
+//!
+//! Imports run only downwards in this table:
+//!
+//! | module | job |
+//! |---|---|
+//! | `apply`, `heal`, `report`, `survey`, `session` | the steps of a transfer, over all buckets |
+//! | `copy` | compares and copies the objects of one bucket |
+//! | `plan`, `read` | decides what changes; reads stores and folders |
+//! | `model` | the data |
+
+mod apply;
+mod copy;
+mod heal;
+pub mod model;
+pub mod plan;
+pub mod read;
+mod report;
+mod session;
+mod survey;
+mod temporary_key;
+
+use heal::LostObjects;
+use report::Preview;
+pub use session::Session;
+use survey::BucketSurvey;
+
+use crate::{
+    admin::{Output, confirm::require_confirmation},
+    failure::Failure,
+};
+
+/// The result of comparing the source with the cluster.
+pub struct Findings {
+    /// One for each bucket of the source; `None` if the bucket is not transferred.
+    surveys: Vec<Option<BucketSurvey>>,
+    lost: LostObjects,
+    preview: Preview,
+}
+
+/// Compares the settings and objects of all buckets. It changes none of them.
+pub fn compare_stores(session: &mut Session<'_>) -> Result<Findings, Failure> {
+    let mut surveys = survey::survey_buckets(session)?;
+    let lost = heal::survey_losses(session, &mut surveys);
+    let preview = Preview::new(session, &surveys);
+    Ok(Findings { surveys, lost, preview })
+}
+
+/// Shows what the comparison has found, asks for a confirmation, and carries the transfer out. With
+/// `--diff` or `--verify`, it only shows the findings.
+pub fn carry_out(session: &mut Session<'_>, findings: Findings) -> Result<Output, Failure> {
+    let Findings { surveys, lost, preview } = findings;
+    if session.options.verify {
+        return Ok(preview.into_verify_output());
+    } else if session.options.diff {
+        return Ok(preview.into_diff_output());
+    }
+    preview.show();
+    if preview.has_work() {
+        require_confirmation(session.options.yes, &preview.question(&session.cluster.url))?;
+    }
+    let mut summary = apply::apply_plan(session, surveys, preview.objects);
+    heal::heal_objects(session, &lost, &mut summary);
+    Ok(preview.summarize_transfer(&summary))
+}

@@ -1,0 +1,254 @@
+//! An *inventory* describes the access keys and buckets of a store, without the objects.
+//!
+//! A transfer has two: one of the source, which is another store or a folder, and one of the
+//! cluster. Each kind of source builds its inventory, so the plan needs to know none of them.
+
+use std::rc::Rc;
+
+use mews_s3::bucket::document::normalize_setting;
+use serde_json::Value;
+
+use super::{
+    audience::Audience,
+    grant::{Grant, Permissions},
+    notes::Notes,
+    parsed::{ParsedSetting, parse_setting},
+    setting::{ACCESS_BLOCK, ACL, OWNERSHIP, POLICY, Setting, SettingKind, WEBSITE, find_document},
+    source::ObjectSource,
+    statement,
+    version::ObjectFeatures,
+};
+
+/// The name of the access key that an import creates in the cluster for its own requests.
+pub const TEMPORARY_KEY_NAME: &str = "mews-import (temporary)";
+
+/// What the user wants from a source.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Purpose {
+    /// The source is another store, which is still in use. Its present state counts.
+    #[default]
+    Import,
+    /// The source is a folder with a past state. Later decisions in the cluster take precedence.
+    Restore,
+    /// `mews restore --lost`: only objects whose data the cluster has lost get that data back.
+    HealLost {
+        /// Whether the user has selected some buckets, so that losses in others are no failure.
+        is_selection: bool,
+    },
+}
+
+impl Purpose {
+    /// Whether the command is `mews restore`, with or without `--lost`.
+    pub fn is_restore(self) -> bool {
+        self != Self::Import
+    }
+
+    pub fn only_heals(self) -> bool {
+        matches!(self, Self::HealLost { .. })
+    }
+}
+
+#[derive(Default)]
+pub struct Inventory {
+    pub keys: Vec<InventoryKey>,
+    pub buckets: Vec<InventoryBucket>,
+    /// Whether the inventory has all keys, permissions and quotas. The S3 API alone shows none of
+    /// them, and what is merely unknown must not be revoked in the cluster.
+    pub is_complete: bool,
+    pub purpose: Purpose,
+    pub notes: Notes,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InventoryKey {
+    pub id: String,
+    pub name: String,
+    pub secret: String,
+    pub creates_buckets: bool,
+    /// The key's maximum number of bytes, and of objects.
+    pub quotas: (Option<u64>, Option<u64>),
+    /// The time at which the key expires, in ISO 8601.
+    pub expiration: Option<String>,
+    /// Why the store refuses all requests of this key, such as "it has expired".
+    pub disabled_reason: Option<String>,
+    /// Why a key from a backup may have been replaced or deleted since. Such a key is not restored.
+    pub doubt: Option<String>,
+    pub notes: Notes,
+}
+
+/// A statement for the policy of a bucket, still without its `Principal`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyStatement {
+    /// The ID of the access key that the statement is for; `None` for unsigned requests.
+    pub key: Option<String>,
+    pub statement: Value,
+}
+
+/// How much a transfer may change about a bucket of the cluster. An import always has `Compare`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Treatment {
+    /// The bucket may be in use. Its settings and permissions are compared, but a change that could
+    /// undo somebody's decision needs `--overwrite`.
+    #[default]
+    Compare,
+    /// The bucket only gets objects. Its settings and permissions are not even compared.
+    ObjectsOnly,
+    /// The restore creates the bucket, or finds it unused. Nobody can have decided anything about
+    /// it, so it gets all settings, permissions and public access of the backup.
+    Create,
+    /// An interrupted restore has created the bucket, and has given it its permissions. The owner
+    /// may have withdrawn some since. So only the objects, and the settings that wait for them,
+    /// follow.
+    Finish,
+}
+
+impl Treatment {
+    /// Whether the bucket is the work of this restore, or of an interrupted one.
+    pub fn is_unfinished(self) -> bool {
+        matches!(self, Self::Create | Self::Finish)
+    }
+}
+
+#[derive(Clone, Default)]
+pub struct InventoryBucket {
+    /// The ID in the Admin API. Empty if the source has no such IDs.
+    pub id: String,
+    /// The global aliases: the names by which all keys know the bucket.
+    pub aliases: Vec<String>,
+    pub grants: Vec<Grant>,
+    /// Access that is finer than the permissions to read, write and own. It becomes the bucket's
+    /// policy.
+    pub statements: Vec<KeyStatement>,
+    pub max_size: Option<u64>,
+    pub max_objects: Option<u64>,
+    /// The prefixes of `mews bucket public`. An empty list publishes all objects, and `None` none.
+    pub public_prefixes: Option<Vec<String>>,
+    pub settings: Vec<Setting>,
+    /// The settings that could not be read, or are not transferred. The cluster keeps its own ones.
+    pub unknown_settings: Vec<SettingKind>,
+    /// The settings that only imitate behaviour of the whole source, such as MinIO's default for
+    /// CORS. Such a setting and its notes apply only if the cluster's bucket has no setting of that
+    /// kind.
+    pub default_settings: Vec<(SettingKind, Notes)>,
+    /// The IDs of the source's keys that could not be read. Their access in the cluster stays as it
+    /// is.
+    pub unreadable_keys: Rc<[String]>,
+    pub features: ObjectFeatures,
+    /// The number of objects, if the store tells it.
+    pub objects: Option<u64>,
+    /// Where to read the objects. `None` if no key may read them.
+    pub access: Option<ObjectSource>,
+    /// Whether the key in `access` owns the bucket, and so may read its settings.
+    pub has_owner_access: bool,
+    pub treatment: Treatment,
+    /// How public the objects were in the backup; a restore must not make them more public. `None`
+    /// for no limit.
+    pub audience: Option<Audience>,
+    pub notes: Notes,
+}
+
+impl InventoryBucket {
+    /// The name in messages and plans: a global alias, or else `KEY:LOCAL_ALIAS`, or else the ID.
+    pub fn name(&self) -> String {
+        let local = self.grants.iter().flat_map(|grant| {
+            grant.aliases.iter().map(move |alias| format!("{}:{alias}", grant.key))
+        });
+        self.aliases.iter().cloned().chain(local).next().unwrap_or_else(|| self.id.clone())
+    }
+
+    /// The names that `--bucket` and `--exclude` match: the global aliases, or else [`Self::name`].
+    pub fn list_names(&self) -> Vec<String> {
+        if self.aliases.is_empty() { vec![self.name()] } else { self.aliases.clone() }
+    }
+
+    /// A valid bucket name that is made of the ID. An import addresses a bucket without a global
+    /// alias by this name.
+    pub fn name_by_id(&self) -> String {
+        self.id.chars().take(40).collect()
+    }
+
+    /// The names by which the bucket's policy may refer to the bucket when the import writes it.
+    pub fn list_policy_names(&self) -> Vec<String> {
+        if self.aliases.is_empty() { vec![self.name_by_id()] } else { self.aliases.clone() }
+    }
+
+    /// Whether the objects come from a folder, so that the command is a restore.
+    pub fn is_from_files(&self) -> bool {
+        matches!(self.access, Some(ObjectSource::Files(_)))
+    }
+
+    /// Whether the bucket has objects, or may have some because their number is unknown.
+    pub fn may_have_objects(&self) -> bool {
+        self.objects != Some(0)
+    }
+
+    /// Whether the access key with this ID has a grant for the bucket, or occurs in its policy.
+    pub fn mentions_key(&self, key: &str) -> bool {
+        self.find_grant(key).is_some()
+            || self.statements.iter().any(|statement| statement.key.as_deref() == Some(key))
+            || self.find_setting(POLICY).is_some_and(|policy| statement::names_key(policy, key))
+    }
+
+    pub fn find_grant(&self, key: &str) -> Option<&Grant> {
+        self.grants.iter().find(|grant| grant.key == key)
+    }
+
+    /// The document of a setting. `None` if the bucket lacks the setting.
+    pub fn find_setting(&self, kind: SettingKind) -> Option<&str> {
+        find_document(&self.settings, kind)
+    }
+
+    /// Parses a setting. `None` if the bucket lacks the setting.
+    pub fn parse_setting<T: ParsedSetting>(&self) -> Option<T> {
+        parse_setting(&self.settings)
+    }
+
+    /// Sets the document of a setting; `None` removes the setting.
+    pub fn replace_setting(&mut self, kind: SettingKind, document: Option<String>) {
+        self.settings.retain(|setting| setting.kind != kind);
+        self.settings.extend(document.map(|document| Setting { kind, document }));
+    }
+
+    /// Leaves a setting out of the transfer: the cluster neither gets it, nor loses its own.
+    pub fn skip_setting(&mut self, kind: SettingKind) {
+        self.replace_setting(kind, None);
+        self.unknown_settings.push(kind);
+    }
+
+    /// The access that the public has with the present settings of this bucket.
+    pub fn find_audience(&self) -> Audience {
+        Audience::new(&self.settings, self.public_prefixes.as_deref())
+    }
+
+    /// Whether each setting that can restrict access could be read.
+    pub fn knows_restrictions(&self) -> bool {
+        ![POLICY, ACCESS_BLOCK, OWNERSHIP].iter().any(|kind| self.unknown_settings.contains(kind))
+    }
+
+    /// Leaves out everything that would open the bucket or its objects to the public.
+    pub fn close_public_access(&mut self) {
+        for kind in [POLICY, ACL, WEBSITE] {
+            self.skip_setting(kind);
+        }
+        self.public_prefixes = None;
+        self.features.has_acls = false;
+    }
+
+    /// Removes the permissions of the keys whose ID `is_selected`. Their local aliases stay,
+    /// because these may be the only names of the bucket.
+    pub fn withhold_grants(&mut self, is_selected: impl Fn(&str) -> bool) {
+        for grant in self.grants.iter_mut().filter(|grant| is_selected(&grant.key)) {
+            grant.permissions = Permissions::NONE;
+            grant.prefixes = Vec::new();
+        }
+    }
+
+    /// Makes the bucket ignore public ACLs. Garage and MinIO accept `public-read` on an upload, but
+    /// keep the object private. Without this setting, their clients would publish objects in Mews.
+    pub fn ignore_public_acls(&mut self) {
+        let document = "<PublicAccessBlockConfiguration><IgnorePublicAcls>true</IgnorePublicAcls>\
+                        </PublicAccessBlockConfiguration>";
+        let document = normalize_setting(ACCESS_BLOCK.parameter, document).ok();
+        self.replace_setting(ACCESS_BLOCK, document);
+    }
+}

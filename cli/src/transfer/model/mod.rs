@@ -1,0 +1,15 @@
+//! The data that a transfer works on: keys, buckets, settings and versions. Nothing here does IO.
+
+pub mod attributes;
+pub mod audience;
+pub mod glob;
+pub mod grant;
+pub mod inventory;
+pub mod notes;
+pub mod options;
+pub mod parsed;
+pub mod setting;
+pub mod source;
+pub mod statement;
+pub mod version;
+pub mod xml;

@@ -1,0 +1,54 @@
+//! The options that `mews import` and `mews restore` share. Each field is the flag of that name.
+
+use super::{glob, inventory::InventoryBucket};
+use crate::failure::Failure;
+
+#[derive(Clone, Debug, Default)]
+pub struct TransferOptions {
+    /// The buckets to transfer; empty for all.
+    pub bucket: Vec<String>,
+    /// Patterns for the buckets, or for the objects as `BUCKET/KEY`, to leave out.
+    pub exclude: Vec<String>,
+    /// The S3 endpoint of the cluster, if an import must not ask the Admin API for it.
+    pub endpoint: Option<String>,
+    /// The number of keys that are copied at the same time.
+    pub connections: usize,
+    /// Only show what would change.
+    pub diff: bool,
+    /// Only compare both sides, including the content of each object.
+    pub verify: bool,
+    /// Let the source win wherever the cluster differs.
+    pub overwrite: bool,
+    /// Do not verify contents against their ETags, because those of the source are no MD5 sums.
+    pub ignore_etags: bool,
+    /// Do not ask for a confirmation.
+    pub yes: bool,
+}
+
+impl TransferOptions {
+    /// Whether `--exclude` matches the name of a bucket, or `BUCKET/KEY`.
+    pub fn excludes(&self, path: &str) -> bool {
+        self.exclude.iter().any(|pattern| glob::matches(pattern, path))
+    }
+
+    /// Fails if `--bucket` has a name that is not among the `names` of the source's buckets.
+    pub fn check_bucket_names(&self, names: &[String]) -> Result<(), Failure> {
+        match self.bucket.iter().find(|name| !names.contains(name)) {
+            Some(name) => Err(Failure::Failed(format!("the source has no bucket {name}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether `--bucket` and `--exclude` select the bucket with this name.
+    pub fn selects_name(&self, name: &str) -> bool {
+        let is_wanted = self.bucket.is_empty() || self.bucket.iter().any(|wanted| wanted == name);
+        is_wanted && !self.excludes(name)
+    }
+
+    /// Whether a bucket is selected by one of its names, and excluded by none of them.
+    pub fn selects_bucket(&self, bucket: &InventoryBucket) -> bool {
+        let names = bucket.list_names();
+        !names.iter().any(|name| self.excludes(name))
+            && names.iter().any(|name| self.selects_name(name))
+    }
+}

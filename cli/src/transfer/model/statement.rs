@@ -1,0 +1,51 @@
+//! Reads the JSON of bucket policies, tolerantly: the policies of other stores need not be valid in
+//! Mews. A document that is no JSON has no statements.
+
+use serde_json::Value;
+
+use crate::admin::value::{as_list, to_text};
+
+/// Begins the name of a bucket or an object in a policy, as in `arn:aws:s3:::photos/*`.
+pub const ARN_PREFIX: &str = "arn:aws:s3:::";
+
+/// The elements of a list, or a single value as a list of one. Policies allow both in most places.
+pub fn list_values(value: &Value) -> &[Value] {
+    if value.is_array() || value.is_null() { as_list(value) } else { std::slice::from_ref(value) }
+}
+
+/// Like [`list_values`], with each value as a text.
+pub fn list_texts(value: &Value) -> Vec<String> {
+    list_values(value).iter().map(to_text).collect()
+}
+
+pub fn parse_statements(document: &str) -> Vec<Value> {
+    let policy: Value = serde_json::from_str(document).unwrap_or_default();
+    list_values(&policy["Statement"]).to_vec()
+}
+
+/// Whether a policy has a statement that denies something.
+pub fn has_deny(document: &str) -> bool {
+    parse_statements(document).iter().any(|statement| statement["Effect"] == "Deny")
+}
+
+/// Whether the principal of a statement is everybody: `"*"`, or `{"AWS": "*"}`.
+pub fn is_for_everybody(statement: &Value) -> bool {
+    let principal = &statement["Principal"];
+    principal == "*" || list_texts(&principal["AWS"]).iter().any(|name| name == "*")
+}
+
+/// Whether a policy names the access key with this ID, as a principal or in a condition.
+pub fn names_key(document: &str, key: &str) -> bool {
+    let suffix = format!(":user/{key}");
+    parse_statements(document).iter().any(|statement| has_text_with_suffix(statement, &suffix))
+}
+
+/// Whether any string in this JSON, at any depth, ends with `suffix`.
+fn has_text_with_suffix(json: &Value, suffix: &str) -> bool {
+    match json {
+        Value::String(text) => text.ends_with(suffix),
+        Value::Array(list) => list.iter().any(|item| has_text_with_suffix(item, suffix)),
+        Value::Object(fields) => fields.values().any(|field| has_text_with_suffix(field, suffix)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => false,
+    }
+}

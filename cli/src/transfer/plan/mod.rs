@@ -1,0 +1,22 @@
+//! Decides what a transfer changes in the cluster. These modules only compare; they send no
+//! request.
+//!
+//! | module | decides about |
+//! |---|---|
+//! | `changes`, `keys` | buckets, names, quotas, permissions and access keys |
+//! | `settings`, `policy` | the settings of a bucket |
+//! | `versions`, `attributes` | the versions of one key, with their tags, locks and ACLs |
+//! | `access` | the access that a restore must not give |
+//! | `marks` | the aliases that mark the buckets of an unfinished restore |
+
+pub mod access;
+pub mod attributes;
+pub mod changes;
+mod keys;
+mod list;
+pub mod marks;
+pub mod policy;
+pub mod settings;
+pub mod versions;
+
+pub use list::{Destination, TransferPlan};

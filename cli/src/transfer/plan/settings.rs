@@ -1,0 +1,357 @@
+//! Decides which settings of the source a bucket of the cluster gets, and when.
+//!
+//! A new setting can do harm in a bucket that is in use: a lifecycle rule deletes objects, and a
+//! policy publishes them. So most changes to such a bucket need `--overwrite`.
+//!
+//! Some settings would also hinder the copy itself. For example, older versions cannot be copied
+//! while versioning is suspended. Such a setting is *deferred*: it is written after the objects.
+
+use super::policy;
+use crate::transfer::model::{
+    inventory::{InventoryBucket, Treatment},
+    notes::Notes,
+    parsed::{AccessBlock, ObjectLock, Ownership, ParsedSetting, Versioning},
+    setting::{
+        ACCESS_BLOCK, ACL, LIFECYCLE, NOTIFICATIONS, OBJECT_LOCK, OWNERSHIP, POLICY, Setting,
+        SettingKind, VERSIONING, WEBSITE, find_document, list_cluster_kinds,
+    },
+    statement,
+};
+
+/// The settings that give access or delete objects. If only the cluster has one of these, that is a
+/// difference to name or remove. Other settings that only the cluster has are left alone.
+const RISKY_KINDS: [SettingKind; 4] = [LIFECYCLE, POLICY, ACL, WEBSITE];
+
+const VERSIONING_ENABLED: &str =
+    "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+
+/// How the cluster's bucket behaves while the objects are copied into it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TargetFeatures {
+    pub keeps_versions: bool,
+    pub has_object_lock: bool,
+    /// Whether each new object is locked by default.
+    pub has_default_retention: bool,
+    /// Whether an upload with a public ACL would fail.
+    pub refuses_acls: bool,
+    /// Whether the source's policy has a `Deny` that the cluster's bucket does not get. Any new
+    /// permission or public access could then allow more than at the source, so none is given.
+    pub lacks_denial: bool,
+}
+
+/// The changes to the settings of one bucket.
+#[derive(Debug, Default)]
+pub struct SettingsPlan {
+    /// The documents to write before the objects, in this order. `None` removes a setting.
+    pub writes: Vec<(SettingKind, Option<String>)>,
+    /// The documents to write after the objects.
+    pub deferred: Vec<(SettingKind, String)>,
+    pub notes: Notes,
+    pub features: TargetFeatures,
+}
+
+/// Compares the settings of `source` with the `existing` ones of the cluster's bucket.
+/// `has_objects` tells whether that bucket has objects, which a new setting could publish or
+/// delete.
+pub fn plan_settings(
+    source: &InventoryBucket,
+    existing: &[Setting],
+    has_objects: bool,
+    overwrites: bool,
+) -> SettingsPlan {
+    let mut plan = SettingsPlan::default();
+    for kind in list_cluster_kinds() {
+        let present = find_document(existing, kind);
+        let mut wanted = source.find_setting(kind);
+        // A setting that only imitates a default of the source never replaces one of the cluster.
+        if let Some((_, notes)) = source.default_settings.iter().find(|(each, _)| *each == kind) {
+            match present {
+                Some(_) => wanted = present,
+                None => plan.notes.append(kind.name, notes),
+            }
+        }
+        if source.treatment == Treatment::ObjectsOnly {
+            wanted = present;
+        }
+        let setting = SettingPair { source, kind, wanted, present };
+        let may_write = overwrites || setting.is_safe_to_write(has_objects);
+        if plan.decide_write(&setting, may_write) {
+            plan.schedule_write(kind, wanted, source.is_from_files());
+        } else {
+            plan.features.note_setting(kind, present);
+        }
+    }
+    plan
+}
+
+/// The behaviour of a bucket with these settings, if none of them is changed.
+pub fn find_features(settings: &[Setting]) -> TargetFeatures {
+    let mut features = TargetFeatures::default();
+    for setting in settings {
+        features.note_setting(setting.kind, Some(&setting.document));
+    }
+    features
+}
+
+impl TargetFeatures {
+    /// Takes into account that the bucket has this document for a setting during the copy.
+    fn note_setting(&mut self, kind: SettingKind, document: Option<&str>) {
+        let Some(document) = document else { return };
+        match kind {
+            VERSIONING => self.keeps_versions = Versioning::parse(document).is_enabled,
+            OBJECT_LOCK => {
+                self.has_object_lock = true;
+                self.has_default_retention = ObjectLock::parse(document).has_default_retention;
+            }
+            OWNERSHIP => self.refuses_acls |= Ownership::parse(document).disables_acls,
+            ACCESS_BLOCK => self.refuses_acls |= AccessBlock::parse(document).blocks_public_acls,
+            _ => {}
+        }
+    }
+
+    /// Whether writing this setting could publish objects that a missing `Deny` protects at the
+    /// source.
+    pub fn would_bypass_denial(self, kind: SettingKind) -> bool {
+        self.lacks_denial && matches!(kind, ACL | WEBSITE)
+    }
+}
+
+/// One setting of a bucket, as the source wants it and as the cluster has it. `None` means unset.
+struct SettingPair<'a> {
+    source: &'a InventoryBucket,
+    kind: SettingKind,
+    wanted: Option<&'a str>,
+    present: Option<&'a str>,
+}
+
+impl SettingPair<'_> {
+    /// Whether the two sides differ in a way that matters.
+    fn needs_change(&self) -> bool {
+        let kind = self.kind;
+        match (self.wanted, self.present) {
+            (None, None) => false,
+            (Some(_), None) => true,
+            (Some(wanted), Some(present)) if kind == POLICY => !policy::is_equal(wanted, present),
+            (Some(wanted), Some(present)) => wanted != present,
+            (None, Some(_)) => {
+                RISKY_KINDS.contains(&kind) && !self.source.unknown_settings.contains(&kind)
+            }
+        }
+    }
+
+    /// Whether the change needs no `--overwrite`, because it cannot undo anybody's decision.
+    fn is_safe_to_write(&self, has_objects: bool) -> bool {
+        let is_unset = self.present.is_none();
+        if !self.source.is_from_files() {
+            // An import may configure an empty bucket, and may update a policy that an import has
+            // made.
+            return (is_unset && !has_objects) || self.is_generated_policy();
+        }
+        match self.source.treatment {
+            // An interrupted restore may have left provisional documents for these two settings.
+            Treatment::Create => is_unset || matches!(self.kind, VERSIONING | ACCESS_BLOCK),
+            Treatment::Finish => self.is_deferred_write(),
+            // These two can never be removed. If the bucket lacks them, nobody has decided against
+            // them.
+            Treatment::Compare | Treatment::ObjectsOnly => {
+                is_unset && !has_objects && matches!(self.kind, VERSIONING | OBJECT_LOCK)
+            }
+        }
+    }
+
+    /// Whether an interrupted restore would have made this change after the objects. Any other
+    /// difference in a half-restored bucket is the work of its owner.
+    fn is_deferred_write(&self) -> bool {
+        match (self.kind, self.wanted, self.present) {
+            (VERSIONING, ..) | (NOTIFICATIONS, _, None) => true,
+            (ACCESS_BLOCK, Some(wanted), Some(present)) => {
+                let wanted = AccessBlock::parse(wanted);
+                let present = AccessBlock::parse(present);
+                let lifts_restriction = (present.ignores_public_acls
+                    && !wanted.ignores_public_acls)
+                    || (present.restricts_public_access && !wanted.restricts_public_access);
+                wanted.blocks_public_acls && !present.blocks_public_acls && !lifts_restriction
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether this is a policy that an import has made of the rights of single keys. Like
+    /// permissions, such a policy follows the source, until somebody edits it in the cluster.
+    fn is_generated_policy(&self) -> bool {
+        self.kind == POLICY
+            && match self.present {
+                Some(present) => policy::is_generated(present),
+                None => self.wanted.is_some_and(policy::is_only_for_keys),
+            }
+    }
+
+    /// An access key that the cluster's policy names, but that could not be read at the source. The
+    /// new policy has no statements for that key, so writing it might lift the key's limits.
+    fn find_unreadable_key(&self) -> Option<&String> {
+        if self.kind != POLICY {
+            return None;
+        }
+        let policy = self.present?;
+        self.source.unreadable_keys.iter().find(|key| statement::names_key(policy, key))
+    }
+}
+
+impl SettingsPlan {
+    /// Returns whether a setting is to be written. If it differs but must stay, a note says why.
+    fn decide_write(&mut self, setting: &SettingPair<'_>, may_write: bool) -> bool {
+        let SettingPair { source, kind, wanted, present } = *setting;
+        let name = kind.name;
+        if !setting.needs_change() {
+            if source.is_from_files() && wanted.is_none() && present.is_some() {
+                self.notes.hint(format!("{name}: only in the cluster, not removed"));
+            }
+            return false;
+        }
+        let mut note = if let Some(key) = setting.find_unreadable_key() {
+            format!("policy: unchanged. Repeat the command when key {key} can be read")
+        } else if !may_write || self.features.would_bypass_denial(kind) {
+            format!("{name}: different in the cluster. Add --overwrite")
+        } else {
+            return true;
+        };
+        if kind == POLICY && wanted.is_some_and(statement::has_deny) {
+            self.features.lacks_denial = true;
+            note.push_str(". Until then, no key gets further permissions");
+        }
+        self.notes.omit(note);
+        false
+    }
+
+    /// Plans to write a setting: before the objects, after them, or provisionally before and
+    /// finally after them. `None` removes the setting.
+    fn schedule_write(&mut self, kind: SettingKind, document: Option<&str>, is_restore: bool) {
+        let Some(document) = document else { return self.writes.push((kind, None)) };
+        if is_restore && kind == NOTIFICATIONS {
+            // Restored objects are not new, so they must not cause events.
+            return self.deferred.push((kind, document.to_owned()));
+        }
+        let provisional = match kind {
+            // A bucket with suspended versioning may have older versions, which must be copied
+            // first.
+            VERSIONING if !Versioning::parse(document).is_enabled => {
+                Some(VERSIONING_ENABLED.to_owned())
+            }
+            // Objects may have got their public ACLs before the bucket began to refuse new ones.
+            ACCESS_BLOCK if is_restore => AccessBlock::unblock_public_acls(document),
+            _ => None,
+        };
+        if provisional.is_some() {
+            self.deferred.push((kind, document.to_owned()));
+        }
+        let during_copy = provisional.unwrap_or_else(|| document.to_owned());
+        self.features.note_setting(kind, Some(&during_copy));
+        self.writes.push((kind, Some(during_copy)));
+    }
+
+    /// The names of the settings that change, for the preview. A removal is shown as "no website".
+    pub fn list_changes(&self) -> Vec<String> {
+        let mut changes = Vec::new();
+        for (kind, document) in &self.writes {
+            let negation = if document.is_some() { "" } else { "no " };
+            changes.push(format!("{negation}{}", kind.name));
+        }
+        // The other deferred settings are in `writes` as well, with their provisional documents.
+        if self.deferred.iter().any(|(kind, _)| *kind == NOTIFICATIONS) {
+            changes.push(NOTIFICATIONS.name.to_owned());
+        }
+        changes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::transfer::model::source::{FileBucket, FileOrigin, ObjectSource};
+
+    fn to_settings(settings: &[(SettingKind, &str)]) -> Vec<Setting> {
+        let setting = |(kind, text): &(_, &str)| Setting { kind: *kind, document: (*text).into() };
+        settings.iter().map(setting).collect()
+    }
+
+    /// Plans an import of the settings `source` into a bucket that has objects, and the `existing`
+    /// settings.
+    fn plan_for(
+        source: &[(SettingKind, &str)],
+        existing: &[(SettingKind, &str)],
+        overwrites: bool,
+    ) -> SettingsPlan {
+        let source = InventoryBucket { settings: to_settings(source), ..Default::default() };
+        plan_settings(&source, &to_settings(existing), true, overwrites)
+    }
+
+    #[test]
+    fn website_that_the_source_has_closed_is_named_or_removed() {
+        let kept = plan_for(&[], &[(WEBSITE, "<a/>")], false);
+        assert!(kept.writes.is_empty() && kept.notes.omissions.len() == 1, "{kept:?}");
+        assert_eq!(plan_for(&[], &[(WEBSITE, "<a/>")], true).writes, [(WEBSITE, None)]);
+    }
+
+    #[test]
+    fn deny_that_is_not_in_force_withholds_further_access() {
+        let deny = r#"{"Statement": {"Effect": "Deny", "Principal": "*"}}"#;
+        assert!(plan_for(&[(POLICY, deny)], &[], false).features.lacks_denial);
+        assert!(!plan_for(&[(POLICY, deny)], &[], true).features.lacks_denial);
+        assert!(!plan_for(&[(POLICY, deny)], &[(POLICY, deny)], false).features.lacks_denial);
+    }
+
+    #[test]
+    fn policy_that_names_an_unreadable_key_stays() {
+        let deny = |key: &str| {
+            let principal = serde_json::json!({ "AWS": format!("arn:aws:iam:::user/{key}") });
+            let policy =
+                serde_json::json!({ "Statement": { "Effect": "Deny", "Principal": principal } });
+            to_settings(&[(POLICY, &policy.to_string())])
+        };
+        let settings = deny("new");
+        let unreadable_keys = ["old".to_owned()].into();
+        let source = InventoryBucket { settings, unreadable_keys, ..Default::default() };
+        let kept = plan_settings(&source, &deny("old"), true, true);
+        assert!(kept.writes.is_empty() && kept.features.lacks_denial, "{kept:?}");
+        assert_eq!(plan_settings(&source, &deny("older"), true, true).writes.len(), 1);
+    }
+
+    #[test]
+    fn restore_writes_only_the_settings_that_nobody_has_decided_against() {
+        use Treatment::*;
+        for (treatment, kind, present, has_objects, is_safe) in [
+            (Create, POLICY, None, true, true),
+            (Create, POLICY, Some("other"), true, false),
+            (Create, VERSIONING, Some("other"), true, true),
+            (Finish, POLICY, None, true, false),
+            (Finish, VERSIONING, Some("other"), true, true),
+            (Finish, NOTIFICATIONS, None, true, true),
+            (Finish, NOTIFICATIONS, Some("other"), true, false),
+            (Compare, LIFECYCLE, None, false, false),
+            (Compare, OBJECT_LOCK, None, false, true),
+            (Compare, OBJECT_LOCK, None, true, false),
+        ] {
+            let files =
+                FileBucket { origin: FileOrigin::Plain("dir".into()), prefix: String::new() };
+            let access = Some(ObjectSource::Files(Rc::new(files)));
+            let source = &InventoryBucket { treatment, access, ..InventoryBucket::default() };
+            let setting = SettingPair { source, kind, wanted: Some("wanted"), present };
+            let row = (treatment, kind.name, present, has_objects);
+            assert_eq!(setting.is_safe_to_write(has_objects), is_safe, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn versioning_is_suspended_after_the_copies() {
+        let suspended = "<Status>Suspended</Status>";
+        let plan = plan_for(&[(VERSIONING, suspended)], &[], true);
+        assert_eq!(plan.writes, [(VERSIONING, Some(VERSIONING_ENABLED.to_owned()))]);
+        assert!(
+            plan.features.keeps_versions && plan.deferred == [(VERSIONING, suspended.to_owned())]
+        );
+        let again = plan_for(&[(VERSIONING, suspended)], &[(VERSIONING, suspended)], true);
+        assert!(again.writes.is_empty() && !again.features.keeps_versions);
+    }
+}

@@ -1,0 +1,206 @@
+//! Reads the access keys and buckets of a store through its Admin API.
+//!
+//! Garage and Mews have the same calls for that. So this module describes both a Garage that is
+//! imported, and the cluster that receives any import or restore.
+
+use mews_admin_api::call::Call;
+use serde_json::Value;
+
+use super::settings::website_from_config;
+use crate::{
+    admin::{
+        Client, LIST_PAGE_SIZE,
+        value::{as_list, to_text},
+    },
+    client::{S3Bucket, S3Store},
+    failure::Failure,
+    transfer::model::{
+        grant::{Grant, Permissions},
+        inventory::{Inventory, InventoryBucket, InventoryKey},
+        setting::WEBSITE,
+        source::ObjectSource,
+    },
+};
+
+/// Reads the cluster that receives a transfer; `store` is its S3 API. Fails if any key or bucket
+/// cannot be read, because the plan would then take it for missing.
+pub fn fetch_inventory(client: &Client, store: &S3Store) -> Result<Inventory, Failure> {
+    let (answers, unreadable) = fetch_readable(client)?;
+    match unreadable.into_iter().next() {
+        Some(item) => Err(Failure::Failed(item.error)),
+        None => Ok(answers.to_inventory(store)),
+    }
+}
+
+/// A key or a bucket that the store lists, but for whose details it answers with an error.
+pub struct UnreadableItem {
+    /// `GetKeyInfo` or `GetBucketInfo`.
+    pub call: Call,
+    /// The item in the answer to `ListKeys` or `ListBuckets`.
+    pub listed: Value,
+    pub error: String,
+}
+
+/// Lists all keys and buckets, and fetches the details of each. Those whose details the store
+/// refuses are returned separately.
+pub fn fetch_readable(client: &Client) -> Result<(AdminResponses, Vec<UnreadableItem>), Failure> {
+    let mut unreadable = Vec::new();
+    let mut fetch_all = |noun: &str, list_call, call, parameters: &[(&str, &str)]| {
+        let mut answers = Vec::new();
+        for item in as_list(&client.send_for_pages(list_call, LIST_PAGE_SIZE)?) {
+            let id = to_text(&item["id"]);
+            let response = client.get_response(call, &[&[("id", &*id)], parameters].concat())?;
+            match client.parse_response(&response) {
+                Ok(answer) => answers.push(answer),
+                Err(failure) => unreadable.push(UnreadableItem {
+                    call,
+                    listed: item.clone(),
+                    error: format!("cannot read {noun} {id}: {failure}"),
+                }),
+            }
+        }
+        Ok::<_, Failure>(answers)
+    };
+    let keys = fetch_all("key", Call::ListKeys, Call::GetKeyInfo, &[("showSecretKey", "true")])?;
+    let buckets = fetch_all("bucket", Call::ListBuckets, Call::GetBucketInfo, &[])?;
+    Ok((AdminResponses { keys, buckets }, unreadable))
+}
+
+/// The answers to `GetKeyInfo` for each key, and to `GetBucketInfo` for each bucket.
+#[derive(Default)]
+pub struct AdminResponses {
+    pub keys: Vec<Value>,
+    pub buckets: Vec<Value>,
+}
+
+impl AdminResponses {
+    /// Converts the answers. The buckets keep their order. `store` is the S3 API of the same store.
+    pub fn to_inventory(&self, store: &S3Store) -> Inventory {
+        let mut inventory = Inventory { is_complete: true, ..Inventory::default() };
+        for key in &self.keys {
+            if key["secretAccessKey"].is_null() {
+                let id = to_text(&key["accessKeyId"]);
+                let name = to_text(&key["name"]);
+                inventory
+                    .notes
+                    .omit(format!("key {id} ({name}): the token may not read its secret"));
+            } else {
+                inventory.keys.push(parse_key(key));
+            }
+        }
+        inventory.buckets =
+            self.buckets.iter().map(|info| self.parse_bucket(info, store)).collect();
+        inventory
+    }
+
+    /// Converts an answer to `GetBucketInfo`. Of the settings, that answer only has the website.
+    fn parse_bucket(&self, info: &Value, store: &S3Store) -> InventoryBucket {
+        let mut bucket = InventoryBucket {
+            id: to_text(&info["id"]),
+            aliases: to_strings(&info["globalAliases"]),
+            grants: as_list(&info["keys"]).iter().map(parse_grant).collect(),
+            max_size: info["quotas"]["maxSize"].as_u64(),
+            max_objects: info["quotas"]["maxObjects"].as_u64(),
+            objects: info["objects"].as_u64(),
+            ..InventoryBucket::default()
+        };
+        if info["publicRead"]["enabled"] == true {
+            bucket.public_prefixes = Some(to_strings(&info["publicRead"]["prefixes"]));
+        }
+        bucket.replace_setting(WEBSITE, website_from_config(&info["websiteConfig"]));
+        // The objects are read with one of the store's own keys. An owner is preferred, because
+        // only an owner may read the settings, too.
+        let mut readers: Vec<&Grant> =
+            bucket.grants.iter().filter(|it| it.permissions.read).collect();
+        readers.sort_by_key(|grant| !grant.permissions.owner);
+        let opened = readers.into_iter().find_map(|grant| {
+            Some((self.open_with_grant(&bucket, grant, store)?, grant.permissions.owner))
+        });
+        if let Some((access, is_owner)) = opened {
+            bucket.access = Some(ObjectSource::Store(access.into()));
+            bucket.has_owner_access = is_owner;
+        }
+        bucket
+    }
+
+    /// Addresses a bucket with the key of a grant. Returns `None` if that key has expired, if its
+    /// secret is unknown, or if it has no name for the bucket.
+    fn open_with_grant(
+        &self,
+        bucket: &InventoryBucket,
+        grant: &Grant,
+        store: &S3Store,
+    ) -> Option<S3Bucket> {
+        let is_usable =
+            |key: &&Value| key["accessKeyId"] == grant.key.as_str() && key["expired"] != true;
+        let key = self.keys.iter().find(is_usable)?;
+        let secret = key["secretAccessKey"].as_str()?;
+        // If the key has a local alias for another bucket, that hides a global alias of the same
+        // name.
+        let is_hidden = |name: &String| {
+            as_list(&key["buckets"]).iter().any(|other| {
+                other["id"] != bucket.id.as_str()
+                    && to_strings(&other["localAliases"]).contains(name)
+            })
+        };
+        let global = bucket.aliases.iter().filter(|name| !is_hidden(name));
+        let name = grant.aliases.iter().chain(global).next()?;
+        Some(store.with_key(&grant.key, secret).bucket(name))
+    }
+}
+
+/// Converts an item in the answer to `ListBuckets`, which has only the ID and the names of a
+/// bucket.
+pub fn parse_listed_bucket(listed: &Value) -> InventoryBucket {
+    let to_grant = |local: &Value| Grant {
+        key: to_text(&local["accessKeyId"]),
+        aliases: vec![to_text(&local["alias"])],
+        ..Grant::default()
+    };
+    InventoryBucket {
+        id: to_text(&listed["id"]),
+        aliases: to_strings(&listed["globalAliases"]),
+        grants: as_list(&listed["localAliases"]).iter().map(to_grant).collect(),
+        ..InventoryBucket::default()
+    }
+}
+
+/// Converts an answer to `GetKeyInfo`.
+fn parse_key(key: &Value) -> InventoryKey {
+    let has_expired = key["expired"] == true;
+    InventoryKey {
+        id: to_text(&key["accessKeyId"]),
+        name: to_text(&key["name"]),
+        secret: to_text(&key["secretAccessKey"]),
+        creates_buckets: key["permissions"]["createBucket"] == true,
+        quotas: (key["quotas"]["maxSize"].as_u64(), key["quotas"]["maxObjects"].as_u64()),
+        expiration: key["expiration"].as_str().map(str::to_owned),
+        disabled_reason: if has_expired { Some("it has expired".to_owned()) } else { None },
+        ..InventoryKey::default()
+    }
+}
+
+fn parse_permissions(flags: &Value) -> Permissions {
+    Permissions {
+        read: flags["read"] == true,
+        write: flags["write"] == true,
+        owner: flags["owner"] == true,
+    }
+}
+
+/// Converts one of the `keys` in an answer to `GetBucketInfo`.
+fn parse_grant(key: &Value) -> Grant {
+    let parse_prefix = |part: &Value| {
+        (to_text(&part["prefix"]), Permissions { owner: false, ..parse_permissions(part) })
+    };
+    Grant {
+        key: to_text(&key["accessKeyId"]),
+        permissions: parse_permissions(&key["permissions"]),
+        prefixes: as_list(&key["prefixes"]).iter().map(parse_prefix).collect(),
+        aliases: to_strings(&key["bucketLocalAliases"]),
+    }
+}
+
+fn to_strings(value: &Value) -> Vec<String> {
+    as_list(value).iter().map(to_text).collect()
+}

@@ -1,0 +1,12 @@
+//! Reads keys, settings, listings and contents from stores and folders. Nothing here writes.
+
+pub mod admin;
+pub mod comparison;
+pub mod error;
+pub mod file;
+pub mod folder;
+pub mod inspect;
+pub mod listing;
+mod plain_folder;
+pub mod reader;
+pub mod settings;

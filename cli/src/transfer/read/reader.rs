@@ -1,0 +1,131 @@
+//! Reads the versions of a source in the same way, whether that source is a store or a folder.
+
+use std::io;
+
+use super::{
+    error::CopyError,
+    file::{self, OpenFile, Piece},
+    folder,
+    inspect::{Inspection, Inspector, select_version},
+    listing,
+};
+use crate::{
+    client::{HttpResponse, S3Bucket, S3Connection, S3Request},
+    transfer::model::{
+        source::{FileBucket, ObjectSource},
+        version::{ListedVersion, ObjectFeatures, VersionInfo},
+    },
+};
+
+/// Reads one object at a time: through a connection to a store, or from the file that is open.
+pub enum SourceReader<'a> {
+    Store(&'a S3Bucket, Box<S3Connection>),
+    Files(&'a FileBucket, Option<OpenFile>),
+}
+
+impl<'a> SourceReader<'a> {
+    pub fn new(source: &'a ObjectSource) -> Self {
+        match source {
+            ObjectSource::Store(bucket) => Self::for_store(bucket),
+            ObjectSource::Files(bucket) => Self::Files(bucket, None),
+        }
+    }
+
+    pub fn for_store(bucket: &'a S3Bucket) -> Self {
+        Self::Store(bucket, S3Connection::new(&bucket.store).into())
+    }
+
+    /// Lists one key anew. Returns its versions, the oldest first.
+    pub async fn look_up_key(
+        &mut self,
+        key: &str,
+        lists_versions: bool,
+    ) -> Result<Vec<ListedVersion>, String> {
+        match self {
+            Self::Store(bucket, connection) => {
+                listing::look_up_key(connection, bucket, key, lists_versions).await
+            }
+            Self::Files(bucket, _) => folder::look_up_key(bucket, key),
+        }
+    }
+
+    /// Reads the metadata, the tags, the lock and the ACL of a listed version.
+    pub async fn inspect_version(
+        &mut self,
+        key: &str,
+        listed: &ListedVersion,
+        features: ObjectFeatures,
+    ) -> Result<Inspection, String> {
+        match self {
+            Self::Store(bucket, connection) => {
+                Inspector { connection, bucket, features, key }.inspect_version(listed).await
+            }
+            Self::Files(..) => Ok(match &listed.file {
+                Some(source) => file::inspect_file(source, listed, features),
+                None => Inspection::Missing,
+            }),
+        }
+    }
+
+    /// Asks a store for the length of one part of a multipart version. Numbers begin with 1.
+    /// Returns `None` if the store does not tell it, or if the source is a folder.
+    pub async fn measure_part(
+        &mut self,
+        key: &str,
+        listed: &ListedVersion,
+        number: u64,
+    ) -> Result<Option<u64>, String> {
+        let Self::Store(bucket, connection) = self else { return Ok(None) };
+        let query = select_version(&format!("partNumber={number}"), listed.id.as_deref());
+        let part = connection.send(bucket, &S3Request::object("HEAD", key).query(query)).await?;
+        Ok(if part.is_success() { part.content_length() } else { None })
+    }
+
+    /// Begins to read a piece of a version, and returns the head of the response. If that is a
+    /// success, [`Self::read_chunk`] returns the bytes. A store refuses the read if the content has
+    /// changed.
+    pub async fn open_piece(
+        &mut self,
+        key: &str,
+        version: &VersionInfo,
+        piece: Piece,
+    ) -> Result<HttpResponse, CopyError> {
+        match self {
+            Self::Store(bucket, connection) => Ok(connection
+                .open_response(bucket, &build_read(key, &version.listed, piece))
+                .await?),
+            Self::Files(_, open) => {
+                let source = version.listed.file.as_ref().ok_or(CopyError::SourceChanged)?;
+                let (head, opened) = file::open_piece(source, piece)?;
+                *open = Some(opened);
+                Ok(head)
+            }
+        }
+    }
+
+    /// The next bytes of the open piece; `None` at its end.
+    pub async fn read_chunk(&mut self) -> Result<Option<&[u8]>, CopyError> {
+        match self {
+            Self::Store(_, connection) => Ok(connection.read_chunk().await?),
+            Self::Files(_, Some(file)) => file.read_chunk(),
+            Self::Files(_, None) => Err(io::Error::from(io::ErrorKind::NotConnected).into()),
+        }
+    }
+}
+
+/// The GET request for a piece of a version. With `If-Match`, it never returns another content.
+fn build_read<'a>(key: &'a str, listed: &ListedVersion, piece: Piece) -> S3Request<'a> {
+    let mut request = S3Request::object("GET", key);
+    if !listed.etag.is_empty() {
+        request = request.header("if-match", format!("\"{}\"", listed.etag));
+    }
+    let mut parameter = String::new();
+    match piece {
+        Piece::Whole => request = request.header("x-amz-checksum-mode", "ENABLED"),
+        Piece::Part(number) => parameter = format!("partNumber={number}"),
+        Piece::Range { start, len } => {
+            request = request.header("range", format!("bytes={start}-{}", start + len - 1));
+        }
+    }
+    request.query(select_version(&parameter, listed.id.as_deref()))
+}

@@ -1,0 +1,352 @@
+//! The output of an import or a restore: the preview before it, and the summary after it.
+//!
+//! An *omission* is a difference from the source that remains. It is printed with a `!`, and makes
+//! the exit code 1. A *hint* is printed with `note:`, and does not.
+
+use mews_cluster::placement::explain::BinarySize;
+use serde_json::{Value, json};
+
+use super::{
+    copy::tally::Tally,
+    model::{inventory::InventoryBucket, notes::Notes, setting::VERSIONING},
+    session::Session,
+    survey::BucketSurvey,
+};
+use crate::{
+    admin::{
+        Output,
+        change::{Change, Dialect},
+        value,
+    },
+    page::Page,
+    terminal,
+};
+
+/// What a transfer will do.
+pub struct Preview {
+    /// A line for each change.
+    page: Page,
+    json: Value,
+    notes: Notes,
+    /// The number of new access keys.
+    keys: u64,
+    /// The number of new buckets.
+    buckets: u64,
+    /// The number and the size of the objects to copy; `None` if some bucket could not be compared
+    /// yet.
+    pub objects: Option<(u64, u64)>,
+    /// Whether there is anything to change.
+    has_work: bool,
+    /// The number of objects that are equal on both sides.
+    same: u64,
+    /// The number of objects that only the cluster has.
+    added: u64,
+    /// Names the buckets and objects that become public.
+    published: Vec<String>,
+    /// The number of objects whose lost data comes back.
+    lost: u64,
+    /// `import` or `restore`.
+    verb: &'static str,
+}
+
+impl Preview {
+    /// Collects the plan and the comparison of each bucket. `surveys` has `None` for each bucket of
+    /// the source that is not transferred.
+    pub fn new(session: &Session<'_>, surveys: &[Option<BucketSurvey>]) -> Self {
+        let Session { source, plan, .. } = session;
+        let count = |is_counted: fn(&Change) -> bool| {
+            plan.changes.iter().filter(|change| is_counted(change)).count() as u64
+        };
+        let mut preview = Self {
+            page: Page::new().lines(plan.changes.iter().map(|it| it.describe(Dialect::Import))),
+            json: Value::Null,
+            notes: plan.notes.clone(),
+            keys: count(|change| matches!(change, Change::ImportKey { .. })),
+            buckets: count(|change| matches!(change, Change::MakeBucket { .. })),
+            objects: Some((0, 0)),
+            has_work: !plan.changes.is_empty(),
+            same: 0,
+            added: 0,
+            published: Vec::new(),
+            lost: 0,
+            verb: if source.purpose.is_restore() { "restore" } else { "import" },
+        };
+        let mut buckets = Vec::new();
+        for (position, (bucket, survey)) in source.buckets.iter().zip(surveys).enumerate() {
+            let Some(survey) = survey else { continue };
+            let name = bucket.name();
+            let tally = survey.objects.as_ref().map(|diff| &diff.tally);
+            preview.add_settings(&name, survey);
+            preview.add_objects(&name, tally);
+            if let Some(review) = session.reviews.get(position) {
+                preview.add_publications(&name, &review.gains, tally);
+            }
+            let copies_objects = tally.is_some_and(|tally| tally.copied.count > 0);
+            if copies_objects && bucket.find_setting(VERSIONING).is_some() {
+                preview.notes.hint("copies have other version IDs than at the source");
+            }
+            buckets.push(describe_bucket(bucket, tally));
+        }
+        preview.json = json!({
+            "applied": false,
+            "changes": Value::from_iter(plan.changes.iter().map(|it| it.to_json(Dialect::Import))),
+            "buckets": buckets,
+            "published": preview.published,
+            "notes": list_all_notes(&preview.notes),
+            "omissions": preview.notes.omissions,
+        });
+        preview
+    }
+
+    /// Adds a line about something that the transfer will do to a bucket.
+    fn add_work(&mut self, bucket: &str, text: String) {
+        self.has_work = true;
+        self.page = std::mem::replace(&mut self.page, Page::new())
+            .line(format!("~ bucket {bucket}: {text}"));
+    }
+
+    /// Adds the lines about what becomes public in a bucket. `gains` describes the public access
+    /// that the bucket itself gets, and `tally` has its objects.
+    fn add_publications(&mut self, name: &str, gains: &[String], tally: Option<&Tally>) {
+        if !gains.is_empty() {
+            self.add_work(name, format!("make it public: {}", gains.join("; ")));
+            self.published.push(format!("the bucket {name}"));
+        }
+        if let Some(objects) = tally.map(|it| &it.published).filter(|it| it.count > 0) {
+            self.add_work(name, format!("make public {objects}"));
+            self.published.push(format!("{} in {name}", format_plural(objects.count, "object")));
+        }
+    }
+
+    /// Adds the line about the settings of a bucket that change, and the notes about those that do
+    /// not.
+    fn add_settings(&mut self, name: &str, survey: &BucketSurvey) {
+        match &survey.settings {
+            Some(plan) => {
+                let kinds = plan.list_changes();
+                if !kinds.is_empty() {
+                    self.add_work(name, kinds.join(", "));
+                }
+                self.notes.append(format_args!("bucket {name}"), &plan.notes);
+            }
+            None => self.add_work(
+                name,
+                "compare the settings, which no key of the cluster may read".to_owned(),
+            ),
+        }
+    }
+
+    /// Adds the lines and notes about the objects of a bucket. `tally` is `None` if the objects
+    /// could not be compared yet.
+    fn add_objects(&mut self, name: &str, tally: Option<&Tally>) {
+        let Some(tally) = tally else {
+            self.objects = None;
+            return self.add_work(name, "copy the objects that differ".to_owned());
+        };
+        if tally.copied.count > 0 {
+            let objects = format_plural(tally.copied.count, "object");
+            let bytes = BinarySize(tally.bytes);
+            // Examples help if only a few objects differ, but not if the whole bucket is new.
+            let keys = if tally.same > 0 {
+                format!(" ({})", tally.copied.format_keys())
+            } else {
+                String::new()
+            };
+            self.add_work(name, format!("copy {objects}, {bytes}{keys}"));
+        }
+        if tally.overwritten.count > 0 {
+            self.add_work(name, format!("replace newer contents of {}", tally.overwritten));
+        }
+        if tally.healed.count > 0 {
+            self.add_work(name, format!("restore the lost data of {}", tally.healed));
+            self.lost += tally.healed.count;
+        }
+        if tally.updated.count > 0 {
+            self.add_work(name, format!("update tags, locks or ACLs of {}", tally.updated));
+        }
+        if let Some((objects, bytes)) = &mut self.objects {
+            *objects += tally.copied.count;
+            *bytes += tally.bytes;
+        }
+        self.same += tally.same;
+        self.added += tally.added.count;
+        self.notes.append(format_args!("bucket {name}"), &tally.to_notes());
+        self.notes.omissions.extend(tally.failures.iter().cloned());
+        // An object whose comparison has failed is work, too: the transfer tries it again.
+        self.has_work |= tally.failed > 0;
+    }
+
+    pub fn has_work(&self) -> bool {
+        self.has_work
+    }
+
+    /// The output of `--diff`. Any difference makes the exit code 1, without an error message, as
+    /// with `diff`.
+    pub fn into_diff_output(self) -> Output {
+        let verb = self.verb;
+        let last = match (self.has_work, self.notes.omissions.is_empty()) {
+            (true, _) => format!("Nothing was changed. Run without --diff to {verb} this."),
+            (false, true) => format!("Nothing to {verb}."),
+            (false, false) => format!("Nothing to {verb}, but the lines with ! stay different."),
+        };
+        let differs = self.has_work || !self.notes.omissions.is_empty();
+        let page = append_notes(self.page, &self.notes).line(last);
+        let failure = if differs { Some(String::new()) } else { None };
+        Output::with_page(self.json, page).with_failure(failure)
+    }
+
+    /// The output of `--verify`. Unlike `--diff`, it also fails for objects that only the cluster
+    /// has.
+    pub fn into_verify_output(mut self) -> Output {
+        let differs = self.has_work || !self.notes.omissions.is_empty() || self.added > 0;
+        self.json["verified"] = json!(!differs);
+        let page = append_notes(self.page, &self.notes)
+            .line(format!("Equal in both stores: {}.", format_plural(self.same, "object")));
+        let failure =
+            if differs { Some("the cluster differs from the source".to_owned()) } else { None };
+        Output::with_page(self.json, page).with_failure(failure)
+    }
+
+    /// Prints the preview to stderr, so that stdout has only the result, which may be JSON.
+    pub fn show(&self) {
+        terminal::print_to_stderr(&self.page);
+        terminal::print_to_stderr(&append_notes(Page::new(), &self.notes));
+    }
+
+    /// The sentence that the user confirms. `cluster` is the URL of the cluster.
+    pub fn question(&self, cluster: &str) -> String {
+        let objects = match self.objects {
+            None => "objects".to_owned(),
+            Some((objects, bytes)) => {
+                format!("{} ({})", format_plural(objects, "object"), BinarySize(bytes))
+            }
+        };
+        let keys = format_plural(self.keys, "key");
+        let buckets = format_plural(self.buckets, "new bucket");
+        let mut text =
+            format!("this {}s {keys}, {buckets} and {objects} into {cluster}", self.verb);
+        if self.lost > 0 {
+            text += &format!(", and heals {}", format_plural(self.lost, "lost object"));
+        }
+        if !self.published.is_empty() {
+            text += &format!(". It makes public: {}", self.published.join(", "));
+        }
+        text
+    }
+
+    /// The output after the transfer. Its text leaves out the notes that the preview has printed
+    /// already.
+    pub fn summarize_transfer(&self, summary: &Summary) -> Output {
+        let Summary { notes, failures, failed, .. } = summary;
+        let json = json!({
+            "applied": true,
+            "objects": summary.copied,
+            "bytes": summary.bytes,
+            "updates": summary.updated,
+            "healed": summary.healed,
+            "published": self.published,
+            "writtenMeanwhile": summary.written_meanwhile,
+            "failed": failed,
+            "failures": failures,
+            "notes": list_all_notes(notes),
+            "omissions": notes.omissions,
+        });
+        let mut new = notes.clone();
+        new.omissions.extend(failures.iter().cloned());
+        new.omissions.retain(|note| !self.notes.omissions.contains(note));
+        new.hints.retain(|note| !self.notes.hints.contains(note));
+        let mut page = append_notes(Page::new(), &new);
+        if summary.updated > 0 {
+            let updated = format_plural(summary.updated, "object");
+            page = page.line(format!("Updated tags, locks or ACLs of {updated}."));
+        }
+        if summary.healed > 0 {
+            let healed = format_plural(summary.healed, "lost object");
+            page = page.line(format!("Healed {healed}. The status follows within a minute."));
+        }
+        let copied = format_plural(summary.copied, "object");
+        let page = page.line(format!("Copied {copied}, {}.", BinarySize(summary.bytes)));
+        Output::with_page(json, page).with_failure(summary.describe_failure())
+    }
+}
+
+/// One bucket in the output of `--json`. Without a `tally`, the counts are null.
+fn describe_bucket(bucket: &InventoryBucket, tally: Option<&Tally>) -> Value {
+    let settings: Vec<_> = bucket.settings.iter().map(|setting| setting.kind.name).collect();
+    json!({
+        "bucket": bucket.name(),
+        "settings": settings,
+        "objects": tally.map(|tally| tally.copied.count),
+        "bytes": tally.map(|tally| tally.bytes),
+        "updates": tally.map(|tally| tally.updated.count),
+        "healed": tally.map(|tally| tally.healed.count),
+        "unchanged": tally.map(|tally| tally.same),
+        "excluded": tally.map(|tally| tally.excluded),
+        "newerInCluster": tally.map(|tally| tally.newer.count),
+        "onlyInCluster": tally.map(|tally| tally.added.count + tally.orphaned.count),
+    })
+}
+
+fn list_all_notes(notes: &Notes) -> Vec<&String> {
+    notes.omissions.iter().chain(&notes.hints).collect()
+}
+
+/// Adds the hints, and then the omissions, to a page.
+fn append_notes(page: Page, notes: &Notes) -> Page {
+    let page = page.lines(notes.hints.iter().map(|hint| format!("note: {hint}")));
+    notes.omissions.iter().fold(page, |page, omission| page.warning(format!("! {omission}")))
+}
+
+fn format_plural(count: u64, noun: &str) -> String {
+    value::format_count(count, noun, &format!("{noun}s"))
+}
+
+/// What a transfer has done, over all buckets.
+#[derive(Default)]
+pub struct Summary {
+    copied: u64,
+    bytes: u64,
+    updated: u64,
+    pub healed: u64,
+    written_meanwhile: u64,
+    failed: u64,
+    /// The descriptions of the failures; of the objects, only the first ones in each bucket.
+    failures: Vec<String>,
+    pub notes: Notes,
+}
+
+impl Summary {
+    /// Begins with the notes of the plan.
+    pub fn new(notes: Notes) -> Self {
+        Self { notes, ..Self::default() }
+    }
+
+    /// Why the exit code is 1. `None` if nothing has failed, and no difference remains.
+    fn describe_failure(&self) -> Option<String> {
+        let failures = format_plural(self.failed, "failure");
+        let differences = format_plural(self.notes.omissions.len() as u64, "remaining difference");
+        let counts = match (self.failed, self.notes.omissions.len()) {
+            (0, 0) => return None,
+            (_, 0) => failures,
+            (0, _) => differences,
+            (_, _) => format!("{failures} and {differences}"),
+        };
+        Some(format!("{counts}; see the lines with an exclamation mark"))
+    }
+
+    pub fn record_failure(&mut self, text: String) {
+        self.failed += 1;
+        self.failures.push(text);
+    }
+
+    /// Adds the counts, notes and failures of one bucket.
+    pub fn add_tally(&mut self, bucket: &str, tally: Tally) {
+        self.notes.append(format_args!("bucket {bucket}"), &tally.to_notes());
+        self.copied += tally.copied.count;
+        self.bytes += tally.bytes;
+        self.updated += tally.updated.count;
+        self.written_meanwhile += tally.written_meanwhile;
+        self.failed += tally.failed;
+        self.failures.extend(tally.failures);
+    }
+}

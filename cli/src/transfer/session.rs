@@ -1,0 +1,192 @@
+//! The state of one import or restore: the inventories of both sides, and the plan made from them.
+//!
+//! An *inventory* has the keys and buckets of a store. The *target* is the cluster. All steps refer
+//! to a bucket by its `position` in the inventory of the source.
+
+use mews_admin_api::call;
+
+use super::{
+    copy::pair::BucketPair,
+    model::{
+        inventory::{Inventory, InventoryBucket},
+        options::TransferOptions,
+        parsed::Encryption,
+        setting::{ENCRYPTION, Setting, VERSIONING},
+    },
+    plan::{
+        TransferPlan,
+        access::{AccessReview, review_plan},
+        changes::plan_changes,
+        settings::{SettingsPlan, TargetFeatures, plan_settings},
+    },
+    temporary_key::TemporaryKey,
+};
+use crate::{
+    admin::{Client, value::as_list},
+    client::{S3Bucket, S3Store},
+    failure::Failure,
+};
+
+pub struct Session<'a> {
+    /// The Admin API of the cluster.
+    pub(super) client: &'a Client,
+    /// The S3 API of the cluster.
+    pub(super) cluster: S3Store,
+    pub(super) source: Inventory,
+    target: Inventory,
+    pub(super) options: TransferOptions,
+    pub(super) plan: TransferPlan,
+    /// For a restore: how public the objects of each bucket may become. Empty for an import.
+    pub(super) reviews: Vec<AccessReview>,
+    /// Whether the cluster has a key for SSE-S3.
+    can_encrypt: bool,
+    /// The access key with which an import reads and writes the cluster's buckets. It is created on
+    /// demand, and only once the user has agreed to changes or has asked for `--verify`.
+    key: Option<TemporaryKey<'a>>,
+}
+
+impl<'a> Session<'a> {
+    /// Plans the transfer of `source` into the cluster, whose inventory is `target`. Changes
+    /// nothing.
+    pub fn new(
+        client: &'a Client,
+        cluster: S3Store,
+        mut source: Inventory,
+        target: Inventory,
+        options: TransferOptions,
+    ) -> Self {
+        select_buckets(&mut source, &target, &options);
+        let can_encrypt = has_encryption_key(client);
+        for bucket in &mut source.buckets {
+            note_obstacles(bucket, can_encrypt);
+        }
+        let mut plan = plan_changes(&mut source, &target, options.overwrite);
+        let mut reviews = Vec::new();
+        if source.purpose.is_restore() {
+            reviews = review_plan(&mut plan, &source, &target);
+        }
+        Self { client, cluster, source, target, options, plan, reviews, can_encrypt, key: None }
+    }
+
+    /// Deletes the temporary access key, if an import has created one.
+    pub fn close(self) -> Result<(), Failure> {
+        match self.key {
+            Some(key) => key.delete(),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn has_temporary_key(&self) -> bool {
+        self.key.is_some()
+    }
+
+    /// The name of a bucket of the source, as messages and planned changes have it.
+    pub(super) fn name_bucket(&self, position: usize) -> String {
+        self.source.buckets[position].name()
+    }
+
+    /// The cluster's bucket that a bucket of the source goes into, if it existed before this
+    /// command.
+    pub(super) fn find_target_bucket(&self, position: usize) -> Option<&InventoryBucket> {
+        self.plan.destinations[position].find_bucket(&self.target)
+    }
+
+    /// Gets S3 access to the cluster's bucket with the ID `id`, which receives the source's bucket
+    /// at `position`. A restore uses the admin token. An import allows its temporary key to use the
+    /// bucket.
+    pub(super) fn open_target(&mut self, position: usize, id: &str) -> Result<S3Bucket, Failure> {
+        if self.source.purpose.is_restore() {
+            return Ok(self.cluster.bucket(id));
+        }
+        let source = &self.source.buckets[position];
+        let aliases = &self.find_target_bucket(position).unwrap_or(source).aliases;
+        let is_valid = |name: &&String| mews_domain::bucket::name::check(name).is_ok();
+        let global_alias = aliases.iter().find(is_valid).cloned();
+        // A key needs a name for a bucket. Without a global alias, it gets a local one.
+        let local_alias = if global_alias.is_none() { Some(source.name_by_id()) } else { None };
+        let key = match self.key.take() {
+            Some(key) => key,
+            None => TemporaryKey::new(self.client)?,
+        };
+        let key = self.key.insert(key);
+        key.grant_access(id, local_alias.as_deref())?;
+        let name = global_alias.or(local_alias).unwrap_or_default();
+        Ok(self.cluster.with_key(&key.id, &key.secret).bucket(&name))
+    }
+
+    /// Plans the settings of a bucket, whose counterpart in the cluster has the `existing` ones.
+    pub(super) fn plan_settings(&self, position: usize, existing: &[Setting]) -> SettingsPlan {
+        let has_objects =
+            self.find_target_bucket(position).is_some_and(InventoryBucket::may_have_objects);
+        plan_settings(&self.source.buckets[position], existing, has_objects, self.plan.overwrites)
+    }
+
+    /// Describes the copy of a bucket's objects into `target`. `None` if nobody may read those
+    /// objects.
+    pub(super) fn pair_buckets(
+        &self,
+        position: usize,
+        target: Option<S3Bucket>,
+        target_features: TargetFeatures,
+    ) -> Option<BucketPair> {
+        let bucket = &self.source.buckets[position];
+        let mut source_features = bucket.features;
+        // At the source, a `Deny` may override the public ACLs. Without it, they must not be
+        // copied.
+        if target_features.lacks_denial {
+            source_features.has_acls = false;
+        }
+        Some(BucketPair {
+            name: bucket.name(),
+            source: bucket.access.clone()?,
+            cluster: self.cluster.clone(),
+            target,
+            lists_versions: bucket.find_setting(VERSIONING).is_some(),
+            source_features,
+            target_features,
+            is_unfinished: bucket.treatment.is_unfinished(),
+            can_encrypt: self.can_encrypt,
+            access: self.reviews.get(position).cloned().unwrap_or_default(),
+        })
+    }
+}
+
+/// Removes the buckets from `source` that the options do not select. With `--bucket`, it also
+/// removes the keys that have no access to a selected bucket, neither at the source nor in the
+/// cluster.
+fn select_buckets(source: &mut Inventory, target: &Inventory, options: &TransferOptions) {
+    source.buckets.retain(|bucket| options.selects_bucket(bucket));
+    if !options.bucket.is_empty() {
+        let is_selected = |bucket: &&InventoryBucket| options.selects_bucket(bucket);
+        let buckets: Vec<_> =
+            source.buckets.iter().chain(&target.buckets).filter(is_selected).collect();
+        source.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
+    }
+}
+
+/// Whether the cluster may have a key for SSE-S3. The answer is no only if the status shows that
+/// all nodes lack one. A wrong yes is safe, because the cluster then refuses each encrypted copy.
+fn has_encryption_key(client: &Client) -> bool {
+    let status =
+        client.call(call::GetClusterStatus, &[]).map(serde_json::Value::from).unwrap_or_default();
+    let nodes = as_list(&status["nodes"]);
+    let lacks_key = |node: &serde_json::Value| {
+        node["encryptionKeys"]["configured"].as_array().is_some_and(Vec::is_empty)
+    };
+    nodes.is_empty() || !nodes.iter().all(lacks_key)
+}
+
+/// Notes that a bucket's objects cannot be read, and drops a default encryption that the cluster
+/// cannot do.
+fn note_obstacles(bucket: &mut InventoryBucket, can_encrypt: bool) {
+    if bucket.access.is_none() && bucket.may_have_objects() {
+        bucket.notes.omit("no key may read its objects. Allow it to one, and repeat the command");
+    }
+    let encrypts = bucket.parse_setting::<Encryption>().is_some_and(|it| it.encrypts_uploads);
+    if encrypts && !can_encrypt {
+        let note = "default encryption: not imported, because the cluster has no encryption_key";
+        bucket.notes.omit(note);
+        bucket.replace_setting(ENCRYPTION, None);
+        bucket.default_settings.retain(|(kind, _)| *kind != ENCRYPTION);
+    }
+}
