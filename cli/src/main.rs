@@ -76,8 +76,9 @@ fn run_and_print(
 ) -> ExitCode {
     match command::run_command(command, options, json) {
         Ok(done) => {
+            let failure_code = done.failure_code.unwrap_or(EXIT_FAILURE);
             let (text, reason) = done.render(json, Screen::of_stdout());
-            let code = if reason.is_some() { EXIT_FAILURE } else { EXIT_SUCCESS };
+            let code = if reason.is_some() { failure_code } else { EXIT_SUCCESS };
             if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
                 terminal::print_message(&format!("{program}: {reason}"));
             }

@@ -46,6 +46,9 @@ fn backup_unit_finds_its_settings_and_may_write_to_its_target() {
         );
     }
     assert_eq!(line_after_prefix(unit, "Restart="), "on-failure");
+    // One object with SSE-C must not cause a run each hour.
+    assert!(command.iter().any(|word| word == "--detailed-exit-code"));
+    assert_eq!(line_after_prefix(unit, "RestartPreventExitStatus="), "2 3");
     let target = line_after_prefix(settings, "BACKUP_DIR=");
     let writable = split_words(line_after_prefix(unit, "ReadWritePaths="));
     assert!(writable.iter().any(|path| target.starts_with(path.trim_start_matches('-'))));

@@ -24,7 +24,7 @@ pub(super) fn abort() -> Failure {
     Failure::failed("aborted; nothing was changed")
 }
 
-pub(super) fn ask_yes_or_no(question: &str) -> bool {
+pub fn ask_yes_or_no(question: &str) -> bool {
     ask_for_line(&format!("{question} [y/N] ")).is_some_and(|answer| is_yes(&answer))
 }
 
@@ -45,7 +45,7 @@ pub fn confirm_or_warn(effect: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-pub(super) fn can_ask() -> bool {
+pub fn can_ask() -> bool {
     stdin().is_terminal() && terminal::is_interactive()
 }
 

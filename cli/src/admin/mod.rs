@@ -67,11 +67,13 @@ pub struct Output {
     json: Option<Value>,
     /// The reason for an exit code of 1, despite the output.
     failure: Option<String>,
+    /// The exit code for a failure, if it is not the usual 1.
+    pub failure_code: Option<u8>,
 }
 
 impl Output {
     pub fn with_page(json: impl Into<Value>, words: impl Into<Page>) -> Self {
-        Self { page: words.into(), json: Some(json.into()), failure: None }
+        Self { page: words.into(), json: Some(json.into()), failure: None, failure_code: None }
     }
 
     fn with_line(json: impl Into<Value>, line: String) -> Self {
@@ -108,7 +110,7 @@ impl Output {
 
     /// A text that is the same for people and programs.
     pub fn text(text: String) -> Self {
-        Self { page: text.into(), json: None, failure: None }
+        Self { page: text.into(), json: None, failure: None, failure_code: None }
     }
 
     /// Marks the result as failed, if there is a reason.
@@ -153,6 +155,12 @@ pub fn run_with_node_names<A>(
     args: A,
 ) -> Result<Output, Failure> {
     let name = |text: &str| client.name_nodes(text);
-    let Output { page, json, failure } = run(client, args).map_err(|it| it.map_reason(name))?;
-    Ok(Output { page: page.map_texts(name), json, failure: failure.as_deref().map(name) })
+    let Output { page, json, failure, failure_code } =
+        run(client, args).map_err(|it| it.map_reason(name))?;
+    Ok(Output {
+        page: page.map_texts(name),
+        json,
+        failure: failure.as_deref().map(name),
+        failure_code,
+    })
 }

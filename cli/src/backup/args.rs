@@ -20,7 +20,8 @@ use crate::admin::value::parse_duration;
             begin with ! name what the backup lacks. `mews restore` brings it back.",
     error_code(0, "Everything is in the backup."),
     error_code(1, "Failure, or something is missing."),
-    error_code(2, "Usage error.")
+    error_code(2, "Usage error."),
+    error_code(3, "With --detailed-exit-code: only objects are missing that no retry can copy.")
 )]
 pub struct BackupArgs {
     /// the folder of the backup; the first run needs a new or empty one
@@ -74,6 +75,9 @@ pub struct BackupArgs {
     /// number of objects copied at the same time (default 8)
     #[argh(option)]
     pub connections: Option<usize>,
+    /// exit with 3 instead of 1 if a retry would be useless, as for objects with SSE-C
+    #[argh(switch)]
+    pub detailed_exit_code: bool,
     /// agree that objects with SSE-S3 are stored decrypted; the backup remembers it
     #[argh(switch)]
     pub yes: bool,

@@ -14,7 +14,7 @@ use mews_admin_api::{
     api::{self, BucketRecord, ObjectRecord},
     call::{self, NoBody, TypedCall},
 };
-use mews_backup::{KeyListing, KeyRecord, ObjectReader, ReadError, Source};
+use mews_backup::{Coverage, KeyListing, KeyRecord, ObjectReader, ReadError, Source};
 use mews_cluster::problem::{DataState, code};
 use serde::de::DeserializeOwned;
 
@@ -98,6 +98,16 @@ pub fn list_doubts(client: &Client, store: &api::ListBucketRecordsResponse) -> V
     let doubts = code::ALL.iter().filter(|code| code.data != DataState::Sound);
     let names = doubts.map(|code| code.name.to_owned());
     names.filter(|name| status.problems.iter().any(|problem| problem.code == *name)).collect()
+}
+
+/// Decides by the codes from [`list_doubts`] whether objects may be missing from the cluster's
+/// listings. A wrong clock removes none, and an object with lost data is still listed. Any other
+/// code may, also one of a later release.
+pub fn judge_coverage(codes: &[String]) -> Coverage {
+    let harmless =
+        [code::CLOCK_JUMP, code::CLOCK_SKEW, code::UNREADABLE_OBJECTS, code::FAILED_BLOCKS];
+    let is_harmless = |name: &String| harmless.iter().any(|code| code.name == *name);
+    if codes.iter().all(is_harmless) { Coverage::Whole } else { Coverage::AfterLoss }
 }
 
 /// Puts the codes from [`list_doubts`] into words. `None` if there are none.
@@ -235,6 +245,7 @@ impl<'a> VersionPages<'a> {
         Ok(if versions.is_empty() { None } else { Some(versions) })
     }
 
+    /// Replaces the used-up page by the next one.
     fn fetch_page(&mut self) -> Result<(), String> {
         let after = self.after.take().unwrap_or_default();
         let query = [("bucketId", &*self.bucket.id), ("prefix", self.prefix), ("after", &after)];
@@ -315,6 +326,7 @@ fn check_response(head: &HttpResponse) -> Result<(), Interruption> {
 }
 
 impl ObjectReader for ClusterReader<'_> {
+    /// Lists one key again. Returns its versions, the oldest first; none if the key is gone.
     fn look_up_key(
         &mut self,
         bucket: &BucketRecord,
@@ -325,6 +337,8 @@ impl ObjectReader for ClusterReader<'_> {
         Ok(first.filter(|versions| versions[0].key == key).unwrap_or_default())
     }
 
+    /// The lengths of the parts of a multipart version. Fails with `Changed` if the version was
+    /// replaced.
     fn list_parts(
         &mut self,
         bucket: &BucketRecord,
@@ -409,6 +423,19 @@ mod tests {
         let client = connect_to(vec![UNAVAILABLE, response_with_body(page)]);
         let store = fetch_buckets(&client).unwrap();
         assert_eq!(list_doubts(&client, &store), ["clock-jump"]);
+    }
+
+    #[test]
+    fn only_a_loss_of_metadata_makes_the_listings_doubtful() {
+        for (codes, coverage) in [
+            ("", Coverage::Whole),
+            ("clock-jump unreadable-objects", Coverage::Whole),
+            ("clock-jump data-loss", Coverage::AfterLoss),
+            ("code-of-a-later-release", Coverage::AfterLoss),
+        ] {
+            let list: Vec<_> = codes.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(judge_coverage(&list), coverage, "{codes}");
+        }
     }
 
     #[test]

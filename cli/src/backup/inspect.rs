@@ -63,14 +63,14 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
     let mut json = Vec::new();
     let mut damage = Vec::new();
     for number in folder.list_runs().map_err(Failure::failed)? {
-        let RunRecord { started, finished, omissions, buckets, .. } = match folder.read_run(number)
-        {
-            Ok(run) => run,
-            Err(error) => {
-                damage.push(error.to_string());
-                continue;
-            }
-        };
+        let RunRecord { started, finished, omissions, buckets, expired_buckets, .. } =
+            match folder.read_run(number) {
+                Ok(run) => run,
+                Err(error) => {
+                    damage.push(error.to_string());
+                    continue;
+                }
+            };
         // The totals are unknown if the run has not listed some bucket to its end.
         let objects: Option<u64> = buckets.iter().map(|state| state.objects).sum();
         let bytes = objects.map(|_| buckets.iter().map(|state| state.bytes).sum::<u64>());
@@ -86,14 +86,16 @@ pub fn run_runs(dir: &Path) -> Result<Output, Failure> {
             buckets.len().to_string(),
             or_dash(objects.map(|count| count.to_string())),
             or_dash(bytes.map(|bytes| BinarySize(bytes).to_string())),
-            result.to_owned(),
+            if expired_buckets.is_empty() { result } else { "partly expired" }.to_owned(),
         ]);
         let names: Vec<_> = buckets.into_iter().map(|state| state.folder).collect();
+        let expired: Vec<_> = expired_buckets.into_iter().map(|state| state.folder).collect();
         json.push(json!({
             "run": number,
             "started": started,
             "finished": finished,
             "buckets": names,
+            "expiredBuckets": expired,
             "objects": objects,
             "bytes": bytes,
             "result": result,

@@ -39,6 +39,7 @@ pub fn show_report(report: &RunReport, name: &str, dir: &Path) -> Output {
         "copied": copied,
         "copiedBytes": copied_bytes,
         "retired": report.retired,
+        "retained": report.retained,
         "repaired": report.repaired,
         "keep": span::format_duration(report.keep),
         "expired": {

@@ -1,9 +1,9 @@
 //! Runs a backup of a cluster: once, or again and again with `--every`.
 //!
-//! The cluster remembers a *report* of each backup, under a name such as `laptop:/mnt/usb/mews`.
-//! The report has the outcome of the last run, and the owner's answers from `mews fix`. It also
-//! proves that this folder had a backup. So if the folder is empty now, its disk is probably not
-//! mounted, and the run is refused.
+//! A *run* is one update of the backup's folder. The cluster remembers a *report* of each backup,
+//! under a name such as `laptop:/mnt/usb/mews`. The report has the outcome of the last run, and the
+//! owner's answers from `mews fix`. It also proves that this folder had a backup. So if the folder
+//! is empty now, its disk is probably not mounted, and the run is refused.
 
 use std::{
     path::Path,
@@ -11,9 +11,7 @@ use std::{
 };
 
 use mews_admin_api::{api, call};
-use mews_backup::{
-    Answer, Coverage, Folder, KeyRecord, Operator, RunOptions, RunProgress, RunReport,
-};
+use mews_backup::{Answer, Folder, KeyRecord, Operator, RunOptions, RunProgress, RunReport};
 use mews_base::date;
 
 use super::{
@@ -30,6 +28,10 @@ use crate::{
 };
 
 const DEFAULT_CONNECTIONS: usize = 8;
+
+/// The exit code of `--detailed-exit-code`. The systemd unit repeats a failed run, except after
+/// this code.
+const EXIT_RETRY_IS_USELESS: u8 = 3;
 
 /// With `--every`, a run that has ended early is repeated after this time at the latest.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3600);
@@ -67,7 +69,11 @@ impl<'a> Backup<'a> {
     /// `mews backup DIR`, without `--every`.
     pub fn run_single(&self) -> Result<Output, Failure> {
         let report = self.run_and_report(Turn::First)?;
-        Ok(report::show_report(&report, &self.build_report_name(), self.dir))
+        let mut output = report::show_report(&report, &self.build_report_name(), self.dir);
+        if self.args.detailed_exit_code && report.has_only_lasting_omissions() {
+            output.failure_code = Some(EXIT_RETRY_IS_USELESS);
+        }
+        Ok(output)
     }
 
     /// `mews backup DIR --every INTERVAL`. A failed run is printed, and does not end the command.
@@ -201,7 +207,7 @@ impl<'a> Backup<'a> {
             decrypts: args.yes,
             omissions,
             doubt: cluster::describe_doubts(&doubts),
-            coverage: Coverage::Whole,
+            coverage: cluster::judge_coverage(&doubts),
             answers,
         };
         let operator = TerminalOperator { dir, status: StatusLine::new(), begun: Instant::now() };

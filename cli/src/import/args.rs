@@ -104,6 +104,7 @@ macro_rules! source {
                     connections: self.connections,
                     diff: self.diff,
                     overwrite: self.overwrite,
+                    objects_only: false,
                     ignore_etags: self.ignore_etags,
                     yes: self.yes,
                 }

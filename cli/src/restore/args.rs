@@ -17,6 +17,8 @@ pub const DEFAULT_CONNECTIONS: usize = 16;
     example = "Restore everything, also the access keys:\n  {command_name} /mnt/usb/mews --keys",
     example = "Bring a folder back as it was two days ago:\n  {command_name} /mnt/usb/mews \
                --bucket photos --prefix 2026/ --at 2d",
+    example = "Undo an attack, without letting the stolen key in again:\n  {command_name} \
+               /mnt/usb/mews --at 2d --overwrite --objects-only",
     example = "Try a restore, into a new private bucket:\n  {command_name} /mnt/usb/mews --bucket \
                photos --to photos-test",
     example = "Upload an ordinary folder:\n  {command_name} ~/Pictures --to photos",
@@ -60,9 +62,12 @@ pub struct RestoreArgs {
     /// show what a restore would do, without changing anything
     #[argh(switch)]
     pub diff: bool,
-    /// let the backup win over the cluster: replace newer objects, and different settings and permissions; allow more access than now, and keys that may be outdated
+    /// let the backup win over the cluster: replace newer objects, and different settings and permissions; allow more access than now, and keys that may be outdated. At a terminal, access gets a question of its own
     #[argh(switch)]
     pub overwrite: bool,
+    /// restore only objects, also with --overwrite: give no permission, public access or ACL, and change no setting of an existing bucket
+    #[argh(switch)]
+    pub objects_only: bool,
     /// skip the confirmation
     #[argh(switch)]
     pub yes: bool,
@@ -77,6 +82,9 @@ impl RestoreArgs {
         }
         if self.lost && (self.keys || self.overwrite || self.at.is_some()) {
             return Err(Failure::usage("--lost cannot be used with --at, --keys or --overwrite"));
+        }
+        if self.objects_only && self.keys {
+            return Err(Failure::usage("--objects-only and --keys exclude each other"));
         }
         Ok(())
     }
@@ -97,6 +105,7 @@ impl RestoreArgs {
             connections: self.connections,
             diff: self.diff,
             overwrite: self.overwrite,
+            objects_only: self.objects_only,
             yes: self.yes,
             ..TransferOptions::default()
         }

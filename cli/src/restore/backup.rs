@@ -59,16 +59,28 @@ pub fn read_backup(args: &RestoreArgs, target: &Inventory) -> Result<FolderConte
         let buckets = &inventory.buckets;
         inventory.keys.retain(|key| buckets.iter().any(|bucket| bucket.mentions_key(&key.id)));
     }
+    if args.bucket.is_empty() {
+        note_expired_buckets(&run.record, args, &mut inventory.notes);
+    }
+    // With these options, the buckets get no access at all, so none needs to be withheld from them.
+    let gives_no_access = args.to.is_some() || args.objects_only;
+    let later_states =
+        if gives_no_access { BTreeMap::new() } else { read_later_states(&folder, number)? };
     Ok(FolderContents {
         kind: if run.is_rebuilt { FolderKind::DamagedBackup } else { FolderKind::Backup },
         inventory,
-        // A copy under another name gets no access, so none needs to be withheld from it.
-        later_states: if args.to.is_some() {
-            BTreeMap::new()
-        } else {
-            read_later_states(&folder, number)?
-        },
+        later_states,
     })
+}
+
+/// Names the buckets that a run once had, but that have expired from it, unless the user has
+/// excluded them.
+fn note_expired_buckets(run: &RunRecord, args: &RestoreArgs, notes: &mut Notes) {
+    for BucketState { folder, .. } in &run.expired_buckets {
+        if !args.exclude.iter().any(|pattern| glob::matches(pattern, folder)) {
+            notes.omit(format!("bucket {folder}: it has expired from run {}", run.number));
+        }
+    }
 }
 
 /// Converts the buckets of the selected run.
@@ -93,6 +105,13 @@ impl RunReader<'_> {
         bucket.features.has_acls = !self.run.is_rebuilt;
         if let Some(name) = &args.to {
             rename_bucket(&mut bucket, name);
+        }
+        if args.objects_only {
+            bucket.withhold_grants(|_| true);
+            bucket.close_public_access();
+            bucket
+                .notes
+                .hint("it comes back private, and without permissions. See `mews bucket allow`");
         }
         if !args.lost {
             resolve_grants(&mut bucket, &mut inventory.keys, self.target);
@@ -140,7 +159,8 @@ impl RunReader<'_> {
         if existing.id == bucket.id {
             return None;
         }
-        self.run.record.buckets.iter().find(|other| other.bucket.id == existing.id)
+        let RunRecord { buckets, expired_buckets, .. } = &self.run.record;
+        buckets.iter().chain(expired_buckets).find(|other| other.bucket.id == existing.id)
     }
 
     /// Notes where a bucket is not what the user may expect of this run: incomplete, older, or
@@ -192,9 +212,11 @@ fn read_later_states(
     let numbers = folder.list_runs().map_err(Failure::failed)?;
     let mut states = BTreeMap::new();
     for number in numbers.into_iter().filter(|number| *number > run) {
-        let Some(RunRecord { mut buckets, .. }) = folder.read_run_or_spare(number) else {
+        let Some(RunRecord { mut buckets, expired_buckets, .. }) = folder.read_run_or_spare(number)
+        else {
             continue;
         };
+        buckets.extend(expired_buckets);
         // A run may have a renamed bucket twice, under both names. The newer state must be inserted
         // last.
         buckets.sort_by_key(|state| state.copied_in_run);
@@ -218,9 +240,17 @@ fn select_states<'a>(
         ))
     };
     for name in &args.bucket {
-        if !run.buckets.iter().any(|state| state.is_named(name)) {
-            return Err(lacks(&format!("no bucket {name}")));
+        if run.buckets.iter().any(|state| state.is_named(name)) {
+            continue;
         }
+        if run.expired_buckets.iter().any(|state| state.is_named(name)) {
+            return Err(Failure::Failed(format!(
+                "the bucket {name} has expired from run {}. Choose a later one with --at. {}",
+                run.number,
+                advise_runs(&args.dir)
+            )));
+        }
+        return Err(lacks(&format!("no bucket {name}")));
     }
     if run.buckets.is_empty() {
         return Err(lacks("no buckets"));

@@ -25,8 +25,13 @@ pub use args::RestoreArgs;
 use mews_backup::Folder;
 
 use crate::{
-    admin::{Client, Output},
+    admin::{
+        Client, Output,
+        confirm::{ask_yes_or_no, can_ask},
+    },
     failure::Failure,
+    page::Page,
+    terminal,
     transfer::{self, Session, model::inventory::Purpose, read::admin::fetch_inventory},
 };
 
@@ -37,11 +42,33 @@ pub fn restore_lost_objects(client: Client, dir: PathBuf, yes: bool) -> Result<O
 }
 
 /// `mews restore`.
-pub fn run_restore(client: Client, args: RestoreArgs) -> Result<Output, Failure> {
+///
+/// `--overwrite` also restores access that the owner has taken away since the backup, perhaps from
+/// a stolen key. So at a terminal, access gets a question of its own. If the answer is no, the
+/// restore is planned anew with `--objects-only`.
+pub fn run_restore(client: Client, mut args: RestoreArgs) -> Result<Output, Failure> {
     args.check_usage()?;
     let mut session = plan_restore(&client, &args)?;
-    let findings = transfer::compare_stores(&mut session)?;
+    let mut findings = transfer::compare_stores(&mut session)?;
+    let asks_about_access = args.overwrite && !args.yes && !args.diff && can_ask();
+    if asks_about_access && !confirm_access(findings.describe_access(&session)) {
+        args.objects_only = true;
+        args.keys = false;
+        session = plan_restore(&client, &args)?;
+        findings = transfer::compare_stores(&mut session)?;
+    }
     transfer::carry_out(&mut session, findings)
+}
+
+/// Shows the `changes` that give access, and asks whether to make them. Without any, it asks
+/// nothing.
+fn confirm_access(changes: Vec<String>) -> bool {
+    if changes.is_empty() {
+        return true;
+    }
+    let heading = "The backup has access that the cluster does not give now:";
+    terminal::print_to_stderr(&Page::new().line(heading).lines(changes));
+    ask_yes_or_no("Restore this access, too? Otherwise, only the objects come back.")
 }
 
 /// Reads the folder and the cluster, and plans the changes to keys and buckets. Changes nothing.

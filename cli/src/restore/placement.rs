@@ -1,8 +1,9 @@
 //! Decides how much a restore may change about each bucket of the cluster, and so who gets access.
 //!
-//! Into a new cluster, a restore must bring everything back, also permissions and public access. In
-//! a bucket that is in use, the same would undo what the owner has decided since the backup, such
-//! as locking out a stolen key. [`choose_treatment`] tells these cases apart.
+//! The result is a [`Treatment`]. Into a new cluster, a restore must bring everything back, also
+//! permissions and public access. In a bucket that is in use, the same would undo what the owner
+//! has decided since the backup, such as locking out a stolen key. [`choose_treatment`] tells these
+//! cases apart.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ enum Request {
     WholeBucket,
     /// `--to`: a copy of the bucket under another name.
     OtherName,
-    /// `--prefix`: only objects. An existing bucket keeps its settings and permissions.
+    /// `--prefix` or `--objects-only`: only objects. An existing bucket keeps its settings and
+    /// permissions.
     Objects,
     /// `--lost`: only the data that the cluster has lost.
     LostData,
@@ -63,7 +65,9 @@ enum TargetState {
     InUse,
 }
 
-/// How the restore treats a bucket. `None` leaves the bucket out.
+/// How the restore treats a bucket; `None` leaves it out. `Create` gives the bucket all settings
+/// and access of the backup, and `Finish` completes an interrupted restore. `Compare` needs
+/// `--overwrite` for a change of settings or access, and `ObjectsOnly` never makes one.
 fn choose_treatment(
     folder: FolderKind,
     request: Request,
@@ -83,10 +87,11 @@ fn choose_treatment(
     })
 }
 
+/// Of several options, the one that restores least decides.
 fn classify_request(args: &RestoreArgs) -> Request {
     if args.lost {
         Request::LostData
-    } else if args.prefix.is_some() {
+    } else if args.prefix.is_some() || args.objects_only {
         Request::Objects
     } else if args.to.is_some() {
         Request::OtherName

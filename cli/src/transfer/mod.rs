@@ -12,11 +12,12 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `apply`, `heal`, `report`, `survey`, `session` | the steps of a transfer, over all buckets |
+//! | `access`, `apply`, `heal`, `report`, `survey`, `session` | the steps of a transfer, over all buckets |
 //! | `copy` | compares and copies the objects of one bucket |
 //! | `plan`, `read` | decides what changes; reads stores and folders |
 //! | `model` | the data |
 
+mod access;
 mod apply;
 mod copy;
 mod heal;
@@ -44,6 +45,13 @@ pub struct Findings {
     surveys: Vec<Option<BucketSurvey>>,
     lost: LostObjects,
     preview: Preview,
+}
+
+impl Findings {
+    /// A line for each kind of access that the transfer would give; none if it gives no access.
+    pub fn describe_access(&self, session: &Session<'_>) -> Vec<String> {
+        access::describe_access(session, &self.surveys)
+    }
 }
 
 /// Compares the settings and objects of all buckets. It changes none of them.

@@ -60,7 +60,8 @@ impl<'a> Session<'a> {
         for bucket in &mut source.buckets {
             note_obstacles(bucket, can_encrypt);
         }
-        let mut plan = plan_changes(&mut source, &target, options.overwrite);
+        let overwrites_buckets = options.overwrite && !options.objects_only;
+        let mut plan = plan_changes(&mut source, &target, overwrites_buckets);
         let mut reviews = Vec::new();
         if source.purpose.is_restore() {
             reviews = review_plan(&mut plan, &source, &target);

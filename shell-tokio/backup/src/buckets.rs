@@ -30,6 +30,11 @@ pub struct BucketPlan {
     pub states: Vec<BucketState>,
     /// The folders of the buckets that the run copies. The others stay as an earlier run left them.
     pub selected: BTreeSet<String>,
+    /// If the store reports lost data: the folders of the copied buckets whose vanished keys stay.
+    pub retaining: BTreeSet<String>,
+    /// If the store reports lost data: the number of objects in buckets that have vanished, and
+    /// stay.
+    pub retained_objects: u64,
 }
 
 /// Gives each selected bucket of the store a folder, and decides which other buckets stay.
@@ -67,12 +72,34 @@ pub fn plan_buckets(
         }
         selected.insert(state.folder.clone());
     }
-    // Only a run over the whole store may conclude that a bucket was deleted.
-    if coverage == Coverage::Partial || !selection.is_empty() {
-        states.extend(previous.into_iter().filter(|state| !selected.contains(&state.folder)));
+    let mut plan = BucketPlan { states, selected, retaining: BTreeSet::new(), retained_objects: 0 };
+    for old in previous {
+        if let Some(new) = plan.states.iter().find(|state| state.folder == old.folder) {
+            if coverage == Coverage::AfterLoss && is_equally_public(&old.bucket, &new.bucket) {
+                plan.retaining.insert(old.folder);
+            }
+        } else if coverage == Coverage::Partial || !selection.is_empty() {
+            // Only a run over the whole store may conclude that a bucket was deleted.
+            plan.states.push(old);
+        } else if coverage == Coverage::AfterLoss
+            && !buckets.iter().any(|it| it.id == old.bucket.id)
+        {
+            // The bucket was not renamed, so the store may have lost it.
+            plan.retained_objects += old.objects.unwrap_or(0);
+            plan.states.push(old);
+        }
     }
-    states.sort_by(|one, other| one.folder.cmp(&other.folder));
-    Ok(BucketPlan { states, selected })
+    plan.states.sort_by(|one, other| one.folder.cmp(&other.folder));
+    Ok(plan)
+}
+
+/// Whether two states of a bucket have the same public prefixes and settings.
+///
+/// Only then may a vanished key stay in the new run. Say that the owner has deleted a private
+/// object, and then published the bucket. If the run still had the object, a restore would take it
+/// for a public one.
+fn is_equally_public(one: &BucketRecord, other: &BucketRecord) -> bool {
+    one.public_prefixes == other.public_prefixes && one.settings == other.settings
 }
 
 /// A bucket whose last pass has found no change, and has left nothing out.
@@ -80,6 +107,8 @@ struct FinishedBucket<'a> {
     state: &'a mut BucketState,
     /// The number of its versions that the report counts as deleted or changed.
     retired: u64,
+    /// The number of its keys that the report counts as left in place.
+    retained: u64,
 }
 
 /// Copies the `selected` buckets, and records their sizes in `states`. Then marks the objects of
@@ -101,15 +130,19 @@ pub fn copy_buckets(
         }
         end_bucket(run, &state.folder, copied.map(drop), report)?;
         if report.omissions.count == before.omissions && !report.changing.contains(&state.folder) {
-            finished.push(FinishedBucket { state, retired: report.retired - before.retired });
+            let retired = report.retired - before.retired;
+            let retained = report.retained - before.retained;
+            finished.push(FinishedBucket { state, retired, retained });
         }
     }
     // An object that has left the changed bucket may have moved into one of these.
-    for FinishedBucket { state, retired } in finished.into_iter().take(finished_too_early) {
+    for FinishedBucket { state, retired, retained } in finished.into_iter().take(finished_too_early)
+    {
         // The new pass counts the whole bucket again.
         report.progress.objects -= state.objects.take().unwrap_or(0);
         report.progress.bytes -= state.bytes;
         report.retired -= retired;
+        report.retained -= retained;
         let copied = copy_bucket(run, state, PassKind::Repeated, report);
         end_bucket(run, &state.folder, copied.map(drop), report)?;
     }

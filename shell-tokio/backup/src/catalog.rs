@@ -47,6 +47,7 @@ pub struct Segment {
 }
 
 impl Segment {
+    /// Sorts the lines of a segment's file into valid entries and damaged lines.
     pub fn parse(text: &[u8]) -> Self {
         let mut segment = Self::default();
         for line in split_lines(text) {
@@ -148,6 +149,18 @@ impl<'a> Catalog<'a> {
     fn find_segment(&self, key: &str) -> Option<(&String, &u64)> {
         let before = (std::ops::Bound::Unbounded, std::ops::Bound::Included(key));
         self.segments.range::<str, _>(before).next_back().or(self.segments.first_key_value())
+    }
+
+    /// Whether the catalog has fewer lines for a run than the number of versions that the run has
+    /// `recorded`. Only this reveals a segment that has disappeared. A damaged line counts as
+    /// present, because each reader of its segment reports it.
+    pub fn lacks_lines(&self, run: u64, recorded: u64) -> Result<bool, BackupError> {
+        let mut reader = self.read_keys("");
+        let mut found = 0;
+        while let Some(entries) = reader.next_key()? {
+            found += entries.iter().filter(|entry| entry.is_in_run(run)).count() as u64;
+        }
+        Ok(found + reader.damaged_lines < recorded)
     }
 
     /// Opens a reader for the keys that begin with `prefix`.

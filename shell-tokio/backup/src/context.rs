@@ -2,6 +2,7 @@
 
 use std::{
     cell::OnceCell,
+    collections::BTreeSet,
     sync::{
         Mutex, OnceLock, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -42,6 +43,9 @@ pub struct RunContext<'a> {
     /// Whether to read all files of the backup, and copy damaged ones again (`--repair`).
     pub repairs: bool,
     pub coverage: Coverage,
+    /// The folders of the buckets in which a key stays in the backup although the store no longer
+    /// lists it, because the store may have lost it.
+    pub retaining: BTreeSet<String>,
     /// Whether objects with SSE-S3 may be stored decrypted. Empty until the operator has answered.
     pub decrypts: OnceCell<bool>,
 }

@@ -1,17 +1,23 @@
 //! Deletes the runs that are older than `--keep`, and the contents that only these runs had.
 //!
-//! No other module deletes the content of an object, and the backup may have the last copy. So each
-//! of these stops or delays the expiry:
+//! No other module deletes the content of an object, and the backup may have the last copy. So
+//! nothing expires in these cases:
 //!
 //! * The source is only a part of the store, may have lost data, or may have a wrong clock.
-//! * Most of a bucket has vanished, and the owner has not agreed yet.
-//! * A catalog, the index of a bucket's versions, cannot be read. It may hide such a deletion.
+//! * A catalog, the index of a bucket's versions, cannot be read. It may hide a large deletion.
 //!
-//! The files of the runs are deleted first, then the contents, then the lines of the catalog. That
-//! order needs no free space before it has made some, and the next run finishes an interrupted
-//! expiry.
+//! If most of a bucket has vanished, that bucket waits until the owner agrees. The old runs stay
+//! for it, but the other buckets still expire from them.
+//!
+//! The runs are updated first, then the contents are deleted, then the lines of the catalog. So no
+//! run offers an object that is gone, and the next run finishes an interrupted expiry.
 
-use std::{collections::BTreeSet, fs::OpenOptions, io::Write, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::OpenOptions,
+    io::Write,
+    time::Duration,
+};
 
 use mews_base::time::Timestamp;
 
@@ -27,45 +33,70 @@ use crate::{
     source::Coverage,
 };
 
-/// As the number of the oldest run to keep, this keeps all runs.
-const KEEP_ALL: u64 = 0;
+/// Up to which run each bucket expires. The default keeps everything.
+#[derive(Default)]
+struct Cutoffs {
+    /// The oldest run that `--keep` demands.
+    by_age: u64,
+    /// For each bucket with an open question, the oldest run that has its vanished objects.
+    awaited: BTreeMap<String, u64>,
+}
+
+impl Cutoffs {
+    /// The oldest run whose objects must stay in this bucket.
+    fn find_for_bucket(&self, bucket: &str) -> u64 {
+        self.awaited.get(bucket).map_or(self.by_age, |awaited| self.by_age.min(*awaited))
+    }
+
+    /// The oldest run that any bucket needs.
+    fn find_oldest_run(&self) -> u64 {
+        self.awaited.values().copied().fold(self.by_age, u64::min)
+    }
+}
 
 /// Deletes all that is due at the time `now`. Even if nothing is, it moves damaged lines out of the
 /// catalogs, so that this run copies their versions again.
 pub fn expire_runs(
     folder: &Folder,
     identity: &Identity,
-    coverage: Coverage,
     now: Timestamp,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
-    let oldest_kept = match coverage {
-        Coverage::Whole => choose_oldest_kept(folder, identity, now, report)?,
-        Coverage::Partial => KEEP_ALL,
+    let cutoffs = match report.coverage {
+        Coverage::Whole => choose_cutoffs(folder, identity, now, report)?,
+        Coverage::AfterLoss | Coverage::Partial => Cutoffs::default(),
     };
+    let oldest_run = cutoffs.find_oldest_run();
     for pair in folder.list_runs()?.windows(2) {
         if let [run, next_run] = *pair
-            && run < oldest_kept
+            && run < oldest_run
         {
             folder.remove_run(run, next_run)?;
             report.expired.runs += 1;
         }
     }
     folder.root.sync_folder(RUNS_DIR)?;
+    // Rewriting a run needs free space. On a full disk, it must wait until the contents are
+    // deleted.
+    let is_disk_full = match mark_expired_buckets(folder, &cutoffs) {
+        Ok(()) => false,
+        Err(BackupError::DiskFull(_)) => true,
+        Err(error) => return Err(error),
+    };
     for bucket in catalog::list_buckets(folder)? {
-        let expired = expire_bucket(folder, &bucket, oldest_kept, report);
+        let expired = expire_bucket(folder, &bucket, cutoffs.find_for_bucket(&bucket), report);
         report.contain_error(&bucket, expired)?;
     }
-    Ok(())
+    if is_disk_full { mark_expired_buckets(folder, &cutoffs) } else { Ok(()) }
 }
 
-/// The number of the oldest run that must stay. The report gets the reasons for any delay.
-fn choose_oldest_kept(
+/// Decides how far each bucket may expire. The report gets the reasons for any delay.
+fn choose_cutoffs(
     folder: &Folder,
     identity: &Identity,
     now: Timestamp,
     report: &mut RunReport,
-) -> Result<u64, BackupError> {
+) -> Result<Cutoffs, BackupError> {
     // A run with a damaged file has no known age. It expires once a later run is old enough.
     let runs = folder.list_runs()?.into_iter().filter_map(|number| folder.read_run(number).ok());
     let starts: Vec<_> = runs.map(|run| (run.number, run.start_time())).collect();
@@ -78,16 +109,35 @@ fn choose_oldest_kept(
         ));
     }
     if report.doubt.is_some() {
-        return Ok(KEEP_ALL);
+        return Ok(Cutoffs::default());
     }
-    let Some(oldest_by_age) = retention.find_oldest_kept() else { return Ok(KEEP_ALL) };
-    let deletions = deletion::list_open_deletions(folder, identity)?;
+    let Some(by_age) = retention.find_oldest_kept() else { return Ok(Cutoffs::default()) };
+    let deletions = deletion::list_open_deletions(folder, identity, now)?;
     if let Some(error) = deletions.unreadable {
         report.doubt = Some(error.to_string());
-        return Ok(KEEP_ALL);
+        return Ok(Cutoffs::default());
     }
-    let awaited_runs = deletions.found.iter().map(|deletion| deletion.first_run);
-    Ok(awaited_runs.fold(oldest_by_age, u64::min))
+    let awaited = deletions.found.into_iter().map(|open| (open.shown.bucket, open.first_run));
+    Ok(Cutoffs { by_age, awaited: awaited.collect() })
+}
+
+/// Rewrites the old runs that stay only for an open question: each other bucket moves to the run's
+/// list of expired buckets. A restore of such a run then says so, and does not report a damaged
+/// backup.
+fn mark_expired_buckets(folder: &Folder, cutoffs: &Cutoffs) -> Result<(), BackupError> {
+    for number in folder.list_runs()?.into_iter().filter(|number| *number < cutoffs.by_age) {
+        let Ok(mut run) = folder.read_run(number) else { continue };
+        let (expired, kept): (Vec<_>, Vec<_>) = run
+            .buckets
+            .into_iter()
+            .partition(|state| number < cutoffs.find_for_bucket(&state.folder));
+        if !expired.is_empty() {
+            run.buckets = kept;
+            run.expired_buckets.extend(expired);
+            folder.rewrite_old_run(&run)?;
+        }
+    }
+    Ok(())
 }
 
 /// Deletes the versions of a bucket that were gone by the run `oldest_kept`. The folder of its

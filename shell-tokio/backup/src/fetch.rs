@@ -1,9 +1,10 @@
 //! Fetches the contents of one key that the backup lacks. Each thread of a run does that.
 //!
-//! A content is fetched only if the backup has no intact file with the same bytes, so new tags cost
-//! no transfer. A fetched content is *staged*: it is verified, and waits in a temporary file until
-//! a commit renames it. A version that cannot be read costs only itself: its entry in the catalog
-//! records the reason, and the next run tries again.
+//! The *catalog* is the backup's index; it has an *entry* for each version. A content is fetched
+//! only if the backup has no intact file with the same bytes, so new tags cost no transfer. A
+//! fetched content is *staged*: it is verified, and waits in a temporary file until a commit
+//! renames it. A version that cannot be read costs only itself: its entry in the catalog records
+//! the reason, and the next run tries again.
 
 use std::{
     fs::{File, Metadata},
@@ -60,12 +61,6 @@ enum StageError {
     Skipped(MissingReason),
     /// The error ends the work on the bucket.
     Fatal(BackupError),
-}
-
-impl StageError {
-    fn skip(reason: &str) -> Self {
-        Self::Skipped(MissingReason::NotCopied(reason.to_owned()))
-    }
 }
 
 impl From<ReadError> for StageError {
@@ -259,7 +254,8 @@ impl KeyFetcher<'_> {
         read?;
         let verdict = sink.verifier.finish();
         if !verdict.is_right {
-            return Err(StageError::skip("its content does not match its checksum"));
+            let reason = "its content does not match its checksum".to_owned();
+            return Err(StageError::Skipped(MissingReason::NotCopied(reason)));
         }
         Ok(verdict.new_checksum)
     }
@@ -285,12 +281,8 @@ fn choose_staging_file(task: &KeyTask, id: &str, is_current: bool, contents: &Co
 /// Fails for an encrypted version that the backup cannot, or may not, store decrypted.
 fn check_encryption(object: &ObjectRecord, decrypts: bool) -> Result<(), StageError> {
     match object.encryption.as_deref() {
-        Some(ObjectRecord::SSE_C) => {
-            Err(StageError::skip("encrypted with a key of its client (SSE-C)"))
-        }
-        Some(_) if !decrypts => Err(StageError::skip(
-            "encrypted (SSE-S3). To store such objects decrypted, add --yes once",
-        )),
+        Some(ObjectRecord::SSE_C) => Err(StageError::Skipped(MissingReason::ClientKey)),
+        Some(_) if !decrypts => Err(StageError::Skipped(MissingReason::NotDecrypted)),
         Some(_) | None => Ok(()),
     }
 }
@@ -299,7 +291,7 @@ fn check_encryption(object: &ObjectRecord, decrypts: bool) -> Result<(), StageEr
 /// other failed write ends the work on the bucket.
 fn classify_write_error(root: &Root, staged: &str, error: io::Error) -> StageError {
     if error.kind() == ErrorKind::FileTooLarge {
-        StageError::skip("too large for this file system")
+        StageError::Skipped(MissingReason::TooLarge)
     } else {
         StageError::Fatal(root.build_error("write", staged, error))
     }
@@ -315,6 +307,7 @@ struct ContentSink<'a> {
 }
 
 impl Write for ContentSink<'_> {
+    /// Writes all of `bytes`, or fails and keeps the cause in `self.error`.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = match self.transfer.abort.get() {
             // Another thread has failed, so this one must not finish a large object first.

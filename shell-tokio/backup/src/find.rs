@@ -42,6 +42,15 @@ pub fn find_versions(
         take,
     };
     let mut damage = Findings::default();
+    let last = folder.read_last_run()?;
+    for state in &last.buckets {
+        let Some(recorded) = state.objects else { continue };
+        // A catalog that cannot be read is reported by its search, below.
+        let catalog = Catalog::open(folder, &state.folder);
+        if let Ok(true) = catalog.and_then(|catalog| catalog.lacks_lines(last.number, recorded)) {
+            damage.add(format!("bucket {}: its catalog lacks objects", state.folder));
+        }
+    }
     for bucket in catalog::list_buckets(folder)? {
         match search.search_bucket(&bucket) {
             Ok(0) => {}

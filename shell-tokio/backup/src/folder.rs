@@ -211,6 +211,11 @@ impl Folder {
         self.root.write_document(SPARE_RUN_FILE, run, Access::Usual)
     }
 
+    /// Replaces the file of a run that is not the newest one, and so has no second copy.
+    pub(crate) fn rewrite_old_run(&self, run: &RunRecord) -> Result<(), BackupError> {
+        self.root.write_document(&run_file(run.number, "json"), run, Access::Usual)
+    }
+
     /// Deletes the files of an expired run. If the `next` run has stored no access keys, it
     /// inherits those of the expired run, so that the backup never loses its last keys.
     pub(crate) fn remove_run(&self, number: u64, next: u64) -> Result<(), BackupError> {

@@ -82,6 +82,10 @@ pub struct RunRecord {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<String>,
     pub buckets: Vec<BucketState>,
+    /// The buckets that this run had, but whose objects have expired. The run itself is only kept
+    /// for a question about another bucket.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expired_buckets: Vec<BucketState>,
     /// A copy of `backup.json`, which replaces that file if it is damaged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<Identity>,
@@ -130,9 +134,6 @@ pub struct KeyRecord {
     pub expiration: Option<String>,
 }
 
-/// The stored text of [`MissingReason::LostFile`]. Existing backups have it, so it must not change.
-const LOST_FILE: &str = "its file is gone from the backup, and the store no longer has it";
-
 /// A line of the catalog: one version of an object, and the range of runs in which the store had
 /// it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -165,22 +166,50 @@ pub struct Entry {
 pub enum MissingReason {
     /// The backup once had the file, but the file has disappeared.
     LostFile,
-    /// No run could copy the content, for this reason.
+    /// The version has SSE-C, so only its client can read it.
+    ClientKey,
+    /// The version has SSE-S3, and the operator has not agreed to a decrypted copy.
+    NotDecrypted,
+    /// The backup's file system cannot have so large a file.
+    TooLarge,
+    /// No run could copy the content, for this other reason.
     NotCopied(String),
+}
+
+impl MissingReason {
+    /// The text in messages and in the catalog. Existing backups have these texts, and a reason is
+    /// recognised by its text, so they must not change.
+    fn as_text(&self) -> &str {
+        match self {
+            Self::LostFile => "its file is gone from the backup, and the store no longer has it",
+            Self::ClientKey => "encrypted with a key of its client (SSE-C)",
+            Self::NotDecrypted => {
+                "encrypted (SSE-S3). To store such objects decrypted, add --yes once"
+            }
+            Self::TooLarge => "too large for this file system",
+            Self::NotCopied(reason) => reason,
+        }
+    }
+
+    /// Whether each further run will fail in the same way, until a person changes something.
+    pub fn is_lasting(&self) -> bool {
+        matches!(self, Self::ClientKey | Self::NotDecrypted | Self::TooLarge)
+    }
 }
 
 impl std::fmt::Display for MissingReason {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::LostFile => f.write_str(LOST_FILE),
-            Self::NotCopied(reason) => f.write_str(reason),
-        }
+        f.write_str(self.as_text())
     }
 }
 
 impl From<String> for MissingReason {
     fn from(stored: String) -> Self {
-        if stored == LOST_FILE { Self::LostFile } else { Self::NotCopied(stored) }
+        let known = [Self::LostFile, Self::ClientKey, Self::NotDecrypted, Self::TooLarge];
+        known
+            .into_iter()
+            .find(|reason| reason.as_text() == stored)
+            .unwrap_or(Self::NotCopied(stored))
     }
 }
 

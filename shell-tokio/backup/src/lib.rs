@@ -10,7 +10,7 @@
 //! | commands | `run`, `verify`, `find`, `recall` |
 //! | deciding what to delete | `expiry`, `retention`, `deletion` |
 //! | copying a bucket | `buckets`, `walk`, `fetch`, `placement`, `merge`, `names`, `context` |
-//! | the folder | `catalog`, `folder`, `journal`, `durable`, `format` |
+//! | the folder | `kept`, `catalog`, `folder`, `journal`, `durable`, `format` |
 //!
 //! **Invariant:** the catalog names only verified, durable files, even after an interrupted run.
 //! The module `journal` ensures this.
@@ -32,6 +32,7 @@ mod folder;
 mod format;
 mod fstab;
 mod journal;
+mod kept;
 mod merge;
 mod names;
 mod placement;

@@ -1,7 +1,9 @@
 //! Decides what the catalog says about one key, after a run has listed the key's versions.
 //!
-//! The catalog never forgets a version here. A version that the store no longer lists is *retired*:
-//! its entry gets the number of the run that has noticed that. For example:
+//! The *catalog* is the backup's index, with an *entry* for each version, and a *run* is one
+//! execution of the backup. The catalog never forgets a version here. A version that the store no
+//! longer lists is *retired*: its entry gets the number of the run that has noticed that. For
+//! example:
 //!
 //! | run | the store lists | the entries afterwards |
 //! |---|---|---|

@@ -4,7 +4,9 @@
 //! browse: `photos/cat.jpg`. All other contents belong in `.mews/versions`. So if `cat.jpg` was
 //! overwritten, its old file must leave the tree, and the new content must enter it.
 //!
-//! New contents are *staged* already: they wait in temporary files. The caller commits the renames.
+//! New contents are *staged* already: they wait in temporary files. The caller commits the renames
+//! through a journal: first those in `leave`, which make room, then those in `enter`. Each *entry*,
+//! the line of a version in the backup's catalog, gets the final path of its content.
 
 use std::collections::HashMap;
 

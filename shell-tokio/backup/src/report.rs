@@ -11,6 +11,7 @@ use mews_cluster::placement::explain::BinarySize;
 use crate::{
     error::BackupError,
     format::{Entry, FOUND_DIR, MissingReason, format_version},
+    source::Coverage,
 };
 
 /// Further findings are only counted, so that memory stays bounded.
@@ -87,7 +88,9 @@ pub(crate) struct Checkpoint {
     pub objects: u64,
     pub bytes: u64,
     pub retired: u64,
+    pub retained: u64,
     pub omissions: u64,
+    pub lasting_omissions: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -103,6 +106,8 @@ pub struct RunReport {
     pub set_aside: u64,
     /// Whether the run was for some buckets only (`--bucket`).
     pub is_selective: bool,
+    /// Whether the source was the whole store, and whether that has reported lost data.
+    pub coverage: Coverage,
     /// How long deleted objects stay in the backup.
     pub keep: Duration,
     pub expired: Expired,
@@ -118,17 +123,22 @@ pub struct RunReport {
     /// Remarks that do not make the run fail.
     pub notes: Vec<String>,
     pub omissions: Findings,
+    /// The number of omissions that each further run will have, too, such as objects with SSE-C.
+    pub lasting_omissions: u64,
     /// Why the run has ended early.
     pub abort: Option<BackupError>,
 }
 
 impl RunReport {
+    /// Remembers the counters, for [`Self::return_to`].
     pub(crate) fn take_checkpoint(&self) -> Checkpoint {
         Checkpoint {
             objects: self.progress.objects,
             bytes: self.progress.bytes,
             retired: self.retired,
+            retained: self.retained,
             omissions: self.omissions.count,
+            lasting_omissions: self.lasting_omissions,
         }
     }
 
@@ -137,7 +147,9 @@ impl RunReport {
         self.progress.objects = checkpoint.objects;
         self.progress.bytes = checkpoint.bytes;
         self.retired = checkpoint.retired;
+        self.retained = checkpoint.retained;
         self.omissions.truncate(checkpoint.omissions);
+        self.lasting_omissions = checkpoint.lasting_omissions;
     }
 
     /// Counts the entries that one key has in the catalog after this run, and names the versions
@@ -155,6 +167,9 @@ impl RunReport {
             // A deleted version is an omission only once, and only if the backup has lost its file.
             if entry.is_present() || (is_newly_gone && *reason == MissingReason::LostFile) {
                 self.omissions.add(format!("{}: {reason}", format_version(bucket, &entry.object)));
+                if reason.is_lasting() {
+                    self.lasting_omissions += 1;
+                }
             }
         }
     }
@@ -173,6 +188,13 @@ impl RunReport {
             }
             result => result,
         }
+    }
+
+    /// Whether the run is incomplete only for reasons that a repetition cannot cure.
+    pub fn has_only_lasting_omissions(&self) -> bool {
+        self.abort.is_none()
+            && self.omissions.count > 0
+            && self.omissions.count == self.lasting_omissions
     }
 
     /// Why the backup is not complete, in one line. `None` after a successful run.
@@ -198,9 +220,14 @@ impl RunReport {
         }));
         if self.retained > 0 {
             let retained = format_objects(self.retained);
-            lines.push(format!(
-                "Missing or older in these sources, and left as before: {retained}."
-            ));
+            lines.push(if self.coverage == Coverage::AfterLoss {
+                format!(
+                    "Gone from the store, which reports lost data, and left in place: {retained}. \
+                     `mews restore` brings them back."
+                )
+            } else {
+                format!("Missing or older in these sources, and left as before: {retained}.")
+            });
         }
         lines.extend(self.doubt.iter().map(|reason| format!("Nothing has expired: {reason}.")));
         if self.expired != Expired::default() {
@@ -239,6 +266,10 @@ impl RunReport {
         let all = format!("{}, {}", format_objects(objects), BinarySize(bytes));
         let state = if self.describe_failure().is_some() {
             "The backup is incomplete".to_owned()
+        } else if self.coverage == Coverage::AfterLoss {
+            format!(
+                "The store may have lost objects; the backup has all that it still lists: {all}"
+            )
         } else if self.is_selective {
             format!("The selected buckets are complete: {all}")
         } else {

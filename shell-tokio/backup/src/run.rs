@@ -73,12 +73,13 @@ pub fn run_backup(
     let coverage = options.coverage;
     let mut identity = folder.identity.clone().ok_or(BackupError::ReadOnly)?;
     let previous = folder.read_last_run()?.buckets;
-    let BucketPlan { mut states, selected } =
+    let BucketPlan { mut states, selected, retaining, retained_objects } =
         plan_buckets(&folder.root, &options.buckets, &options.selection, coverage, previous)?;
     let mut report = begin_run(folder, &mut identity, &options, &states)?;
+    report.retained = retained_objects;
 
     let earliest = options.clocks.iter().min().copied().unwrap_or_default();
-    expiry::expire_runs(folder, &identity, coverage, earliest, &mut report)?;
+    expiry::expire_runs(folder, &identity, earliest, &mut report)?;
     folder.update_identity(identity.clone())?;
 
     let started = options.clocks.iter().max().copied().unwrap_or_default();
@@ -107,6 +108,7 @@ pub fn run_backup(
         threads: options.threads,
         repairs: options.repairs,
         coverage,
+        retaining,
         decrypts: if identity.decrypts { OnceCell::from(true) } else { OnceCell::new() },
     };
     let copied = copy_buckets(&mut run, &mut record.buckets, &selected, &mut report);
@@ -116,7 +118,7 @@ pub fn run_backup(
     if copied.is_ok() {
         record.finished = Some(date::to_iso8601(started.after(begun.elapsed())));
     }
-    let recorded = end_run(folder, identity, record, coverage, &mut report);
+    let recorded = end_run(folder, identity, record, earliest.after(begun.elapsed()), &mut report);
     report.abort = copied.and(recorded).err();
     Ok(report)
 }
@@ -134,6 +136,7 @@ fn begin_run(
         run: identity.last_run.max(last_recorded) + 1,
         keep: options.keep.unwrap_or(Duration::from_secs(identity.keep_secs)),
         doubt: options.doubt.clone(),
+        coverage: options.coverage,
         is_selective: !options.selection.is_empty(),
         notes: deletion::apply_answers(folder, identity, &options.answers, buckets)?,
         ..RunReport::default()
@@ -156,12 +159,12 @@ fn end_run(
     folder: &mut Folder,
     mut identity: Identity,
     mut record: RunRecord,
-    coverage: Coverage,
+    now: Timestamp,
     report: &mut RunReport,
 ) -> Result<(), BackupError> {
     folder.recover()?;
-    if coverage != Coverage::Partial {
-        report.deletions = deletion::ask_about_deletions(folder, &mut identity)?;
+    if report.coverage != Coverage::Partial {
+        report.deletions = deletion::ask_about_deletions(folder, &mut identity, now)?;
     }
     record_omissions(&mut record, report);
     record.backup = Some(identity.clone());

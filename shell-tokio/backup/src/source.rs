@@ -10,10 +10,14 @@ use mews_admin_api::api::{BucketRecord, ObjectRecord};
 pub type KeyListing<'a> = Box<dyn Iterator<Item = Result<Vec<ObjectRecord>, String>> + 'a>;
 
 /// What a run may conclude if the source does not list an object that the backup has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Coverage {
     /// The source is the whole store, so the object was deleted.
+    #[default]
     Whole,
+    /// The source is the whole store, but reports that it may have lost objects. A key that it no
+    /// longer lists stays in the backup as it is, so that a restore of the last run brings it back.
+    AfterLoss,
     /// The source may be older than the backup, or only a part of the store, as in an export from
     /// some nodes. The run concludes nothing: it only adds later writes, and expires nothing.
     Partial,

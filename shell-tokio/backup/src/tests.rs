@@ -60,7 +60,7 @@ fn to_records(key: &str, contents: &[String]) -> Vec<ObjectRecord> {
         delete_marker: content == "-",
         size: if content == "-" { 0 } else { content.len() as u64 },
         etag: digest::to_hex(&digest::md5(content.as_bytes())),
-        encryption: content.starts_with("SSE").then(|| content.clone()),
+        encryption: if content.starts_with("SSE") { Some(content.clone()) } else { None },
         ..ObjectRecord::default()
     };
     contents.iter().map(to_record).collect()
@@ -83,7 +83,10 @@ impl Source for MemoryStore {
             _ => Ok(to_records(key, all)),
         };
         let is_repeated = self.listings.fetch_add(1, Ordering::Relaxed) > 0;
-        let objects = self.later.as_ref().filter(|_| is_repeated).unwrap_or(&self.listed);
+        let objects = match &self.later {
+            Some(later) if is_repeated => later,
+            Some(_) | None => &self.listed,
+        };
         Box::new(objects.iter().map(list))
     }
 
@@ -142,6 +145,7 @@ impl Bench {
         Self { dir: parent.path().join("backup"), _parent: parent, day: 100 }
     }
 
+    /// The options of an ordinary run of the bucket `files`, on the present day.
     fn options(&self) -> RunOptions {
         let global_aliases = vec!["files".to_owned()];
         RunOptions {
@@ -229,7 +233,9 @@ impl Bench {
             for child in children.map(Result::unwrap) {
                 visit(&child.path(), &format!("{name}/{}", child.file_name().display()), found);
             }
-            found.extend((found.len() == before).then(|| format!("{name}/")));
+            if found.len() == before {
+                found.push(format!("{name}/"));
+            }
         }
         let mut found = Vec::new();
         visit(&self.dir.join(below), "", &mut found);

@@ -17,6 +17,7 @@ use crate::{
     error::BackupError,
     folder::Folder,
     format::{CATALOG_DIR, Entry, IDENTITY_FILE, MissingReason, RunRecord, format_version},
+    kept::KeptRuns,
     report::Findings,
 };
 
@@ -46,8 +47,9 @@ pub fn verify_backup(
     for bucket in catalog::list_buckets(folder)? {
         counts.entry(bucket).or_default();
     }
-    let oldest = folder.list_runs()?.first().copied().unwrap_or(0);
+    let kept = KeptRuns::read(folder)?;
     for (bucket, recorded) in counts {
+        let oldest = kept.find_oldest(&bucket);
         let verified =
             verify_bucket(folder, &bucket, &recorded, oldest, &mut report, show_progress);
         if let Err(error) = verified {
@@ -61,7 +63,7 @@ pub fn verify_backup(
 }
 
 /// Verifies the files of one bucket, and that its catalog has as many versions as each run has
-/// `recorded`. `oldest` is the oldest run that has not expired.
+/// `recorded`. `oldest` is the oldest run from which the bucket has not expired.
 fn verify_bucket(
     folder: &Folder,
     bucket: &str,

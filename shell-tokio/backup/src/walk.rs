@@ -5,6 +5,7 @@
 //! temporary files. The calling thread then commits the results in batches, so an interrupted run
 //! keeps most of its work.
 //!
+//! The *catalog* is the backup's index; it has an *entry* for each version, also for deleted ones.
 //! The *tree* is the ordinary folders of the backup, which have the current versions. A *folder
 //! marker* is an empty object whose key ends with a slash; in the tree, it is a folder.
 
@@ -288,7 +289,10 @@ impl BucketWalk<'_> {
     ) -> Vec<ObjectRecord> {
         let wanted = match self.run.coverage {
             Coverage::Partial if !old.is_empty() => unite_versions(old, listed.clone()),
-            Coverage::Whole | Coverage::Partial => return listed,
+            Coverage::AfterLoss if listed.is_empty() && self.run.retaining.contains(self.name) => {
+                list_present_versions(old).cloned().collect()
+            }
+            Coverage::Whole | Coverage::AfterLoss | Coverage::Partial => return listed,
         };
         if wanted != listed {
             self.report.retained += 1;

@@ -1,5 +1,7 @@
 //! Makes one key in the cluster equal to the source, or in a preview counts what that would take.
 //!
+//! The `worker` has the connections, and the *tally* that counts what was found and done.
+//!
 //! 1. Read the metadata of all versions on both sides. The *target* is the cluster.
 //! 2. Match the versions, and update the tags, locks and ACLs of those that are copied already.
 //! 3. Append the missing versions, unless that would hide a newer write, or publish the object.
@@ -217,6 +219,9 @@ fn remove_forbidden_acl(
 fn count_publication(worker: &mut KeyWorker<'_>, key: &str, version: &VersionInfo) {
     if worker.pair.access.publishes_version(key, version) {
         worker.record_finding(|tally| tally.published.add(key));
+        if worker.pair.access.exposes_version(key, version) {
+            worker.record_finding(|tally| tally.exposed.add(key));
+        }
     }
 }
 

@@ -54,6 +54,9 @@ pub struct Tally {
     pub updated: KeySample,
     /// The copied and updated objects to which the public has access afterwards.
     pub published: KeySample,
+    /// The published objects that get a public ACL, or become more public than they were in the
+    /// backup.
+    pub exposed: KeySample,
     /// The objects whose data the cluster had lost, and gets back.
     pub healed: KeySample,
     /// Whether the cluster already has any version of the source. Only then does a restore ask the

@@ -37,6 +37,7 @@ struct Opening {
 }
 
 impl Opening {
+    /// Puts this opening into words, for the preview of a restore.
     fn describe_access(&self) -> String {
         let objects = match &*self.prefix {
             "" => "all objects".to_owned(),

@@ -19,6 +19,9 @@ pub struct TransferOptions {
     pub verify: bool,
     /// Let the source win wherever the cluster differs.
     pub overwrite: bool,
+    /// For a restore: limit `overwrite` to objects, so that it replaces no setting and gives no
+    /// access.
+    pub objects_only: bool,
     /// Do not verify contents against their ETags, because those of the source are no MD5 sums.
     pub ignore_etags: bool,
     /// Do not ask for a confirmation.

@@ -27,8 +27,10 @@ use crate::{
 /// The limits for the objects of one bucket. The default has none, which is right for an import.
 #[derive(Clone, Debug, Default)]
 pub struct AccessReview {
-    /// The audience in the backup, which the objects must not exceed. `None` for no limit.
+    /// The audience that the objects had in the backup. `None` if any audience is right for them.
     limit: Option<Audience>,
+    /// Whether `--overwrite` allows the objects to exceed `limit`.
+    may_exceed_limit: bool,
     /// The audience of the bucket after the restore.
     outcome: Option<Audience>,
     /// Whether objects come back without a public ACL. The owner may have made an object private
@@ -41,6 +43,18 @@ pub struct AccessReview {
 impl AccessReview {
     /// Whether a version must not be restored, because it would be more public than in the backup.
     pub fn withholds_version(&self, key: &str, version: &VersionInfo) -> bool {
+        !self.may_exceed_limit && self.exceeds_limit(key, version)
+    }
+
+    /// Whether restoring a version is a decision about access: the version brings a public ACL
+    /// along, or becomes more public than it was. Restoring the pages of a website into that
+    /// website is neither.
+    pub fn exposes_version(&self, key: &str, version: &VersionInfo) -> bool {
+        version.attributes.acl.is_some() || self.exceeds_limit(key, version)
+    }
+
+    /// Whether a version would be more public after the restore than it was in the backup.
+    fn exceeds_limit(&self, key: &str, version: &VersionInfo) -> bool {
         let (Some(limit), Some(outcome)) = (&self.limit, &self.outcome) else { return false };
         let has_public_acl =
             matches!(version.attributes.acl, Some(Acl::PublicRead | Acl::PublicReadWrite));
@@ -124,7 +138,8 @@ fn review_bucket(
     let outcome = predict_audience(plan, bucket, existing);
     let is_in_use = existing.is_some() && !bucket.treatment.is_unfinished();
     AccessReview {
-        limit: if plan.overwrites { None } else { bucket.audience.clone() },
+        limit: bucket.audience.clone(),
+        may_exceed_limit: plan.overwrites,
         withholds_acls: is_in_use && !plan.overwrites,
         gains: outcome.describe_gains(&present),
         outcome: Some(outcome),

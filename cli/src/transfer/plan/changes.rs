@@ -1,8 +1,10 @@
 //! Compares the keys and buckets of the source with those of the cluster, and plans the changes.
 //!
-//! Whatever the cluster lacks is added: buckets, names and permissions. Taking something away, or
-//! changing the limits of a bucket that is in use, needs `--overwrite`. A restore reviews this plan
-//! afterwards, and takes out the additions that would give somebody access.
+//! An *inventory* lists the keys and buckets of a store, and a *grant* is what one key may do in
+//! one bucket. Whatever the cluster lacks is added: buckets, names and permissions. Taking
+//! something away, or changing the limits of a bucket that is in use, needs `--overwrite`. A
+//! restore reviews this plan afterwards, and takes out the additions that would give somebody
+//! access.
 
 use super::{
     keys::plan_key,

@@ -40,7 +40,7 @@ pub struct TransferPlan {
     pub notes: Notes,
     /// The destination of each bucket of the source, in the order of the source's inventory.
     pub destinations: Vec<Destination>,
-    /// Whether the user has given `--overwrite`.
+    /// Whether `--overwrite` applies to keys, settings and access.
     pub overwrites: bool,
 }
 

@@ -79,8 +79,12 @@ pub fn look_up_key(bucket: &FileBucket, key: &str) -> Result<Vec<ListedVersion>,
 struct BackupKeys<'a> {
     folder: &'a Folder,
     run: u64,
+    catalog: Catalog<'a>,
     reader: CatalogReader<'a>,
-    /// The number of versions that the listing should have, if that is known.
+    /// Whether only the keys with some prefix are listed.
+    has_prefix: bool,
+    /// The number of versions that the run has counted in the whole bucket, if it has seen them
+    /// all.
     recorded: Option<u64>,
     /// The number of versions that were listed so far.
     listed: u64,
@@ -89,16 +93,25 @@ struct BackupKeys<'a> {
 }
 
 impl<'a> BackupKeys<'a> {
+    /// Begins to list the keys with `prefix` that the run with this number has for the bucket
+    /// `state`.
     fn open(
         folder: &'a Folder,
         run: u64,
         state: &BucketState,
         prefix: &str,
     ) -> Result<Self, BackupError> {
-        let reader = Catalog::open(folder, &state.folder)?.read_keys(prefix);
-        // The run has counted the whole bucket, but no prefix.
-        let recorded = if prefix.is_empty() { state.objects } else { None };
-        Ok(Self { folder, run, reader, recorded, listed: 0, failure: None })
+        let catalog = Catalog::open(folder, &state.folder)?;
+        Ok(Self {
+            folder,
+            run,
+            reader: catalog.read_keys(prefix),
+            catalog,
+            has_prefix: !prefix.is_empty(),
+            recorded: state.objects,
+            listed: 0,
+            failure: None,
+        })
     }
 
     /// The next key that has versions in this run. At the end, fails if the catalog may lack some.
@@ -127,7 +140,16 @@ impl<'a> BackupKeys<'a> {
         if let Some(error) = &self.failure {
             return Err(format!("{error}, so objects may be missing"));
         }
-        let lacks_versions = self.recorded.is_some_and(|recorded| self.listed < recorded);
+        let lacks_versions = match self.recorded {
+            None => false,
+            // No run counts a prefix, and a lost file may have had any keys. So the whole catalog
+            // is counted.
+            Some(recorded) if self.has_prefix => self
+                .catalog
+                .lacks_lines(self.run, recorded)
+                .map_err(|error| format!("{error}, so objects may be missing"))?,
+            Some(recorded) => self.listed < recorded,
+        };
         if self.reader.damaged_lines > 0 || lacks_versions {
             return Err("its catalog in the backup is damaged, so objects may be missing or \
                         outdated. See `mews backup verify`"

@@ -9,6 +9,7 @@ use mews_domain::{
 };
 use mews_store::table::{
     access::{BucketRow, SettingRow},
+    lifecycle::LifecycleRule,
     public::Acl,
 };
 
@@ -46,6 +47,11 @@ pub fn normalize_setting(parameter: &str, document: &str) -> Result<String, Stri
         _ => return Err(format!("the setting {parameter} cannot be checked without its bucket")),
     };
     normalize(document)
+}
+
+/// The rules of a lifecycle configuration. `None` if a PUT would refuse the document.
+pub fn parse_lifecycle_rules(document: &str) -> Option<Vec<LifecycleRule>> {
+    BucketLifecycle::parse(document.as_bytes()).ok()
 }
 
 fn reprint_setting<S: Setting>(document: &str) -> Result<String, String> {

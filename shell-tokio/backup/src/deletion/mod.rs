@@ -6,11 +6,14 @@
 //! answers are stored.
 
 mod answer;
+mod lifecycle;
 mod spans;
 mod survey;
 
 pub use answer::{Answer, apply_answers};
+use lifecycle::StoredRules;
 use mews_admin_api::api::BackupDeletion;
+use mews_base::time::Timestamp;
 use survey::Survey;
 
 use crate::{
@@ -18,6 +21,7 @@ use crate::{
     error::BackupError,
     folder::Folder,
     format::{Consent, Identity},
+    kept::KeptRuns,
 };
 
 /// A deletion that awaits the owner's answer.
@@ -40,12 +44,13 @@ pub struct OpenDeletions {
 pub fn list_open_deletions(
     folder: &Folder,
     identity: &Identity,
+    now: Timestamp,
 ) -> Result<OpenDeletions, BackupError> {
-    let first_kept = folder.list_runs()?.first().copied().unwrap_or(0);
+    let kept = KeptRuns::read(folder)?;
     let mut deletions = OpenDeletions::default();
     for bucket in catalog::list_buckets(folder)? {
         let consent = identity.consents.get(&bucket).copied().unwrap_or_default();
-        match survey_bucket(folder, &bucket, consent, first_kept) {
+        match survey_bucket(folder, &bucket, consent, &kept, now) {
             Ok(found) => deletions.found.extend(found),
             Err(error) => deletions.unreadable = Some(error),
         }
@@ -58,23 +63,24 @@ pub fn list_open_deletions(
 pub fn ask_about_deletions(
     folder: &Folder,
     identity: &mut Identity,
+    now: Timestamp,
 ) -> Result<Vec<BackupDeletion>, BackupError> {
     let mut questions = Vec::new();
     // An unreadable catalog needs no report here: the same run has met and reported it before.
-    for OpenDeletion { shown, .. } in list_open_deletions(folder, identity)?.found {
+    for OpenDeletion { shown, .. } in list_open_deletions(folder, identity, now)?.found {
         identity.consents.entry(shown.bucket.clone()).or_default().shown_run = shown.run;
         questions.push(shown);
     }
     Ok(questions)
 }
 
-/// Reads the catalog of one bucket, and returns its open deletion, if it has one. `first_kept` is
-/// the oldest run that has not expired.
+/// Reads the catalog of one bucket, and returns its open deletion, if it has one.
 fn survey_bucket(
     folder: &Folder,
     bucket: &str,
     consent: Consent,
-    first_kept: u64,
+    kept: &KeptRuns,
+    now: Timestamp,
 ) -> Result<Option<OpenDeletion>, BackupError> {
     if consent.turns_over {
         return Ok(None);
@@ -83,12 +89,12 @@ fn survey_bucket(
     if !catalog.may_have_old_versions()? {
         return Ok(None);
     }
-    let mut survey = Survey::new(consent);
+    let mut survey = Survey::new(consent, StoredRules::parse(kept.list_lifecycles(bucket), now));
     let mut reader = catalog.read_keys("");
     while let Some(entries) = reader.next_key()? {
         survey.add_key(&entries);
     }
-    let Some(loss) = survey.find_loss(first_kept) else { return Ok(None) };
+    let Some(loss) = survey.find_loss(kept.find_oldest(bucket)) else { return Ok(None) };
     let shown = BackupDeletion {
         bucket: bucket.to_owned(),
         objects: loss.keys,

@@ -1,9 +1,9 @@
 //! Works out which content a key had in which runs, and what became of each content.
 //!
-//! A *span* is a range of runs in which one version was the current one of its key. Only current
-//! versions matter to the owner: in a versioned bucket, a delete marker hides an object as well as
-//! a deletion does. For example, a key with the contents A, B, nothing, and A again has these
-//! spans:
+//! A *run* is one execution of the backup, and an *entry* is its record of one version. A *span* is
+//! a range of runs in which one version was the current one of its key. Only current versions
+//! matter to the owner: in a versioned bucket, a delete marker hides an object as well as a
+//! deletion does. For example, a key with the contents A, B, nothing, and A again has these spans:
 //!
 //! | runs | content | what became of it |
 //! |---|---|---|

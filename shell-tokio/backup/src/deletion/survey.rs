@@ -1,13 +1,24 @@
 //! Decides whether so much of a bucket has vanished that the backup must ask the owner.
 //!
+//! A *run* is one execution of the backup, and has a number. A *span* is the range of runs in which
+//! a version was the current one of its key.
+//!
 //! An object has *vanished* if it was deleted or overwritten; ransomware does either. The present
 //! state is compared with each earlier run, and not only with the last one, because one slow `rm`
 //! may span several runs. For example, a bucket has 40 objects in run 1, and loses 8 before each of
 //! the next three runs. No run sees a large deletion, but most objects of run 1 have vanished.
 
+//!
+//! "Most" means more than half of the objects, or more than half of the bytes: the originals of a
+//! gallery may be few among their thumbnails. Objects that a lifecycle rule excuses do not count at
+//! all.
+
 use std::collections::BTreeMap;
 
-use super::spans::{Span, list_spans};
+use super::{
+    lifecycle::StoredRules,
+    spans::{Span, list_spans},
+};
 use crate::format::{Consent, Entry};
 
 /// A loss is *small* if it is below both of these limits. In a small loss, overwritten objects do
@@ -15,11 +26,17 @@ use crate::format::{Consent, Entry};
 const LARGE_LOSS_OBJECTS: i64 = 10;
 const LARGE_LOSS_BYTES: i64 = 100 << 20;
 
+/// A small loss raises no question if the bucket now has this many objects for each deleted one.
+/// That is the test photo of a bucket that has been filled since. The factor is well above 1,
+/// because ransomware leaves a new file, and perhaps a ransom note, for each file that it deletes.
+const GROWTH_FACTOR: i64 = 4;
+
 /// The objects that a bucket had in one run, and what has become of them since. The numbers are
 /// signed, because this type also describes the difference between two runs.
 #[derive(Clone, Copy, Default)]
 struct Counts {
     objects: i64,
+    bytes: i64,
     /// The objects that have vanished, unless the owner has agreed to that.
     vanished: i64,
     vanished_bytes: i64,
@@ -27,7 +44,10 @@ struct Counts {
     deleted: i64,
     /// The vanished objects that nobody has restored.
     missing: i64,
-    /// The objects that only the next run has seen, because they were deleted during that run.
+    /// The missing objects about which an earlier run has asked already.
+    shown: i64,
+    /// The objects that the next run has both found and seen deleted. They are counted for this
+    /// run.
     fleeting: i64,
 }
 
@@ -35,27 +55,34 @@ impl Counts {
     /// Adds `other` if `sign` is 1, and subtracts it if `sign` is -1.
     fn add(&mut self, other: Self, sign: i64) {
         self.objects += other.objects * sign;
+        self.bytes += other.bytes * sign;
         self.vanished += other.vanished * sign;
         self.vanished_bytes += other.vanished_bytes * sign;
         self.deleted += other.deleted * sign;
         self.missing += other.missing * sign;
+        self.shown += other.shown * sign;
         self.fleeting += other.fleeting * sign;
     }
 }
 
 /// Whether the owner must be asked about the objects of one run. `next` has the counts of the run
-/// after it.
-fn needs_answer(run: &Counts, next: &Counts) -> bool {
+/// after it, and `present_objects` is the number of objects that the bucket has now.
+fn needs_answer(run: &Counts, next: &Counts, present_objects: i64) -> bool {
     // Only a complete restore ends the question. After a partial one, the rest is still at stake.
     if run.missing == 0 {
         return false;
     }
     // If all objects are fleeting, the next run was the bucket's first. The bucket then also had
     // the objects that have survived that run.
-    let survivors = if run.fleeting == run.objects { next.objects } else { 0 };
-    let is_large = run.vanished >= LARGE_LOSS_OBJECTS || run.vanished_bytes >= LARGE_LOSS_BYTES;
-    let lost = if is_large { run.vanished } else { run.deleted };
-    lost * 2 > run.objects + survivors
+    let survivors = if run.fleeting == run.objects { *next } else { Counts::default() };
+    let objects = run.objects + survivors.objects;
+    let bytes = run.bytes + survivors.bytes;
+    if run.vanished >= LARGE_LOSS_OBJECTS || run.vanished_bytes >= LARGE_LOSS_BYTES {
+        return run.vanished * 2 > objects || run.vanished_bytes * 2 > bytes;
+    }
+    // Growth only prevents a question. One that was asked stays until the owner answers.
+    let is_outgrown = run.shown == 0 && present_objects >= run.deleted * GROWTH_FACTOR;
+    run.deleted * 2 > objects && !is_outgrown
 }
 
 /// A loss that needs the owner's answer.
@@ -74,6 +101,7 @@ pub struct Loss {
 #[derive(Default)]
 pub struct Survey {
     consent: Consent,
+    rules: StoredRules,
     /// For each run, by how much its counts differ from those of the run before. An object is added
     /// at its first run and subtracted after its last, so a running sum gives the counts of each
     /// run.
@@ -86,8 +114,8 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub fn new(consent: Consent) -> Self {
-        Self { consent, ..Self::default() }
+    pub fn new(consent: Consent, rules: StoredRules) -> Self {
+        Self { consent, rules, ..Self::default() }
     }
 
     /// Counts one key. `entries` are all its versions in the catalog, also the deleted ones.
@@ -103,10 +131,16 @@ impl Survey {
                 continue;
             }
             let counts = self.count_span(&span);
-            if counts.missing > 0 {
-                latest_loss = latest_loss.max(span.vanishing.map(|vanishing| vanishing.run));
+            let (Some(until), 1..) = (span.until, counts.vanished) else {
+                self.add_to_runs(counts, span.from, span.until);
+                continue;
+            };
+            for runs in self.rules.list_unexcused_runs(&span.entry.object, span.from..until) {
+                self.add_to_runs(counts, runs.start, Some(runs.end));
+                if counts.missing > 0 {
+                    latest_loss = latest_loss.max(span.vanishing.map(|vanishing| vanishing.run));
+                }
             }
-            self.add_to_runs(counts, span.from, span.until);
         }
         if let Some(run) = latest_loss {
             *self.keys_by_run.entry(run).or_default() += 1;
@@ -115,15 +149,19 @@ impl Survey {
 
     /// What one version adds to the counts of each run in which it was the current one.
     fn count_span(&self, span: &Span<'_>) -> Counts {
+        let bytes = span.entry.object.size.cast_signed();
         let mut counts =
-            Counts { objects: 1, fleeting: span.is_fleeting().into(), ..Counts::default() };
+            Counts { objects: 1, bytes, fleeting: span.is_fleeting().into(), ..Counts::default() };
         if let Some(vanishing) = span.vanishing
             && vanishing.run > self.consent.agreed_run
         {
             counts.vanished = 1;
-            counts.vanished_bytes = span.entry.object.size.cast_signed();
+            counts.vanished_bytes = bytes;
             counts.deleted = vanishing.is_deleted.into();
-            counts.missing = (!vanishing.is_back).into();
+            if !vanishing.is_back {
+                counts.missing = 1;
+                counts.shown = (vanishing.run <= self.consent.shown_run).into();
+            }
         }
         counts
     }
@@ -154,12 +192,14 @@ impl Survey {
         let oldest_complete = self.oldest_run.map_or(first_kept, |oldest| oldest.min(first_kept));
         // Each run that has lost most of its objects, with the number that are still missing.
         let mut affected: Vec<(u64, i64)> = Vec::new();
-        for pair in self.list_counts().windows(2) {
+        let counts_by_run = self.list_counts();
+        let (_, present) = counts_by_run.last()?;
+        for pair in counts_by_run.windows(2) {
             let (_, counts) = pair[0];
             let (next_run, next_counts) = pair[1];
             // All runs before `next_run` have the same counts. The last one stands for them.
             let run = next_run - 1;
-            if run >= oldest_complete && needs_answer(&counts, &next_counts) {
+            if run >= oldest_complete && needs_answer(&counts, &next_counts, present.objects) {
                 affected.push((run, counts.missing));
             }
         }
@@ -184,19 +224,29 @@ mod tests {
     /// each of them has. Returns the number of lost keys, the run to restore, and the oldest run to
     /// keep.
     fn survey_keys(groups: &[(usize, &[Version])], agreed_run: u64) -> Option<[u64; 3]> {
+        survey_with_consent(groups, Consent { agreed_run, ..Consent::default() })
+    }
+
+    /// Like [`survey_keys`], for any state of the question. The content `huge` has 1 GiB, `photo`
+    /// has 1 MiB, and any other has 1 byte.
+    fn survey_with_consent(groups: &[(usize, &[Version])], consent: Consent) -> Option<[u64; 3]> {
         let to_entry = |&(content, first_run, end): &Version| Entry {
             object: ObjectRecord {
                 etag: content.to_owned(),
                 delete_marker: content == "-",
-                size: if content == "huge" { 1 << 30 } else { 1 },
+                size: match content {
+                    "huge" => 1 << 30,
+                    "photo" => 1 << 20,
+                    _ => 1,
+                },
                 ..ObjectRecord::default()
             },
             first_run,
-            gone_in_run: (end > 0).then_some(end),
+            gone_in_run: if end > 0 { Some(end) } else { None },
             file: Some("file".to_owned()),
             ..Entry::default()
         };
-        let mut survey = Survey::new(Consent { agreed_run, ..Consent::default() });
+        let mut survey = Survey::new(consent, StoredRules::default());
         for (count, versions) in groups {
             let entries: Vec<_> = versions.iter().map(to_entry).collect();
             (0..*count).for_each(|_| survey.add_key(&entries));
@@ -234,6 +284,33 @@ mod tests {
         assert_eq!(survey_keys(&[(1, &[("b", 2, 0), ("huge", 1, 2)])], 0), Some([1, 1, 1]));
         assert_eq!(survey_keys(&[(9, &[("b", 2, 0), ("a", 1, 2)])], 0), None);
         assert_eq!(survey_keys(&[(1, &[("a", 1, 1)]), (5, &[("a", 1, 0)])], 0), None);
+    }
+
+    #[test]
+    fn most_of_the_bytes_need_an_answer_although_most_objects_stay() {
+        let thumbnails: (usize, &[Version]) = (60, &[("thumbnail", 1, 0)]);
+        let deleted: &[Version] = &[("photo", 1, 2)];
+        assert_eq!(survey_keys(&[(30, deleted), thumbnails], 0), Some([30, 1, 1]));
+        assert_eq!(survey_keys(&[(15, deleted), (15, &[("photo", 1, 0)]), thumbnails], 0), None);
+        // One large file among small ones is a small loss, unless it is huge.
+        assert_eq!(survey_keys(&[(1, deleted), thumbnails], 0), None);
+        assert_eq!(survey_keys(&[(1, &[("huge", 1, 2)]), thumbnails], 0), Some([1, 1, 1]));
+    }
+
+    #[test]
+    fn growth_excuses_only_a_small_loss_that_nobody_was_asked_about() {
+        for (deleted, uploaded, shown_run, is_asked) in [
+            (1, 200, 0, false),
+            (1, 200, 3, true),
+            // Ransomware has replaced each file, and has added a note to each.
+            (5, 10, 0, true),
+            (10, 2000, 0, true),
+        ] {
+            let groups: [(usize, &[Version]); 2] =
+                [(deleted, &[("a", 1, 3)]), (uploaded, &[("b", 3, 0)])];
+            let loss = survey_with_consent(&groups, Consent { shown_run, ..Consent::default() });
+            assert_eq!(loss.is_some(), is_asked, "{deleted} deleted, {uploaded} uploaded");
+        }
     }
 
     #[test]

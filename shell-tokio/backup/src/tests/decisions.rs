@@ -4,10 +4,12 @@ use mews_admin_api::api::BackupAnswer;
 
 use super::*;
 
+/// Objects for the store of a test, as ` p0=content0 p1=content1`.
 fn list_photos(range: std::ops::Range<u32>) -> String {
     range.map(|at| format!(" p{at}=content{at}")).collect()
 }
 
+/// A store with objects such as `a=old,new b=x`: the key `a` with two versions, and `b` with one.
 fn build_store(words: &str) -> MemoryStore {
     MemoryStore { listed: parse_objects(words), ..MemoryStore::default() }
 }
@@ -16,6 +18,7 @@ fn run_with_answer(bench: &Bench, words: &str, answer: Answer) -> RunReport {
     bench.run_with(&build_store(words), RunOptions { answers: vec![answer], ..bench.options() })
 }
 
+/// What a verification of the backup names as left out.
 fn verify_omissions(bench: &Bench) -> Vec<String> {
     let folder = Folder::open_for_reading(&bench.dir).unwrap();
     verify_backup(&folder, &mut |_| {}).unwrap().omissions.texts
@@ -111,7 +114,9 @@ fn object_that_moves_into_a_finished_bucket_is_copied() {
         fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a> {
             let has_moved = self.0.listings.fetch_add(1, Ordering::Relaxed) >= 2;
             let has_object = has_moved == (bucket.id == "1");
-            Box::new(has_object.then(|| Ok(to_records("a", &["1".to_owned()]))).into_iter())
+            let keys =
+                if has_object { vec![Ok(to_records("a", &["1".to_owned()]))] } else { Vec::new() };
+            Box::new(keys.into_iter())
         }
 
         fn open_reader(&self) -> Box<dyn ObjectReader + '_> {
@@ -209,4 +214,119 @@ fn search_lists_each_version_with_its_state_and_file() {
     };
     assert_eq!(find_versions(&folder, &|_, key| key == "a", &mut take).unwrap().count, 0);
     assert_eq!(found, [("3".to_owned(), true, false, 2), ("1".to_owned(), false, true, 1)]);
+}
+
+/// A store in which the bucket `files` has the first objects, and any other bucket the second ones.
+struct TwoBuckets(MemoryStore, MemoryStore);
+
+impl Source for TwoBuckets {
+    fn list_keys<'a>(&'a self, bucket: &'a BucketRecord) -> KeyListing<'a> {
+        if bucket.id == "1" { self.0.list_keys(bucket) } else { self.1.list_keys(bucket) }
+    }
+
+    /// The second store has no object that the first one lacks.
+    fn open_reader(&self) -> Box<dyn ObjectReader + '_> {
+        self.0.open_reader()
+    }
+}
+
+#[test]
+fn open_question_holds_back_only_its_own_bucket() {
+    let mut bench = Bench::begin_short_backup("a=0");
+    // Each day, `files` has a new content. `test` has an object on the first day, and is then
+    // emptied.
+    let back_up = |bench: &mut Bench, day: u32, answers| {
+        bench.day += 1;
+        let words = format!("a={day}");
+        let store =
+            TwoBuckets(build_store(&words), build_store(if day == 1 { &words } else { "" }));
+        let mut options = RunOptions { answers, ..bench.options() };
+        let global_aliases = vec!["test".to_owned()];
+        options.buckets.push(BucketRecord {
+            id: "2".to_owned(),
+            global_aliases,
+            ..Default::default()
+        });
+        let mut folder = Folder::open_for_run(&bench.dir, "cluster", false).unwrap();
+        run_backup(&mut folder, &store, options, &Unattended).unwrap()
+    };
+    for day in 1..10 {
+        let asked: Vec<_> = back_up(&mut bench, day, Vec::new())
+            .deletions
+            .into_iter()
+            .map(|it| it.bucket)
+            .collect();
+        assert_eq!(asked, if day == 1 { vec![] } else { vec!["test"] });
+    }
+    // The object of `test`, and the contents of `files` from the last two days.
+    assert_eq!(bench.count_version_files(), 3);
+    assert_eq!(bench.list_damage(), [""; 0]);
+    let oldest = Folder::open_for_reading(&bench.dir).unwrap().read_run(2).unwrap();
+    assert_eq!([&oldest.buckets[0].folder, &oldest.expired_buckets[0].folder], ["test", "files"]);
+
+    back_up(&mut bench, 10, vec![Answer::ConfirmDeletion("test".to_owned())]);
+    assert_eq!(bench.count_version_files(), 2);
+    assert_eq!(Folder::open_for_reading(&bench.dir).unwrap().list_runs().unwrap(), [9, 10, 11]);
+}
+
+#[test]
+fn lifecycle_rule_excuses_a_deletion_only_if_the_earlier_runs_have_stored_it() {
+    let rule = "<LifecycleConfiguration><Rule><Filter/><Status>Enabled</Status><Expiration><Days>1\
+                </Days></Expiration></Rule></LifecycleConfiguration>";
+    for (first_run_with_rule, questions) in [(1, 0), (2, 1)] {
+        // The objects of these tests are from day 19,675, so they are due.
+        let mut bench = Bench { day: 20_000, ..Bench::new() };
+        let mut report = RunReport::default();
+        for (run, words) in (1..).zip([list_photos(0..20), list_photos(0..20), String::new()]) {
+            bench.day += 1;
+            let mut options = bench.options();
+            if run >= first_run_with_rule {
+                options.buckets[0].settings.insert("lifecycle".to_owned(), rule.to_owned());
+            }
+            report = bench.run_with(&build_store(&words), options);
+        }
+        assert_eq!(report.deletions.len(), questions, "from run {first_run_with_rule}");
+    }
+}
+
+#[test]
+fn vanished_keys_and_buckets_stay_in_place_while_the_store_reports_a_loss() {
+    let bench = Bench::new();
+    let after_loss = || RunOptions { coverage: Coverage::AfterLoss, ..bench.options() };
+    bench.back_up("a=1 b=2");
+    let report = bench.run_with(&build_store("b=3 c=4"), after_loss());
+    assert_eq!(bench.list_files("files"), ["/a=1", "/b=3", "/c=4"]);
+    assert_eq!((report.retained, report.describe_failure()), (1, None));
+    assert!(!report.summarize().concat().contains("is complete"));
+
+    let without_bucket = RunOptions { buckets: Vec::new(), ..after_loss() };
+    assert_eq!(bench.run_with(&MemoryStore::default(), without_bucket).retained, 3);
+    assert_eq!(bench.read_state(3), parse_objects("a=1 b=3 c=4"));
+
+    // The private object must not become a part of a run in which its bucket is public.
+    let mut published = after_loss();
+    published.buckets[0].public_prefixes = Some(Vec::new());
+    bench.run_with(&build_store("b=3 c=4"), published);
+    assert_eq!(bench.list_files("files"), ["/b=3", "/c=4"]);
+}
+
+#[test]
+fn only_omissions_that_no_repetition_cures_are_lasting() {
+    let bench = Bench::new();
+    for (words, is_lasting) in
+        [("a=1", false), ("a=SSE-C", true), ("a=SSE-C b=SSE-S3", true), ("a=SSE-C c=wrong", false)]
+    {
+        let report = bench.run_with(&build_store(words), bench.options());
+        assert_eq!(report.has_only_lasting_omissions(), is_lasting, "{words}");
+    }
+}
+
+#[test]
+fn search_notices_a_lost_file_of_the_catalog() {
+    let bench = Bench::new();
+    bench.back_up(&list_photos(0..30));
+    fs::remove_file(bench.dir.join(".mews/catalog/files/000002.jsonl")).unwrap();
+    let folder = Folder::open_for_reading(&bench.dir).unwrap();
+    let damage = find_versions(&folder, &|_, _| true, &mut drop).unwrap();
+    assert_eq!(damage.texts, ["bucket files: its catalog lacks objects"]);
 }

@@ -1,22 +1,55 @@
-//! Backups over several runs: one that 0.4.0 has begun, access keys, and the question about a deletion.
+//! Backups over several runs: those that earlier releases have begun, access keys, and the question about a deletion.
 
 use std::{fs, path::Path, process::Command};
 
 use super::Site;
 use crate::daemon::{ACCESS_KEY, BUCKET};
 
+/// Copies the stored backup of a release to the site. Returns the path of the copy.
+fn copy_sample(site: &Site, release: &str) -> String {
+    let sample = format!("{}/../backup-{release}", env!("CARGO_MANIFEST_DIR"));
+    let backup = site.path("backup");
+    assert!(Command::new("cp").args(["-r", &sample, &backup]).status().unwrap().success());
+    backup
+}
+
 #[test]
 fn backup_of_0_4_0_is_restored_searched_and_continued() {
     let site = Site::start();
-    let sample = concat!(env!("CARGO_MANIFEST_DIR"), "/../backup-0.4.0");
-    let backup = site.path("backup");
-    assert!(Command::new("cp").args(["-r", sample, &backup]).status().unwrap().success());
+    let backup = copy_sample(&site, "0.4.0");
     site.expect(&["backup", "verify", &backup], 0, "Read 7 files");
     let restore =
         ["restore", &backup, "--bucket", "photos", "--bucket", "plain", "--keys", "--yes"];
     // Only the first of its two runs had `--keys`.
     site.expect(&restore, 1, "may have been changed or deleted since run 1");
     site.run_ok(&[&restore[..], &["--overwrite"]].concat());
+    check_and_continue_sample(&site, backup);
+}
+
+#[test]
+fn backup_of_0_5_0_is_restored_searched_and_continued_with_its_open_question() {
+    let site = Site::start();
+    let backup = copy_sample(&site, "0.5.0");
+    site.expect(&["backup", "verify", &backup], 0, "Read 8 files");
+    site.run_ok(&[
+        "restore", &backup, "--bucket", "photos", "--bucket", "plain", "--keys", "--yes",
+    ]);
+    check_and_continue_sample(&site, backup.clone());
+
+    // Release 0.5.0 has asked about this bucket in its second run.
+    assert_eq!(site.json(&["backup", &backup])["deletions"][0]["bucket"], "emptied");
+    site.expect(
+        &["restore", &backup, "--bucket", "emptied", "--at", "1", "--diff"],
+        1,
+        "copy 1 object",
+    );
+    let confirmed = site.json(&["backup", &backup, "--confirm-deletion", "emptied"]);
+    assert_eq!(confirmed["deletions"], serde_json::json!([]));
+}
+
+/// Checks the buckets `photos` and `plain`, which each sample has, after their restore. Then the site
+/// continues the backup.
+fn check_and_continue_sample(site: &Site, backup: String) {
     site.run_ok(&["key", "info", "sample"]);
     for bucket in ["photos", "plain"] {
         site.run_ok(&["bucket", "allow", bucket, "--key", ACCESS_KEY, "--read"]);
@@ -71,4 +104,26 @@ fn emptied_bucket_expires_only_after_the_answer_in_mews_fix() {
     site.run_ok(&["fix", name, "confirmDeletion", "--yes"]);
     assert_eq!(site.json(&["backup", &backup])["expired"]["objects"], 10);
     assert!(site.json(&["backup", "list"])[0]["deletions"].is_null());
+}
+
+#[test]
+fn restore_of_a_run_that_stays_for_a_question_names_the_expired_buckets() {
+    let site = Site::start();
+    let backup = site.path("backup");
+    let test = site.create_bucket("test");
+    test.put("hello", b"hello");
+    site.bucket(BUCKET).put("recording", b"first");
+    site.run_ok(&["backup", &backup, "--keep", "0"]);
+    test.send_ok("DELETE", ("hello", ""), &[], b"");
+    site.bucket(BUCKET).put("recording", b"second");
+    site.run_ok(&["backup", &backup]);
+    assert_eq!(site.json(&["backup", &backup])["expired"]["objects"], 1);
+    site.run_ok(&["backup", "verify", &backup]);
+
+    site.expect(&["backup", "runs", &backup], 0, "partly expired");
+    let restore = ["restore", &backup, "--at", "1", "--yes"];
+    site.expect(&[&restore[..], &["--bucket", BUCKET]].concat(), 1, "Choose a later one");
+    site.expect(&restore, 1, &format!("bucket {BUCKET}: it has expired from run 1"));
+    site.run_ok(&[&restore[..], &["--bucket", "test"]].concat());
+    assert_eq!(test.get("hello"), "hello");
 }

@@ -373,6 +373,7 @@ fn encrypted_objects_need_consent_once_and_those_with_a_client_key_are_named() {
     let text =
         site.expect(&["backup", &backup], 1, "own\\u{1b}: encrypted with a key of its client");
     assert!(!text.contains("SSE-S3"), "{text}");
+    site.expect(&["backup", &backup, "--detailed-exit-code"], 3, "key of its client");
     site.expect(&["backup", "verify", &backup], 1, "intact, but incomplete");
     Site::start().expect(&["restore", &backup, "--yes"], 1, "the backup lacks it");
     site.run_ok(&["backup", &backup, "--exclude", "*/own?"]);

@@ -7,6 +7,7 @@ mod clock;
 mod commands;
 mod model;
 mod node;
+mod ordinary;
 mod owner;
 mod planted;
 mod proxy;

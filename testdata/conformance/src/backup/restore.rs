@@ -199,3 +199,55 @@ fn upload_compares_contents_also_with_parts() {
     site.expect(&upload, 0, "Copied 2 objects");
     assert_eq!(["page", "parts"].map(|key| bucket.get(key)), ["sharper", "sharper"]);
 }
+
+#[test]
+fn restore_of_only_objects_replaces_contents_and_gives_no_access() {
+    let site = Site::start();
+    let backup = site.path("backup");
+    let bucket = site.create_bucket("documents");
+    bucket.put("letter", b"original");
+    site.run_ok(&["key", "create", "leaked"]);
+    site.run_ok(&["bucket", "allow", "documents", "--key", "leaked", "--write"]);
+    site.run_ok(&["bucket", "public", "documents", "--read"]);
+    site.create_bucket("deleted").put("page", b"page");
+    site.run_ok(&["bucket", "allow", "deleted", "--key", "leaked", "--write"]);
+    site.run_ok(&["bucket", "public", "deleted", "--read"]);
+    site.run_ok(&["backup", &backup]);
+    bucket.put("letter", b"encrypted");
+    site.run_ok(&["bucket", "delete", "deleted", "--force", "--yes"]);
+    site.run_ok(&["bucket", "deny", "documents", "--key", "leaked", "--write"]);
+    site.run_ok(&["bucket", "public", "documents", "--off"]);
+    let may_write = |name: &str| {
+        let info = site.json(&["bucket", "info", name]);
+        let mut keys = info["keys"].as_array().unwrap().iter();
+        keys.any(|key| key["name"] == "leaked" && key["permissions"]["write"] == true)
+    };
+
+    site.run_ok(&["restore", &backup, "--overwrite", "--objects-only", "--yes"]);
+    assert_eq!(bucket.get("letter"), "original");
+    for name in ["documents", "deleted"] {
+        assert!(!may_write(name) && !is_public(&site, name), "{name}");
+    }
+    site.run_ok(&["bucket", "allow", "deleted", "--key", ACCESS_KEY, "--read"]);
+    assert_eq!(site.bucket("deleted").get("page"), "page");
+
+    site.run_ok(&["restore", &backup, "--overwrite", "--yes"]);
+    assert!(may_write("documents") && is_public(&site, "documents"));
+}
+
+#[test]
+fn restore_of_a_prefix_fails_if_the_catalog_has_lost_its_lines() {
+    let site = Site::start();
+    let backup = site.path("backup");
+    for key in ["2025/a", "2026/a", "2026/b"] {
+        site.bucket(BUCKET).put(key, b"photo");
+    }
+    site.run_ok(&["backup", &backup]);
+    let catalog = format!("{backup}/.mews/catalog/{BUCKET}/000001.jsonl");
+    let lines = fs::read_to_string(&catalog).unwrap();
+    let restore = ["restore", &backup, "--bucket", BUCKET, "--prefix", "2026/", "--yes"];
+    site.run_ok(&restore);
+    // The remaining lines are sound, as after the loss of one of several files.
+    fs::write(&catalog, lines.split_inclusive('\n').take(2).collect::<String>()).unwrap();
+    site.expect(&restore, 1, "objects may be missing");
+}

@@ -10,6 +10,7 @@ mod keys;
 mod losses;
 mod path;
 mod place;
+mod restore;
 mod setup;
 mod terminal;
 mod tls;

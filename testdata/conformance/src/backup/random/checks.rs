@@ -20,6 +20,8 @@ pub enum Property {
     SuccessIsProof,
     /// D: one bad item costs only itself.
     BadItemCostsItself,
+    /// E: ordinary use raises no question.
+    AsksOnlyAboutAccidents,
 }
 
 #[derive(Debug)]
@@ -171,6 +173,16 @@ pub fn check_restore(
 fn may_refuse_item(target: &StoreBucket, item: &Item) -> bool {
     let mut present = item.keys.iter().filter_map(|key| target.objects.get(key));
     present.any(|it| it.content != item.content) || target.readers.contains(&Reader::Anonymous)
+}
+
+/// E, after a backup that has followed only ordinary use.
+pub fn check_no_question(node: &Node) -> Result<(), Violation> {
+    let deletions = &node.run_command(&["backup", "list"])[0]["deletions"];
+    if deletions.is_null() {
+        return Ok(());
+    }
+    let text = format!("the backup asks about {deletions}");
+    Err(Violation { property: Property::AsksOnlyAboutAccidents, text })
 }
 
 /// C, after a verification.

@@ -1,6 +1,8 @@
 //! Plants faults to test the checks. Each makes a command act as a faulty product would, behind the back of the model.
 
-use std::fs;
+use std::{fs, path::Path};
+
+use mews_core::{checksum::Algorithm, domain::digest};
 
 use super::{
     checks::{Property, Survey},
@@ -27,6 +29,18 @@ pub enum Fault {
     StopsAtLostObject,
     /// A restore copies nothing from a damaged backup.
     StopsAtDamage,
+    /// A backup takes the work of a lifecycle rule for an accident.
+    IgnoresLifecycleRules,
+}
+
+/// Hides the lifecycle rules in the file of a run, and gives the file its new checksum.
+fn hide_lifecycle_rules(path: &Path) {
+    let line = fs::read_to_string(path).expect("a run");
+    let (content, _) = line.rsplit_once(",\"crc32\"").expect("a checksum");
+    let content = content.replace("\"lifecycle\":", "\"hidden\":");
+    let checksum =
+        hex::encode(digest::compute_checksum(Algorithm::Crc32, content.as_bytes()).value);
+    fs::write(path, format!("{content},\"crc32\":\"{checksum}\"}}\n")).expect("a file");
 }
 
 impl Story {
@@ -67,6 +81,11 @@ impl Story {
                 }
             }
             (Fault::StopsAtDamage, false) if !self.damages.is_empty() => add("--diff", None),
+            (Fault::IgnoresLifecycleRules, true) => {
+                for (_, file) in before.files.list_run_files(".json") {
+                    hide_lifecycle_rules(&self.locate_backup().join(file));
+                }
+            }
             _ => {}
         }
     }
@@ -110,4 +129,13 @@ fn planted_success_without_proof_is_found() {
 fn planted_stop_at_a_bad_item_is_found() {
     assert_found(Fault::StopsAtLostObject, seeds::LOST_BEFORE_BACKUP, Property::BadItemCostsItself);
     assert_found(Fault::StopsAtDamage, seeds::ROTTEN_FILE, Property::BadItemCostsItself);
+}
+
+#[test]
+#[ignore = "slow"]
+fn planted_question_about_a_lifecycle_rule_is_found() {
+    let mut story = Story::begin(1, Some(Fault::IgnoresLifecycleRules));
+    let found = story.play_ordinary_days().expect_err("the fault is found");
+    assert_eq!(found.property, Property::AsksOnlyAboutAccidents, "{}", found.text);
+    assert!(found.text.contains("cache"), "{}", found.text);
 }

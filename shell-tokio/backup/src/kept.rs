@@ -1,0 +1,57 @@
+//! Summarises the *kept runs*, the earlier executions of the backup that have not expired, bucket
+//! by bucket.
+//!
+//! Usually, each kept run has all its buckets. But while the owner has not answered a question
+//! about one bucket, old runs stay for that bucket alone, and the other buckets expire from them.
+
+use std::collections::BTreeMap;
+
+use crate::{error::BackupError, folder::Folder};
+
+/// The lifecycle configuration that a bucket had from one run on, until the next period begins.
+pub struct LifecyclePeriod {
+    pub first_run: u64,
+    /// The XML document; `None` if the bucket had no rules.
+    pub document: Option<String>,
+}
+
+/// The maps are indexed by the name of a bucket's folder.
+#[derive(Default)]
+pub struct KeptRuns {
+    /// The number of the oldest run that has a file; 0 if there is none.
+    first: u64,
+    /// The newest kept run from which a bucket has expired.
+    last_expired: BTreeMap<String, u64>,
+    lifecycles: BTreeMap<String, Vec<LifecyclePeriod>>,
+}
+
+impl KeptRuns {
+    /// Reads the files of all runs. Damaged ones are skipped.
+    pub fn read(folder: &Folder) -> Result<Self, BackupError> {
+        let numbers = folder.list_runs()?;
+        let mut kept = Self { first: numbers.first().copied().unwrap_or(0), ..Self::default() };
+        for run in numbers.into_iter().filter_map(|number| folder.read_run(number).ok()) {
+            for state in run.expired_buckets {
+                kept.last_expired.insert(state.folder, run.number);
+            }
+            for mut state in run.buckets {
+                let document = state.bucket.settings.remove("lifecycle");
+                let periods = kept.lifecycles.entry(state.folder).or_default();
+                if periods.last().is_none_or(|last| last.document != document) {
+                    periods.push(LifecyclePeriod { first_run: run.number, document });
+                }
+            }
+        }
+        Ok(kept)
+    }
+
+    /// The oldest run for which the backup still has all versions of this bucket.
+    pub fn find_oldest(&self, bucket: &str) -> u64 {
+        self.last_expired.get(bucket).map_or(self.first, |expired| expired + 1)
+    }
+
+    /// The lifecycle configurations that the runs have stored for a bucket, the oldest first.
+    pub fn list_lifecycles(&self, bucket: &str) -> &[LifecyclePeriod] {
+        self.lifecycles.get(bucket).map_or(&[], Vec::as_slice)
+    }
+}
