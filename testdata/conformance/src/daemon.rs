@@ -315,6 +315,8 @@ fn to_owned_pairs(env_vars: &[(&str, &str)]) -> Vec<(String, String)> {
 fn build_command(binary: &Path, args: &[String]) -> Command {
     let mut command = Command::new(binary);
     command.args(args);
+    // The disk of the machine may be nearly full. That must not be a problem of the daemon under test.
+    command.env("MEWSD_NO_DISK_WARNING", "1");
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
